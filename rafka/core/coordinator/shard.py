@@ -23,12 +23,37 @@ from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
+from rafka.core.message import Message
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker
 from rafka.core.shape import value
 from rafka.core.types import MonoNs, Now, Offset
 
 ShardRecord = tuple[bytes, bytes | None]
 """A record's key, and its value or None for a tombstone."""
+
+
+class ShardCaller(Protocol):
+    """The part of a shard that waits for another broker."""
+
+    def answered(self, call: "ShardCall", response: Message | None, now: Now) -> "ShardDecision":
+        """Decide on the result of a call, unless the shard has ended. None: it may or may not have been executed."""
+
+
+@value
+class ShardCall:
+    """A request to a broker, which may be this one. context: for the owner's use."""
+
+    node_id: int
+    request: Message
+    owner: ShardCaller
+    context: object = None
+
+
+class ShardPartition(Protocol):
+    """The partition of a shard. While the shard serves, this broker is its leader in `leader_epoch`."""
+
+    index: int
+    leader_epoch: int
 
 
 @value
@@ -41,6 +66,8 @@ class ShardDecision:
     """Set if the records are part of this producer's transaction."""
     marker: TransactionMarker | None = None
     """A marker to append. A decision with a marker has no records."""
+    calls: Sequence[ShardCall] = ()
+    """Sent once the batch is committed, and not at all if the write fails."""
 
 
 @value
@@ -98,7 +125,7 @@ class Coordinator(Protocol[S_co]):
     write_timeout_ms: int
     """How long replies wait for a write to be replicated."""
 
-    def new_shard(self) -> S_co:
+    def new_shard(self, partition: ShardPartition, /) -> S_co:
         """Create an empty shard."""
 
     def split(self, event: Requested, partition_count: int) -> Mapping[int, object]:

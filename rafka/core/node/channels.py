@@ -71,3 +71,19 @@ BARRIER: Final = Channel("barrier", CONTROLLER, ("ApiVersions",), timeout_ms=1_0
 REPLICA_FETCH: Final = Channel("replica", INTER_BROKER, ("Fetch", "ListOffsets"))
 LIVENESS_PROBE: Final = Channel("knocking", INTER_BROKER, ("ApiVersions",))
 ISOLATION_PROBE: Final = Channel("isolation", INTER_BROKER, ("ApiVersions",), timeout_ms=1_000)
+TRANSACTION_PARTITIONS: Final = Channel(
+    "txn-partitions", INTER_BROKER, ("AddPartitionsToTxn",), timeout_ms=10_000
+)
+TRANSACTION_MARKERS: Final = Channel("txn-markers", INTER_BROKER, ("WriteTxnMarkers",), timeout_ms=30_000)
+SHARE_STATE: Final = Channel(
+    "share-state",
+    INTER_BROKER,
+    (
+        "InitializeShareGroupState",
+        "ReadShareGroupState",
+        "WriteShareGroupState",
+        "DeleteShareGroupState",
+        "ReadShareGroupStateSummary",
+    ),
+    timeout_ms=10_000,
+)

@@ -12,7 +12,7 @@ No state of the node survives it: a restart reads everything from the logs.
 from typing import TYPE_CHECKING, get_args
 
 from rafka.core.api_rules import RULES, Family
-from rafka.core.client_identity import identify
+from rafka.core.client_identity import ClientIdentity, identify
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.group.partitioner import partition_for
 from rafka.core.effects import Effect
@@ -33,6 +33,7 @@ from rafka.core.machine import Entropy, Outbox
 from rafka.core.metadata.api_versions import served_versions
 from rafka.core.metadata.controller import Controller
 from rafka.core.metadata.image import Image
+from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.config.dynamic import DynamicConfig
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.log_manager import LogManager
@@ -102,17 +103,15 @@ class Node:
         self.purgatory = Purgatory()
         self.partitions = partitions = Partitions(out)
         self.image = Image(NodeId(identity.node_id), settings.given, identity.data_dir)
+        self.brokers = BrokerClient(out, self.image, settings.membership.inter_broker, self._serve_local)
         hints = LeaderHints(self.image)
         self.produces = ProduceHandler(out, partitions, self.purgatory, codecs, hints)
         sessions = FetchSessions(entropy, settings.max_incremental_fetch_session_cache_slots)
         self.fetches = FetchHandler(
             out, partitions, self.purgatory, sessions, settings.fetch_max_bytes, hints
         )
-        if settings.replica_selector_class is not None:
-            from rafka.core.node.requests.replica_selector import RackAwareSelector
-
-            self.fetches.nearest = RackAwareSelector(self.image)
-        self.coordinators = Coordinators(out, partitions, self.image, codecs)
+        self._add_replica_selector()
+        self.coordinators = Coordinators(out, partitions, self.image, codecs, self.brokers)
         self.groups = self.coordinators.add(GroupCoordinatorService(settings, self.image, entropy))
         self._signal = ""
         """The signal that asked the node to stop."""
@@ -145,6 +144,12 @@ class Node:
         )
         if self.member is not None:
             self.replicas.join(self.quorum, settings.membership.inter_broker)
+
+    def _add_replica_selector(self) -> None:
+        if self.settings.replica_selector_class is not None:
+            from rafka.core.node.requests.replica_selector import RackAwareSelector
+
+            self.fetches.nearest = RackAwareSelector(self.image)
 
     def _add_routes(self) -> None:
         """Name the handler of each family of requests, and the checks before them."""
@@ -236,6 +241,14 @@ class Node:
             case _:
                 raise AssertionError(f"not an event of a node: {event!r}")
 
+    def _serve_local(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
+        """Pass this broker's own request to its handler, unless the node is starting or stopping."""
+        if self.router.is_holding or self.shutdown.has_begun:
+            return False
+        _, handler = self.router.routes[request.api_key]
+        handler(request, client, now)
+        return True
+
     def tick(self, now: Now) -> None:
         """Deliver results, fire timeouts and alarms, and flush the logs."""
         now = now if self.member is None else self.member.clock.take(now)
@@ -250,6 +263,8 @@ class Node:
         if self.shutdown.has_begun:
             self.shutdown.tick(now)
         self._settle(now)
+        while self.brokers.is_busy and self.brokers.step(now):
+            self._settle(now)
         if self.shutdown.has_begun:
             self.shutdown.tick(now)  # logs with nothing to write have closed without an event
         self.fetches.tick(now)
@@ -259,6 +274,8 @@ class Node:
 
     def drain(self) -> list[Effect]:
         """Return the turn's effects."""
+        if self.brokers.is_busy:
+            self.brokers.end_turn()
         if self.member is not None:
             return self.member.forwarder.wrapped(self.out.drain())
         return self.out.drain()

@@ -84,6 +84,7 @@ def _migrate(server: StandIn) -> Machine:
     for stand_in, new in converter.objects.items():
         _reshape(new, stand_in.fields, node)
     _restore_clients(node, is_holding=old["_routes"] is not old["_serving"])
+    node.coordinators._is_open = node.groups._is_open
     _bind_alarms(node)
     _bind_timeouts(node)
     _bind_reporters(node)

@@ -257,7 +257,7 @@ def _serves_unfolded(plant: Plant) -> None:
         if loading is not None:
             if partition.log.log_end_offset:
                 plant.hit()
-            groups.serve_empty(partition.index, now)
+            groups.serve_empty(partition, now)
 
     plant.patch(CoordinatorRuntime, "lead", lead)
 

@@ -12,7 +12,8 @@ from typing import Final
 CONSUMER_OFFSETS: Final = "__consumer_offsets"
 CLUSTER_METADATA: Final = "__cluster_metadata"
 TRANSACTION_STATE: Final = "__transaction_state"
-OTHER_INTERNAL: Final = (TRANSACTION_STATE, "__share_group_state")
+SHARE_GROUP_STATE: Final = "__share_group_state"
+OTHER_INTERNAL: Final = (TRANSACTION_STATE, SHARE_GROUP_STATE)
 """Internal topics of coordinators that this broker does not have."""
 LENGTH_MAX: Final = 249
 _LEGAL: Final = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-")

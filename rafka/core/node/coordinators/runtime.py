@@ -23,12 +23,13 @@ from typing import Generic, TypeVar
 import attrs
 
 from rafka.core.client_identity import ClientIdentity
-from rafka.core.coordinator.shard import Coordinator, MetadataChange, Shard, ShardDecision
+from rafka.core.coordinator.shard import Coordinator, MetadataChange, Shard, ShardCall, ShardDecision
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
-from rafka.core.events import Requested
+from rafka.core.events import Answered, PeerEvent, Requested
 from rafka.core.machine import Outbox, bind
 from rafka.core.metadata.image import Image
+from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.coordinators.fan_out import FanOut
 from rafka.core.node.coordinators.loader import load_shard
 from rafka.core.node.partitions import Partitions
@@ -36,10 +37,10 @@ from rafka.core.node.script_pool import ScriptPool
 from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import Codecs
-from rafka.core.record.marker import build_marker
+from rafka.core.record.marker import TransactionMarker, build_marker
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run
-from rafka.core.types import MonoNs, Now, Offset
+from rafka.core.types import MonoNs, Now, Offset, Token
 
 LOAD_RETRY_NS = 5_000_000_000
 
@@ -105,6 +106,7 @@ class CoordinatorRuntime(Generic[S]):
     partitions: Partitions
     image: Image
     codecs: Codecs
+    brokers: BrokerClient
     shards: dict[int, S] = attrs.field(factory=dict)
     """The serving shards, by partition index."""
     _is_open: bool = False
@@ -112,6 +114,7 @@ class CoordinatorRuntime(Generic[S]):
     _loading: dict[int, _Load] = attrs.field(factory=dict)
     _timeouts: deque[tuple[MonoNs, _Write]] = attrs.field(factory=deque)
     """Writes to replicated partitions, in the order of their deadlines."""
+    _calls: dict[Token, tuple[int, Shard, ShardCall]] = attrs.field(factory=dict)
     _replies: FanOut = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -125,13 +128,13 @@ class CoordinatorRuntime(Generic[S]):
         if log.has_aborted or log.is_offline:
             return
         if log.log_end_offset == log.log_start_offset:
-            self.serve_empty(partition.index, now)
+            self.serve_empty(partition, now)
         else:
             pool.add(self._fold(partition, now), bind(self._preloaded, partition))
 
-    def serve_empty(self, index: int, now: Now) -> None:
+    def serve_empty(self, partition: Partition, now: Now) -> None:
         """Serve a partition that has no records."""
-        self._serve(index, self.coordinator.new_shard(), now)
+        self._serve(partition.index, self.coordinator.new_shard(partition), now)
 
     def open(self, now: Now) -> None:
         """Start the timers of all shards: the node now serves clients."""
@@ -172,7 +175,7 @@ class CoordinatorRuntime(Generic[S]):
             self.lead(partition, now)  # a full disk refused the tail, so the log now ends earlier
 
     def _fold(self, partition: Partition, now: Now) -> Script[S | None]:
-        shard = self.coordinator.new_shard()
+        shard = self.coordinator.new_shard(partition)
         error = yield from load_shard(shard, partition.log, self.codecs, now)
         if error is None:
             return shard
@@ -234,6 +237,22 @@ class CoordinatorRuntime(Generic[S]):
         """Let every serving shard decide on a metadata change."""
         for index, shard in self.shards.items():
             self._execute(index, shard, shard.metadata_changed(change, now), now)
+
+    def answered(self, event: PeerEvent, now: Now) -> None:
+        """Let a shard decide on the result of its call."""
+        index, shard, call = self._calls.pop(event.token)
+        if self.shards.get(index) is shard:
+            response = event.body if isinstance(event, Answered) else None
+            self._execute(index, shard, call.owner.answered(call, response, now), now)
+
+    def marker_appended(self, partition: Partition, marker: TransactionMarker) -> None:
+        """Apply the marker at the end of a serving shard's log once it is committed."""
+        write = _Write(partition.index, self.shards[partition.index], ShardDecision(marker=marker))
+        partition.acks.wait(partition.log.log_end_offset, _Continuation(bind(self._end_write, write)))
+
+    def _call(self, index: int, shard: Shard, decision: ShardDecision) -> None:
+        for call in decision.calls:
+            self._calls[self.brokers.send(self, call.node_id, call.request)] = index, shard, call
 
     def _fan_out(
         self, event: Requested, bodies: Mapping[int, object], client: ClientIdentity, now: Now
@@ -298,6 +317,7 @@ class CoordinatorRuntime(Generic[S]):
             self._start_timeout(partition, write, now)
         else:
             self._replies.send(decision.replies)
+            self._call(index, shard, decision)
         self._arm(index, shard)
 
     def _reveals_pending_writes(self, decision: ShardDecision) -> bool:
@@ -319,6 +339,8 @@ class CoordinatorRuntime(Generic[S]):
             for offset, record in enumerate(decision.records, write.base_offset):
                 shard.apply(record, Offset(offset), decision.producer, now)
         self._answer(write, code)
+        if code is ErrorCode.NONE:
+            self._call(write.index, shard, decision)
         self._arm(write.index, shard)
 
     def _answer(self, write: _Write, code: ErrorCode) -> None:

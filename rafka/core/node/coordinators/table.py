@@ -4,17 +4,23 @@ An unreplicated partition is served from start-up or from its creation. A replic
 becomes its leader.
 """
 
+from collections.abc import Callable
 from typing import Any
 
 import attrs
 
+from rafka.core.client_identity import ClientIdentity
 from rafka.core.coordinator.shard import Coordinator, MetadataChange
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
 from rafka.core.machine import Outbox
 from rafka.core.metadata.image import Image
+from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.coordinators.runtime import CoordinatorRuntime, S
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.script_pool import ScriptPool
 from rafka.core.record.compression import Codecs
+from rafka.core.record.marker import TransactionMarker
 from rafka.core.replication.partition import Partition
 from rafka.core.types import Now
 
@@ -27,17 +33,57 @@ class Coordinators:
     partitions: Partitions
     image: Image
     codecs: Codecs
+    brokers: BrokerClient
+    _is_open: bool = False
+    _declared: dict[str, Callable[[], Coordinator[Any]]] = attrs.field(factory=dict)
+    """The constructors of the coordinators that have not been needed yet."""
     _by_topic: dict[str, CoordinatorRuntime[Any]] = attrs.field(factory=dict)
 
     def add(self, coordinator: Coordinator[S]) -> CoordinatorRuntime[S]:
-        """Register a coordinator before the node's first turn; return its runtime, which handles its requests."""
+        """Register a coordinator; return its runtime, which handles its requests."""
         assert coordinator.topic not in self._by_topic, "a topic has one coordinator"
-        runtime = CoordinatorRuntime(coordinator, self.out, self.partitions, self.image, self.codecs)
+        runtime = CoordinatorRuntime(
+            coordinator, self.out, self.partitions, self.image, self.codecs, self.brokers
+        )
         self._by_topic[coordinator.topic] = runtime
         return runtime
 
+    def declare(self, topic: str, build: Callable[[], Coordinator[Any]]) -> None:
+        """Register a coordinator that is built, and so imported, for its first request or partition."""
+        self._declared[topic] = build
+
+    def handle(self, topic: str, event: Requested, client: ClientIdentity, now: Now) -> None:
+        """Pass a request to those shards of a topic's coordinator that own its keys."""
+        self._build(topic, now)
+        self._by_topic[topic].handle(event, client, now)
+
+    def broadcast(self, topic: str, event: Requested, client: ClientIdentity, now: Now) -> None:
+        """Pass a request to all local shards of a topic's coordinator."""
+        self._build(topic, now)
+        self._by_topic[topic].broadcast(event, client, now)
+
+    def find(self, topic: str) -> CoordinatorRuntime[Any] | None:
+        """Return the runtime of a topic's coordinator, if it has been built."""
+        return self._by_topic.get(topic)
+
+    def marker_refusal(self, partition: Partition) -> ErrorCode | None:
+        """Return the retriable error for a transaction marker that a partition's shard would miss."""
+        runtime = self._by_topic.get(partition.topic)
+        if runtime is None or partition.index in runtime.shards:
+            return None
+        return ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+    def marker_appended(self, partition: Partition, marker: TransactionMarker) -> None:
+        """Pass the marker at the end of a partition to its shard, if its topic has a coordinator."""
+        runtime = self._by_topic.get(partition.topic)
+        if runtime is not None:
+            runtime.marker_appended(partition, marker)
+
     def load(self, pool: ScriptPool, now: Now) -> None:
         """Load the unreplicated partitions in the start-up's pool."""
+        for topic in list(self._declared):
+            if self.partitions.by_name(topic):
+                self._build(topic, now)
         for topic, runtime in self._by_topic.items():
             replicated = set(self._replicated(topic))
             for index, partition in (self.partitions.by_name(topic) or {}).items():
@@ -55,17 +101,20 @@ class Coordinators:
 
     def open(self, now: Now) -> None:
         """Start the timers of all shards: the node now serves clients."""
+        self._is_open = True
         for runtime in self._by_topic.values():
             runtime.open(now)
 
     def partition_created(self, partition: Partition, now: Now) -> None:
         """Serve a new, unreplicated partition if its topic has a coordinator."""
+        self._build(partition.topic, now)
         runtime = self._by_topic.get(partition.topic)
         if runtime is not None:
-            runtime.serve_empty(partition.index, now)
+            runtime.serve_empty(partition, now)
 
     def leadership_changed(self, partition: Partition, now: Now, *, is_leader: bool) -> None:
         """Load or drop a partition's shard if its topic has a coordinator."""
+        self._build(partition.topic, now)
         runtime = self._by_topic.get(partition.topic)
         if runtime is None:
             return
@@ -88,6 +137,13 @@ class Coordinators:
         brokers = list(dict.fromkeys(changes.brokers))
         if topics or brokers:
             self._report(MetadataChange(changed_topics=topics, changed_brokers=brokers), now)
+
+    def _build(self, topic: str, now: Now) -> None:
+        build = self._declared.pop(topic, None)
+        if build is not None:
+            runtime = self.add(build())
+            if self._is_open:
+                runtime.open(now)
 
     def _report(self, change: MetadataChange, now: Now) -> None:
         for runtime in self._by_topic.values():

@@ -17,6 +17,7 @@ from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_fo
 from rafka.core.coordinator.group.settings import GroupSettings
 from rafka.core.coordinator.group.shard import GroupShard
 from rafka.core.coordinator.group.write_errors import refused
+from rafka.core.coordinator.shard import ShardPartition
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.machine import Entropy
@@ -44,7 +45,7 @@ class GroupCoordinatorService:
         self._topics = ImageTopics(image)
         self._entropy = entropy
 
-    def new_shard(self) -> GroupShard:
+    def new_shard(self, _partition: ShardPartition) -> GroupShard:
         """Create a shard without groups."""
         return GroupShard(self._settings, self._topics, self._entropy)
 

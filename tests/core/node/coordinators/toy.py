@@ -61,7 +61,9 @@ class PinShard:
 
 class PinCoordinator:
     topic, name, write_timeout_ms = "pins", "pins", 1_000
-    new_shard = PinShard
+
+    def new_shard(self, partition):
+        return PinShard()
 
     def split(self, event, partition_count):  # one part, so `merge` is never called
         return {partition_for(event.body.transactional_id, partition_count): event.body}

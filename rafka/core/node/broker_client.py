@@ -1,0 +1,126 @@
+"""Sends requests to a broker by its node id, for coordinators and the parts that call them.
+
+A request for another broker leaves through the channel of its API. A request for this broker goes straight to its
+handler on a virtual connection, without encoding, and its `Reply` is taken out of the outbox. The sender sees no
+difference: it gets one Answered or Unanswered, and never during `send`. Sender and handler share the messages of a
+local request, so neither may modify them.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+import attrs
+
+from rafka.core.api import APIS
+from rafka.core.api_rules import API_KEYS
+from rafka.core.client_identity import ClientIdentity, ClientListener
+from rafka.core.coordinator.group.partitioner import partition_for
+from rafka.core.effects import Effect, Reply
+from rafka.core.events import Answered, PeerEvent, Requested, Unanswered
+from rafka.core.machine import Asker, Outbox, Timeouts
+from rafka.core.message import Message
+from rafka.core.metadata.image import NO_LEADER, Image
+from rafka.core.node import channels
+from rafka.core.types import ConnId, MonoNs, Now, Ticket, Token
+
+LOCAL_CONN: Final = ConnId(-(1 << 62) - 1)
+"""Below the ids of the forwarder's virtual connections."""
+LOCAL_TIMEOUT_MS: Final = 30_000
+_THIS_BROKER: Final = ClientIdentity(ClientListener("", 0), "")
+_CHANNELS: Final = {
+    api: channel
+    for channel in (channels.TRANSACTION_PARTITIONS, channels.TRANSACTION_MARKERS, channels.SHARE_STATE)
+    for api in channel.apis
+}
+
+
+@attrs.define(eq=False, repr=False)
+class BrokerClient:
+    """The requests of one node to brokers.
+
+    listener: the inter-broker listener. serve: passes a local request to its handler, or returns False.
+    """
+
+    out: Outbox
+    image: Image
+    listener: str | None
+    serve: Callable[[Requested, ClientIdentity, Now], bool]
+    is_busy: bool = False
+    """Whether a turn has to call `step` and `end_turn`."""
+    _open: dict[Token, tuple[Asker, int]] = attrs.field(factory=dict)
+    """The sender and the version of each open request that uses no channel."""
+    _unserved: list[Requested] = attrs.field(factory=list)
+    _results: list[PeerEvent] = attrs.field(factory=list)
+    _timeouts: Timeouts = attrs.field(factory=Timeouts)
+    _unanswered: int = 0
+    """Local requests whose handlers have yet to reply, including those that timed out."""
+
+    def coordinator_of(self, topic: str, key: str) -> int:
+        """Return the leader of the internal topic's partition for a key; -1 if there is none."""
+        found = self.image.topic(topic)
+        if found is None or not found.partitions:
+            return NO_LEADER
+        return found.partitions[partition_for(key, len(found.partitions))].leader
+
+    def send(self, sender: Asker, node_id: int, request: Message) -> Token:
+        """Send a request. `sender` gets the response or the failure, with the returned token."""
+        name = type(request).__name__.removesuffix("Request")
+        is_local = node_id == self.image.node_id
+        broker = None if is_local else self.image.brokers.get(node_id)
+        address = None if broker is None else broker.address(self.listener)
+        if address is not None:
+            return _CHANNELS[name].send(self.out, sender, address, request)
+        self.out.last_token += 1
+        token, api = Token(self.out.last_token), APIS[API_KEYS[name]]
+        self._open[token] = sender, api.last_stable_version
+        self.is_busy = True
+        if is_local:
+            self._unserved.append(
+                Requested(LOCAL_CONN, token, api.key, api.last_stable_version, None, request)
+            )
+        else:
+            self._results.append(Unanswered(token, f"broker {node_id} is not registered"))
+        return token
+
+    def step(self, now: Now) -> bool:
+        """Serve the local requests, and deliver the results so far. Return whether there were any."""
+        requests, self._unserved = self._unserved, []
+        for request in requests:
+            if self.serve(request, _THIS_BROKER, now):
+                self._unanswered += 1
+                self._timeouts.start(Ticket(request.correlation), now.mono, LOCAL_TIMEOUT_MS)
+            else:
+                self._results.append(Unanswered(Token(request.correlation), "this broker is not serving"))
+        self._take_replies()
+        results, self._results = self._results, []
+        for result in results:
+            if (entry := self._open.pop(result.token, None)) is not None:
+                entry[0].answered(result, now)
+        return bool(requests or results)
+
+    def end_turn(self) -> None:
+        """Keep local replies from leaving the node, and ask for a turn if work is left."""
+        self._take_replies()
+        self.is_busy = bool(self._open or self._unanswered)
+        if self._unserved or self._results:
+            self.out.alarms.set(self._expire, MonoNs(0))
+        elif self._expire not in self.out.alarms and (at := self._timeouts.next()) is not None:
+            self.out.alarms.set(self._expire, at)
+
+    def _expire(self, now: Now) -> None:
+        for ticket in self._timeouts.pop_due(now.mono):
+            self._results.append(Unanswered(Token(ticket), f"no answer within {LOCAL_TIMEOUT_MS} ms"))
+
+    def _take_replies(self) -> None:
+        others: list[Effect] = []
+        for effect in self.out.effects:
+            if not isinstance(effect, Reply) or effect.conn != LOCAL_CONN:
+                others.append(effect)
+                continue
+            self._unanswered -= 1
+            token = Token(effect.correlation)
+            self._timeouts.finish(Ticket(token))
+            if (entry := self._open.get(token)) is not None:
+                assert isinstance(effect.body, Message)
+                self._results.append(Answered(token, entry[1], effect.body))
+        self.out.effects[:] = others
