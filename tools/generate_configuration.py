@@ -11,6 +11,7 @@ from pathlib import Path
 
 from rafka.core.config import unserved
 from rafka.core.config.broker import BROKER_SETTINGS
+from rafka.core.config.group import GROUP_SETTINGS
 from rafka.core.config.setting import Setting
 from rafka.core.config.topic import TOPIC_SETTINGS
 
@@ -76,11 +77,20 @@ TOPICS = """
 A topic without its own value uses the first broker setting in the last column that is set.
 """
 
+GROUPS = """
+## Group settings
+
+A consumer, share or streams group can override these, before or after it exists, with
+`kafka-configs.sh --entity-type groups` or any admin client. A change applies from the next request. The broker's
+`group.*.min.*` and `group.*.max.*` settings limit a group's values, but not the broker's own default.
+"""
+
 BROKER = """
 ## Broker settings
 
-The settings that give topics their defaults are in the table above. They can be changed while the broker runs
-(IncrementalAlterConfigs), except those in hours and minutes. These can be changed too: {dynamic}.
+The settings that give topics and groups their defaults are in the tables above. Those of topics
+can be changed while the broker runs (IncrementalAlterConfigs), except those in hours and minutes.
+These can be changed too: {dynamic}.
 All others are read once, at the start. Settings without effect that Kafka changes at run time, such as
 `num.io.threads`, can be altered and are stored.
 
@@ -107,27 +117,31 @@ def page() -> str:
     synonyms = {name for setting in TOPIC_SETTINGS.values() for name in setting.synonyms}
     topics = [setting for setting in TOPIC_SETTINGS.values() if not setting.fixed]
     brokers = [one for one in BROKER_SETTINGS.values() if one.name not in synonyms and not one.fixed]
+    of_groups = {f"group.{name}" for name in GROUP_SETTINGS}
     dynamic = ", ".join(sorted(code(one.name) for one in brokers if one.dynamic))
     parts = [
         HEAD,
         TOPICS,
         "\n",
-        *table(topics, of_topics=True),
+        *table(topics, has_synonyms=True),
+        GROUPS,
+        "\n",
+        *table(list(GROUP_SETTINGS.values()), has_synonyms=True),
         BROKER.format(dynamic=dynamic),
         "\n",
-        *table(brokers, of_topics=False),
+        *table([one for one in brokers if one.name not in of_groups], has_synonyms=False),
     ]
     fixed = [setting for setting in (*TOPIC_SETTINGS.values(), *BROKER_SETTINGS.values()) if setting.fixed]
     refused, harmless = reasons(fixed)
     return "".join([*parts, REFUSED, "\n", *lists(refused), HARMLESS, "\n", *lists(harmless)])
 
 
-def table(settings: list[Setting], *, of_topics: bool) -> list[str]:
-    last = (" broker's name |", "---|") if of_topics else ("", "")
+def table(settings: list[Setting], *, has_synonyms: bool) -> list[str]:
+    last = (" broker's name |", "---|") if has_synonyms else ("", "")
     lines = [f"| setting | default | values | meaning |{last[0]}\n|---|---|---|---|{last[1]}\n"]
     for one in sorted(settings, key=lambda setting: setting.name):
         cells = [f"`{one.name}`", code(one.default), bounds(one), one.text.replace("|", "\\|")]
-        if of_topics:
+        if has_synonyms:
             cells.append("<br>".join(map(code, one.synonyms)) or "none")
         lines.append(f"| {' | '.join(cells)} |\n")
     return lines

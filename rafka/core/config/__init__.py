@@ -4,6 +4,7 @@
     broker.py    the table of broker settings    unserved.py  Kafka's settings without effect here
     resolve.py   precedence between layers       settings.py  a node's settings as one value
     log.py       the settings of one log         quorum.py    roles, controllers and their listeners
+    group.py     the settings of one group       group_protocols.py  their defaults and bounds on the broker
 
 Importing this package imports only `log.py`; callers import the tables from their modules.
 """

@@ -8,6 +8,7 @@ Sources: `SocketServerConfigs`, `ServerLogConfigs`, `CleanerConfig` and `GroupCo
 """
 
 from rafka.core.config.cordoned import CORDONED
+from rafka.core.config.group_protocols import GROUP_PROTOCOL_SETTINGS
 from rafka.core.config.quorum import ROWS, address_of
 from rafka.core.config.setting import INT32_MAX, ConfigType, Setting, entries, table
 from rafka.core.config.throttled import (
@@ -22,6 +23,7 @@ from rafka.core.config.topic import TOPIC_SETTINGS
 PER_BROKER = (CORDONED,)
 """Settings that can be altered for one broker but have no cluster-wide default."""
 
+AUTO_UPGRADE = "features.auto.upgrade.enable"
 RACK_AWARE = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
 """The only supported replica.selector.class."""
 PROTOCOLS = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
@@ -392,6 +394,13 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         low=-1,
     ),
     Setting("group.max.size", ConfigType.INT, str(INT32_MAX), "The most members a group may have.", low=1),
+    Setting(
+        AUTO_UPGRADE,
+        ConfigType.BOOLEAN,
+        "true",
+        "Whether a new cluster and a lone node enable transactions and the new kinds of group. Rafka's own.",
+    ),
+    *GROUP_PROTOCOL_SETTINGS.values(),
     *ROWS,
 )
 """Broker settings by name, topic defaults first."""

@@ -15,12 +15,7 @@ from rafka.core.config.setting import ConfigType, Setting
 _ROWS: Final = (
     # name, type, lowest value
     ("background.threads", ConfigType.INT, 1),
-    ("errors.deadletterqueue.auto.create.topics.enable", ConfigType.BOOLEAN, None),
-    ("errors.deadletterqueue.topic.name.prefix", ConfigType.STRING, None),
-    ("group.consumer.assignment.interval.ms", ConfigType.INT, 0),
     ("group.coordinator.cached.buffer.max.bytes", ConfigType.INT, 0),
-    ("group.share.assignment.interval.ms", ConfigType.INT, 0),
-    ("group.streams.assignment.interval.ms", ConfigType.INT, 0),
     ("log.cleaner.io.buffer.load.factor", ConfigType.DOUBLE, None),
     ("log.cleaner.io.buffer.size", ConfigType.INT, 0),
     ("log.cleaner.threads", ConfigType.INT, 0),

@@ -28,6 +28,7 @@ DYNAMIC_BROKER = 2
 DYNAMIC_ALL_BROKERS = 3
 STATIC = 4
 DEFAULT = 5
+DYNAMIC_GROUP = 8
 
 _MS_PER_UNIT = {
     "log.retention.minutes": 60_000,
@@ -44,6 +45,10 @@ class Layers:
     this_broker: Mapping[str, str]
     all_brokers: Mapping[str, str]
     static: Mapping[str, str]
+
+    def merged(self) -> dict[str, str]:
+        """Return the value in effect of every setting that some layer has."""
+        return {**self.static, **self.all_brokers, **self.this_broker}
 
 
 @value

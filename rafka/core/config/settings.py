@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from typing import Any, cast
 
 from rafka.core.config.broker import BROKER_SETTINGS
+from rafka.core.config.group_protocols import check_group_protocols
 from rafka.core.config.log import LogConfig
 from rafka.core.config.quorum import (
     CONTROLLER,
@@ -128,6 +129,7 @@ class Settings:
         """Read settings from Kafka's names and their text. Raises: ConfigError naming the setting."""
         given, warnings = _parse(pairs)
         check_flush(given)
+        warnings += check_group_protocols(given)
         if is_clustered(given):
             if (
                 list(map(str, static_voters(given))) != [given.get("node.id")]

@@ -73,7 +73,8 @@ _HARMLESS = {
     "one thread does this work here": """
     background.threads group.coordinator.background.threads group.coordinator.threads log.cleaner.threads
     num.io.threads num.network.threads num.recovery.threads.per.data.dir num.replica.alter.log.dirs.threads
-    share.coordinator.threads
+    share.coordinator.threads group.consumer.assignor.offload.enable group.share.assignor.offload.enable
+    group.streams.assignor.offload.enable
     """,
     "this broker has no transactions": """
     add.partitions.to.txn.retry.backoff.max.ms add.partitions.to.txn.retry.backoff.ms
@@ -84,46 +85,13 @@ _HARMLESS = {
     transaction.state.log.segment.bytes transactional.id.expiration.ms
     """,
     "this broker has no share groups": """
-    errors.deadletterqueue.auto.create.topics.enable errors.deadletterqueue.topic.name.prefix
-    group.share.assignment.interval.ms group.share.assignor.offload.enable group.share.assignors
-    group.share.delivery.count.limit group.share.dlq.manager.class.name group.share.heartbeat.interval.ms
-    group.share.initialize.retry.interval.ms group.share.max.assignment.interval.ms
-    group.share.max.delivery.count.limit group.share.max.heartbeat.interval.ms
-    group.share.max.partition.max.record.locks group.share.max.record.lock.duration.ms
-    group.share.max.session.timeout.ms group.share.max.share.sessions group.share.max.size
-    group.share.min.assignment.interval.ms group.share.min.delivery.count.limit
-    group.share.min.heartbeat.interval.ms group.share.min.partition.max.record.locks
-    group.share.min.record.lock.duration.ms group.share.min.session.timeout.ms
-    group.share.partition.max.record.locks group.share.persister.class.name
-    group.share.record.lock.duration.ms group.share.session.timeout.ms share.coordinator.append.linger.ms
+    group.share.dlq.manager.class.name group.share.persister.class.name share.coordinator.append.linger.ms
     share.coordinator.cached.buffer.max.bytes share.coordinator.cold.partition.snapshot.interval.ms
     share.coordinator.load.buffer.size share.coordinator.snapshot.update.records.per.snapshot
     share.coordinator.state.topic.compression.codec share.coordinator.state.topic.min.isr
     share.coordinator.state.topic.num.partitions share.coordinator.state.topic.prune.interval.ms
     share.coordinator.state.topic.replication.factor share.coordinator.state.topic.segment.bytes
     share.coordinator.write.timeout.ms share.fetch.purgatory.purge.interval.requests
-    """,
-    "this broker has no streams groups": """
-    group.streams.acceptable.recovery.lag group.streams.assignment.interval.ms
-    group.streams.assignor.offload.enable group.streams.assignors group.streams.heartbeat.interval.ms
-    group.streams.initial.rebalance.delay.ms group.streams.max.assignment.interval.ms
-    group.streams.max.heartbeat.interval.ms group.streams.max.session.timeout.ms group.streams.max.size
-    group.streams.max.standby.replicas group.streams.max.warmup.replicas
-    group.streams.min.assignment.interval.ms group.streams.min.heartbeat.interval.ms
-    group.streams.min.session.timeout.ms group.streams.min.task.offset.interval.ms
-    group.streams.num.standby.replicas group.streams.num.warmup.replicas
-    group.streams.rack.aware.assignment.tags group.streams.session.timeout.ms
-    group.streams.task.offset.interval.ms
-    """,
-    "this broker serves the classic group protocol only": """
-    group.consumer.assignment.interval.ms group.consumer.assignor.offload.enable group.consumer.assignors
-    group.consumer.heartbeat.interval.ms group.consumer.max.assignment.interval.ms
-    group.consumer.max.heartbeat.interval.ms group.consumer.max.session.timeout.ms group.consumer.max.size
-    group.consumer.migration.policy group.consumer.min.assignment.interval.ms
-    group.consumer.min.heartbeat.interval.ms group.consumer.min.session.timeout.ms
-    group.consumer.regex.refresh.interval.ms group.consumer.session.timeout.ms
-    group.coordinator.append.linger.ms group.coordinator.cached.buffer.max.bytes
-    group.coordinator.rebalance.protocols
     """,
     "the metadata log and its connections are not tunable here": """
     alter.log.dirs.replication.quota.window.num alter.log.dirs.replication.quota.window.size.seconds
@@ -146,6 +114,7 @@ _HARMLESS = {
     """,
     "buffers, queues and checkpoints are managed by the broker itself": """
     delete.records.purgatory.purge.interval.requests fetch.purgatory.purge.interval.requests
+    group.coordinator.append.linger.ms group.coordinator.cached.buffer.max.bytes
     log.cleaner.io.buffer.load.factor log.cleaner.io.buffer.size
     log.dir.failure.timeout.ms log.flush.offset.checkpoint.interval.ms log.flush.scheduler.interval.ms
     log.flush.start.offset.checkpoint.interval.ms log.initial.task.delay.ms

@@ -8,18 +8,27 @@ A standalone node registers itself unfenced, since writing the record proves tha
 again only if its listeners, rack, directory or features have changed. It also elects itself for leaderless
 partitions.
 
+A new cluster and a node that stands alone enable the coordinator features, since no older node has to read their
+records. With features.auto.upgrade.enable=false they do not, and a standalone node keeps them out of its registration.
+
 Sources: `BootstrapMetadata`, `ActivationRecordsGenerator` and `ClusterControlManager.registerBroker` of Kafka 4.4.
 """
 
 from collections.abc import Sequence
 from typing import Final
 
-from rafka.core.config.broker import BROKER_SETTINGS
+from rafka.core.config.broker import AUTO_UPGRADE, BROKER_SETTINGS
 from rafka.core.config.settings import Listener, Settings
 from rafka.core.errors import RafkaError
 from rafka.core.machine import Entropy
 from rafka.core.message import Message
-from rafka.core.metadata.features import ADVERTISED_FEATURES, ELR_FEATURE, LEVEL_MAX, METADATA_FEATURE
+from rafka.core.metadata.features import (
+    ADVERTISED_FEATURES,
+    COORDINATOR_LEVELS,
+    ELR_FEATURE,
+    LEVEL_MAX,
+    METADATA_FEATURE,
+)
 from rafka.core.metadata.image import BROKER, NO_LEADER, BrokerImage, Endpoint, Image, registered
 from rafka.core.metadata.records import METADATA_VERSION
 from rafka.core.stored.config_record import ConfigRecord
@@ -28,7 +37,8 @@ from rafka.core.stored.register_broker_record import BrokerEndpoint, BrokerFeatu
 from rafka.core.types import ZERO_UUID, Uuid
 
 MIN_ISR: Final = "min.insync.replicas"
-FIRST_LEVELS: Final = {METADATA_FEATURE: METADATA_VERSION, ELR_FEATURE: 1}
+_BASE_LEVELS: Final = {METADATA_FEATURE: METADATA_VERSION, ELR_FEATURE: 1}
+FIRST_LEVELS: Final = _BASE_LEVELS | COORDINATOR_LEVELS
 """The feature levels of a new cluster."""
 
 
@@ -54,9 +64,27 @@ def boot_records(
         wanted.broker_epoch = image.offset + 1 + len(records)
         records.append(wanted)
         current = registered(wanted, wanted.broker_epoch)
+    records += upgrade_records(image, settings)
     if any(one.leader == NO_LEADER for topic in image.topics.values() for one in topic.partitions):
         records += _elections(image, current)
     return records
+
+
+def upgrade_records(image: Image, settings: Settings) -> list[Message]:
+    """Return the records that raise the coordinator features; none if any other node is registered."""
+    if not _may_upgrade(settings) or any(
+        one != image.node_id for one in (*image.brokers, *image.controllers)
+    ):
+        return []
+    return [
+        FeatureLevelRecord(name=name, feature_level=level)
+        for name, level in COORDINATOR_LEVELS.items()
+        if image.features.get(name, 0) < level
+    ]
+
+
+def _may_upgrade(settings: Settings) -> bool:
+    return settings.given.get(AUTO_UPGRADE) != "false"
 
 
 def _elections(image: Image, itself: BrokerImage) -> list[Message]:
@@ -72,8 +100,9 @@ def _elections(image: Image, itself: BrokerImage) -> list[Message]:
 
 def cluster_records(settings: Settings) -> list[Message]:
     """Return the first records of a cluster of several nodes."""
+    levels = FIRST_LEVELS if _may_upgrade(settings) else _BASE_LEVELS
     return [
-        *(FeatureLevelRecord(name=name, feature_level=level) for name, level in FIRST_LEVELS.items()),
+        *(FeatureLevelRecord(name=name, feature_level=level) for name, level in levels.items()),
         cluster_min_isr_record(settings),
     ]
 
@@ -99,6 +128,7 @@ def _registration(
         features=[
             BrokerFeature(name=name, min_supported_version=low, max_supported_version=high)
             for name, (low, high) in ADVERTISED_FEATURES.items()
+            if name not in COORDINATOR_LEVELS or name in image.features or _may_upgrade(settings)
         ],
         rack=settings.broker_rack,
         fenced=False,

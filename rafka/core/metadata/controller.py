@@ -29,7 +29,7 @@ from rafka.core.events import Requested
 from rafka.core.machine import Decision, Entropy
 from rafka.core.message import Message
 from rafka.core.metadata.api_versions import api_versions
-from rafka.core.metadata.bootstrap_records import boot_records, cluster_records
+from rafka.core.metadata.bootstrap_records import boot_records, cluster_records, upgrade_records
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
 from rafka.core.metadata.find_coordinator import find_coordinator
 from rafka.core.metadata.image import Image
@@ -151,6 +151,10 @@ class Controller:
     def found(self) -> Decision[Message]:
         """Decide the first records of a cluster of several nodes."""
         return Decision(cluster_records(self.settings), [])
+
+    def upgrade(self) -> Decision[Message]:
+        """Decide the feature levels that a sole voter raises by itself."""
+        return Decision(upgrade_records(self.image, self.settings), [])
 
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> Decision[Message]:
         """Decide a request of the controller's family. Only the active controller returns records."""

@@ -10,8 +10,14 @@ supported levels above the first add:
 
 A level with new records cannot be downgraded: an older version could not read them.
 
-Source: `MetadataVersion`, `EligibleLeaderReplicasVersion` and `QuorumFeatures` of Kafka 4.4; KIP-584,
-KIP-778.
+The coordinator features depend neither on each other nor on metadata.version. At level 0 a coordinator writes nothing.
+
+    transaction.version   1: transactions; 2: a new producer epoch for each of them (KIP-890)
+    group.version         1: consumer groups (KIP-848)
+    share.version         1: share groups (KIP-932); 2: their dead-letter queues (KIP-1191)
+    streams.version       1: streams groups (KIP-1071)
+
+Source: `MetadataVersion`, the implementations of `FeatureVersion`, and `QuorumFeatures` of Kafka 4.4; KIP-584, KIP-778.
 """
 
 from collections.abc import Collection, Mapping
@@ -20,6 +26,12 @@ from typing import Final
 METADATA_FEATURE: Final = "metadata.version"
 ELR_FEATURE: Final = "eligible.leader.replicas.version"
 KRAFT_FEATURE: Final = "kraft.version"
+TRANSACTION_FEATURE: Final = "transaction.version"
+GROUP_FEATURE: Final = "group.version"
+SHARE_FEATURE: Final = "share.version"
+STREAMS_FEATURE: Final = "streams.version"
+COORDINATOR_LEVELS: Final = {TRANSACTION_FEATURE: 2, GROUP_FEATURE: 1, SHARE_FEATURE: 2, STREAMS_FEATURE: 1}
+"""The highest level of each coordinator feature."""
 LEVEL_MIN: Final = 25
 """4.0-IV3: the first level that needs nothing older than Kafka 4."""
 LEVEL_MAX: Final = 33
@@ -31,7 +43,11 @@ _WITH_NEW_RECORDS: Final = (30, 32, 33)
 
 Range = tuple[int, int]
 """The lowest and the highest level."""
-SUPPORTED: Final[Mapping[str, Range]] = {METADATA_FEATURE: (LEVEL_MIN, LEVEL_MAX), ELR_FEATURE: (0, 1)}
+SUPPORTED: Final[Mapping[str, Range]] = {
+    METADATA_FEATURE: (LEVEL_MIN, LEVEL_MAX),
+    ELR_FEATURE: (0, 1),
+    **{name: (0, level) for name, level in COORDINATOR_LEVELS.items()},
+}
 ADVERTISED_FEATURES: Final[Mapping[str, Range]] = {**SUPPORTED, KRAFT_FEATURE: (0, 1)}
 """The ranges that a node reports. kraft.version is not in the image, but Apache Kafka's controllers admit
 only brokers and voters that support it."""

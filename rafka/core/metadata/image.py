@@ -50,6 +50,8 @@ from rafka.core.types import ZERO_UUID, NodeId, Uuid
 
 TOPIC: Final = 2
 BROKER: Final = 4
+CLIENT_METRICS: Final = 16
+GROUP: Final = 32
 """Resource types of ConfigRecord and of the requests about settings (Kafka's `ConfigResource.Type`)."""
 CORDON_MARKER: Final = "rafka.cordoned"
 """The broker config that records a reported cordon below metadata.version 30, where registrations cannot.
@@ -211,6 +213,9 @@ class Image:
     """Canonical overrides by topic; a topic without overrides has no entry."""
     broker_configs: dict[str, dict[str, str]] = attrs.field(factory=dict)
     """Dynamic broker settings by node id as text; "" for the cluster-wide default."""
+    group_configs: dict[str, dict[str, str]] = attrs.field(factory=dict)
+    client_metrics_configs: dict[str, dict[str, str]] = attrs.field(factory=dict)
+    """Overrides by group and by subscription, as they were recorded; their readers parse them."""
     brokers: dict[int, BrokerImage] = attrs.field(factory=dict)
     controllers: dict[int, ControllerImage] = attrs.field(factory=dict)
     features: dict[str, int] = attrs.field(factory=dict)
@@ -243,6 +248,15 @@ class Image:
     def own_config(self, topic: str) -> Mapping[str, str]:
         """Return a topic's overrides."""
         return self.topic_configs.get(topic, {})
+
+    def configs(self) -> dict[int, dict[str, dict[str, str]]]:
+        """Return all overrides by resource type and resource name."""
+        return {
+            TOPIC: self.topic_configs,
+            BROKER: self.broker_configs,
+            CLIENT_METRICS: self.client_metrics_configs,
+            GROUP: self.group_configs,
+        }
 
     def layers(self) -> Layers:
         """Return this broker's settings by layer."""
@@ -385,6 +399,8 @@ class Image:
             is_obeyed = _fold_config(self.broker_configs, STORED_SETTINGS, record)
             self._log_configs.clear()
             self.changes.configured.append("")
+        elif record.resource_type in (CLIENT_METRICS, GROUP):
+            is_obeyed = _fold_config(self.configs()[record.resource_type], None, record)
         if is_obeyed:
             self.carried.pop(config_key(record.resource_type, record.resource_name, record.name), None)
         else:
@@ -537,15 +553,14 @@ def changed_broker(broker: BrokerImage, record: BrokerRegistrationChangeRecord) 
 
 
 def _fold_config(
-    configs: dict[str, dict[str, str]], settings: Mapping[str, Setting], record: ConfigRecord
+    configs: dict[str, dict[str, str]], settings: Mapping[str, Setting] | None, record: ConfigRecord
 ) -> bool:
     """Set a setting, or remove it if its value is null or unsupported. Return whether it is set."""
     own = configs.get(record.resource_name, {})
-    setting = settings.get(record.name)
-    text = None
-    if setting is not None and record.value is not None:
+    text = record.value if settings is None else None  # without a table, any value is kept
+    if settings is not None and record.name in settings and record.value is not None:
         with suppress(ConfigError):
-            text = setting.parse(record.value)
+            text = settings[record.name].parse(record.value)
     if text is None:
         own.pop(record.name, None)
     else:

@@ -9,8 +9,6 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from rafka.core.message import Message
 from rafka.core.metadata.image import (
-    BROKER,
-    TOPIC,
     BrokerImage,
     ControllerImage,
     Image,
@@ -35,6 +33,8 @@ _DATA = (
     "topics_by_id",
     "topic_configs",
     "broker_configs",
+    "group_configs",
+    "client_metrics_configs",
     "brokers",
     "controllers",
     "features",
@@ -58,7 +58,7 @@ def records_of_image(image: Image) -> Iterator[Message]:
         yield TopicRecord(name=topic.name, topic_id=topic.topic_id)
         for partition in topic.partitions:
             yield _partition(topic, partition)
-    for resource_type, configs in ((TOPIC, image.topic_configs), (BROKER, image.broker_configs)):
+    for resource_type, configs in image.configs().items():
         for resource, settings in configs.items():
             for name, text in settings.items():
                 yield ConfigRecord(resource_type=resource_type, resource_name=resource, name=name, value=text)

@@ -126,7 +126,8 @@ def _missing_support(name: str, level: int, context: ControllerContext) -> str |
 def _supported_ranges(name: str, context: ControllerContext) -> Iterator[tuple[str, Range | None]]:
     yield f"Local controller {context.node_id}", SUPPORTED.get(name)
     for broker in context.image.brokers.values():
-        yield f"Broker {broker.node_id}", broker.features.get(name)
+        if broker.node_id != context.node_id:
+            yield f"Broker {broker.node_id}", broker.features.get(name)
     for controller in context.image.controllers.values():
         if controller.node_id != context.node_id:
             yield f"Controller {controller.node_id}", controller.features.get(name)

@@ -19,6 +19,7 @@ from struct import pack
 
 import attrs
 
+from rafka.core.config.broker import AUTO_UPGRADE
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Effect, Fill
 from rafka.core.errors import RafkaError
@@ -389,7 +390,8 @@ def broker_of(header: RecordingHeader, chance: Entropy) -> CheckedBroker:
         Uuid(bytes.fromhex(str(recorded["directory_id"]))),
         str(recorded["data_dir"]),
     )
-    settings = Settings.from_pairs(header.settings)
+    held_back = {AUTO_UPGRADE: "false"} if header.source == RELEASED_SOURCE else {}  # it raised no features
+    settings = Settings.from_pairs({**header.settings, **held_back})
     node = Node(settings, identity, chance, Compression())
     peers = peers_of(settings, identity.node_id, chance)
     return CheckedBroker(node, protocol_of(node.served), limits_of(settings), peers)

@@ -17,8 +17,15 @@ UNREPORTED = {
     "leader.replication.throttled.rate": str(2**63 - 1),
     "follower.replication.throttled.rate": str(2**63 - 1),
     "unclean.leader.election.interval.ms": "300000",
+    "group.consumer.regex.refresh.interval.ms": "600000",
+    "group.share.initialize.retry.interval.ms": "30000",
+    "group.streams.acceptable.recovery.lag": "10000",
+    "group.streams.max.warmup.replicas": "20",
+    "group.streams.min.task.offset.interval.ms": "15000",
+    "group.streams.num.warmup.replicas": "2",
+    "group.streams.task.offset.interval.ms": "60000",
 }
-"""Kafka's defaults that DescribeConfigs does not show: dynamic-only settings and an internal one."""
+"""Kafka's defaults that DescribeConfigs does not show: dynamic-only settings and internal ones."""
 
 
 def cell(default):

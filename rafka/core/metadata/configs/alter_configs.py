@@ -1,4 +1,4 @@
-"""IncrementalAlterConfigs (KIP-339) and AlterConfigs: settings of topics, of one broker, and of all brokers.
+"""IncrementalAlterConfigs (KIP-339) and AlterConfigs: settings of topics, brokers, groups and client metrics.
 
 Each resource is altered atomically, and all changes are written in one batch. AlterConfigs replaces all
 overrides of a resource. A broker's settings can be altered if they are `dynamic`: those that give topics
@@ -28,6 +28,7 @@ from rafka.core.api.incremental_alter_configs_response import (
 )
 from rafka.core.config.broker import PER_BROKER
 from rafka.core.config.cordoned import CORDONED, wrong_with_cordon
+from rafka.core.config.group import GROUP_SETTINGS, group_text
 from rafka.core.config.inert import STORED_SETTINGS
 from rafka.core.config.resolve import Layers, effective, topic_value
 from rafka.core.config.setting import ConfigType, Setting, entries
@@ -36,10 +37,11 @@ from rafka.core.config.topic import TOPIC_SETTINGS, check_together
 from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.message import Message
 from rafka.core.message.wire import STRING_LENGTH_MAX
-from rafka.core.metadata.configs.describe_configs import CLIENT_METRICS, GROUP, node_id_in, refusal_of_broker
-from rafka.core.metadata.configs.topic_configs import checked, refused
+from rafka.core.metadata.configs.describe_configs import node_id_in, refusal_of_broker
+from rafka.core.metadata.configs.group_configs import group_checked
+from rafka.core.metadata.configs.topic_configs import checked, parsed, refused
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
-from rafka.core.metadata.image import BROKER, TOPIC, Image
+from rafka.core.metadata.image import BROKER, CLIENT_METRICS, GROUP, TOPIC, Image
 from rafka.core.metadata.opaque_records import config_key
 from rafka.core.metadata.topics.admin import repeated
 from rafka.core.metadata.topics.names import wrong_with
@@ -50,7 +52,7 @@ from rafka.core.stored.partition_change_record import PartitionChangeRecord
 _MIN_ISR: Final = "min.insync.replicas"
 _NAMED_MAX: Final = 20
 """How many settings one error message names."""
-_NAMELESS: Final = {CLIENT_METRICS: "client metrics", GROUP: "group"}
+_TABLES: Final = {TOPIC: TOPIC_SETTINGS, BROKER: STORED_SETTINGS, GROUP: GROUP_SETTINGS, CLIENT_METRICS: {}}
 
 
 class ConfigOperation(IntEnum):
@@ -146,9 +148,7 @@ def _bad(message: str) -> Refusal:
 def _own(resource: Resource, context: ControllerContext) -> Mapping[str, str]:
     """Return a resource's current overrides."""
     kind, name = resource
-    if kind == TOPIC:
-        return context.image.own_config(name)
-    return context.image.broker_configs.get(_broker_key(name), {}) if kind == BROKER else {}
+    return context.image.configs().get(kind, {}).get(_broker_key(name) if kind == BROKER else name, {})
 
 
 def _broker_key(name: str) -> str:
@@ -162,43 +162,38 @@ def _altered(
 ) -> list[Message] | Refusal:
     """Return the records that alter one resource."""
     kind, name = resource
-    if kind in (TOPIC, BROKER):
-        refusal = _refusal_of_altered(name, context) if kind == BROKER else _refusal_of_topic_name(name)
-        if refusal is not None:
-            return refusal
-        wanted = _wanted(resource, steps, context)
-        if isinstance(wanted, Refusal):
-            return wanted
-        own = _own(resource, context)
-        checked_ = (
-            _topic_checked(wanted, context)
-            if kind == TOPIC
-            else _broker_checked(resource, wanted, own, context)
-        )
-        if isinstance(checked_, Refusal):
-            return checked_
-        for key, text in checked_.items():
-            if len(text.encode()) > STRING_LENGTH_MAX:  # the record could not be decoded
-                why = f"{key} may have {STRING_LENGTH_MAX} bytes at most."
-                return Refusal(ErrorCode.INVALID_CONFIG, why)
-        if kind == TOPIC and context.image.topic(name) is None:
-            return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist.")
-        key = _broker_key(name) if kind == BROKER else name
-        records = _records(kind, key, own, checked_)
-        # Opaque settings are deleted only by name: a legacy AlterConfigs client has never seen them.
-        records += (
-            ConfigRecord(resource_type=kind, resource_name=key, name=one.name, value=None)
-            for one in steps
-            if one.config_operation == ConfigOperation.DELETE
-            and config_key(kind, key, one.name) in context.image.carried
-        )
-        return _with_elr(resource, records, context) if context.image.has_elr else records
-    if kind not in _NAMELESS:
-        return _bad(f"Unknown resource type {kind}")
-    unknown = next((s.name for s in steps if s.config_operation != ConfigOperation.DELETE), None)
-    if unknown is None:
-        return []
-    return Refusal(ErrorCode.INVALID_CONFIG, f"Unknown {_NAMELESS[kind]} config name: {unknown}")
+    wanted = _refusal_of_name(resource, context) or _wanted(resource, steps, context)
+    after = wanted if isinstance(wanted, Refusal) else _checked(resource, wanted, context)
+    if isinstance(after, Refusal):
+        return after
+    for key, text in after.items():
+        if len(text.encode()) > STRING_LENGTH_MAX:  # the record could not be decoded
+            return Refusal(ErrorCode.INVALID_CONFIG, f"{key} may have {STRING_LENGTH_MAX} bytes at most.")
+    if kind == TOPIC and context.image.topic(name) is None:
+        return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist.")
+    key = _broker_key(name) if kind == BROKER else name
+    records = _records(kind, key, _own(resource, context), after)
+    # Opaque settings are deleted only by name: a legacy AlterConfigs client has never seen them.
+    records += (
+        ConfigRecord(resource_type=kind, resource_name=key, name=one.name, value=None)
+        for one in steps
+        if one.config_operation == ConfigOperation.DELETE
+        and config_key(kind, key, one.name) in context.image.carried
+    )
+    return _with_elr(resource, records, context) if context.image.has_elr else records
+
+
+def _refusal_of_name(resource: Resource, context: ControllerContext) -> Refusal | None:
+    kind, name = resource
+    if kind == TOPIC:
+        return _refusal_of_topic_name(name)
+    if kind == BROKER:
+        return _refusal_of_altered(name, context)
+    if kind == GROUP:
+        return None if name else _bad("Default group resources are not allowed.")
+    if kind == CLIENT_METRICS:
+        return None if name else _bad("Subscription name can't be empty")
+    return _bad(f"Unknown resource type {kind}")
 
 
 def _refusal_of_altered(name: str, context: ControllerContext) -> Refusal | None:
@@ -257,7 +252,7 @@ def _wanted(
     resource: Resource, steps: Sequence[AlterableConfig], context: ControllerContext
 ) -> dict[str, str] | Refusal:
     """Return the resource's overrides after the operations, not yet validated."""
-    settings = TOPIC_SETTINGS if resource[0] == TOPIC else STORED_SETTINGS
+    settings = _TABLES[resource[0]]
     wanted = dict(_own(resource, context))
     for step in steps:
         match ConfigOperation(step.config_operation):
@@ -279,6 +274,8 @@ def _default(resource: Resource, setting: Setting, context: ControllerContext) -
     """Return the value of a list setting that the resource does not override."""
     if resource[0] == TOPIC:
         return topic_value(setting, {}, context.image.layers())[0]
+    if resource[0] == GROUP:
+        return group_text(setting, {}, context.image.layers().merged())
     return context.settings.given.get(setting.name, setting.default or "")
 
 
@@ -292,8 +289,17 @@ def _combined(before: str, operation: ConfigOperation, text: str) -> str:
 # ---- values ------------------------------------------------------------------------------------
 
 
-def _topic_checked(wanted: Mapping[str, str], context: ControllerContext) -> dict[str, str] | Refusal:
-    return checked(wanted, context.image.layers())
+def _checked(
+    resource: Resource, wanted: Mapping[str, str], context: ControllerContext
+) -> dict[str, str] | Refusal:
+    """Validate a resource's overrides and return their canonical values."""
+    if resource[0] == TOPIC:
+        return checked(wanted, context.image.layers())
+    if resource[0] == GROUP:
+        return group_checked(wanted, context.image)
+    if resource[0] == CLIENT_METRICS:
+        return parsed(wanted, {}, "client metrics")
+    return _broker_checked(resource, wanted, _own(resource, context), context)
 
 
 def _broker_checked(
@@ -321,7 +327,7 @@ def _broker_checked(
             if resource[1]
             else Layers(layers.this_broker, layer, layers.static)
         )
-        check_flush({**after.static, **after.all_brokers, **after.this_broker})
+        check_flush(after.merged())
         check_together({}, effective({}, after))
         _check_reachable(layer)
         # An unchanged value may name a directory that has since moved. Only a broker knows its own paths.

@@ -1,7 +1,7 @@
 """DescribeConfigs and ListConfigResources: each setting with its effective value and source.
 
 A topic shows its whole table, a broker the settings that it obeys; the broker named "" shows the cluster-wide
-dynamic defaults. Groups and client metrics exist as resources and have no settings here. Nothing is
+dynamic defaults. A group or a client metrics subscription of any name can be described. Nothing is
 sensitive: this broker has no setting that is a secret.
 
 Source: `ConfigHelper` and `KafkaApis.handleListConfigResources` of Kafka 4.4; KIP-133, KIP-226, KIP-569,
@@ -33,13 +33,12 @@ from rafka.core.config.resolve import (
 from rafka.core.config.setting import INT32_MAX, Setting
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.errors import ErrorCode
+from rafka.core.metadata.configs.group_configs import group_values
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
-from rafka.core.metadata.image import BROKER, TOPIC
+from rafka.core.metadata.image import BROKER, CLIENT_METRICS, GROUP, TOPIC
 from rafka.core.metadata.topics.names import wrong_with
 
 BROKER_LOGGER: Final = 8
-CLIENT_METRICS: Final = 16
-GROUP: Final = 32
 LISTED: Final = (TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP)
 """Resource types that ListConfigResources knows, in `ConfigResource.Type`'s numbers."""
 
@@ -129,6 +128,8 @@ def _values(
     elif resource.resource_type == BROKER:
         for name, value in layers.all_brokers.items():
             yield STORED_SETTINGS[name], value, [Origin(name, value, DYNAMIC_ALL_BROKERS)]
+    elif resource.resource_type == GROUP:
+        yield from group_values(context.image, resource.resource_name)
 
 
 def _entry(
@@ -153,7 +154,7 @@ def _entry(
 def list_config_resources(
     request: ListConfigResourcesRequest, context: ControllerContext
 ) -> ControllerResult:
-    """Answer a ListConfigResources; version 0 lists client metrics, of which there are none."""
+    """Answer a ListConfigResources; version 0 lists client metrics."""
     wanted = (request.resource_types or LISTED) if context.version >= 1 else (CLIENT_METRICS,)
     if any(kind not in LISTED for kind in wanted):
         return ControllerResult(ListConfigResourcesResponse(error_code=ErrorCode.UNSUPPORTED_VERSION), [])
@@ -170,4 +171,4 @@ def _names(kind: int, context: ControllerContext) -> Iterable[str]:
         return context.image.topics
     if kind in (BROKER, BROKER_LOGGER):
         return [str(node_id) for node_id in sorted(context.image.brokers)]
-    return ()
+    return context.image.configs()[kind]

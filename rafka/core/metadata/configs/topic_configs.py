@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from rafka.core.api.create_topics_response import CreatableTopicConfigs
 from rafka.core.config.resolve import Layers, effective, topic_value
-from rafka.core.config.setting import nearest
+from rafka.core.config.setting import Setting, nearest
 from rafka.core.config.topic import TOPIC_SETTINGS, check_together
 from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.metadata.decision import Refusal
@@ -12,17 +12,30 @@ from rafka.core.metadata.decision import Refusal
 
 def checked(given: Mapping[str, str], layers: Layers) -> dict[str, str] | Refusal:
     """Validate a topic's overrides and return their canonical values."""
-    own: dict[str, str] = {}
+    own = parsed(given, TOPIC_SETTINGS, "topic")
+    if isinstance(own, Refusal):
+        return own
     try:
-        for name, text in given.items():
-            if name not in TOPIC_SETTINGS:
-                hint = nearest(name, TOPIC_SETTINGS)
-                what = f"Unknown topic config name: {name}" + (f" ({hint})" if hint else "")
-                return Refusal(ErrorCode.INVALID_CONFIG, what)
-            own[name] = TOPIC_SETTINGS[name].parse(text)
         check_together(own, effective(own, layers))
     except ConfigError as error:
         return refused(error)
+    return own
+
+
+def parsed(
+    given: Mapping[str, str], settings: Mapping[str, Setting], resource: str
+) -> dict[str, str] | Refusal:
+    """Return the canonical value of each override. resource: the name of its type in an error."""
+    own: dict[str, str] = {}
+    for name, text in given.items():
+        if name not in settings:
+            hint = nearest(name, settings)
+            what = f"Unknown {resource} config name: {name}" + (f" ({hint})" if hint else "")
+            return Refusal(ErrorCode.INVALID_CONFIG, what)
+        try:
+            own[name] = settings[name].parse(text)
+        except ConfigError as error:
+            return refused(error)
     return own
 
 

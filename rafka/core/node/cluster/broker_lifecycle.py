@@ -58,8 +58,7 @@ FATAL_ERRORS: Final = {
     ErrorCode.INVALID_REGISTRATION: "the controller does not take node {node} as it is: another broker has its data "
     "directory's id, so one of the two is a copy; remove the copy, and format a new directory",
     ErrorCode.UNSUPPORTED_VERSION: "the cluster's features are of levels that this version does not know: "
-    "run the version that the other nodes run; if they run Apache Kafka, first let its kafka-features tool lower "
-    "group.version, share.version, streams.version and transaction.version to 0",
+    "run the version that the other nodes run; `rafka feature list` shows the levels",
     ErrorCode.BROKER_ID_NOT_REGISTERED: "the controller does not know node {node}, and takes no unknown ones",
     ErrorCode.CLUSTER_AUTHORIZATION_FAILED: "node {node} is not allowed to join: let its principal act on the cluster",
 }

@@ -118,6 +118,8 @@ class ControllerRuntime:
         """Become the active controller; in a new cluster, first commit its metadata.version."""
         if self.image.features or not self.quorum.has_peers:
             self.controller.activate(now)
+            if self.quorum.has_peers and self.quorum.is_alone and not self._is_deciding:
+                self._decide(self.controller.upgrade(), now)
         elif not self._is_deciding:
             self._decide(self.controller.found(), now)
 
