@@ -42,8 +42,9 @@ FEATURES = FEATURE_SINGLE_MMAP | FEATURE_NODROP | FEATURE_EXT_ARG
 ENTER_GETEVENTS, ENTER_EXT_ARG = 1 << 0, 1 << 3
 SQES_OFFSET = 0x10000000
 
-NOP, FSYNC, POLL_ADD, POLL_REMOVE, READ = 0, 3, 6, 7, 22
-"""Opcodes, by their published numbers."""
+NOP, FSYNC, POLL_ADD, CANCEL, READ = 0, 3, 6, 14, 22
+"""Opcodes, by their published numbers. Polls are ended by CANCEL, because POLL_REMOVE fails with EALREADY on a poll
+that was just woken, which then keeps its socket open (`io_poll_disarm` in Linux)."""
 FSYNC_DATASYNC = 1
 POLL_MULTISHOT = 1
 MORE = 1 << 1

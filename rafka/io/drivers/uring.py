@@ -25,13 +25,13 @@ from collections.abc import Callable, Iterator
 from rafka.core.machine import Machine
 from rafka.io.drivers.engine import Engine
 from rafka.io.drivers.ring import (
+    CANCEL,
     FSYNC,
     FSYNC_DATASYNC,
     MORE,
     NOP,
     POLL_ADD,
     POLL_MULTISHOT,
-    POLL_REMOVE,
     READ,
     Ring,
     address_of,
@@ -157,9 +157,9 @@ class UringDriver:
 
     def forget(self, conn: SocketConnection) -> None:
         """Remove the polls of `conn`, which would keep its socket open."""
-        self._ring.push(POLL_REMOVE, -1, IGNORED, address=_number_of(conn) * KINDS + READABLE)
+        self._ring.push(CANCEL, -1, IGNORED, address=_number_of(conn) * KINDS + READABLE)
         if conn.is_blocked:
-            self._ring.push(POLL_REMOVE, -1, IGNORED, address=_number_of(conn) * KINDS + ROOM)
+            self._ring.push(CANCEL, -1, IGNORED, address=_number_of(conn) * KINDS + ROOM)
 
     def soon(self, call: Callable[[], None]) -> None:
         """Run `call` before the next turn. Thread-safe; RuntimeError if the driver has ended."""
@@ -198,7 +198,7 @@ class UringDriver:
         """Stop reporting `listener`."""
         for number in [number for number, known in self._listeners.items() if known is listener]:
             del self._listeners[number]
-            self._ring.push(POLL_REMOVE, -1, IGNORED, address=number * KINDS + LISTENER)
+            self._ring.push(CANCEL, -1, IGNORED, address=number * KINDS + LISTENER)
 
     # ---- the disk ---------------------------------------------------------------------------------
 

@@ -36,7 +36,7 @@ FEATURES = (1 << 0) | (1 << 1) | (1 << 8)
 """One mmap for both queues, no dropped completions, a timeout for enter."""
 SQES_OFFSET = 0x10000000
 GETEVENTS, EXT_ARG = 1 << 0, 1 << 3
-NOP, FSYNC, POLL_ADD, POLL_REMOVE, READ = 0, 3, 6, 7, 22
+NOP, FSYNC, POLL_ADD, CANCEL, READ = 0, 3, 6, 14, 22
 FSYNC_DATASYNC = 1
 MULTISHOT = 1
 MORE = 1 << 1
@@ -210,7 +210,7 @@ class SimKernel:
         if asked.opcode == POLL_ADD:
             self._add_poll(asked)
             return
-        if asked.opcode == POLL_REMOVE:
+        if asked.opcode == CANCEL:
             found = asked.address in self._polls
             if found:
                 self._drop(asked.address)

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rafka.io.drivers.ring import FLAGS, NOP, POLL_ADD, POLL_MULTISHOT, POLL_REMOVE, READ, Ring, address_of
+from rafka.io.drivers.ring import CANCEL, FLAGS, NOP, POLL_ADD, POLL_MULTISHOT, READ, Ring, address_of
 from rafka.sim.random_streams import RandomStream
 from tests.io.drivers.sim_kernel import CALM, MORE, KernelFaults, SimKernel
 
@@ -121,8 +121,8 @@ def test_a_multishot_poll_reports_edges_until_it_is_taken_back():
             ring.enter(0)  # no edge
             found += ring.completions()
         assert found == [(5, select.POLLIN, MORE)] * 3
-        ring.push(POLL_REMOVE, -1, 6, address=5)
-        ring.push(POLL_REMOVE, -1, 7, address=5)
+        ring.push(CANCEL, -1, 6, address=5)
+        ring.push(CANCEL, -1, 7, address=5)
         far.send(b"x")
         ring.enter(0)
         assert sorted(ring.completions()) == [(5, -errno.ECANCELED, 0), (6, 0, 0), (7, -errno.ENOENT, 0)]

@@ -1,0 +1,34 @@
+"""Races between the io_uring driver and the real kernel, made certain."""
+
+import socket
+from contextlib import suppress
+
+import pytest
+
+import rafka.testing
+from rafka.io.drivers.ring import Ring
+from rafka.io.drivers.uring import UringDriver
+
+
+def test_a_connection_is_closed_even_if_data_arrives_just_then(monkeypatch):
+    """The kernel holds a socket open for as long as it is polled, and a poll that was just woken is hard to end."""
+    try:
+        Ring().close()
+    except OSError as error:
+        pytest.skip(f"this system has no io_uring: {error}")
+    forget = UringDriver.forget
+    client = socket.socket()
+    client.settimeout(20)
+    late = []
+
+    def forget_as_data_arrives(driver, conn):
+        late.append(client.send(b"late"))
+        forget(driver, conn)
+
+    with rafka.testing.broker(driver="uring") as broker, client, monkeypatch.context() as patches:
+        patches.setattr(UringDriver, "forget", forget_as_data_arrives)
+        client.connect(("127.0.0.1", broker.port))
+        client.send(b"\xff" * 4)  # no frame has this size
+        with suppress(ConnectionResetError):
+            assert client.recv(1) == b""
+    assert late == [4]
