@@ -201,8 +201,10 @@ def on_fetch_request(raft: Replica, message: FetchRequest, now: int) -> None:
     assert isinstance(role, Leader)
     log = raft.log
     progress = progress_of(role, message.replica)
-    record_fetch(raft, role, progress, now)
     found = validate_fetch_offset(log, message.fetch_offset, message.last_epoch)
+    if found is None:
+        _record_caught_up(progress, message.fetch_offset, log.end_offset, now)
+    record_fetch(raft, role, progress, now)
     if isinstance(found, ErrorCode):
         refuse_fetch(raft, message, found)
     elif found is not None:
@@ -242,14 +244,17 @@ def validate_fetch_offset(
     return None if log.is_batch_end(offset) else ErrorCode.INVALID_REQUEST
 
 
-def acknowledge(raft: Replica, role: Leader, progress: Progress, offset: int, now: int) -> None:
-    """Record a replica's log end offset. A delayed older fetch never lowers it."""
-    end_offset = raft.log.end_offset
+def _record_caught_up(progress: Progress, offset: int, end_offset: int, now: int) -> None:
+    """Record when a replica last had the whole log. `fetched_at` must still be the time of its previous fetch."""
     if offset >= end_offset:
         progress.caught_up_at = now
     elif progress.end_when_fetched and offset >= progress.end_when_fetched:
         progress.caught_up_at = max(progress.caught_up_at, progress.fetched_at)
     progress.end_when_fetched = end_offset
+
+
+def acknowledge(raft: Replica, role: Leader, progress: Progress, offset: int, now: int) -> None:
+    """Record a replica's log end offset. A delayed older fetch never lowers it."""
     if offset > progress.end_offset:
         progress.end_offset = offset
         if role.voters.get(progress.key.id) is progress:

@@ -644,6 +644,21 @@ def test_a_voter_with_a_new_disk_is_no_voter() -> None:
     assert ticket not in q.answers, "what the new disk has does not count for the old voter"
 
 
+def test_a_replica_one_fetch_behind_was_caught_up_at_that_fetch() -> None:
+    """KIP-836."""
+    q = Quorum(1, 2, 3)
+    q.elect(1)
+    q.stabilize()
+    q.isolate(3)
+    end_offset = q.describe(1).high_watermark
+    q.advance(100)
+    q.propose(1, "x")
+    q.stabilize()
+    q.nodes[1].receive(FetchRequest(3, 1, 99, 1, key(3), end_offset, 1, end_offset, 0), q.now)
+    third = next(s for s in q.describe(1).voters if s.key.id == 3)
+    assert (third.fetch_age_ns, third.caught_up_age_ns) == (0, 100 * MS)
+
+
 def test_an_observer_never_starts_an_election() -> None:
     """KIP-595."""
     q = Quorum(1, 2, 3, observers=(4,))
