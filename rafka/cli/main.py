@@ -37,6 +37,7 @@ GROUPS = (
         "bench": "rafka.cli.bench.command:bench",
         "balance": "rafka.cli.balance.command:balance",
         "quorum": "rafka.cli.quorum:quorum",
+        "feature": "rafka.cli.feature:feature",
         "unregister": "rafka.cli.unregister:unregister",
     },
     {

@@ -15,7 +15,7 @@ from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsReq
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.api.update_features_request import FeatureUpdateKey, UpdateFeaturesRequest
 from rafka.core.api.update_features_response import UpdateFeaturesResponse
-from rafka.core.metadata.features import LEVEL_MAX, METADATA_FEATURE
+from rafka.core.metadata.features import COORDINATOR_LEVELS, LEVEL_MAX, METADATA_FEATURE
 from rafka.core.record.builder import build_batch
 from rafka.net.kafka.client_session import ClientSession
 from tests.cli.process import ENVIRONMENT, ROOT, rafka, running
@@ -49,6 +49,14 @@ def sources_of(cluster):
     return {node.id: Path(f"/proc/{node.pid}/cwd").readlink() for node in cluster.nodes.nodes}
 
 
+def coordinator_levels(bootstrap):
+    """The coordinator features that are enabled."""
+    rows = json.loads(command_of(ROOT, "feature", "list", "--json", "--bootstrap", bootstrap))
+    return {
+        one["feature"]: one["level"] for one in rows if one["feature"] in COORDINATOR_LEVELS and one["level"]
+    }
+
+
 def test_a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load(released, tmp_path):
     directory = tmp_path / "cluster"
     settings = [word for pair in SETTINGS.items() for word in ("--set", "=".join(pair))]
@@ -63,11 +71,17 @@ def test_a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load(release
                 cluster.create(f"made-in-step-{step}-{node}", 1)
                 command_of(source, "health", "--wait", "40", "--bootstrap", cluster.bootstrap)
                 trial.go_on()
+                if (step, node) == (0, 2):
+                    refused = rafka("feature", "upgrade", "--bootstrap", cluster.bootstrap)
+                    assert "3 does not support this feature" in refused.stderr
+        assert coordinator_levels(cluster.bootstrap) == {}
+        command_of(ROOT, "feature", "upgrade", "--bootstrap", cluster.bootstrap)
         update = FeatureUpdateKey(feature=METADATA_FEATURE, max_version_level=LEVEL_MAX)
         with BrokerConnection(cluster.bootstrap) as wire:
             answer = wire.call(UpdateFeaturesRequest(feature_updates=[update]), UpdateFeaturesResponse)
         assert answer.error_code == 0
         trial.go_on()
+        assert coordinator_levels(cluster.bootstrap) == COORDINATOR_LEVELS
 
 
 @pytest.mark.parametrize("end", ["stop", "kill"])
@@ -81,6 +95,8 @@ def test_a_single_broker_changes_its_version_on_the_same_directory(released, tmp
             consume = ["consume", "t", "--from-beginning", "--to-end", *at]
             assert command_of(client, *consume).split() == written
             assert command_of(client, *consume, "--group", "g").split() == written[-1:]
+            if step == 1:
+                assert coordinator_levels(broker.bootstrap) == COORDINATOR_LEVELS
             getattr(broker, end)()
 
 

@@ -83,6 +83,10 @@ def test_the_first_records_are_the_levels_of_features(node) -> None:
     assert [(one.name, one.feature_level) for one in found] == [
         ("metadata.version", METADATA_VERSION),
         ("eligible.leader.replicas.version", 1),
+        ("transaction.version", 2),
+        ("group.version", 1),
+        ("share.version", 2),
+        ("streams.version", 1),
     ]
     assert len(read.voters) == 0
 

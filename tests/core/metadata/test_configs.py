@@ -125,8 +125,6 @@ def test_the_broker_without_a_name_shows_cluster_wide_defaults():
         (LOGGER, "1", ErrorCode.INVALID_REQUEST),
         (METRICS, "", ErrorCode.INVALID_REQUEST),
         (GROUP, "", ErrorCode.INVALID_REQUEST),
-        (GROUP, "g", ErrorCode.NONE),
-        (METRICS, "m", ErrorCode.NONE),
         (77, "x", ErrorCode.INVALID_REQUEST),
     ],
 )

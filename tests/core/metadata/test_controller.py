@@ -11,6 +11,7 @@ from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.config.settings import Listener
 from rafka.core.errors import ErrorCode, RafkaError
+from rafka.core.metadata.features import COORDINATOR_LEVELS
 from rafka.core.metadata.image import Endpoint
 from rafka.core.stored.feature_level_record import FeatureLevelRecord
 from rafka.core.stored.fence_broker_record import FenceBrokerRecord
@@ -23,7 +24,8 @@ from tests.core.metadata.world import DIRECTORY, NOW, World
 def test_a_fresh_log_begins_with_the_feature_level_and_the_broker():
     world = World(boot=False, broker_rack="r1")
     decision = world.controller.boot(NOW, [Listener("PLAINTEXT", "127.0.0.1", 19092)])
-    level, broker = decision.records
+    level, broker, *raised = decision.records
+    assert {one.name: one.feature_level for one in raised} == COORDINATOR_LEVELS
     assert level == FeatureLevelRecord(name="metadata.version", feature_level=25)
     assert isinstance(broker, RegisterBrokerRecord)
     assert (broker.broker_id, broker.broker_epoch, broker.fenced, broker.rack) == (1, 1, False, "r1")
@@ -84,13 +86,13 @@ def test_every_version_of_api_versions_tells_the_table(version):
         levels = {one.name: (one.min_version, one.max_version) for one in response.supported_features}
         assert levels["kraft.version"] == (0, 1), "Apache Kafka requires this range of a voter"
     if version >= 3:
-        (feature,) = response.finalized_features
-        assert (feature.name, feature.min_version_level, feature.max_version_level) == (
-            "metadata.version",
-            25,
-            25,
-        )
-        assert response.finalized_features_epoch == 1, "the offset of the last record"
+        finalized = {
+            one.name: (one.min_version_level, one.max_version_level) for one in response.finalized_features
+        }
+        assert finalized == {"metadata.version": (25, 25)} | {
+            name: (n, n) for name, n in COORDINATOR_LEVELS.items()
+        }
+        assert response.finalized_features_epoch == 5, "the offset of the last record"
 
 
 def test_produce_is_advertised_from_version_0():

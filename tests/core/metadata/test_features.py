@@ -14,11 +14,18 @@ from rafka.core.api.incremental_alter_configs_request import (
 from rafka.core.api.unregister_controller_request import UnregisterControllerRequest
 from rafka.core.api.update_features_request import FeatureUpdateKey, UpdateFeaturesRequest
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.features import ELR_FEATURE, KRAFT_FEATURE, METADATA_FEATURE
+from rafka.core.metadata.features import (
+    COORDINATOR_LEVELS,
+    ELR_FEATURE,
+    GROUP_FEATURE,
+    KRAFT_FEATURE,
+    METADATA_FEATURE,
+)
 from rafka.core.metadata.image import BROKER, RECOVERED, TOPIC
 from rafka.core.stored.config_record import ConfigRecord
 from tests.core.metadata.cluster import CONTROLLER, Cluster
 from tests.core.metadata.partitions.test_alter_partition import alter
+from tests.core.metadata.world import NOW, World
 
 UPGRADE, SAFE, UNSAFE = 1, 2, 3
 
@@ -64,7 +71,8 @@ def test_old_versions_name_every_feature_in_the_answer(version):
         (ELR_FEATURE, 2, UPGRADE, "only supports versions 0-1"),
         (ELR_FEATURE, -1, UPGRADE, "cannot be less than 0"),
         (ELR_FEATURE, 1, 9, "does not support the given upgrade type"),
-        ("share.version", 1, UPGRADE, "Local controller 9 does not support this feature."),
+        ("share.version", 3, UPGRADE, "only supports versions 0-2"),
+        ("other.version", 1, UPGRADE, "Local controller 9 does not support this feature."),
     ],
 )
 def test_one_invalid_update_fails_the_whole_request(name, level, way, why):
@@ -268,3 +276,17 @@ def test_a_controller_is_forgotten_from_the_level_on_that_can_say_so():
     assert cluster.ask(gone).error_code == 0
     assert cluster.image.controllers == {}
     assert cluster.ask(gone).error_code == ErrorCode.CONTROLLER_ID_NOT_REGISTERED
+
+
+def test_a_lone_node_raises_the_coordinator_features_unless_it_is_held_back():
+    held = World(features_auto_upgrade_enable="false")
+    assert held.image.features == {METADATA_FEATURE: 25}
+    assert not COORDINATOR_LEVELS.keys() & {one.name for one in held.controller.found().records}
+    assert update(held, (GROUP_FEATURE, 1, UPGRADE)) == (0, None)
+    held.commit(World().new_controller(held.image).boot(NOW))
+    assert held.image.features == {METADATA_FEATURE: 25} | COORDINATOR_LEVELS
+
+
+def test_a_sole_voter_raises_nothing_while_another_node_is_registered():
+    assert Cluster([1]).controller.upgrade().records == []
+    assert len(Cluster([]).controller.upgrade().records) == len(COORDINATOR_LEVELS)
