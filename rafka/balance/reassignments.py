@@ -144,7 +144,7 @@ def absent(present: Collection[int]) -> Steps[list[PlanBroker]]:
 
 
 def unfit(metadata: MetadataResponse) -> Steps[list[int]]:
-    """Return the brokers that cannot host transaction and share group state: Rafka's, in a mixed cluster.
+    """Return the brokers that cannot host transaction and share group state: those of Rafka's first release.
 
     Their replicas would never join the ISR, so a move to them would never complete.
     """

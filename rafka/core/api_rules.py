@@ -20,6 +20,8 @@ class Family(Enum):
     PARTITION = auto()
     GROUP = auto()
     ALL_GROUPS = auto()
+    TRANSACTION = auto()
+    ALL_TRANSACTIONS = auto()
     CONTROLLER = auto()
     QUORUM_ADMIN = auto()
     RAFT = auto()
@@ -72,6 +74,15 @@ _TABLE: Final = {
     Family.ALL_GROUPS: {
         "ListGroups": CONCURRENT,
     },
+    Family.TRANSACTION: {
+        "AddPartitionsToTxn": CONCURRENT,
+        "AddOffsetsToTxn": EXCLUSIVE,
+        "EndTxn": EXCLUSIVE,
+        "DescribeTransactions": CONCURRENT,
+    },
+    Family.ALL_TRANSACTIONS: {
+        "ListTransactions": CONCURRENT,
+    },
     Family.CONTROLLER: {
         "Metadata": EXCLUSIVE | DISCOVERY,
         "FindCoordinator": EXCLUSIVE | DISCOVERY,
@@ -94,7 +105,6 @@ _TABLE: Final = {
         "UpdateFeatures": EXCLUSIVE | FORWARDED | ONE_ERROR,
         "DescribeCluster": CONCURRENT,
         "UnregisterBroker": EXCLUSIVE | FORWARDED | ONE_ERROR,
-        "ListTransactions": CONCURRENT,
         "ListConfigResources": CONCURRENT,
         "DescribeTopicPartitions": CONCURRENT,
         "UnregisterController": EXCLUSIVE | FORWARDED | ONE_ERROR,

@@ -7,6 +7,7 @@ and a new group does not wait three seconds for more members.
 Sources: `SocketServerConfigs`, `ServerLogConfigs`, `CleanerConfig` and `GroupCoordinatorConfig` of Kafka 4.4.
 """
 
+from rafka.core.config.coordinators import COORDINATOR_ROWS
 from rafka.core.config.cordoned import CORDONED
 from rafka.core.config.group_protocols import GROUP_PROTOCOL_SETTINGS
 from rafka.core.config.quorum import ROWS, address_of
@@ -401,6 +402,7 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "Whether a new cluster and a lone node enable transactions and the new kinds of group. Rafka's own.",
     ),
     *GROUP_PROTOCOL_SETTINGS.values(),
+    *COORDINATOR_ROWS,
     *ROWS,
 )
 """Broker settings by name, topic defaults first."""

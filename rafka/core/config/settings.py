@@ -155,6 +155,10 @@ class Settings:
             **fields,
         )
 
+    def number(self, name: str) -> int:
+        """Return a numeric setting that has no field, by Kafka's name; 0 if it is unset."""
+        return cast("int", _typed(name, self.given) or 0)
+
     def layers(self) -> Layers:
         """Return the settings as the static layer, with empty dynamic layers."""
         return Layers({}, {}, self.given)

@@ -64,7 +64,7 @@ _REFUSED = {
     "offsets are stored uncompressed": """
     offsets.topic.compression.codec=0
     """,
-    "this broker has no transactions": """
+    "this broker has no two-phase commit": """
     transaction.two.phase.commit.enable=false
     """,
 }
@@ -76,21 +76,17 @@ _HARMLESS = {
     share.coordinator.threads group.consumer.assignor.offload.enable group.share.assignor.offload.enable
     group.streams.assignor.offload.enable
     """,
-    "this broker has no transactions": """
+    "the transaction coordinator holds a request until the previous transaction has ended": """
     add.partitions.to.txn.retry.backoff.max.ms add.partitions.to.txn.retry.backoff.ms
-    transaction.abort.timed.out.transaction.cleanup.interval.ms transaction.max.timeout.ms
-    transaction.partition.verification.enable transaction.remove.expired.transaction.cleanup.interval.ms
-    transaction.state.log.load.buffer.size transaction.state.log.min.isr
-    transaction.state.log.num.partitions transaction.state.log.replication.factor
-    transaction.state.log.segment.bytes transactional.id.expiration.ms
+    """,
+    "partitions always verify transactions": """
+    transaction.partition.verification.enable
     """,
     "this broker has no share groups": """
     group.share.dlq.manager.class.name group.share.persister.class.name share.coordinator.append.linger.ms
     share.coordinator.cached.buffer.max.bytes share.coordinator.cold.partition.snapshot.interval.ms
     share.coordinator.load.buffer.size share.coordinator.snapshot.update.records.per.snapshot
-    share.coordinator.state.topic.compression.codec share.coordinator.state.topic.min.isr
-    share.coordinator.state.topic.num.partitions share.coordinator.state.topic.prune.interval.ms
-    share.coordinator.state.topic.replication.factor share.coordinator.state.topic.segment.bytes
+    share.coordinator.state.topic.compression.codec share.coordinator.state.topic.prune.interval.ms
     share.coordinator.write.timeout.ms share.fetch.purgatory.purge.interval.requests
     """,
     "the metadata log and its connections are not tunable here": """
@@ -120,7 +116,7 @@ _HARMLESS = {
     log.flush.start.offset.checkpoint.interval.ms log.initial.task.delay.ms
     offsets.load.buffer.size producer.id.expiration.check.interval.ms
     producer.purgatory.purge.interval.requests queued.max.requests socket.listen.backlog.size
-    socket.receive.buffer.bytes socket.send.buffer.bytes
+    socket.receive.buffer.bytes socket.send.buffer.bytes transaction.state.log.load.buffer.size
     """,
 }
 

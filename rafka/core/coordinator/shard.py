@@ -30,6 +30,8 @@ from rafka.core.types import MonoNs, Now, Offset
 
 ShardRecord = tuple[bytes, bytes | None]
 """A record's key, and its value or None for a tombstone."""
+ShardParts = Mapping[int, object] | list[tuple[int, object]]
+"""Request bodies by partition index; as pairs if a partition may get several."""
 
 
 class ShardCaller(Protocol):
@@ -128,7 +130,7 @@ class Coordinator(Protocol[S_co]):
     def new_shard(self, partition: ShardPartition, /) -> S_co:
         """Create an empty shard."""
 
-    def split(self, event: Requested, partition_count: int) -> Mapping[int, object]:
+    def split(self, event: Requested, partition_count: int) -> ShardParts:
         """Return the request body for each partition that a request concerns."""
 
     def merge(self, request: object, responses: Sequence[object]) -> object:

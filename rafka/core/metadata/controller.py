@@ -77,7 +77,6 @@ _HANDLERS: Final[dict[str, Callable[[Any, ControllerContext], ControllerResult] 
     "AlterPartition": ("partitions.alter_partition", "alter_partition"),
     "UpdateFeatures": ("update_features", "update_features"),
     "UnregisterBroker": ("nodes.brokers", "unregister_broker"),
-    "ListTransactions": ("listings.transactions", "list_transactions"),
     "AllocateProducerIds": ("producer_id_blocks", "allocate_producer_ids"),
     "ControllerRegistration": ("nodes.controllers", "register_controller"),
     "AssignReplicasToDirs": ("nodes.assign_directories", "assign_replicas_to_dirs"),

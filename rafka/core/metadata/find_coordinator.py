@@ -1,12 +1,12 @@
-"""FindCoordinator: a group's coordinator is the leader of its partition of `__consumer_offsets`.
+"""FindCoordinator: the coordinator of a key is the leader of its partition of an internal topic.
 
-The first request creates that topic and is answered once it exists. Requests for transaction and share
-coordinators are refused, except that transactions are routed by `__transaction_state` if other brokers of the
-cluster have created it.
+The first request creates that topic and is answered once it exists. The topics for transactions and share groups are
+created only if their feature is on.
 
 Source: `KafkaApis.getCoordinator` of Kafka 4.4.
 """
 
+import re
 from typing import Final
 
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
@@ -16,19 +16,21 @@ from rafka.core.message import Message
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import TopicImage
 from rafka.core.metadata.nodes.describe_cluster import AdvertisedNode, address_of
-from rafka.core.metadata.topics.auto_creation import plan_automatic
-from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, TRANSACTION_STATE
+from rafka.core.metadata.topics.auto_creation import has_coordinator, plan_automatic
+from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE
 
-TRANSACTION: Final = 1
-"""The key type of a transactional id."""
+_TOPICS: Final = {0: CONSUMER_OFFSETS, 1: TRANSACTION_STATE, 2: SHARE_GROUP_STATE}
+"""By key type."""
+_SHARE_KEY: Final = r"(?s).+:[\w-]{22}:\d{1,10}"
+"""Group id, topic id and partition."""
 
 
 def find_coordinator(request: FindCoordinatorRequest, context: ControllerContext) -> ControllerResult:
     """Answer a FindCoordinator: one key up to version 3, then any number."""
     records: list[Message] = []
-    offsets = _offsets_topic(request, context, records)
+    topic = _internal_topic(request, context, records)
     keys = request.coordinator_keys if context.version >= 4 else [request.key]
-    found = [_coordinator(key, offsets, context) for key in keys]
+    found = [_coordinator(key, topic, context) for key in keys]
     if context.version >= 4:
         return ControllerResult(FindCoordinatorResponse(coordinators=found), records)
     only = found[0]
@@ -44,46 +46,43 @@ def find_coordinator(request: FindCoordinatorRequest, context: ControllerContext
     )
 
 
-def _offsets_topic(
+def _internal_topic(
     request: FindCoordinatorRequest, context: ControllerContext, records: list[Message]
 ) -> TopicImage | Refusal:
     """Return the coordinators' topic, and plan its creation if it is missing."""
-    transactions = context.image.topic(TRANSACTION_STATE) if request.key_type == TRANSACTION else None
-    if transactions is not None:
-        return transactions
-    refusal = _refusal_of_type(request.key_type, context.version)
-    if refusal is not None:
-        return refusal
-    topic = context.image.topic(CONSUMER_OFFSETS)
+    name = _TOPICS.get(request.key_type)
+    if name is None or (name == SHARE_GROUP_STATE and context.version < 6):
+        return Refusal(ErrorCode.INVALID_REQUEST, f"There is no coordinator of type {request.key_type}.")
+    topic = context.image.topic(name)
     if topic is not None:
         return topic
-    plan = plan_automatic(CONSUMER_OFFSETS, context)
+    if name != CONSUMER_OFFSETS and not has_coordinator(name, context.image):
+        return _turned_off(name)
+    plan = plan_automatic(name, context)
     if isinstance(plan, Refusal):
         return Refusal(ErrorCode.COORDINATOR_NOT_AVAILABLE, plan.message)
     records += plan.records()
     return plan.topic
 
 
-def _refusal_of_type(key_type: int, version: int) -> Refusal | None:
-    """Groups are type 0, transactions 1, share groups 2."""
-    match key_type:
-        case 0:
-            return None
-        case 1:
-            # The only code that stops every client: librdkafka retries any other for ever.
-            return Refusal(
-                ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, "This broker has no transactions."
-            )
-        case 2 if version >= 6:
-            return Refusal(ErrorCode.UNSUPPORTED_VERSION, "This broker has no share groups.")
-        case _:
-            return Refusal(ErrorCode.INVALID_REQUEST, f"There is no coordinator of type {key_type}.")
+def _turned_off(name: str) -> Refusal:
+    if name == SHARE_GROUP_STATE:
+        return Refusal(
+            ErrorCode.UNSUPPORTED_VERSION, "Share groups are off: upgrade the feature share.version."
+        )
+    # The only code that stops every client: librdkafka retries any other for ever.
+    code = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+    return Refusal(code, "Transactions are off: upgrade the feature transaction.version.")
 
 
-def _coordinator(key: str, offsets: TopicImage | Refusal, context: ControllerContext) -> Coordinator:
-    if isinstance(offsets, Refusal):
-        return _no_coordinator(key, offsets)
-    leader = _leader_of(key, offsets, context)
+def _coordinator(key: str, topic: TopicImage | Refusal, context: ControllerContext) -> Coordinator:
+    if isinstance(topic, Refusal):
+        return _no_coordinator(key, topic)
+    if topic.name == SHARE_GROUP_STATE and not re.fullmatch(_SHARE_KEY, key):
+        return _no_coordinator(
+            key, Refusal(ErrorCode.INVALID_REQUEST, "The key is not groupId:topicId:partition.")
+        )
+    leader = _leader_of(key, topic, context)
     if leader is None:
         return _no_coordinator(
             key, Refusal(ErrorCode.COORDINATOR_NOT_AVAILABLE, "The coordinator has no leader.")
@@ -93,10 +92,10 @@ def _coordinator(key: str, offsets: TopicImage | Refusal, context: ControllerCon
     )
 
 
-def _leader_of(key: str, offsets: TopicImage, context: ControllerContext) -> AdvertisedNode | None:
-    if not offsets.partitions:
+def _leader_of(key: str, topic: TopicImage, context: ControllerContext) -> AdvertisedNode | None:
+    if not topic.partitions:
         return None
-    partition = offsets.partitions[context.group_partition(key, len(offsets.partitions))]
+    partition = topic.partitions[context.group_partition(key, len(topic.partitions))]
     return address_of(partition.leader, context)
 
 

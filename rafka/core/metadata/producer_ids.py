@@ -105,5 +105,5 @@ def _refusal(request: InitProducerIdRequest) -> ErrorCode:
     if request.transactional_id == "" or (request.producer_id == -1) != (request.producer_epoch == -1):
         return ErrorCode.INVALID_REQUEST
     if request.transactional_id is not None:
-        return ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED  # this broker has no transactions
+        return ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED  # transactions are off
     return ErrorCode.NONE

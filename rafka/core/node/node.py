@@ -54,6 +54,7 @@ from rafka.core.node.requests.leader_hints import LeaderHints
 from rafka.core.node.requests.partition_queries import PartitionQueries
 from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.requests.quorum import QuorumHandler
+from rafka.core.node.requests.transactions import TransactionRoutes
 from rafka.core.node.router import CheckChain, RequestHandler, Router
 from rafka.core.node.shutdown import Shutdown
 from rafka.core.node.startup import Stage, Startup
@@ -154,17 +155,23 @@ class Node:
     def _add_routes(self) -> None:
         """Name the handler of each family of requests, and the checks before them."""
         quorum = QuorumHandler(self.quorum, self.member)
+        transactions = TransactionRoutes(self.coordinators, self.settings)
         handlers: dict[Family, RequestHandler] = {
             Family.PRODUCE: self.produces.handle,
             Family.FETCH: self.fetches.handle,
             Family.PARTITION: self.queries.handle,
             Family.GROUP: self.groups.handle,
             Family.ALL_GROUPS: self.groups.broadcast,
+            Family.TRANSACTION: transactions.handle,
+            Family.ALL_TRANSACTIONS: transactions.broadcast,
             Family.CONTROLLER: self.control.handle,
             Family.QUORUM_ADMIN: quorum.handle_admin,
         }
         rules = list(RULES.values())
-        chain: CheckChain = [(quorum.take_metadata_fetch, lambda rule: rule.family is Family.FETCH)]
+        chain: CheckChain = [
+            (quorum.take_metadata_fetch, lambda rule: rule.family is Family.FETCH),
+            (transactions.take_init, lambda rule: rule.api.name == "InitProducerId"),
+        ]
         if self.member is not None:
             from rafka.core.node.cluster.request_checks import ClusterChecks
 
@@ -243,7 +250,7 @@ class Node:
 
     def _serve_local(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
         """Pass this broker's own request to its handler, unless the node is starting or stopping."""
-        if self.router.is_holding or self.shutdown.has_begun:
+        if self.router.is_holding or self.shutdown.has_begun or request.api_key not in self.router.routes:
             return False
         _, handler = self.router.routes[request.api_key]
         handler(request, client, now)

@@ -210,14 +210,31 @@ def test_the_first_group_makes_the_offsets_topic(version):
         (7, ErrorCode.INVALID_REQUEST),
     ],
 )
-def test_other_coordinators_are_refused(key_type, code):
+def test_coordinators_whose_features_are_off_are_refused(key_type, code):
     world = World()
+    del world.image.features["transaction.version"], world.image.features["share.version"]
     response = world.ask(FindCoordinatorRequest(key_type=key_type, coordinator_keys=["a", "b"]))
     assert [(c.key, c.error_code, c.node_id) for c in response.coordinators] == [
         ("a", code, -1),
         ("b", code, -1),
     ]
     assert world.image.topics == {}
+
+
+@pytest.mark.parametrize(
+    ("key_type", "key", "name"),
+    [(1, "a", "__transaction_state"), (2, f"a:b:{'A' * 22}:0", "__share_group_state")],
+)
+def test_the_first_lookup_creates_the_topic_of_a_coordinator(key_type, key, name):
+    world = World()
+    (found,) = world.ask(FindCoordinatorRequest(key_type=key_type, coordinator_keys=[key])).coordinators
+    assert (found.error_code, found.node_id) == (0, 1)
+    assert [one.replicas for one in world.image.topic(name).partitions] == [(1,)] * 50
+
+
+def test_a_malformed_share_key_is_refused():
+    (found,) = World().ask(FindCoordinatorRequest(key_type=2, coordinator_keys=["a"])).coordinators
+    assert found.error_code == ErrorCode.INVALID_REQUEST
 
 
 def test_transactions_are_coordinated_by_the_brokers_that_have_them():

@@ -12,7 +12,7 @@ fenced, however briefly: that indicates a wider failure, and the rest could not 
 a rack are not replaced while all of them (at least two) are fenced: racks usually return, and partitions
 would be left with two replicas in another rack. Unregistering those brokers overrides this rule.
 
-Internal topics that Rafka does not replicate are skipped, since their moves would never complete.
+Internal topics that some broker does not replicate are skipped, since their moves might never complete.
 
 A broker that returns keeps the replicas that have not moved and deletes the rest. Kafka has no such feature;
 compare Cruise Control's self-healing and Redpanda's continuous balancing.
@@ -25,7 +25,7 @@ from typing import Final
 from rafka.core.metadata.draft import Draft
 from rafka.core.metadata.image import NO_LEADER, BrokerImage
 from rafka.core.metadata.partitions.reassignments import move
-from rafka.core.metadata.topics.names import OTHER_INTERNAL
+from rafka.core.metadata.topics.auto_creation import all_brokers_can_host
 
 INCOMING: Final = 5
 """How many new replicas a broker copies at a time."""
@@ -46,7 +46,7 @@ def heal(draft: Draft, away: Collection[int]) -> bool:
     for topic, partition in draft.partitions():
         lasting = [one for one in partition.replicas if one not in partition.removing_replicas]
         gone = [one for one in lasting if one in away or one not in brokers]
-        if not gone or partition.leader == NO_LEADER or topic.name in OTHER_INTERNAL:
+        if not gone or partition.leader == NO_LEADER or not all_brokers_can_host(topic.name, draft.image):
             continue
         target = places.instead(lasting, gone)
         is_more = is_more or target is None
@@ -79,7 +79,7 @@ class _ReplacementTargets:
         self._incoming: Counter[int] = Counter()
         for topic, partition in draft.partitions():
             self._held.update(partition.replicas)
-            if partition.adding_replicas and topic.name not in OTHER_INTERNAL:
+            if partition.adding_replicas and all_brokers_can_host(topic.name, image):
                 self._incoming.update(partition.adding_replicas)
 
     def is_wide_outage(self) -> bool:

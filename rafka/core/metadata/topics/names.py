@@ -14,7 +14,7 @@ CLUSTER_METADATA: Final = "__cluster_metadata"
 TRANSACTION_STATE: Final = "__transaction_state"
 SHARE_GROUP_STATE: Final = "__share_group_state"
 OTHER_INTERNAL: Final = (TRANSACTION_STATE, SHARE_GROUP_STATE)
-"""Internal topics of coordinators that this broker does not have."""
+"""The internal topics of the coordinators that depend on a feature. Not every broker can host them."""
 LENGTH_MAX: Final = 249
 _LEGAL: Final = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-")
 

@@ -17,7 +17,7 @@ committed and rolls them back on failure.
 """
 
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Generic, TypeVar
 
 import attrs
@@ -214,16 +214,16 @@ class CoordinatorRuntime(Generic[S]):
         if topic is None or not topic.partitions:
             self._refuse(event, ErrorCode.COORDINATOR_NOT_AVAILABLE)
             return
-        bodies = self.coordinator.split(event, len(topic.partitions))
+        parts = self.coordinator.split(event, len(topic.partitions))
+        bodies = parts if isinstance(parts, list) else list(parts.items())
         if len(bodies) == 1:
-            (index,) = bodies
-            self._dispatch(index, event, client, now)
+            self._dispatch(bodies[0][0], event, client, now)
         else:
             self._fan_out(event, bodies, client, now)
 
     def broadcast(self, event: Requested, client: ClientIdentity, now: Now) -> None:
         """Pass a request to every local shard. A loading one contributes an error, so the client retries."""
-        self._fan_out(event, dict.fromkeys([*self.shards, *self._loading], event.body), client, now)
+        self._fan_out(event, [(index, event.body) for index in (*self.shards, *self._loading)], client, now)
 
     def tick(self, index: int, now: Now) -> None:
         """Run a shard's timers, or retry its load."""
@@ -255,9 +255,10 @@ class CoordinatorRuntime(Generic[S]):
             self._calls[self.brokers.send(self, call.node_id, call.request)] = index, shard, call
 
     def _fan_out(
-        self, event: Requested, bodies: Mapping[int, object], client: ClientIdentity, now: Now
+        self, event: Requested, bodies: list[tuple[int, object]], client: ClientIdentity, now: Now
     ) -> None:
-        for index, part in zip(bodies, self._replies.split(event, list(bodies.values())), strict=True):
+        parts = self._replies.split(event, [body for _, body in bodies])
+        for (index, _), part in zip(bodies, parts, strict=True):
             self._dispatch(index, part, client, now)
 
     def _dispatch(self, index: int, event: Requested, client: ClientIdentity, now: Now) -> None:

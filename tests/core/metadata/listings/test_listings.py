@@ -10,7 +10,6 @@ from rafka.core.api.describe_user_scram_credentials_request import (
     DescribeUserScramCredentialsRequest,
     UserName,
 )
-from rafka.core.api.list_transactions_request import ListTransactionsRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.listings.quotas import ANY, DEFAULT, EXACT
 from rafka.core.stored.client_quota_record import ClientQuotaRecord, EntityData
@@ -83,9 +82,3 @@ def test_scram_users_are_those_written_by_apache_kafka():
         ("a", ErrorCode.DUPLICATE_RESOURCE, []),
         ("b", ErrorCode.RESOURCE_NOT_FOUND, []),
     ]
-
-
-def test_the_transaction_list_is_empty_and_names_unknown_states():
-    answer = World().ask(ListTransactionsRequest(state_filters=["Ongoing", "x", "x", "ongoing", "Dead"]))
-    assert (answer.error_code, answer.transaction_states) == (0, [])
-    assert answer.unknown_state_filters == ["x", "ongoing"]

@@ -181,8 +181,9 @@ def test_without_a_delay_the_controller_still_has_a_rest():
 
 
 def test_unreplicated_internal_topics_do_not_block_replacement():
-    """Apache Kafka's internal topics never get in sync here, and would use up the limit of incoming replicas."""
+    """Transaction state never gets in sync on an older broker, and would use up the limit of incoming replicas."""
     cluster = begun()
+    del cluster.image.brokers[4].features["transaction.version"]
     cluster.topic("__transaction_state", *[[1, 2, 3]] * 9)
     cluster.topic("t", [1, 2, 3])
     request = ReassignableTopic(

@@ -92,6 +92,7 @@ def test_a_missing_topic_is_unknown_when_either_side_forbids_it(enabled, allowed
 
 def test_a_topic_that_cannot_be_does_not_appear():
     world = world_of(a_b=1)
+    del world.image.features["transaction.version"]
     response = world.ask(named("a.b", "a b", "ok", "__cluster_metadata", "__transaction_state"))
     assert [(t.name, t.error_code, t.is_internal) for t in response.topics] == [
         ("a.b", ErrorCode.INVALID_TOPIC_EXCEPTION, False),

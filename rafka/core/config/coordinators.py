@@ -1,0 +1,74 @@
+"""The broker settings of the transaction coordinator, and of its and the share coordinator's internal topic.
+
+Sources: `TransactionLogConfig`, `TransactionStateManagerConfig` and `ShareCoordinatorConfig` of Kafka 4.4.
+"""
+
+from typing import Final
+
+from rafka.core.config.setting import ConfigType, Setting
+
+STATE_TOPIC_PREFIXES: Final = {
+    "__transaction_state": "transaction.state.log",
+    "__share_group_state": "share.coordinator.state.topic",
+}
+"""The start of the names of each internal topic's settings."""
+
+
+def _state_topic(topic: str, prefix: str) -> tuple[Setting, ...]:
+    return (
+        Setting(f"{prefix}.num.partitions", ConfigType.INT, "50", f"The partitions of {topic}.", low=1),
+        Setting(
+            f"{prefix}.replication.factor",
+            ConfigType.SHORT,
+            None,
+            f"The replicas of {topic}. Unset: offsets.topic.replication.factor.",
+            low=1,
+        ),
+        Setting(
+            f"{prefix}.min.isr",
+            ConfigType.INT,
+            "2",
+            f"min.insync.replicas of {topic}, at most its replicas.",
+            low=1,
+        ),
+        Setting(
+            f"{prefix}.segment.bytes",
+            ConfigType.INT,
+            "104857600",
+            f"The segment size of {topic}, at least 1 MiB.",
+            low=1,
+        ),
+    )
+
+
+COORDINATOR_ROWS: Final = (
+    Setting(
+        "transaction.max.timeout.ms",
+        ConfigType.INT,
+        "900000",
+        "The longest transaction.timeout.ms that a producer may ask for.",
+        low=1,
+    ),
+    Setting(
+        "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+        ConfigType.INT,
+        "10000",
+        "How often the coordinator aborts the transactions that have timed out.",
+        low=1,
+    ),
+    Setting(
+        "transactional.id.expiration.ms",
+        ConfigType.INT,
+        "604800000",
+        "How long the coordinator keeps a transactional id without a transaction.",
+        low=1,
+    ),
+    Setting(
+        "transaction.remove.expired.transaction.cleanup.interval.ms",
+        ConfigType.INT,
+        "3600000",
+        "How often the coordinator removes expired transactional ids.",
+        low=1,
+    ),
+    *(row for topic, prefix in STATE_TOPIC_PREFIXES.items() for row in _state_topic(topic, prefix)),
+)

@@ -1,0 +1,82 @@
+"""DescribeTransactions and ListTransactions (KIP-664, KIP-994, KIP-1152)."""
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from rafka.core.api import describe_transactions_response as described
+from rafka.core.api import list_transactions_response as listed
+from rafka.core.api.list_transactions_request import ListTransactionsRequest
+from rafka.core.coordinator.transaction.metadata import (
+    TransactionMetadata,
+    TransactionStatus,
+    indexes_by_topic,
+)
+from rafka.core.errors import ErrorCode
+
+_NAMES: Final = [status.name.title().replace("_", "") for status in TransactionStatus]
+
+
+def describe_transactions(
+    ids: Sequence[str],
+    states: Mapping[str, TransactionMetadata],
+    absent: ErrorCode = ErrorCode.TRANSACTIONAL_ID_NOT_FOUND,
+) -> described.DescribeTransactionsResponse:
+    """Describe transactional ids, each once. absent: the error for one without a state."""
+    return described.DescribeTransactionsResponse(
+        transaction_states=[_describe(one, states.get(one), absent) for one in dict.fromkeys(ids)]
+    )
+
+
+def _describe(
+    transactional_id: str, state: TransactionMetadata | None, absent: ErrorCode
+) -> described.TransactionState:
+    if state is None:
+        code = absent if transactional_id else ErrorCode.INVALID_REQUEST
+        return described.TransactionState(transactional_id=transactional_id, error_code=code)
+    return described.TransactionState(
+        transactional_id=transactional_id,
+        transaction_state=_NAMES[state.status],
+        transaction_timeout_ms=state.timeout_ms,
+        transaction_start_time_ms=state.started_ms,
+        producer_id=state.producer_id,
+        producer_epoch=state.epoch,
+        topics=[
+            described.TopicData(topic=topic, partitions=indexes)
+            for topic, indexes in indexes_by_topic(state.partitions).items()
+        ],
+    )
+
+
+def list_transactions(
+    request: ListTransactionsRequest, states: Mapping[str, TransactionMetadata], now_ms: int
+) -> listed.ListTransactionsResponse:
+    """List the ids of one shard that pass the duration filter. `merge_listings` applies the others, once."""
+    return listed.ListTransactionsResponse(
+        transaction_states=[
+            listed.TransactionState(
+                transactional_id=transactional_id,
+                producer_id=state.producer_id,
+                transaction_state=_NAMES[state.status],
+            )
+            for transactional_id, state in states.items()
+            if request.duration_filter < 0 or now_ms - state.started_ms > request.duration_filter
+        ]
+    )
+
+
+def merge_listings(
+    request: ListTransactionsRequest, parts: Sequence[listed.ListTransactionsResponse]
+) -> listed.ListTransactionsResponse:
+    """Join and filter the listings of a broker's shards."""
+    for part in parts:
+        if part.error_code:
+            return part
+    names, producers = dict.fromkeys(request.state_filters), set(request.producer_id_filters)
+    found = [
+        one
+        for part in parts
+        for one in part.transaction_states
+        if (not names or one.transaction_state in names) and (not producers or one.producer_id in producers)
+    ]
+    unknown = [name for name in names if name not in _NAMES]
+    return listed.ListTransactionsResponse(unknown_state_filters=unknown, transaction_states=found)

@@ -1,0 +1,107 @@
+"""Writes the markers of one prepared transaction: a WriteTxnMarkers to each leader, repeated until all succeed.
+
+Source: Kafka's `TransactionMarkerChannelManager` and `TransactionMarkerRequestCompletionHandler`.
+"""
+
+from typing import Final
+
+from rafka.core.api.write_txn_markers_request import (
+    WritableTxnMarker,
+    WritableTxnMarkerTopic,
+    WriteTxnMarkersRequest,
+)
+from rafka.core.api.write_txn_markers_response import WriteTxnMarkersResponse
+from rafka.core.coordinator.transaction.metadata import (
+    BUMPING_VERSION,
+    TransactionMetadata,
+    TransactionStatus,
+    TxnPartition,
+    indexes_by_topic,
+)
+from rafka.core.errors import ErrorCode
+from rafka.core.message import Message
+from rafka.core.metadata.image import NO_LEADER, Image
+from rafka.core.types import MonoNs, Now
+
+BACKOFF_NS: Final = 10_000_000
+BACKOFF_NS_MAX: Final = 1_000_000_000
+_FINAL_CODES: Final = (ErrorCode.NONE, ErrorCode.INVALID_PRODUCER_EPOCH)
+"""A partition that has seen a later epoch of the producer will never take the marker."""
+
+
+def partition_leader(image: Image, partition: TxnPartition) -> int | None:
+    """Return a partition's leader or NO_LEADER; None if there is no such partition."""
+    topic, index = image.topic(partition[0]), partition[1]
+    return (
+        topic.partitions[index].leader if topic is not None and 0 <= index < len(topic.partitions) else None
+    )
+
+
+class PendingMarkers:
+    """The markers that a transaction still lacks.
+
+    missing: for each partition, the broker whose response is awaited, or NO_LEADER. retry_at: the end of a backoff.
+    """
+
+    __slots__ = ("_backoff_ns", "missing", "retry_at", "state", "transactional_id")
+
+    def __init__(self, transactional_id: str, state: TransactionMetadata) -> None:
+        self.transactional_id = transactional_id
+        self.state = state
+        self.missing: dict[TxnPartition, int] = dict.fromkeys(state.partitions, NO_LEADER)
+        self.retry_at: MonoNs | None = None
+        self._backoff_ns = BACKOFF_NS
+
+    def due_requests(
+        self, image: Image, coordinator_epoch: int, now: Now
+    ) -> dict[int, WriteTxnMarkersRequest]:
+        """Return the requests to send now, by broker. Partitions without a leader wait for a change of metadata."""
+        if self.retry_at is not None and now.mono < self.retry_at:
+            return {}
+        self.retry_at = None
+        # Without an epoch bump, a marker that is still on its way could end the next transaction.
+        may_overtake = self.state.version >= BUMPING_VERSION
+        by_leader: dict[int, list[TxnPartition]] = {}
+        for partition, asked in list(self.missing.items()):
+            leader = partition_leader(image, partition)
+            if leader is None:
+                del self.missing[partition]  # its topic was deleted
+            elif leader not in (NO_LEADER, asked) and (asked == NO_LEADER or may_overtake):
+                self.missing[partition] = leader
+                by_leader.setdefault(leader, []).append(partition)
+        return {leader: self._request(own, coordinator_epoch) for leader, own in by_leader.items()}
+
+    def answered(
+        self, node_id: int, request: WriteTxnMarkersRequest, response: Message | None, now: Now
+    ) -> None:
+        """Take a broker's response, or None for a failure."""
+        for result in response.markers if isinstance(response, WriteTxnMarkersResponse) else ():
+            for topic in result.topics:
+                for one in topic.partitions:
+                    if one.error_code in _FINAL_CODES:
+                        self.missing.pop((topic.name, one.partition_index), None)
+        for asked in request.markers[0].topics:
+            for index in asked.partition_indexes:
+                if self.missing.get((asked.name, index)) == node_id:
+                    self.missing[asked.name, index] = NO_LEADER
+                    self._back_off(now)
+
+    def _back_off(self, now: Now) -> None:
+        if self.retry_at is None:
+            self.retry_at = MonoNs(now.mono + self._backoff_ns)
+            self._backoff_ns = min(2 * self._backoff_ns, BACKOFF_NS_MAX)
+
+    def _request(self, partitions: list[TxnPartition], coordinator_epoch: int) -> WriteTxnMarkersRequest:
+        state = self.state
+        marker = WritableTxnMarker(
+            producer_id=state.producer_id,
+            producer_epoch=state.epoch,
+            transaction_result=state.status is TransactionStatus.PREPARE_COMMIT,
+            topics=[
+                WritableTxnMarkerTopic(name=topic, partition_indexes=indexes)
+                for topic, indexes in indexes_by_topic(partitions).items()
+            ],
+            coordinator_epoch=coordinator_epoch,
+            transaction_version=state.version,
+        )
+        return WriteTxnMarkersRequest(markers=[marker])

@@ -1,0 +1,135 @@
+"""The state of one transactional id, and its record in __transaction_state in the bytes that Kafka 4.4 writes.
+
+    key    int16 type 0, then TransactionLogKey
+    value  int16 version, then TransactionLogValue; a tombstone removes the id
+
+Every record holds the whole state. Sources: Kafka's `TransactionMetadata` and `TransactionLog`.
+"""
+
+from collections.abc import Iterable
+from enum import IntEnum
+from typing import Final, NamedTuple
+
+from rafka.core.coordinator.shard import ShardRecord
+from rafka.core.errors import RemoteProtocolError
+from rafka.core.message import decode, encode
+from rafka.core.stored.transaction_log_key import TransactionLogKey
+from rafka.core.stored.transaction_log_value import PartitionsSchema, TransactionLogValue
+
+LAST_EPOCH: Final = 32766
+"""The last epoch that a producer gets. The one above is kept for the markers that fence it."""
+BUMPING_VERSION: Final = 2
+"""From this transaction.version on, the end of every transaction bumps the epoch (KIP-890)."""
+_KEY_TYPE: Final = b"\0\0"
+
+TxnPartition = tuple[str, int]
+"""A topic's name and a partition's index."""
+
+
+class TransactionStatus(IntEnum):
+    """Kafka's states by their stored numbers. The last two are never stored, but are valid in filters."""
+
+    EMPTY = 0
+    ONGOING = 1
+    PREPARE_COMMIT = 2
+    PREPARE_ABORT = 3
+    COMPLETE_COMMIT = 4
+    COMPLETE_ABORT = 5
+    DEAD = 6
+    PREPARE_EPOCH_FENCE = 7
+
+
+PREPARED: Final = (TransactionStatus.PREPARE_COMMIT, TransactionStatus.PREPARE_ABORT)
+"""The outcome is decided, and markers are being written."""
+COMPLETED: Final = (TransactionStatus.COMPLETE_COMMIT, TransactionStatus.COMPLETE_ABORT)
+
+
+class TransactionMetadata(NamedTuple):
+    """The producer and the latest transaction of a transactional id. -1 stands for none.
+
+    version: the protocol of the transaction, 0 or 2. previous_id, previous_epoch: identify the retry of a request that
+    changed the producer id or the epoch. next_id: replaces an exhausted producer id when the transaction completes.
+    """
+
+    producer_id: int
+    epoch: int
+    timeout_ms: int
+    updated_ms: int
+    status: TransactionStatus = TransactionStatus.EMPTY
+    partitions: tuple[TxnPartition, ...] = ()
+    started_ms: int = -1
+    version: int = 0
+    previous_id: int = -1
+    previous_epoch: int = -1
+    next_id: int = -1
+
+
+def indexes_by_topic(partitions: Iterable[TxnPartition]) -> dict[str, list[int]]:
+    """Group partitions as messages list them."""
+    topics: dict[str, list[int]] = {}
+    for topic, index in partitions:
+        topics.setdefault(topic, []).append(index)
+    return topics
+
+
+def transaction_record(transactional_id: str, state: TransactionMetadata | None, level: int) -> ShardRecord:
+    """Return the record of a state, or the tombstone for None. level: the cluster's transaction.version."""
+    key = _KEY_TYPE + encode(TransactionLogKey(transactional_id=transactional_id), 0)
+    if state is None:
+        return key, None
+    topics = [
+        PartitionsSchema(topic=topic, partition_ids=indexes)
+        for topic, indexes in indexes_by_topic(state.partitions).items()
+    ]
+    stored = TransactionLogValue(
+        producer_id=state.producer_id,
+        producer_epoch=state.epoch,
+        transaction_timeout_ms=state.timeout_ms,
+        transaction_status=state.status,
+        transaction_partitions=None if state.status is TransactionStatus.EMPTY else topics,
+        transaction_last_update_timestamp_ms=state.updated_ms,
+        transaction_start_timestamp_ms=state.started_ms,
+    )
+    version = 1 if level or state.version else 0
+    if version:
+        stored.previous_producer_id, stored.next_producer_id = state.previous_id, state.next_id
+        stored.client_transaction_version = state.version
+    return key, version.to_bytes(2) + encode(stored, version)
+
+
+def read_transaction_record(record: ShardRecord) -> tuple[str, TransactionMetadata | None] | None:
+    """Return the transactional id and the state of a record; None if it is malformed or of a later version."""
+    key, content = record
+    if key[:2] != _KEY_TYPE:
+        return None
+    try:
+        transactional_id = decode(TransactionLogKey, 0, key[2:]).transactional_id
+        if content is None:
+            return transactional_id, None
+        stored = decode(TransactionLogValue, int.from_bytes(content[:2]), content[2:])
+    except RemoteProtocolError:
+        return None
+    if not TransactionStatus.EMPTY <= stored.transaction_status <= TransactionStatus.COMPLETE_ABORT:
+        return None
+    return transactional_id, _state_of(stored)
+
+
+def _state_of(stored: TransactionLogValue) -> TransactionMetadata:
+    status, epoch = TransactionStatus(stored.transaction_status), stored.producer_epoch
+    previous_epoch = -1  # it is not stored, but follows from a bump
+    if stored.client_transaction_version >= BUMPING_VERSION and status in PREPARED + COMPLETED:
+        previous_epoch = epoch - 1 if epoch else LAST_EPOCH
+    topics = stored.transaction_partitions or []
+    return TransactionMetadata(
+        producer_id=stored.producer_id,
+        epoch=epoch,
+        timeout_ms=stored.transaction_timeout_ms,
+        updated_ms=stored.transaction_last_update_timestamp_ms,
+        status=status,
+        partitions=tuple((one.topic, index) for one in topics for index in one.partition_ids),
+        started_ms=stored.transaction_start_timestamp_ms,
+        version=stored.client_transaction_version,
+        previous_id=stored.previous_producer_id,
+        previous_epoch=previous_epoch,
+        next_id=stored.next_producer_id,
+    )

@@ -1,0 +1,414 @@
+"""The transactional ids of one partition of __transaction_state.
+
+An id does one thing at a time: it commits a record, writes its markers, or waits for a producer id. Requests that
+arrive meanwhile are parked, and decided in order with one record for all of them. After PARK_NS they get
+CONCURRENT_TRANSACTIONS, which Kafka returns at once.
+
+A state counts once its record is committed. The exception is a completed transaction, which follows from the prepared
+one: a coordinator that misses the record only writes the markers again. That record is therefore delayed, and left out
+if the id's next record comes first. See docs/decisions/0042-park-transactional-requests.md.
+"""
+
+from collections import deque
+from collections.abc import Sequence
+from typing import Final
+
+import attrs
+
+from rafka.core.api.describe_transactions_request import DescribeTransactionsRequest
+from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
+from rafka.core.api.init_producer_id_request import InitProducerIdRequest
+from rafka.core.api.init_producer_id_response import InitProducerIdResponse
+from rafka.core.api.list_transactions_request import ListTransactionsRequest
+from rafka.core.api.write_txn_markers_request import WriteTxnMarkersRequest
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.coordinator.shard import MetadataChange, ShardCall, ShardDecision, ShardPartition, ShardRecord
+from rafka.core.coordinator.transaction import admin, requests, transitions
+from rafka.core.coordinator.transaction.markers import PendingMarkers
+from rafka.core.coordinator.transaction.metadata import (
+    PREPARED,
+    TransactionMetadata,
+    TransactionStatus,
+    read_transaction_record,
+    transaction_record,
+)
+from rafka.core.coordinator.transaction.transitions import NextState, TransitionContext
+from rafka.core.effects import Reply
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
+from rafka.core.machine import Alarms
+from rafka.core.message import Message
+from rafka.core.metadata.features import TRANSACTION_FEATURE
+from rafka.core.metadata.image import Image
+from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker
+from rafka.core.shape import value
+from rafka.core.types import MonoNs, Now, Offset
+
+MS: Final = 1_000_000
+PARK_NS: Final = 500 * MS
+PARKED_MAX: Final = 1_000
+"""The requests that may wait for one id."""
+COMPLETION_DELAY_NS: Final = 100 * MS
+BATCH_BYTES: Final = 32 << 10
+"""A tick stops at this size of its records, and continues in the next turn."""
+
+# The alarms of the shard. That of an id has the id as its key.
+_ABORT_CHECK: Final = 0
+_EXPIRY_CHECK: Final = 1
+_COMPLETIONS: Final = 2
+
+
+@value
+class TransactionSettings:
+    """The broker settings that a shard obeys."""
+
+    timeout_ms_max: int
+    abort_check_ms: int
+    id_expiration_ms: int
+    expiry_check_ms: int
+
+
+@attrs.define(eq=False)
+class TransactionCounts:
+    """The transactions that a broker's shards have ended. Those that timed out also count as aborted."""
+
+    committed: int = 0
+    aborted: int = 0
+    timed_out: int = 0
+
+
+@attrs.define(eq=False)
+class _Activity:
+    """The volatile state of an id that is not idle."""
+
+    parked: deque[tuple[MonoNs, Requested]] = attrs.field(factory=deque)
+    is_waiting: bool = False
+    """For the commit of a record, or for this broker's response to a call."""
+    markers: PendingMarkers | None = None
+    is_overdue: bool = False
+    """Whether a periodic check has picked the id."""
+    has_timed_out: bool = False
+
+
+@attrs.define(eq=False)
+class _DecisionBuilder:
+    """The parts of a decision. size: of its records, in bytes."""
+
+    records: list[ShardRecord] = attrs.field(factory=list)
+    replies: list[Reply] = attrs.field(factory=list)
+    calls: list[ShardCall] = attrs.field(factory=list)
+    size: int = 0
+
+    def add(self, record: ShardRecord) -> None:
+        self.records.append(record)
+        self.size += len(record[0]) + len(record[1] or b"")
+
+    def reply(self, event: Requested, result: NextState) -> None:
+        self.replies.append(Reply(event.conn, event.correlation, requests.response_to(event, result)))
+
+    def build(self) -> ShardDecision:
+        return ShardDecision(self.records, self.replies, calls=self.calls)
+
+
+@attrs.define(eq=False, repr=False)
+class TransactionShard:
+    """The `Shard` of the transaction coordinator."""
+
+    settings: TransactionSettings
+    image: Image
+    partition: ShardPartition
+    counts: TransactionCounts
+    states: dict[str, TransactionMetadata] = attrs.field(factory=dict)
+    unfinished: dict[str, None] = attrs.field(factory=dict)
+    """The ids with an open or prepared transaction."""
+    _active: dict[str, _Activity] = attrs.field(factory=dict)
+    _ready: deque[str] = attrs.field(factory=deque)
+    """The ids that the next tick advances."""
+    _writes: dict[bytes, tuple[ShardRecord, str, TransactionMetadata | None]] = attrs.field(factory=dict)
+    """The uncommitted record of an id, by its key, with the id and the new state."""
+    _unrecorded: dict[str, None] = attrs.field(factory=dict)
+    """The ids whose completed transaction has no record yet."""
+    _alarms: Alarms[str | int] = attrs.field(factory=Alarms)
+    _is_loaded: bool = False
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no request, record or marker is under way."""
+        return not self._active and not self._ready
+
+    # ---- the log -----------------------------------------------------------------------------------
+
+    def apply(
+        self, record: ShardRecord, offset: Offset, producer: ProducerIdAndEpoch | None, now: Now
+    ) -> None:
+        """Adopt the state of a committed record."""
+        del offset, producer
+        change = self._end_write(record) if self._is_loaded else read_transaction_record(record)
+        if change is not None:
+            self._set(change[0], change[1], now)
+
+    def apply_marker(self, marker: TransactionMarker, now: Now) -> None:
+        """Ignore a marker: the records of this topic are not transactional."""
+
+    def write_failed(self, decision: ShardDecision, now: Now) -> None:
+        """Release the ids that waited for a decision's records or calls."""
+        changes = [self._end_write(record) for record in decision.records]
+        for change in changes:
+            if change is not None and (activity := self._active.get(change[0])) is not None:
+                activity.has_timed_out = False
+                # Its parked requests end now: deciding them would repeat the failure without a pause.
+                activity.parked = deque((now.mono, event) for _, event in activity.parked)
+        for call in decision.calls:
+            self._ready.append(self._end_call(call, None, now))
+
+    def started(self, now: Now) -> None:
+        """Resume the transactions that the previous coordinator left prepared."""
+        del now
+        self._is_loaded = True
+        self._ready += self.unfinished
+
+    def ended(self) -> Sequence[Reply]:
+        """Refuse the parked requests."""
+        out = _DecisionBuilder()
+        for activity in self._active.values():
+            while activity.parked:
+                out.reply(activity.parked.popleft()[1], ErrorCode.NOT_COORDINATOR)
+        return out.replies
+
+    def _write(self, key: str, state: TransactionMetadata | None, out: _DecisionBuilder) -> None:
+        record = transaction_record(key, state, self._level)
+        out.add(record)
+        self._writes[record[0]] = record, key, state
+        self._active[key].is_waiting = True
+        self._unrecorded.pop(key, None)
+
+    def _end_write(self, record: ShardRecord) -> tuple[str, TransactionMetadata | None] | None:
+        """Release the id that waits for a record, and return it with the record's state."""
+        write = self._writes.get(record[0])
+        if write is None or write[0] is not record:
+            return None  # the delayed record of a completed transaction
+        _, key, state = self._writes.pop(record[0])
+        activity = self._active[key]
+        activity.is_waiting = False
+        if activity.parked or activity.is_overdue or (state is not None and state.status in PREPARED):
+            self._ready.append(key)
+        else:
+            del self._active[key]
+        return key, state
+
+    def _set(self, key: str, state: TransactionMetadata | None, now: Now) -> None:
+        self.unfinished.pop(key, None)
+        if state is None:
+            self.states.pop(key, None)
+            return
+        self.states[key] = state
+        self._schedule(_EXPIRY_CHECK, self.settings.expiry_check_ms * MS, now)
+        if state.status is TransactionStatus.ONGOING or state.status in PREPARED:
+            self.unfinished[key] = None
+            self._schedule(_ABORT_CHECK, self.settings.abort_check_ms * MS, now)
+
+    @property
+    def _level(self) -> int:
+        return self.image.features.get(TRANSACTION_FEATURE, 0)
+
+    # ---- requests and responses of brokers ---------------------------------------------------------
+
+    def handle(self, event: Requested, client: ClientIdentity, now: Now) -> ShardDecision:
+        """Decide a request, or park it behind the work of its id."""
+        del client
+        body = event.body
+        response: Message | None
+        if isinstance(body, DescribeTransactionsRequest):
+            response = admin.describe_transactions(body.transactional_ids, self.states)
+        elif isinstance(body, ListTransactionsRequest):
+            response = admin.list_transactions(body, self.states, now.wall)
+        else:
+            key = requests.transactional_id_of(event)
+            response = requests.immediate_response(
+                event, self.states.get(key), self.image, self.settings.timeout_ms_max
+            )
+            if response is None:
+                return self._enqueue(key, event, now)
+        return ShardDecision((), [Reply(event.conn, event.correlation, response)])
+
+    def answered(self, call: ShardCall, response: Message | None, now: Now) -> ShardDecision:
+        """Continue an id after a response about markers, a producer id or the offsets topic."""
+        out = _DecisionBuilder()
+        spare_id = None if isinstance(call.context, PendingMarkers) else -1
+        if isinstance(response, InitProducerIdResponse) and not response.error_code:
+            spare_id = response.producer_id
+        self._advance(self._end_call(call, response, now), out, now, spare_id)
+        return out.build()
+
+    def metadata_changed(self, change: MetadataChange, now: Now) -> ShardDecision:
+        """Look again for the leaders of the partitions that lack markers."""
+        del change, now
+        for key, activity in self._active.items():
+            if activity.markers is not None:
+                activity.markers.retry_at = None
+                self._ready.append(key)
+        return ShardDecision()
+
+    def _enqueue(self, key: str, event: Requested, now: Now) -> ShardDecision:
+        out, parked = _DecisionBuilder(), self._activity(key).parked
+        if len(parked) < PARKED_MAX:
+            parked.append((MonoNs(now.mono + PARK_NS), event))
+            self._advance(key, out, now)
+        else:
+            out.reply(event, ErrorCode.CONCURRENT_TRANSACTIONS)
+        return out.build()
+
+    def _end_call(self, call: ShardCall, response: Message | None, now: Now) -> str:
+        """Note the result of a call, and return the id that made it."""
+        waiter = call.context
+        if isinstance(waiter, str):
+            self._active[waiter].is_waiting = False
+            return waiter
+        assert isinstance(waiter, PendingMarkers)
+        assert isinstance(call.request, WriteTxnMarkersRequest)
+        waiter.answered(call.node_id, call.request, response, now)
+        return waiter.transactional_id
+
+    # ---- the work of one id ------------------------------------------------------------------------
+
+    def _activity(self, key: str) -> _Activity:
+        activity = self._active.get(key)
+        if activity is None:
+            activity = self._active[key] = _Activity()
+        return activity
+
+    def _advance(self, key: str, out: _DecisionBuilder, now: Now, spare_id: int | None = None) -> None:
+        """Do all that an id can do now. spare_id: set after a `_call_for`; -1 if that gave no producer id."""
+        activity, state = self._activity(key), self.states.get(key)
+        parked = activity.parked
+        while parked and parked[0][0] <= now.mono:
+            out.reply(parked.popleft()[1], ErrorCode.CONCURRENT_TRANSACTIONS)
+        if state is not None and state.status in PREPARED:
+            self._write_markers(key, state, out, now)
+        if activity.markers is None and activity.is_overdue and not activity.is_waiting:
+            self._end_overdue(key, out, now, spare_id)
+        if activity.markers is None and parked and not activity.is_waiting:
+            self._decide_parked(key, out, now, spare_id)
+        wake_at = None if activity.markers is None else activity.markers.retry_at
+        if parked and (wake_at is None or parked[0][0] < wake_at):
+            wake_at = parked[0][0]
+        if wake_at is not None:
+            self._alarms.set(key, wake_at)
+            return
+        self._alarms.clear(key)
+        if activity.markers is None and not activity.is_waiting:
+            del self._active[key]
+
+    def _write_markers(self, key: str, state: TransactionMetadata, out: _DecisionBuilder, now: Now) -> None:
+        activity = self._active[key]
+        markers = activity.markers = activity.markers or PendingMarkers(key, state)
+        for node_id, request in markers.due_requests(self.image, self.partition.leader_epoch, now).items():
+            out.calls.append(ShardCall(node_id, request, self, markers))
+        if markers.missing:
+            return
+        if state.status is TransactionStatus.PREPARE_COMMIT:
+            self.counts.committed += 1
+        else:
+            self.counts.aborted += 1
+            self.counts.timed_out += activity.has_timed_out
+        activity.markers, activity.has_timed_out = None, False
+        self._set(key, transitions.complete(state, now.wall), now)
+        self._unrecorded[key] = None
+        self._schedule(_COMPLETIONS, COMPLETION_DELAY_NS, now)
+
+    def _decide_parked(self, key: str, out: _DecisionBuilder, now: Now, spare_id: int | None) -> None:
+        """Decide requests in order, each on the result of the one before, until one ends the transaction."""
+        parked, state, must_write = self._active[key].parked, self.states.get(key), False
+        while parked and (state is None or state.status not in PREPARED):
+            event = parked[0][1]
+            result = requests.next_state(event, state, self.image, self._context(now, spare_id))
+            if not isinstance(result, ErrorCode):
+                # A client's retry is written again, so that a deposed coordinator cannot confirm it.
+                must_write = must_write or result is not state or not requests.is_from_broker(event)
+                state, spare_id = result, None
+                if state.status in PREPARED and isinstance(event.body, InitProducerIdRequest):
+                    break  # it gets its epoch once the previous producer's transaction is aborted
+            elif result in (transitions.NEEDS_PRODUCER_ID, requests.NEEDS_OFFSETS_TOPIC) and spare_id is None:
+                if not must_write:
+                    self._call_for(result, key, out)
+                break
+            out.reply(parked.popleft()[1], result)
+        if must_write:
+            self._write(key, state, out)
+
+    def _end_overdue(self, key: str, out: _DecisionBuilder, now: Now, spare_id: int | None) -> None:
+        """Abort a transaction that has timed out, or remove an expired id. The next check repeats a failure."""
+        activity, state = self._active[key], self.states.get(key)
+        activity.is_overdue = False
+        if state is None or not self._is_overdue(state, now):
+            return
+        if state.status is not TransactionStatus.ONGOING:
+            self._write(key, None, out)
+            return
+        result = transitions.fence(state, self._context(now, spare_id))
+        if not isinstance(result, ErrorCode):
+            activity.has_timed_out = True
+            self._write(key, result, out)
+        elif spare_id is None:
+            activity.is_overdue = True
+            self._call_for(result, key, out)
+
+    def _call_for(self, need: ErrorCode, key: str, out: _DecisionBuilder) -> None:
+        """Ask this broker for a producer id, or to create the offsets topic."""
+        request = (
+            InitProducerIdRequest(transactional_id=None)
+            if need is transitions.NEEDS_PRODUCER_ID
+            else FindCoordinatorRequest(coordinator_keys=[key])
+        )
+        out.calls.append(ShardCall(self.image.node_id, request, self, key))
+        self._active[key].is_waiting = True
+
+    def _context(self, now: Now, spare_id: int | None) -> TransitionContext:
+        return TransitionContext(now.wall, self._level, -1 if spare_id is None else spare_id)
+
+    # ---- timers ------------------------------------------------------------------------------------
+
+    def deadline(self) -> MonoNs | None:
+        """Return when `tick` is next due."""
+        return MonoNs(0) if self._ready else self._alarms.next()
+
+    def tick(self, now: Now) -> ShardDecision:
+        """Run the alarms, and advance the ids that are ready."""
+        out = _DecisionBuilder()
+        for alarm in self._alarms.pop_due(now.mono):
+            if isinstance(alarm, str):
+                self._ready.append(alarm)
+            elif alarm == _COMPLETIONS:
+                self._record_completions(out, now)
+            elif alarm == _ABORT_CHECK and self.unfinished:
+                self.pick_overdue(list(self.unfinished), now)
+                self._schedule(alarm, self.settings.abort_check_ms * MS, now)
+            elif alarm == _EXPIRY_CHECK and self.states:
+                self.pick_overdue(list(self.states), now)
+                self._schedule(alarm, self.settings.expiry_check_ms * MS, now)
+        while self._ready and out.size < BATCH_BYTES:
+            self._advance(self._ready.popleft(), out, now)
+        return out.build()
+
+    def pick_overdue(self, keys: Sequence[str], now: Now) -> None:
+        """Let the next tick end those of the ids that have timed out or expired."""
+        for key in keys:
+            if self._is_overdue(self.states[key], now):
+                self._activity(key).is_overdue = True
+                self._ready.append(key)
+
+    def _is_overdue(self, state: TransactionMetadata, now: Now) -> bool:
+        if state.status is TransactionStatus.ONGOING:
+            return state.started_ms + state.timeout_ms < now.wall
+        return state.status not in PREPARED and state.updated_ms + self.settings.id_expiration_ms <= now.wall
+
+    def _record_completions(self, out: _DecisionBuilder, now: Now) -> None:
+        while self._unrecorded and out.size < BATCH_BYTES:
+            key, _ = self._unrecorded.popitem()
+            out.add(transaction_record(key, self.states[key], self._level))
+        if self._unrecorded:
+            self._schedule(_COMPLETIONS, 0, now)
+
+    def _schedule(self, alarm: int, delay_ns: int, now: Now) -> None:
+        if alarm not in self._alarms:
+            self._alarms.set(alarm, MonoNs(now.mono + delay_ns))
