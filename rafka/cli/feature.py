@@ -118,7 +118,7 @@ def _update(
 def _described(wire: BrokerConnection) -> ApiVersionsResponse:
     request = ApiVersionsRequest(client_software_name="rafka", client_software_version="unknown")
     answer = wire.call(request, ApiVersionsResponse)
-    check(answer.error_code, "features")
+    check(answer.error_code, "features", None)
     return answer
 
 
