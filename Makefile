@@ -5,6 +5,8 @@ BIN := $(VENV)/bin
 # Debian's package python3.11 brings no command of the name python3.
 PYTHON ?= $(shell command -v python3 || echo python3.11)
 ARGS ?=
+# Tests start thousands of Python processes. Without bytecode, each would compile every file that was edited.
+unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help setup run lint check test test-peers test-python bench sim sim-nodes
 help:
@@ -59,8 +61,9 @@ lint: setup
 	$(BIN)/lint-imports
 
 NEEDS_PEERS := jvm or matrix or install
+# Three workers keep two cores busy, because many tests wait for processes.
 test: lint
-	$(BIN)/python -m pytest -n 2 -m 'not ($(NEEDS_PEERS))'
+	$(BIN)/python -m pytest -n 3 --dist worksteal -m 'not ($(NEEDS_PEERS))'
 	@$(MAKE) --no-print-directory sim
 	$(BIN)/rafka sim --seeds 1..60 --nodes 3 --time 1000 --jobs 2
 	$(BIN)/rafka sim --seeds 1..4 --nodes 3 --profile protocol --time 1000 --jobs 2

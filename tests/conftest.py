@@ -1,5 +1,6 @@
 """What all tests share: property tests without a clock, and scripts that can be recorded anew."""
 
+import gc
 import signal
 
 from hypothesis import settings
@@ -17,3 +18,9 @@ def pytest_addoption(parser) -> None:
     parser.addoption(
         "--rewrite", action="store_true", help="Record what scripts do now, instead of comparing."
     )
+
+
+def pytest_collection_finish() -> None:
+    """Keep the collector away from thousands of collected tests, and run it less often than Python would."""
+    gc.freeze()
+    gc.set_threshold(20_000)

@@ -12,6 +12,7 @@ from rafka.net.server import Server
 from rafka.sim.clients import library
 from rafka.sim.profile import PROFILES, Profile
 from rafka.sim.run import Run, run
+from tests.sim.seed_search import search
 
 ALL_OF_IT = {"library_share": 1.0, "producers": 2, "readers": 1, "groups": 1, "members": 2, "has_admin": True}
 COMPACTED = attrs.evolve(
@@ -26,12 +27,8 @@ def profile(base: str = "default", **knobs: object) -> Profile:
 
 
 def found(seeds: range, asked: Profile, time_ms: int = 2000) -> str:
-    """Return the first violation."""
-    for seed in seeds:
-        violation = run(seed, asked, time_ms=time_ms).violation
-        if violation:
-            return violation
-    return ""
+    """Return the violation of one of the seeds."""
+    return search(seeds, lambda seed: run(seed, asked, time_ms=time_ms).violation)
 
 
 def test_every_library_client_works_under_faults() -> None:
@@ -87,7 +84,7 @@ def skipped_after_power_cuts(seed: int) -> list[str]:
 def test_validation_keeps_a_consumer_from_skipping_records_after_power_cuts() -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(AssignedPartition, "needs_validation", lambda self, epoch: False)
-        harmful = next(seed for seed in range(1, 40) if skipped_after_power_cuts(seed))
+        harmful = search(range(1, 40), lambda seed: skipped_after_power_cuts(seed) and seed)
     for seed in range(harmful, harmful + 5):
         assert skipped_after_power_cuts(seed) == [], seed
 

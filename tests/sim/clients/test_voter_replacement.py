@@ -6,6 +6,7 @@ import pytest
 from rafka.core.metadata.nodes import brokers
 from rafka.sim.profile import Profile, with_nodes
 from rafka.sim.run import run
+from tests.sim.seed_search import search
 
 BLANK = Profile("blank", {"node.blank": 2}, 1000, is_plain=True)
 ROUGH = attrs.evolve(BLANK, faults={"node.blank": 2, "net.reset": 1, "net.half-open": 1, "proc.kill": 1})
@@ -44,5 +45,4 @@ def test_it_repeats_itself() -> None:
 
 def test_a_controller_that_takes_a_new_disk_for_the_old_one_is_found(monkeypatch) -> None:
     monkeypatch.setattr(brokers, "replace_incarnation", lambda *_, **__: None)
-    violations = [ran(seed, 3)[1].violation for seed in range(1, 5)]
-    assert any(violation.startswith("IS") for violation in violations)
+    assert search(range(1, 5), lambda seed: ran(seed, 3)[1].violation.startswith("IS"))

@@ -7,6 +7,7 @@ from rafka.core.node.cluster.clock_skew import ClusterClock
 from rafka.sim.faults import HEAVY, LIGHT
 from rafka.sim.profile import profile_of
 from rafka.sim.run import run
+from tests.sim.seed_search import search
 
 CLOCKS = {"clock.offset": LIGHT, "clock.step": HEAVY, "proc.kill": HEAVY}
 
@@ -24,4 +25,4 @@ def test_a_cluster_stands_it(nodes) -> None:
 
 def test_a_node_that_obeys_a_wrong_clock_is_found(monkeypatch) -> None:
     monkeypatch.setattr(ClusterClock, "take", lambda _, own: own)
-    assert any("LV9" in run_brokers(seed, 3).violation for seed in range(1, 8))
+    assert search(range(1, 8), lambda seed: "LV9" in run_brokers(seed, 3).violation)

@@ -6,6 +6,7 @@ from rafka.sim.profile import Profile, profile_of, with_nodes
 from rafka.sim.run import run
 from rafka.sim.runs.cluster import ReplicatedRun
 from rafka.sim.shrink import case_of
+from tests.sim.seed_search import search
 
 FAULTS = {"disk.lies": 2, "node.all": 2, "proc.power": 2, "loss.suffix": 1, "loss.files": 1}
 LYING = with_nodes(Profile("lying", FAULTS, 1000, is_plain=True), 3)
@@ -29,7 +30,4 @@ def test_a_run_beyond_the_budget_is_replayed() -> None:
 
 def test_a_loss_without_a_lie_is_found(monkeypatch) -> None:
     monkeypatch.setattr(ReplicatedRun, "_lost_by_lies", lambda *_: [])
-    for seed in range(1, 40):
-        if run(seed, LYING).violation.startswith("IS"):
-            return
-    pytest.fail("no checker detects the loss")
+    assert search(range(1, 40), lambda seed: run(seed, LYING).violation.startswith("IS"))

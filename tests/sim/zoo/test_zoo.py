@@ -2,6 +2,8 @@
 
 import ast
 import json
+import operator
+import sys
 from pathlib import Path
 
 import attrs
@@ -66,31 +68,31 @@ def test_nearly_all_of_the_zoo_is_recorded() -> None:
     assert len(IN_CLUSTERS.keys() & KNOWN.keys()) >= 0.5 * len(IN_CLUSTERS)
 
 
-def attributes():
-    """Return the current value of every attribute that a bug could patch."""
-    import sys
-
-    found = {}
-    for module_name, module in list(sys.modules.items()):
-        if not module_name.startswith("rafka.") or module_name.startswith("rafka.sim.zoo"):
-            continue
-        for name, thing in vars(module).items():
-            found[module_name, name] = thing
-            if isinstance(thing, type) and thing.__module__ == module_name:
-                found |= {(module_name, name, inner): value for inner, value in vars(thing).items()}
+def namespaces():
+    """Return the live namespace of every module and class that a bug could patch."""
+    found = []
+    for name, module in list(sys.modules.items()):
+        if name.startswith("rafka.") and not name.startswith("rafka.sim.zoo"):
+            classes = [
+                one for one in vars(module).values() if isinstance(one, type) and one.__module__ == name
+            ]
+            found += map(vars, [module, *classes])
     return found
+
+
+def is_unchanged(live, copy):
+    return all(map(operator.is_, map(live.__getitem__, copy), copy.values()))
 
 
 @pytest.mark.parametrize("name", BUGS)
 def test_a_bug_takes_root_and_leaves_nothing_behind(name) -> None:
     with planted(BUGS[name]) as plant:  # triggers the bug's imports
         assert plant.hits == 0
-    before = attributes()
+    live = namespaces()
+    before = [one.copy() for one in live]
     with planted(BUGS[name]):
-        during = attributes()
-        assert any(during[key] is not thing for key, thing in before.items()), "something is changed"
-    after = attributes()
-    assert all(after[key] is thing for key, thing in before.items())
+        assert not all(map(is_unchanged, live, before)), "something is changed"
+    assert all(map(is_unchanged, live, before))
 
 
 def test_an_error_in_a_run_takes_the_bug_away_too() -> None:
@@ -106,9 +108,10 @@ def test_no_code_that_is_shipped_for_use_reaches_the_zoo() -> None:
     reaching = []
     for path in sorted(PACKAGE.rglob("*.py")):
         name = path.relative_to(ROOT).as_posix()
-        if name.startswith("rafka/sim/zoo/") or name == "rafka/cli/sim/zoo.py":
+        source = path.read_text("utf-8")
+        if name.startswith("rafka/sim/zoo/") or name == "rafka/cli/sim/zoo.py" or "zoo" not in source:
             continue
-        for node in ast.walk(ast.parse(path.read_text("utf-8"))):
+        for node in ast.walk(ast.parse(source)):
             modules = []
             if isinstance(node, ast.ImportFrom):
                 modules = [node.module or ""]
