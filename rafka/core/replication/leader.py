@@ -23,6 +23,8 @@ from rafka.core.types import MonoNs, Now
 UNKNOWN = -1
 LONG_AGO = MonoNs(-(1 << 62))
 FOREVER = MonoNs(1 << 62)
+SILENCE_NS = 1_000_000_000
+"""Twice the default replica.fetch.wait.max.ms, and well below the session timeout after which a leader is replaced."""
 
 
 class RemoteReplica:
@@ -184,6 +186,11 @@ class LeaderState:
             copy.log_start_offset for copy in self.copies.values() if copy.node_id in self.brokers.alive
         ]
         return min([self.log.log_start_offset, *starts])
+
+    def may_have_successor(self, now: Now) -> bool:
+        """Whether an electable replica has stopped fetching, and so may lead a longer log by now."""
+        since = now.mono - SILENCE_NS
+        return any(copy.fetched_ns < since for node, copy in self.copies.items() if node in self.isr.maximal)
 
     def is_alone(self, since: MonoNs) -> bool:
         """Whether no follower has fetched after the given time."""

@@ -291,6 +291,8 @@ class FetchHandler:
         if refusal is None and partition.following is not None and not _may_read(fetch, partition):
             refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
         if refusal is not None:
+            if refusal is ErrorCode.OFFSET_OUT_OF_RANGE and _may_exist_elsewhere(partition, wanted, taken.at):
+                refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
             return _refused(wanted.partition, refusal)
         data = _answer_for(partition, wanted)
         if fetch.request.isolation_level == READ_COMMITTED:
@@ -496,6 +498,13 @@ def _refusal(partition: Partition, wanted: FetchPartition) -> ErrorCode | None:
         return None
     # Only the leader knows the valid range. OFFSET_OUT_OF_RANGE would make a consumer reset its position.
     return ErrorCode.OFFSET_OUT_OF_RANGE if partition.following is None else ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+def _may_exist_elsewhere(partition: Partition, wanted: FetchPartition, now: Now) -> bool:
+    """Whether an offset beyond this log may be valid at a new leader that this broker has not heard of."""
+    leading = partition.leading
+    is_beyond = wanted.fetch_offset > partition.log.log_end_offset
+    return is_beyond and leading is not None and leading.may_have_successor(now)
 
 
 def _may_read(fetch: DelayedFetch, partition: Partition) -> bool:

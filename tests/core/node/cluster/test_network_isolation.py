@@ -53,6 +53,18 @@ def fetch(host, offset):
     return data.error_code, bool(data.records)
 
 
+def test_a_replaced_leader_does_not_reset_a_consumer_that_has_read_from_its_successor() -> None:
+    fleet = three()
+    alone = fleet.hosts[partition(fleet).leader]
+    assert produce(alone, b"kept")() == NONE
+    fleet.wait(5_000)
+    assert fetch(alone, 7) == (ErrorCode.OFFSET_OUT_OF_RANGE, False)
+    fleet.apart = {alone.id}
+    fleet.wait(2_000)
+    assert fetch(alone, 7) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, False)
+    assert fetch(alone, 0) == (NONE, True)
+
+
 def test_an_isolated_broker_disconnects_its_clients() -> None:
     fleet = three()
     alone = fleet.hosts[partition(fleet).leader]
