@@ -5,11 +5,13 @@ topics and groups. Each partition costs one addition.
 """
 
 from collections.abc import Iterable, Mapping
+from typing import Any
 
 from rafka.core.api import APIS
 from rafka.core.coordinator.group.classic import GroupState
 from rafka.core.errors import ErrorCode
 from rafka.core.log.traffic import Traffic
+from rafka.core.metadata.topics.names import TRANSACTION_STATE
 from rafka.core.node.node import Node
 from rafka.core.record.compression import CODEC_NAMES
 from rafka.core.types import Uuid
@@ -134,6 +136,19 @@ def put_codecs(page: Page, work: Mapping[tuple[str, int, str], CodecCounters]) -
     page.begin(of.CODEC_PACKED)
     for texts, one in done.items():
         page.sample(one.packed_bytes, *texts)
+
+
+def put_transactions(page: Page, node: Node) -> None:
+    """Add the numbers of the transaction coordinator, which are 0 until it is built."""
+    runtime: Any = node.coordinators.find(TRANSACTION_STATE)
+    shards = list(runtime.shards.values()) if runtime else []
+    counts = runtime.coordinator.counts if runtime else None
+    page.one(of.TRANSACTIONAL_IDS, sum(len(shard.states) for shard in shards))
+    page.one(of.OPEN_TRANSACTIONS, sum(len(shard.unfinished) for shard in shards))
+    page.begin(of.TRANSACTIONS)
+    page.sample(counts.committed if counts else 0, "commit")
+    page.sample(counts.aborted if counts else 0, "abort")
+    page.one(of.TIMED_OUT, counts.timed_out if counts else 0)
 
 
 def put_groups(page: Page, node: Node, pairs_max: int) -> None:

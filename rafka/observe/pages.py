@@ -17,6 +17,7 @@ from rafka.observe.node import (
     put_groups,
     put_requests,
     put_topics,
+    put_transactions,
 )
 from rafka.observe.page import Page, wants_openmetrics
 from rafka.observe.readiness import unready
@@ -82,6 +83,7 @@ class Pages:
         put_topics(page, self._node, self._labels)
         put_codecs(page, self._work)
         put_groups(page, self._node, self._pairs_max)
+        put_transactions(page, self._node)
         for metric, number in process:
             page.one(metric, number)
         return page
