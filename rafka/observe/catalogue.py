@@ -108,10 +108,10 @@ TRANSACTIONAL_IDS = Metric(
     "rafka_transactional_ids", GAUGE, "Transactional ids that this broker coordinates."
 )
 OPEN_TRANSACTIONS = Metric(
-    "rafka_transactions_open", GAUGE, "Transactions that are ongoing or still lack markers."
+    "rafka_open_transactions", GAUGE, "Transactions that are ongoing or still lack markers."
 )
-TRANSACTIONS = Metric("rafka_transactions_total", COUNTER, "Transactions committed or aborted.", ("result",))
-TIMED_OUT = Metric("rafka_transactions_timed_out_total", COUNTER, "Transactions aborted at their timeout.")
+TRANSACTIONS = Metric("rafka_transactions_total", COUNTER, "Transactions committed or aborted.", ("state",))
+TIMED_OUT = Metric("rafka_transaction_timeouts_total", COUNTER, "Transactions aborted at their timeout.")
 
 CPU = Metric("process_cpu_seconds_total", COUNTER, "User and system CPU time.")
 MEMORY = Metric("process_resident_memory_bytes", GAUGE, "Resident memory.")

@@ -146,8 +146,8 @@ def put_transactions(page: Page, node: Node) -> None:
     page.one(of.TRANSACTIONAL_IDS, sum(len(shard.states) for shard in shards))
     page.one(of.OPEN_TRANSACTIONS, sum(len(shard.unfinished) for shard in shards))
     page.begin(of.TRANSACTIONS)
-    page.sample(counts.committed if counts else 0, "commit")
-    page.sample(counts.aborted if counts else 0, "abort")
+    page.sample(counts.committed if counts else 0, "committed")
+    page.sample(counts.aborted if counts else 0, "aborted")
     page.one(of.TIMED_OUT, counts.timed_out if counts else 0)
 
 
