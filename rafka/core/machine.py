@@ -32,6 +32,9 @@ from rafka.core.types import MonoNs, Now, Ticket, Token
 NOTES_MAX = 10
 """Up to this many simultaneous events of one kind get a log line each."""
 
+NEVER = MonoNs((1 << 62) - 1)
+"""Later than every deadline."""
+
 Address = tuple[str, int]
 """Host and port of another node."""
 
@@ -112,6 +115,8 @@ class Alarms(Generic[K]):
     _due: dict[K, MonoNs] = attrs.field(factory=dict)
     _heap: list[tuple[MonoNs, int, K]] = attrs.field(factory=list)
     _count: int = 0
+    not_before: int = 0
+    """No alarm is due before this time, so a turn can skip `pop_due`."""
 
     def __contains__(self, key: K) -> bool:
         """Return whether the alarm `key` is set."""
@@ -122,6 +127,7 @@ class Alarms(Generic[K]):
         if self._due.get(key) == at:
             return
         self._due[key] = at
+        self.not_before = min(self.not_before, at)
         self._count += 1
         heappush(self._heap, (at, self._count, key))
         if len(self._heap) > 64 and len(self._heap) > 4 * len(self._due):
@@ -139,13 +145,18 @@ class Alarms(Generic[K]):
             if self._due.get(key) == at:
                 del self._due[key]
                 due.append(key)
+        self.not_before = self._heap[0][0] if self._heap else NEVER
         return due
 
     def next(self) -> MonoNs | None:
         """Return the earliest deadline."""
-        while self._heap and self._due.get(self._heap[0][2]) != self._heap[0][0]:
-            heappop(self._heap)
-        return self._heap[0][0] if self._heap else None
+        heap = self._heap
+        while heap:
+            at, _, key = heap[0]
+            if self._due.get(key) == at:
+                return at
+            heappop(heap)
+        return None
 
     def _compact(self) -> None:
         live = [entry for entry in self._heap if self._due.get(entry[2]) == entry[0]]
@@ -216,13 +227,17 @@ class Timeouts:
 
     _queues: dict[int, deque[tuple[MonoNs, Ticket]]] = attrs.field(factory=dict)
     _live: dict[Ticket, int] = attrs.field(factory=dict)
+    earliest: MonoNs = NEVER
+    """The first deadline of all queues. It is kept, so that waiting requests cost a turn nothing."""
 
     def start(self, ticket: Ticket, now: MonoNs, timeout_ms: int) -> None:
         """Start the timeout of a ticket."""
         queue = self._queues.get(timeout_ms)
         if queue is None:
             queue = self._queues[timeout_ms] = deque()
-        queue.append((MonoNs(now + timeout_ms * 1_000_000), ticket))
+        at = MonoNs(now + timeout_ms * 1_000_000)
+        queue.append((at, ticket))
+        self.earliest = min(self.earliest, at)
         self._live[ticket] = timeout_ms
 
     def finish(self, ticket: Ticket) -> None:
@@ -234,6 +249,8 @@ class Timeouts:
     def pop_due(self, now: MonoNs) -> list[Ticket]:
         """Take out every ticket whose time has come."""
         due: list[Ticket] = []
+        if now < self.earliest:
+            return due
         for timeout_ms in list(self._queues):
             queue = self._queues[timeout_ms]
             while queue and (queue[0][0] <= now or queue[0][1] not in self._live):
@@ -242,19 +259,25 @@ class Timeouts:
                     due.append(ticket)
             if not queue:
                 del self._queues[timeout_ms]
+        self._find_earliest()
         return due
 
     def next(self) -> MonoNs | None:
         """Return the earliest deadline."""
-        fronts = [queue[0][0] for queue in self._queues.values() if queue]
-        return min(fronts) if fronts else None
+        return self.earliest if self._queues else None
+
+    def _find_earliest(self) -> None:
+        self.earliest = min([queue[0][0] for queue in self._queues.values()]) if self._queues else NEVER
 
     def _prune(self, timeout_ms: int) -> None:
         queue = self._queues[timeout_ms]
+        was_earliest = queue[0][0] == self.earliest
         while queue and queue[0][1] not in self._live:
             queue.popleft()
         if not queue:
             del self._queues[timeout_ms]
+        if was_earliest:
+            self._find_earliest()
 
 
 W = TypeVar("W")

@@ -42,6 +42,9 @@ TURNS = Metric(
     HISTOGRAM,
     "Duration of event loop iterations, excluding idle time.",
 )
+LONGEST_TURN = Metric(
+    "rafka_longest_turn_seconds", GAUGE, "Longest event loop iteration of the last one to two minutes."
+)
 
 REQUESTS = Metric(
     "rafka_request_duration_seconds",

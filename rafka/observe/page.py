@@ -5,7 +5,6 @@ counter's `_total` in those two lines, and ends with `# EOF`. A page is rendered
 a line must cost no more than one formatted string.
 """
 
-from collections import Counter
 from collections.abc import Sequence
 
 from rafka.observe.catalogue import COUNTER, HISTOGRAM, Metric
@@ -62,7 +61,7 @@ class Page:
         self.sample(number)
 
     def histogram(
-        self, counts: Counter[int], total: float, bounds: Sequence[tuple[int, str]], *texts: str
+        self, counts: dict[int, int], total: float, bounds: Sequence[tuple[int, str]], *texts: str
     ) -> None:
         """Add a histogram. texts: the values of the family's labels.
 
@@ -81,7 +80,7 @@ class Page:
                 seen += count_of(begun, 0)
                 begun += 1
             append(f'{start}{bound}"}} {seen}')
-        seen = counts.total()
+        seen = sum(counts.values())
         after = f"{{{labels}}}" if labels else ""
         append(f'{start}+Inf"}} {seen}')
         append(f"{name}_sum{after} {total}")

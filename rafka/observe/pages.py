@@ -97,6 +97,7 @@ class Pages:
         page.one(of.SENT, tally.sent_bytes)
         page.begin(of.TURNS)
         page.histogram(tally.turns.counts, tally.turns.total / NS, TIMES)
+        page.one(of.LONGEST_TURN, tally.longest_turn.value / NS)
         page.begin(of.SYNCS)
         for kind, syncs in zip(KINDS, tally.syncs, strict=True):
             page.histogram(syncs.counts, syncs.total / NS, TIMES, kind)

@@ -4,12 +4,43 @@ from rafka.core.counters import Histogram
 
 FILE, DIRECTORY = 0, 1
 """Indexes into `Tally.syncs` and `Tally.sync_failures`."""
+WINDOW_NS = 60_000_000_000
+
+
+class RecentMaximum:
+    """The largest number of the current window of WINDOW_NS and of the one before, so that no scrape misses a peak."""
+
+    __slots__ = ("_current", "_ends_at", "_previous")
+
+    def __init__(self) -> None:
+        self._current = self._previous = self._ends_at = 0
+
+    @property
+    def value(self) -> int:
+        """The maximum as of the last `add`."""
+        return max(self._current, self._previous)
+
+    def add(self, number: int, now_ns: int) -> None:
+        """Take a non-negative number."""
+        if now_ns >= self._ends_at:
+            self._previous = self._current if now_ns < self._ends_at + WINDOW_NS else 0
+            self._current, self._ends_at = number, now_ns - now_ns % WINDOW_NS + WINDOW_NS
+        elif number > self._current:
+            self._current = number
 
 
 class Tally:
-    """One driver's counters. turns, syncs: durations in ns."""
+    """One driver's counters. turns, longest_turn, syncs: durations in ns."""
 
-    __slots__ = ("received_bytes", "sent_bytes", "sync_failures", "syncs", "turned_away", "turns")
+    __slots__ = (
+        "longest_turn",
+        "received_bytes",
+        "sent_bytes",
+        "sync_failures",
+        "syncs",
+        "turned_away",
+        "turns",
+    )
 
     def __init__(self) -> None:
         self.received_bytes = 0
@@ -17,6 +48,7 @@ class Tally:
         self.turned_away = 0
         """Connections closed on accept for lack of descriptors."""
         self.turns = Histogram()
+        self.longest_turn = RecentMaximum()
         self.syncs = (Histogram(), Histogram())
         self.sync_failures = [0, 0]
 

@@ -80,6 +80,7 @@ def replacements(judge: Judge) -> list[tuple[object, str, object]]:
         return read
 
     found = [(disk, "write_all", write_all), (sockets, "read_some", read_some), (os, "sendfile", sendfile)]
+    found.append((disk, "read_cached", lambda *_: None))  # only reads from the device can fail
     for driver in (PortableDriver, UringDriver):
         found.append((driver, "sync", sync_of(driver.sync)))
         found.append((driver, "read", read_of(driver.read, driver.sync)))

@@ -14,11 +14,21 @@ from rafka.core.events import Done, Entry, Failed, Loaded, Measured, Synced, Wri
 from rafka.core.types import File, Token
 from rafka.io.storage.disk import Disk
 from rafka.io.storage.files import OpenFiles
+from rafka.io.storage.positional_io import read_cached
 from rafka.observe.tally import Tally
 from tests.io.support import DISKS, Scenario, SimulatedDriver, play
 
 A, B, DIR = File("a"), File("b"), File("d")
 NO = Token(0)
+
+
+@pytest.fixture(autouse=True)
+def half_cached(monkeypatch):
+    """Half of the reads miss the page cache, so that the laws hold between both kinds."""
+    rng = Random(0)
+    monkeypatch.setattr(
+        "rafka.io.storage.disk.read_cached", lambda *what: read_cached(*what) if rng.random() < 0.5 else None
+    )
 
 
 @pytest.fixture(params=DISKS)

@@ -32,16 +32,21 @@ class Traffic:
     def appended(self, batches: Sequence[Buffer], size_bytes: int, end_offset: int) -> None:
         """Count consecutive batches that have their offsets, given their total size and end offset."""
         sizes, records = self.batch_bytes, self.batch_records
-        sizes.total += size_bytes
-        records.total += end_offset - _base_offset.unpack_from(batches[0])[0]
+        count = end_offset - _base_offset.unpack_from(batches[0])[0]
         left = len(batches)
+        if left == 1:
+            sizes.add(size_bytes)
+            records.add(count)
+            return
+        exact_totals = sizes.total + size_bytes, records.total + count
         stride = (left + SAMPLES - 1) // SAMPLES
         for batch in batches if stride == 1 else batches[::stride]:
             times = min(stride, left)
             left -= times
-            sizes.counts[len(batch).bit_length()] += times
-            records.counts[_count.unpack_from(batch, _COUNT_AT)[0].bit_length()] += times
+            sizes.add(len(batch), times)
+            records.add(_count.unpack_from(batch, _COUNT_AT)[0], times)
         assert left == 0
+        sizes.total, records.total = exact_totals
 
     def merge(self, other: "Traffic") -> None:
         """Add the counts of `other`."""

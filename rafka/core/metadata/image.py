@@ -182,6 +182,8 @@ class MetadataDelta:
     """The entries of `led` that may have had an unclean leader, even if the current leader is clean."""
     brokers: list[int] = attrs.field(factory=list)
     """Node id of each broker that registered, changed or left."""
+    is_unseen: bool = attrs.field(default=True, eq=False)
+    """Whether the image has changed since the node last looked at these lists."""
 
     def clear(self) -> None:
         """Empty the delta."""
@@ -330,6 +332,7 @@ class Image:
             apply_opaque(self.carried, record)
         else:
             fold(self, record)
+            self.changes.is_unseen = True
 
     def _topic(self, record: TopicRecord) -> None:
         if record.name in self.topics or record.topic_id in self.topics_by_id:

@@ -257,19 +257,26 @@ class Node:
         return True
 
     def tick(self, now: Now) -> None:
-        """Deliver results, fire timeouts and alarms, and flush the logs."""
+        """Deliver results, fire timeouts and alarms, and flush the logs.
+
+        Every request pays for this twice. A new part sets an alarm or waits for a commit instead of being called here.
+        """
         now = now if self.member is None else self.member.clock.take(now)
-        self._settle(now)
+        out, quorum, changes = self.out, self.quorum, self.image.changes
+        if out.moved or quorum.is_due or changes.is_unseen:
+            self._settle(now)
         self.purgatory.tick(now)
-        for alarm in self.out.alarms.pop_due(now.mono):
-            alarm(now)
+        if now.mono >= out.alarms.not_before:
+            for alarm in out.alarms.pop_due(now.mono):
+                alarm(now)
         if self.member is not None:
             self._tick_membership(self.member, now)
         if self._is_starting:
             self._tick_startup(now)
         if self.shutdown.has_begun:
             self.shutdown.tick(now)
-        self._settle(now)
+        if out.moved or quorum.is_due or changes.is_unseen:
+            self._settle(now)
         while self.brokers.is_busy and self.brokers.step(now):
             self._settle(now)
         if self.shutdown.has_begun:
@@ -347,18 +354,17 @@ class Node:
                 quorum.tick(now)
                 self.control.quorum_changed(now)
             moved, out.moved = out.moved, []
-            for one in dict.fromkeys(moved):
+            for one in moved if len(moved) == 1 else dict.fromkeys(moved):
                 if isinstance(one, Log):
                     self._log_moved(one, now)
                 else:
                     assert isinstance(one, StartedScript)
                     one.deliver(now)
         changes = self.image.changes
-        has_changes = (
-            changes.created or changes.deleted or changes.configured or changes.led or changes.brokers
-        )
-        if has_changes and self.startup.has_open_logs:  # until then start-up reads the whole image
-            self.publisher.publish(now)
+        if changes.is_unseen and self.startup.has_open_logs:  # until then start-up reads the whole image
+            changes.is_unseen = False
+            if changes.created or changes.deleted or changes.configured or changes.led or changes.brokers:
+                self.publisher.publish(now)
 
     def _log_moved(self, log: Log, now: Now) -> None:
         partition = self.partitions.of_log(log)

@@ -51,13 +51,13 @@ class Purgatory:
 
     def tick(self, now: Now) -> None:
         """Hand every request whose timeout has passed back to its owner."""
-        if self._parked:
+        if now.mono >= self._timeouts.earliest:
             for request, on_timeout in [self._parked.pop(one) for one in self._timeouts.pop_due(now.mono)]:
                 on_timeout(request, now)
 
     def deadline(self) -> MonoNs | None:
         """Return the earliest timeout."""
-        return self._timeouts.next() if self._parked else None
+        return self._timeouts.earliest if self._parked else None
 
     def all(self) -> list[ParkedRequest]:
         """Return everything that is parked, oldest first."""

@@ -74,6 +74,7 @@ TURN_BYTES_MAX = 4 << 20
 
 Skipped connections go first in the next turn, so a small request waits behind a few MiB at most, under any load.
 """
+SHORT_TURN_NS = 1_000_000
 CLOSE_DRAINS = 16
 AT_ONCE_MAX = 16 << 10
 """A response up to this size is sent without waiting for the flush."""
@@ -113,6 +114,7 @@ class Engine:
         self._unsent_max = UNSENT_MAX
         self._stop_at = 0
         self._last_conn = 0
+        self._last_turn_ns = 0
         self._reserve = spare_descriptor()
         self._connector = Connector(
             self.events, lambda: len(self.connections) < self.connections_max, poller.soon, self._dialled
@@ -163,10 +165,10 @@ class Engine:
         """Run a turn, and a second one at once if the first left events, such as completed writes.
 
         Returns the exit code after shutdown, otherwise None. Not polling in between saves a system call for every
-        batch of appends.
+        batch of appends. After a long turn, though, the requests that arrived meanwhile must not wait for another.
         """
         code = self.turn()
-        return self.turn() if code is None and self.events else code
+        return self.turn() if code is None and self.events and self._last_turn_ns < SHORT_TURN_NS else code
 
     def turn(self) -> int | None:
         """Run one turn; return the exit code after shutdown, otherwise None."""
@@ -193,7 +195,9 @@ class Engine:
                 break
         if self._unflushed:
             self._flush_all()
-        self.tally.turns.add(time.monotonic_ns() - now.mono)
+        duration = self._last_turn_ns = time.monotonic_ns() - now.mono
+        self.tally.turns.add(duration)
+        self.tally.longest_turn.add(duration, now.mono)
         return None
 
     @property

@@ -23,8 +23,8 @@ SENDFILE_MIN = 32 * 1024
 """Below this size, one read and one send cost less than sendfile with a separate header."""
 GATHER_MAX = 64
 GATHER_BYTES_MAX = 256 * 1024
-TURN_BYTES = 1 << 20
-"""Bytes that one connection may send, or receive into a Fill, in one turn."""
+TURN_BYTES = (1 << 20) + (64 << 10)
+"""Bytes that one connection may send, or receive into a Fill, in one turn: a default fetch with its headers."""
 
 HAS_SENDFILE = hasattr(os, "sendfile") and sys.platform == "linux"
 HAS_SENDMSG = hasattr(socket.socket, "sendmsg")

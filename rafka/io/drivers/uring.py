@@ -1,8 +1,8 @@
 """The Linux driver: the event loop waits only on one io_uring.
 
 Operations that wait go through the ring: a multishot poll per connection and listener, a one-shot poll for a full
-socket, fdatasync, fsync of directories, and reads. Receives, sends and appends are direct system calls: they never
-wait, and from Python a submission with its completion costs more than the call (see
+socket, fdatasync, fsync of directories, and uncached reads. Receives, sends and appends are direct system calls: they
+never wait, and from Python a submission with its completion costs more than the call (see
 docs/decisions/0003-own-io-uring-ring.md). An idle connection costs one poll request in the kernel, and nothing per
 turn.
 
@@ -91,8 +91,7 @@ class UringDriver:
     def _loop(self) -> int:
         engine, ring = self._engine, self._ring
         while (code := engine.turns()) is None:
-            wait_ns = 0 if engine.is_busy else engine.wait_ns(time.monotonic_ns())
-            ring.enter(wait_ns)
+            ring.enter(engine.wait_ns(time.monotonic_ns()))
             found = ring.completions()
             if found:
                 self._dispatch(found)

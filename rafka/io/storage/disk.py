@@ -2,7 +2,7 @@
 
 Writes, truncations and name changes are direct system calls: a write to the page cache costs less than handing it
 off. Syncs and reads may wait for the device, so they go to the driver's `Background`, which calls `finish(result)` on
-them in a later turn, in any order.
+them in a later turn, in any order. A small read first tries the page cache.
 
 Order on one file (law 2 of `effects.py`), with the least waiting that keeps it:
 
@@ -44,6 +44,7 @@ from rafka.core.types import File, Token
 from rafka.io.storage.files import OpenFile, OpenFiles, write_all
 from rafka.io.storage.headroom import Headroom
 from rafka.io.storage.metadata_reserve import first_room_at, reserve
+from rafka.io.storage.positional_io import read_cached
 from rafka.observe.tally import DIRECTORY, FILE, Tally
 
 
@@ -199,6 +200,10 @@ class Disk:
             self._begin(opened)
             self.background.sync(PendingSync(self, opened, effect), is_dir=False)
         elif isinstance(effect, Read):
+            data = read_cached(opened.fd, effect.length, effect.position)
+            if data is not None:
+                self.answer(Loaded(effect.file, effect.token, data))
+                return
             opened.reads += 1
             self._begin(opened)
             self.background.read(PendingRead(self, opened, effect))

@@ -6,6 +6,9 @@ from collections.abc import Callable
 
 from rafka.core.types import Buffer
 
+CACHED_BYTES_MAX = 256 << 10
+"""A larger read goes to the background even if it is cached, because its copy would lengthen the turn."""
+_NOWAIT: int = getattr(os, "RWF_NOWAIT", 0)
 _SEEK_LOCK = threading.Lock()
 """Reads run in threads, and a descriptor has one position."""
 
@@ -33,3 +36,15 @@ def read_into(fd: int, buffer: memoryview, position: int) -> int:
     data = pread(fd, len(buffer), position)
     buffer[: len(data)] = data
     return len(data)
+
+
+def read_cached(fd: int, length: int, position: int) -> bytes | None:
+    """Read a range if all of it is in the page cache. None: it needs an ordinary read, which also reports any error."""
+    if not _NOWAIT or not 0 < length <= CACHED_BYTES_MAX or not hasattr(os, "preadv"):
+        return None
+    buffer = bytearray(length)
+    try:
+        count = os.preadv(fd, [buffer], position, _NOWAIT)
+    except (OSError, NotImplementedError):
+        return None
+    return bytes(buffer) if count == length else None

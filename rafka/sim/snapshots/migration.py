@@ -19,7 +19,7 @@ from rafka.core.coordinator.shard import ShardDecision
 from rafka.core.log.log import Log
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import FileDeletions, RecoveryPoints, StartCheckpoint
-from rafka.core.machine import Alarm, Entropy, Machine, OffsetWaiters, bind
+from rafka.core.machine import Alarm, Entropy, Machine, OffsetWaiters, Timeouts, bind
 from rafka.core.node import channels
 from rafka.core.node.cluster.broker_lifecycle import BrokerLifecycle
 from rafka.core.node.cluster.controller_registration import ControllerRegistration
@@ -110,6 +110,8 @@ def _reshape(new: object, old: dict[str, Any], node: Node) -> None:
                     waiter.request.acks = 1
         case OffsetWaiters():
             new._queue = deque((offset, _commit_waiter(waiter, node)) for offset, waiter in new._queue)
+        case Timeouts():
+            new._find_earliest()
         case _Write():
             new.decision = ShardDecision(new.decision.records, new.decision.replies)
         case _StableRead():

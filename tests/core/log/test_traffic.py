@@ -1,5 +1,7 @@
 """The counters of the batches that a log writes."""
 
+from collections import Counter
+
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -29,8 +31,12 @@ def test_few_batches_are_counted_exactly(shapes):
     traffic.appended(batches, sum(map(len, batches)), end)
     assert traffic.batch_bytes.total == sum(map(len, batches))
     assert traffic.batch_records.total == sum(count for count, _ in shapes)
-    assert sorted(traffic.batch_bytes.counts.elements()) == sorted(len(one).bit_length() for one in batches)
-    assert sorted(traffic.batch_records.counts.elements()) == sorted(n.bit_length() for n, _ in shapes)
+    assert sorted(Counter(traffic.batch_bytes.counts).elements()) == sorted(
+        len(one).bit_length() for one in batches
+    )
+    assert sorted(Counter(traffic.batch_records.counts).elements()) == sorted(
+        n.bit_length() for n, _ in shapes
+    )
 
 
 @given(st.integers(1, 200))
@@ -38,7 +44,9 @@ def test_of_many_batches_bytes_records_and_their_number_are_exact(number):
     batches, end = written([(1 + n % 3, n) for n in range(number)])
     traffic = Traffic()
     traffic.appended(batches, sum(map(len, batches)), end)
-    assert traffic.batch_bytes.counts.total() == traffic.batch_records.counts.total() == number
+    assert (
+        Counter(traffic.batch_bytes.counts).total() == Counter(traffic.batch_records.counts).total() == number
+    )
     assert traffic.batch_bytes.total == sum(map(len, batches))
     assert traffic.batch_records.total == end - 7
     seen = {len(one).bit_length() for one in batches}

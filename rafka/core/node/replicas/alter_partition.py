@@ -72,6 +72,11 @@ class AlterPartitionManager:
         if self._line and now.mono >= self.reporter.retry_at:
             self.reporter.report(now)
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether proposals are queued or in flight."""
+        return self._asked is not None or bool(self._line)
+
     def is_pending(self) -> bool:
         """Whether partitions are queued and the broker is registered."""
         return bool(self._line) and self.broker_epoch >= 0

@@ -392,7 +392,7 @@ class ReplicaManager:
         if self._leads:
             self.out.note_each("info", "leads", self._leads)
             self._leads = []
-        if self.has_ended:
+        if self.has_ended or not (self._fetchers or self.alter_partition.is_busy):
             return
         times = []
         for fetcher in self._fetchers.values():
