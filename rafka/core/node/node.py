@@ -11,7 +11,7 @@ No state of the node survives it: a restart reads everything from the logs.
 
 from typing import TYPE_CHECKING, get_args
 
-from rafka.core.api_rules import RULES, Family
+from rafka.core.api_rules import FORWARDED, RULES, Family
 from rafka.core.client_identity import ClientIdentity, identify
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.group.partitioner import partition_for
@@ -252,8 +252,11 @@ class Node:
         """Pass this broker's own request to its handler, unless the node is starting or stopping."""
         if self.router.is_holding or self.shutdown.has_begun or request.api_key not in self.router.routes:
             return False
-        _, handler = self.router.routes[request.api_key]
-        handler(request, client, now)
+        if self.member is not None and RULES[request.api_key].has(FORWARDED):
+            self.member.forwarder.forward(request, "127.0.0.1", now)
+        else:
+            _, handler = self.router.routes[request.api_key]
+            handler(request, client, now)
         return True
 
     def tick(self, now: Now) -> None:
