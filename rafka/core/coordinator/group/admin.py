@@ -1,6 +1,7 @@
 """The admin requests ListGroups, DescribeGroups and DeleteGroups. Sources: KIP-518, KIP-848, KIP-1043."""
 
-from typing import Final
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
 
 from rafka.core.api.delete_groups_request import DeleteGroupsRequest
 from rafka.core.api.delete_groups_response import DeletableGroupResult, DeleteGroupsResponse
@@ -18,6 +19,10 @@ from rafka.core.coordinator.group.rebalance import GroupUpdate
 from rafka.core.coordinator.group.records import group_row
 from rafka.core.errors import ErrorCode
 
+if TYPE_CHECKING:
+    from rafka.core.coordinator.group.modern.group import ModernGroup
+    from rafka.core.coordinator.group.modern.store import GroupStore
+
 CLASSIC: Final = "classic"
 EVERYTHING: Final = sum(1 << operation for operation in (3, 6, 8, 10, 11))
 """READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS and ALTER_CONFIGS (Kafka's `AclOperation`). Every client has them all."""
@@ -25,20 +30,19 @@ REPEATED_MAX: Final = 1_000
 """Characters of a group id quoted in an error message, which has the same length limit as the id itself."""
 
 
-def list_groups(request: ListGroupsRequest, groups: dict[str, Group]) -> ListGroupsResponse:
+def list_groups(
+    request: ListGroupsRequest, groups: dict[str, Group], modern: Iterable["ModernGroup"]
+) -> ListGroupsResponse:
     """List the groups that match the state and type filters, ignoring case. An empty filter matches all."""
     states = [state.lower() for state in request.states_filter]
     types = [kind.lower() for kind in request.types_filter]
+    rows = [(one.group_id, one.protocol_type or "", one.state.value, CLASSIC) for one in groups.values()]
+    rows += [(one.group_id, one.group_type, one.state, one.group_type) for one in modern]
     return ListGroupsResponse(
         groups=[
-            ListedGroup(
-                group_id=group.group_id,
-                protocol_type=group.protocol_type or "",
-                group_state=group.state.value,
-                group_type=CLASSIC,
-            )
-            for group in groups.values()
-            if (not states or group.state.value.lower() in states) and (not types or CLASSIC in types)
+            ListedGroup(group_id=group_id, protocol_type=protocol_type, group_state=state, group_type=kind)
+            for group_id, protocol_type, state, kind in rows
+            if (not states or state.lower() in states) and (not types or kind in types)
         ]
     )
 
@@ -84,14 +88,24 @@ def _described_member(member: Member, protocol: str | None, is_stable: bool) -> 
 
 
 def delete_groups(
-    request: DeleteGroupsRequest, groups: dict[str, Group], offsets: CommittedOffsets, update: GroupUpdate
+    request: DeleteGroupsRequest,
+    groups: dict[str, Group],
+    store: "GroupStore | None",
+    offsets: CommittedOffsets,
+    update: GroupUpdate,
 ) -> DeleteGroupsResponse:
     """Decide to remove groups without members, with all their offsets."""
     results = []
     for group_id in dict.fromkeys(request.groups_names):
         group = groups.get(group_id)
         code = ErrorCode.NONE
-        if group is None:
+        if store is not None and (modern := store.find(group_id)) is not None:
+            if modern.is_empty:
+                update.rows += all_tombstones(group_id, offsets)
+                store.remove(modern, update)
+            else:
+                code = ErrorCode.NON_EMPTY_GROUP
+        elif group is None:
             code = ErrorCode.GROUP_ID_NOT_FOUND
         elif group.state is not GroupState.EMPTY:
             code = ErrorCode.NON_EMPTY_GROUP

@@ -32,6 +32,8 @@ from rafka.core.api.offset_fetch_response import (
     OffsetFetchResponseTopic,
 )
 from rafka.core.api.sync_group_request import SyncGroupRequest
+from rafka.core.coordinator.group.modern import fan_out as modern
+from rafka.core.coordinator.group.modern.types import is_modern
 from rafka.core.coordinator.group.rebalance import join_refused, sync_refused
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
@@ -57,6 +59,8 @@ def groups_of(request: object, version: int) -> list[str]:
             return list(dict.fromkeys(group.group_id for group in request.groups))
         case OffsetFetchRequest():
             return [request.group_id]
+        case _ if is_modern(request):
+            return modern.groups_of(request)
         case _:
             assert isinstance(request, OneGroup), f"not a request of groups: {request!r}"
             return [request.group_id]
@@ -73,6 +77,8 @@ def cut(request: object, names: list[str]) -> Message:
         case OffsetFetchRequest():
             groups = [group for group in request.groups if group.group_id in names]
             return OffsetFetchRequest(groups=groups, require_stable=request.require_stable)
+        case _ if is_modern(request):
+            return modern.cut(request, names)
         case _:
             raise AssertionError(f"the request names only one group: {request!r}")
 
@@ -89,6 +95,8 @@ def merged(request: object, parts: Iterable[object]) -> Message:
         case OffsetFetchRequest():
             fetched = [g for part in parts if isinstance(part, OffsetFetchResponse) for g in part.groups]
             return OffsetFetchResponse(groups=fetched)
+        case _ if is_modern(request):
+            return modern.merged(request, parts)
         case _:
             lists = [part for part in parts if isinstance(part, ListGroupsResponse)]
             code = next((part.error_code for part in lists if part.error_code), 0)
@@ -120,6 +128,8 @@ def unavailable(request: object, version: int, code: ErrorCode) -> Message:
         case DeleteGroupsRequest():
             results = [DeletableGroupResult(group_id=name, error_code=code) for name in request.groups_names]
             return DeleteGroupsResponse(results=results)
+        case _ if is_modern(request):
+            return modern.error_response(request, code)
         case _:
             assert isinstance(request, ListGroupsRequest), f"not a request of groups: {request!r}"
             return ListGroupsResponse(error_code=code)

@@ -2,11 +2,12 @@
 
 A commit is first decided as records, and only `CommittedOffsets.fold` applies them. An offset expires
 `offsets.retention.minutes` after its group became empty (KIP-211). The period starts at the commit instead if the
-group never had members (manual assignment), or if a stable group no longer consumes the topic.
+group never had members (manual assignment), or if a stable or a modern group does not consume the topic.
 Sources: KIP-211, KIP-496 (OffsetDelete), KIP-709 (many groups); Kafka's OffsetMetadataManager.
 """
 
-from typing import Final, TypeVar
+from collections.abc import Collection
+from typing import TYPE_CHECKING, Final, TypeVar
 
 import attrs
 
@@ -30,6 +31,9 @@ from rafka.core.coordinator.shard import ShardRecord
 from rafka.core.errors import ErrorCode
 from rafka.core.stored.offset_commit_value import OffsetCommitValue
 from rafka.core.types import Uuid
+
+if TYPE_CHECKING:
+    from rafka.core.coordinator.group.modern.group import ModernGroup
 
 FOREVER: Final = (1 << 63) - 1
 """The largest timestamp that can be stored."""
@@ -160,7 +164,7 @@ def _committed(
 
 def delete(
     request: OffsetDeleteRequest,
-    group: Group | None,
+    group: "Group | ModernGroup | None",
     offsets: CommittedOffsets,
     topics: Topics,
     update: GroupUpdate,
@@ -199,24 +203,26 @@ def all_tombstones(group_id: str, offsets: CommittedOffsets) -> list[ShardRecord
 
 
 def expired(
-    group: Group, offsets: CommittedOffsets, settings: GroupSettings, wall_ms: int
+    group: "Group | ModernGroup", offsets: CommittedOffsets, settings: GroupSettings, wall_ms: int
 ) -> list[OffsetKey]:
     """Return the partitions whose offsets have expired (KIP-211)."""
-    subscribed: list[str] = []
-    if group.state is GroupState.STABLE:
+    subscribed: Collection[str] = []
+    empty_since = -1
+    if not isinstance(group, Group):
+        subscribed = group.subscribed_topics()
+    elif group.state is GroupState.STABLE:
         consumed = group.subscribed_topics()
         if consumed is None:
             return []
         subscribed = consumed
     elif group.state is not GroupState.EMPTY:
         return []
+    elif group.protocol_type is not None:
+        empty_since = group.state_timestamp
     retention_ms = settings.offsets_retention_minutes * 60_000
-    counts_from_empty = (
-        group.state is GroupState.EMPTY and group.protocol_type is not None and group.state_timestamp != -1
-    )
     due = []
     for key, committed in offsets.of.get(group.group_id, {}).items():
-        since = group.state_timestamp if counts_from_empty else committed.commit_timestamp
+        since = committed.commit_timestamp if empty_since == -1 else empty_since
         at = since + retention_ms if committed.expire_timestamp == -1 else committed.expire_timestamp
         if key[0] not in subscribed and at <= wall_ms:
             due.append(key)

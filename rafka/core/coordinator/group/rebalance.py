@@ -23,7 +23,7 @@ from rafka.core.api.sync_group_response import SyncGroupResponse
 from rafka.core.coordinator.group.classic import Group, GroupState, Member, ReplyAddress
 from rafka.core.coordinator.group.records import group_row
 from rafka.core.coordinator.group.settings import GroupSettings
-from rafka.core.coordinator.shard import ShardRecord
+from rafka.core.coordinator.shard import ShardCall, ShardDecision, ShardRecord
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import Alarms
@@ -39,6 +39,11 @@ class GroupUpdate:
     now: Now
     rows: list[ShardRecord] = attrs.field(factory=list)
     replies: list[Reply] = attrs.field(factory=list)
+    calls: list[ShardCall] = attrs.field(factory=list)
+
+    def decision(self) -> ShardDecision:
+        """Return what was collected."""
+        return ShardDecision(self.rows, self.replies, calls=self.calls)
 
     def after(self, timeout_ms: int) -> MonoNs:
         """Return the time `timeout_ms` from now."""
@@ -165,6 +170,24 @@ class Rebalancer:
         self.alarms.set(
             ("session", group.group_id, member.member_id), update.after(member.session_timeout_ms)
         )
+
+    def stop_timers(self, group: Group) -> None:
+        """Cancel all timers of a group, and forget its pending member ids."""
+        for member_id in group.members:
+            self.alarms.clear(("session", group.group_id, member_id))
+        for member_id in group.pending:
+            self.alarms.clear(("pending", group.group_id, member_id))
+        group.pending.clear()
+        self.alarms.clear(("rebalance", group.group_id))
+        self.alarms.clear(("sync", group.group_id))
+
+    def restart_timers(self, group: Group, update: GroupUpdate) -> None:
+        """Give all members of a group without timers a full session, and its current phase a full timeout."""
+        for member in group.members.values():
+            self.start_session(group, member, update)
+        phase = {GroupState.PREPARING: "rebalance", GroupState.COMPLETING: "sync"}.get(group.state)
+        if phase is not None:
+            self.alarms.set((phase, group.group_id), update.after(group.rebalance_timeout_ms()))
 
     def forget(self, group: Group, member_id: str) -> Member:
         """Remove a member and its session timer."""

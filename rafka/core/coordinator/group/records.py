@@ -4,8 +4,8 @@ key    int16 type, then the key message at version 0: type 1 is an offset, type 
 value  int16 version, then the value message at it; no value at all is a tombstone
 
 Offsets are written at version 4, or at 1 when the client asked for a retention of its own (OffsetCommit 2-4),
-the only version with an expire timestamp; groups at version 3. Every older version is read. Types of other kinds
-of groups are skipped. Sources: Kafka's GroupCoordinatorRecordHelpers and GroupCoordinatorRecordSerde.
+the only version with an expire timestamp; groups at version 3. Every older version is read. `modern/store.py` has
+the other types. Sources: Kafka's GroupCoordinatorRecordHelpers and GroupCoordinatorRecordSerde.
 """
 
 from typing import Final
@@ -29,16 +29,16 @@ def offset_row(group_id: str, topic: str, partition: int, committed: OffsetCommi
     """Return the record that commits an offset, or removes it when `committed` is None."""
     key = OffsetCommitKey(group=group_id, topic=topic, partition=partition)
     if committed is None:
-        return _framed(OFFSET_KEY, key, 0), None
+        return framed(OFFSET_KEY, key, 0), None
     expires = committed.expire_timestamp != -1
     version = OFFSET_VALUE_VERSION_WITH_EXPIRY if expires else OFFSET_VALUE_VERSION
-    return _framed(OFFSET_KEY, key, 0), _framed(version, committed, version)
+    return framed(OFFSET_KEY, key, 0), framed(version, committed, version)
 
 
 def group_row(group_id: str, group: GroupMetadataValue | None) -> ShardRecord:
     """Return the record that stores a generation of a group, or removes the group when None."""
-    key = _framed(GROUP_KEY, GroupMetadataKey(group=group_id), 0)
-    return key, None if group is None else _framed(GROUP_VALUE_VERSION, group, GROUP_VALUE_VERSION)
+    key = framed(GROUP_KEY, GroupMetadataKey(group=group_id), 0)
+    return key, None if group is None else framed(GROUP_VALUE_VERSION, group, GROUP_VALUE_VERSION)
 
 
 def key_of(key: bytes) -> OffsetCommitKey | GroupMetadataKey | None:
@@ -70,5 +70,6 @@ def group_value(value: bytes) -> GroupMetadataValue | None:
         return None
 
 
-def _framed(number: int, message: Message, version: int) -> bytes:
+def framed(number: int, message: Message, version: int) -> bytes:
+    """Encode a key behind its type, or a value behind its version."""
     return number.to_bytes(2, "big") + encode(message, version)

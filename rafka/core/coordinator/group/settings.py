@@ -2,6 +2,7 @@
 
 from typing import Protocol
 
+from rafka.core.metadata.image import Image
 from rafka.core.shape import value
 from rafka.core.types import Uuid
 
@@ -22,6 +23,10 @@ class GroupSettings:
 
 class Topics(Protocol):
     """Topic names and ids, as the committed metadata has them."""
+
+    @property
+    def image(self) -> Image:
+        """The whole metadata, which modern groups need."""
 
     def name_of(self, topic_id: Uuid) -> str | None:
         """Return the name of a topic; None if there is none of that id."""

@@ -3,6 +3,7 @@
 `handle` and `tick` decide. They may change membership, which is volatile, but offsets change only in `apply`. During
 the load, a group's record builds the group. Once a request has touched a group, its records only repeat its state,
 except that a tombstone removes it if no member has joined since. See `coordinator/shard.py` for the contract.
+Consumer, share and streams groups are in `modern/store.py`; they share ids and offsets with the classic ones.
 
 An alarm that fires late means that the node was paused, so heartbeats and joins may be waiting unread in its sockets.
 The shard then holds all alarms for a grace period. An alarm is held only once: a slow node still expires dead members.
@@ -10,7 +11,7 @@ The shard then holds all alarms for a grace period. An alarm is held only once: 
 
 from collections import Counter
 from collections.abc import Hashable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import attrs
 
@@ -30,6 +31,7 @@ from rafka.core.client_identity import ClientIdentity
 from rafka.core.coordinator.group.admin import delete_groups, describe_groups, list_groups
 from rafka.core.coordinator.group.classic import Group, GroupState, ReplyAddress, restored
 from rafka.core.coordinator.group.join import Join, on_join
+from rafka.core.coordinator.group.modern.types import TIMER, TYPE_BY_API, TYPE_BY_RECORD
 from rafka.core.coordinator.group.offset_fetch import fetch
 from rafka.core.coordinator.group.offsets import (
     CommittedOffsets,
@@ -58,6 +60,10 @@ from rafka.core.stored.group_metadata_key import GroupMetadataKey
 from rafka.core.stored.group_metadata_value import GroupMetadataValue
 from rafka.core.types import MonoNs, Now, Offset
 
+if TYPE_CHECKING:
+    from rafka.core.coordinator.group.modern.group import ModernGroup
+    from rafka.core.coordinator.group.modern.store import GroupStore
+
 EXPIRY: Final = ("expiry",)
 PREFIX_MAX: Final = 8_000
 """Characters of a client id or instance id used in a member id, which must fit a string of 32,767 bytes."""
@@ -80,6 +86,10 @@ class GroupShard:
     _committing: Counter[bytes] = attrs.field(factory=Counter)
     """Commits that are decided and neither applied nor lost, by the keys of their records."""
     _grace_until: MonoNs = MonoNs(0)
+    modern: "GroupStore | None" = None
+    """None until the first request or record of a modern group."""
+    _replaced: dict[str, list[tuple[ShardRecord, Group]]] = attrs.field(factory=dict)
+    """Classic groups that gave way to a modern one, until their tombstone is committed or lost."""
 
     def __attrs_post_init__(self) -> None:
         self.rebalancer = Rebalancer(self.settings)
@@ -91,13 +101,16 @@ class GroupShard:
         update = GroupUpdate(now)
         address = ReplyAddress(event.conn, event.correlation, event.api_version)
         match event.body:
+            case _ if event.api_key in TYPE_BY_API:
+                if (response := self._store().handle(event, client, update)) is not None:
+                    update.replies.append(address.reply(response))
             case JoinGroupRequest():
                 self._on_join(event, event.body, f"/{client.host}", update)  # as Kafka prints an address
             case SyncGroupRequest():
                 on_sync(self.rebalancer, self.groups.get(event.body.group_id), event.body, address, update)
             case _:
                 update.replies.append(address.reply(self._answer(event, update)))
-        return ShardDecision(update.rows, update.replies)
+        return update.decision()
 
     def _answer(self, event: Requested, update: GroupUpdate) -> object:
         version = event.api_version
@@ -114,15 +127,16 @@ class GroupShard:
             case OffsetCommitRequest() as body:
                 return self._on_commit(body, version, update)
             case OffsetFetchRequest() as body:
-                return fetch(body, version, self.offsets, self.topics)
+                return self._on_fetch(body, version)
             case OffsetDeleteRequest() as body:
-                return delete(body, self.groups.get(body.group_id), self.offsets, self.topics, update)
+                group = self._modern(body.group_id) or self.groups.get(body.group_id)
+                return delete(body, group, self.offsets, self.topics, update)
             case ListGroupsRequest() as body:
-                return list_groups(body, self.groups)
+                return list_groups(body, self.groups, self.modern or ())
             case DescribeGroupsRequest() as body:
                 return describe_groups(body, version, self.groups)
             case DeleteGroupsRequest() as body:
-                return delete_groups(body, self.groups, self.offsets, update)
+                return delete_groups(body, self.groups, self.modern, self.offsets, update)
             case _:
                 raise AssertionError(f"not a request of groups: {event.body!r}")
 
@@ -134,11 +148,13 @@ class GroupShard:
         if code is not ErrorCode.NONE:
             update.replies.append(join_refusal(address, code, request.member_id))
             return
+        if (modern := self._modern(request.group_id)) is not None:
+            self._store().remove(modern, update)
         group = self.groups.setdefault(request.group_id, Group(request.group_id))
         prefix = (request.group_instance_id or event.client_id or "")[:PREFIX_MAX]
         on_join(
             self.rebalancer,
-            Join(group, request, event, client_host, f"{prefix}-{self._random_uuid()}"),
+            Join(group, request, event, client_host, f"{prefix}-{self.random_uuid()}"),
             update,
         )
 
@@ -151,17 +167,24 @@ class GroupShard:
             return ErrorCode.INVALID_GROUP_ID
         if not low <= request.session_timeout_ms <= high:
             return ErrorCode.INVALID_SESSION_TIMEOUT
+        modern = self._modern(request.group_id)
+        if modern is not None and (not modern.is_empty or modern.group_type == "share"):
+            return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
         if request.member_id != "" and request.group_id not in self.groups:
             return ErrorCode.UNKNOWN_MEMBER_ID
         return ErrorCode.NONE
 
-    def _random_uuid(self) -> str:
+    def random_uuid(self) -> str:
+        """Return a new member id."""
         digits = self.entropy.bytes(16).hex()
         return "-".join((digits[:8], digits[8:12], digits[12:16], digits[16:20], digits[20:]))
 
     def _on_commit(self, request: OffsetCommitRequest, version: int, update: GroupUpdate) -> object:
         group = self.groups.get(request.group_id)
-        refusal = refusal_of_commit(group, request, version)
+        if (modern := self._modern(request.group_id)) is not None:
+            refusal = self._store().manager(modern.group_type).refusal_of_commit(modern, request, version)
+        else:
+            refusal = refusal_of_commit(group, request, version)
         if refusal is ErrorCode.NONE and group is not None and request.member_id in group.members:
             member = group.members[request.member_id]
             if member.joining is None:  # a commit counts as a heartbeat
@@ -169,6 +192,54 @@ class GroupShard:
         response = commit(request, version, refusal, self.topics, self.settings, update)
         self._committing.update(key for key, _ in update.rows)
         return response
+
+    def _on_fetch(self, request: OffsetFetchRequest, version: int) -> object:
+        response = fetch(request, version, self.offsets, self.topics)
+        for asked, answer in zip(request.groups, response.groups, strict=False):
+            if (group := self._modern(asked.group_id)) is not None:
+                manager = self._store().manager(group.group_type)
+                if code := manager.refusal_of_fetch(group, asked.member_id, asked.member_epoch):
+                    answer.error_code, answer.topics = code, []
+        return response
+
+    # ---- modern groups -------------------------------------------------------------------------
+
+    def _store(self) -> "GroupStore":
+        if self.modern is None:
+            from rafka.core.coordinator.group.modern.store import GroupStore
+
+            self.modern = GroupStore(self.topics.image, self)
+        return self.modern
+
+    def _modern(self, group_id: str) -> "ModernGroup | None":
+        return None if self.modern is None else self.modern.find(group_id)
+
+    def replace_classic(self, group: Group, update: GroupUpdate) -> None:
+        """Remove a classic group whose id and offsets pass to a modern one. Its parked members rejoin."""
+        self._evict(group, update)
+        update.rows.append(group_row(group.group_id, None))
+        self._replaced.setdefault(group.group_id, []).append((update.rows[-1], group))
+
+    def _evict(self, group: Group, update: GroupUpdate) -> None:
+        del self.groups[group.group_id]
+        update.replies += _fail_parked(group, ErrorCode.REBALANCE_IN_PROGRESS)
+        self.rebalancer.stop_timers(group)
+
+    def _end_replacement(self, group_id: str, record: ShardRecord) -> Group | None:
+        """Return the replaced group whose tombstone this record is, and forget it."""
+        replaced = self._replaced.pop(group_id, [])
+        if rest := [one for one in replaced if one[0] is not record]:
+            self._replaced[group_id] = rest
+        return next((group for row, group in replaced if row is record), None)
+
+    def _adopt_offsets(self, group_id: str) -> None:
+        """Keep an empty classic group for the offsets of an id, exactly if no other group has that id."""
+        known = self.groups.get(group_id)
+        if self._modern(group_id) is None:
+            if known is None and group_id in self.offsets.of:
+                self.groups[group_id] = Group(group_id)
+        elif known is not None and not known.members:
+            del self.groups[group_id]
 
     # ---- time ----------------------------------------------------------------------------------
 
@@ -188,19 +259,25 @@ class GroupShard:
         for key in sorted(alarms.pop_due(now.mono), key=_is_of_member):
             if key not in alarms:  # otherwise an earlier alarm has reset it
                 self._on_alarm(key, update)
-        return ShardDecision(update.rows, update.replies)
+        return update.decision()
 
     def _allow_for_pause(self, now: Now) -> None:
         due = self.rebalancer.alarms.next()
         if due is None or due <= self._grace_until or now.mono - due < LATE_NS:
             return
-        if any(group.members for group in self.groups.values()):
+        has_modern = any(not group.is_empty for group in self.modern or ())
+        if has_modern or any(group.members for group in self.groups.values()):
             self._grace_until = MonoNs(now.mono + min(now.mono - due, GRACE_NS_MAX))
 
     def _on_alarm(self, key: Hashable, update: GroupUpdate) -> None:
         assert isinstance(key, tuple)
         if key == EXPIRY:
             self._forget_expired(update)
+            return
+        if key[0] == TIMER:
+            if key[2] in self.groups and self._modern(key[2]) is not None:  # a downgrade was rolled back
+                self._evict(self.groups[key[2]], update)
+            self._store().on_alarm(key, update)
             return
         kind, group_id = key[0], key[1]
         group = self.groups.get(group_id)
@@ -219,13 +296,17 @@ class GroupShard:
             self.rebalancer.sync_phase_over(group, update)
 
     def _forget_expired(self, update: GroupUpdate) -> None:
-        for group in list(self.groups.values()):
+        groups: list[Group | ModernGroup] = [*self.groups.values(), *(self.modern or ())]
+        for group in groups:
             places = expired(group, self.offsets, self.settings, update.now.wall)
             rows = [offset_row(group.group_id, topic, index, None) for topic, index in places]
             due = [row for row in rows if row[0] not in self._committing]
             update.rows += due
             remaining = len(self.offsets.of.get(group.group_id, {})) - len(due)
-            if group.state is GroupState.EMPTY and remaining == 0 and not group.pending:
+            if not isinstance(group, Group):
+                if group.is_empty and remaining == 0 and group.group_type != "share":
+                    self._store().remove(group, update)
+            elif group.state is GroupState.EMPTY and remaining == 0 and not group.pending:
                 update.rows.append(group_row(group.group_id, None))
         self._expect_expiry(update.now)
 
@@ -246,37 +327,42 @@ class GroupShard:
             elif group.state is GroupState.PREPARING:  # begun by an earlier call, before the node served
                 until = GroupUpdate(now).after(group.rebalance_timeout_ms())
                 self.rebalancer.alarms.set(("rebalance", group.group_id), until)
+        if self.modern is not None:
+            self.modern.started(now)
         self._expect_expiry(now)
 
     def metadata_changed(self, change: MetadataChange, now: Now) -> ShardDecision:
         """Decide to remove the offsets of deleted topics."""
-        del now
+        update = GroupUpdate(now)
+        if self.modern is not None:
+            self.modern.metadata_changed(change, update)
         if not change.deleted_topics:
-            return ShardDecision()
-        rows = [
+            return update.decision()
+        update.rows += [
             offset_row(group_id, topic, index, None)
             for group_id, places in self.offsets.of.items()
             for topic, index in places
             if topic in change.deleted_topics
         ]
-        return ShardDecision(rows)
+        return update.decision()
 
     def ended(self) -> list[Reply]:
         """Fail every parked join and sync, so that the members look up their new coordinator."""
         code = ErrorCode.NOT_COORDINATOR
-        members = [member for group in self.groups.values() for member in group.members.values()]
-        joins = [join_refusal(m.joining, code, m.member_id) for m in members if m.joining is not None]
-        syncs = [m.syncing.reply(sync_refused(code)) for m in members if m.syncing is not None]
-        return joins + syncs
+        return [reply for group in self.groups.values() for reply in _fail_parked(group, code)]
 
     # ---- the fold ------------------------------------------------------------------------------
 
     def apply(
         self, record: ShardRecord, offset: Offset, producer: ProducerIdAndEpoch | None, now: Now
     ) -> None:
-        """Fold one record. Malformed records and those of other group types are skipped."""
+        """Fold one record. Malformed records and those of unknown types are skipped."""
         del offset, producer
         key, value = record
+        if key[:2] in TYPE_BY_RECORD:
+            if (group_id := self._store().apply(record)) is not None:
+                self._adopt_offsets(group_id)
+            return
         if self._committing and value is not None:
             self._end_commit(key)
         named = key_of(key)
@@ -284,7 +370,9 @@ class GroupShard:
             return
         if isinstance(named, GroupMetadataKey):
             stored = None if value is None else group_value(value)
-            if stored is not None:
+            if named.group in self._replaced:
+                self._end_replacement(named.group, record)
+            elif stored is not None:
                 self._fold_group(named.group, stored, now)
             elif value is None:
                 self._fold_group_tombstone(named.group)
@@ -294,7 +382,7 @@ class GroupShard:
             return
         self.offsets.fold(named.group, (named.topic, named.partition), committed)
         if committed is not None and named.group not in self.groups:
-            self.groups[named.group] = Group(named.group)
+            self._adopt_offsets(named.group)
 
     def apply_marker(self, marker: TransactionMarker, now: Now) -> None:
         """Ignore a marker: `apply` takes transactional offset commits at once.
@@ -316,12 +404,9 @@ class GroupShard:
         known = self.groups.get(group_id)
         if known is not None and not known.is_restored and (known.members or known.pending):
             return  # a member joined after the tombstone was decided, and its generation will be stored
-        group = self.groups.pop(group_id, None)
-        for member_id in [] if group is None else [*group.members, *group.pending]:
-            self.rebalancer.alarms.clear(("session", group_id, member_id))
-            self.rebalancer.alarms.clear(("pending", group_id, member_id))
-        if group_id in self.offsets.of:
-            self.groups[group_id] = Group(group_id)
+        if known is not None:
+            self.rebalancer.stop_timers(self.groups.pop(group_id))
+        self._adopt_offsets(group_id)
 
     def _end_commit(self, key: bytes) -> None:
         """Stop counting a pending commit of this key, if there is one."""
@@ -333,21 +418,41 @@ class GroupShard:
     # ---- failed writes ---------------------------------------------------------------------------
 
     def write_failed(self, decision: ShardDecision, now: Now) -> None:
-        """Drop the pending commits of a decision, and rebalance the groups whose generation was not stored."""
-        for key, value in decision.records:
-            if value is not None:
+        """Undo a decision, and rebalance the classic groups whose generation was not stored."""
+        for record in reversed(decision.records):
+            key, value = record
+            if key[:2] in TYPE_BY_RECORD:
+                self._adopt_offsets(self._store().roll_back(record, now))
+            elif isinstance(named := key_of(key), GroupMetadataKey):
+                self._group_write_failed(named.group, record, GroupUpdate(now))
+            elif value is not None:
                 self._end_commit(key)
-        for key, _ in decision.records:
-            named = key_of(key)
-            group = self.groups.get(named.group) if isinstance(named, GroupMetadataKey) else None
-            if group is not None and group.state is GroupState.STABLE:
-                self.rebalancer.begin(group, GroupUpdate(now))  # nothing is parked: no records, no replies
+
+    def _group_write_failed(self, group_id: str, record: ShardRecord, update: GroupUpdate) -> None:
+        """Nothing is parked in the groups that this rebalances, so `update` gets no records or replies."""
+        group = self.groups.get(group_id)
+        replaced = self._end_replacement(group_id, record)
+        if replaced is not None and (group is None or not group.members):
+            group = self.groups[group_id] = replaced
+            self.rebalancer.restart_timers(group, update)
+        if group is not None and group.state is GroupState.STABLE:
+            self.rebalancer.begin(group, update)
 
     def check(self) -> None:
         """Assert all invariants."""
         for group in self.groups.values():
             group.check()
-        assert all(group_id in self.groups for group_id in self.offsets.of)
+        if self.modern is None or not self.modern.has_pending:
+            assert all(group_id in self.groups or self._modern(group_id) for group_id in self.offsets.of)
+
+
+def _fail_parked(group: Group, code: ErrorCode) -> list[Reply]:
+    members = group.members.values()
+    joins = [join_refusal(m.joining, code, m.member_id) for m in members if m.joining is not None]
+    syncs = [m.syncing.reply(sync_refused(code)) for m in members if m.syncing is not None]
+    for member in members:
+        member.joining = member.syncing = None
+    return joins + syncs
 
 
 def _is_of_member(key: Hashable) -> bool:

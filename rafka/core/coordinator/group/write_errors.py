@@ -10,6 +10,8 @@ from rafka.core.api.leave_group_response import LeaveGroupResponse
 from rafka.core.api.offset_commit_response import OffsetCommitResponse
 from rafka.core.api.offset_delete_response import OffsetDeleteResponse
 from rafka.core.api.sync_group_response import SyncGroupResponse
+from rafka.core.coordinator.group.modern import fan_out as modern
+from rafka.core.coordinator.group.modern.types import is_modern
 from rafka.core.coordinator.group.rebalance import sync_refused
 from rafka.core.errors import ErrorCode
 
@@ -34,6 +36,8 @@ def refused(body: object, code: ErrorCode) -> object:
         case DeleteGroupsResponse():
             for result in body.results:
                 result.error_code = result.error_code or code
+        case _ if is_modern(body):
+            return modern.refused(body, code)
         case _:
             pass
     return body

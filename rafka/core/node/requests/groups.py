@@ -13,6 +13,7 @@ from rafka.core.api.offset_fetch_request import OffsetFetchRequest
 from rafka.core.api.sync_group_response import SyncGroupResponse
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.group.fan_out import cut, groups_of, merged, unavailable
+from rafka.core.coordinator.group.modern.types import is_modern
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
 from rafka.core.coordinator.group.settings import GroupSettings
 from rafka.core.coordinator.group.shard import GroupShard
@@ -72,7 +73,7 @@ class GroupCoordinatorService:
         It could name a generation whose id is reused after a crash, or call a member unknown that a newer
         coordinator still has.
         """
-        return isinstance(response, MEMBERSHIP_RESPONSES)
+        return isinstance(response, MEMBERSHIP_RESPONSES) or is_modern(response)
 
     def unavailable_response(self, event: Requested, code: ErrorCode) -> object:
         """Return the error response to a request that reached no shard."""
@@ -88,6 +89,11 @@ class ImageTopics:
 
     def __init__(self, image: Image) -> None:
         self._image = image
+
+    @property
+    def image(self) -> Image:
+        """The whole metadata."""
+        return self._image
 
     def name_of(self, topic_id: Uuid) -> str | None:
         """Return the name of a topic; None if there is none of that id."""

@@ -1,0 +1,52 @@
+"""Splitting, merging and error responses for the APIs of modern groups.
+
+They have two shapes. A request with `group_id` has a response with a top-level error. One with `group_ids` has a
+response with `groups`, each with its own error.
+"""
+
+from collections.abc import Iterable
+from copy import copy
+from typing import Any, Final
+
+from rafka.core.api import APIS
+from rafka.core.errors import ErrorCode
+from rafka.core.message import Message
+
+MESSAGE_MAX: Final = 2_000
+"""Characters of an error message, which may quote ids of any length."""
+
+
+def groups_of(request: Any) -> list[str]:
+    """Return the distinct group ids that a request names."""
+    return [request.group_id] if hasattr(request, "group_id") else list(dict.fromkeys(request.group_ids))
+
+
+def cut(request: Any, names: list[str]) -> Message:
+    """Return the part of a request that is about some of its groups."""
+    part = copy(request)
+    part.group_ids = names
+    assert isinstance(part, Message)
+    return part
+
+
+def merged(request: Any, parts: Iterable[Any]) -> Message:
+    """Merge the responses to the parts of a request."""
+    return APIS[request.API_KEY].response(**{"groups": [one for part in parts for one in part.groups]})  # noqa: PIE804
+
+
+def error_response(request: Any, code: ErrorCode, message: str | None = None) -> Message:
+    """Return the response that refuses a whole request."""
+    response = APIS[request.API_KEY].response
+    fields: dict[str, object] = {"error_code": code, "error_message": message and message[:MESSAGE_MAX]}
+    if not hasattr(request, "group_id"):
+        item = next(struct for name, _, struct, *_ in response.SCHEMA if name == "groups" and struct)
+        fields = {"groups": [item(**fields | {"group_id": name}) for name in groups_of(request)]}
+    return response(**fields)
+
+
+def refused(response: Any, code: ErrorCode) -> object:
+    """Return the error response in place of one whose records were not committed."""
+    if not hasattr(response, "groups"):
+        return type(response)(error_code=code)
+    response.groups = [type(one)(group_id=one.group_id, error_code=code) for one in response.groups]
+    return response

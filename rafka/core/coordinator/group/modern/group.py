@@ -1,0 +1,82 @@
+"""The interfaces of a type of group whose coordinator assigns: consumer, share and streams groups.
+
+Kafka calls these groups modern. A type is a package beside this one, listed in `types.py`. Its `manager.py` has a
+function `new_manager(store)`.
+"""
+
+from collections.abc import Collection, Hashable
+from typing import Protocol, TypeVar
+
+from rafka.core.api.offset_commit_request import OffsetCommitRequest
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.coordinator.group.rebalance import GroupUpdate
+from rafka.core.coordinator.shard import MetadataChange
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
+from rafka.core.message import Message
+
+
+class GroupError(Exception):
+    """Refuses a request with a top-level error. Records that were written before it stay."""
+
+    def __init__(self, code: ErrorCode, message: str | None = None) -> None:
+        super().__init__(code, message)
+        self.code = code
+        self.message = message
+
+
+class ModernGroup(Protocol):
+    """A group. It exists for as long as it has a record."""
+
+    @property
+    def group_id(self) -> str:
+        """The group's id."""
+
+    @property
+    def group_type(self) -> str:
+        """The name of its type, which is its protocol type too."""
+
+    @property
+    def state(self) -> str:
+        """Its state, as ListGroups shows it."""
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether it has no members."""
+
+    def fold(self, key: Message, value: Message | None) -> None:
+        """Apply a record. The result depends only on the last value of each key, in whichever order keys come."""
+
+    def subscribed_topics(self) -> Collection[str]:
+        """Return the topics whose offsets neither expire nor may be deleted."""
+
+
+G = TypeVar("G", bound=ModernGroup)
+
+
+class GroupManager(Protocol[G]):
+    """The requests and timers of all groups of one type in a shard. It changes them by `GroupStore.write`."""
+
+    groups: dict[str, G]
+    """Only the store adds and removes entries."""
+
+    def new_group(self, group_id: str) -> G:
+        """Return a group without records."""
+
+    def handle(self, event: Requested, client: ClientIdentity, update: GroupUpdate) -> Message | None:
+        """Return the response to a request, or None if it is parked. Raises: GroupError."""
+
+    def resume(self, group: G, update: GroupUpdate) -> None:
+        """Start the timers that a group lacks, after a load or a rollback."""
+
+    def on_timer(self, group: G, timer: tuple[Hashable, ...], update: GroupUpdate) -> None:
+        """Handle a timer. Its member may be gone."""
+
+    def metadata_changed(self, change: MetadataChange, update: GroupUpdate) -> None:
+        """React to changed topics or brokers."""
+
+    def refusal_of_commit(self, group: G, request: OffsetCommitRequest, version: int) -> ErrorCode:
+        """Check the sender of an OffsetCommit."""
+
+    def refusal_of_fetch(self, group: G, member_id: str | None, member_epoch: int) -> ErrorCode:
+        """Check the sender of an OffsetFetch."""

@@ -1,0 +1,240 @@
+"""The modern groups of one shard: their records, their timers, and the hash of the topics that they subscribe to.
+
+A heartbeat must see the decisions before it, so a record is folded when it is decided, and responses wait until it is
+committed. The store keeps each key's committed value and the pending ones after it. If a write fails, folding the
+previous value of each of its keys rolls it back.
+"""
+
+from collections.abc import Hashable, Iterable, Iterator
+from hashlib import blake2b
+from importlib import import_module
+from typing import Any, Protocol
+
+import attrs
+
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.coordinator.group.classic import Group, GroupState
+from rafka.core.coordinator.group.modern.fan_out import error_response
+from rafka.core.coordinator.group.modern.group import GroupError, GroupManager, ModernGroup
+from rafka.core.coordinator.group.modern.types import TIMER, TYPE_BY_API, TYPE_BY_RECORD
+from rafka.core.coordinator.group.rebalance import GroupUpdate, Rebalancer
+from rafka.core.coordinator.group.records import framed
+from rafka.core.coordinator.shard import MetadataChange, ShardRecord
+from rafka.core.errors import ErrorCode, RemoteProtocolError
+from rafka.core.events import Requested
+from rafka.core.message import Message, decode
+from rafka.core.metadata.image import Image, PartitionImage, TopicImage
+from rafka.core.stored import GROUP_KEYS, GROUP_VALUES, stored_class
+from rafka.core.types import Now
+
+
+class ClassicGroups(Protocol):
+    """The classic groups of the same shard. An id names one group of one type."""
+
+    groups: dict[str, Group]
+    rebalancer: Rebalancer
+
+    def replace_classic(self, group: Group, update: GroupUpdate) -> None:
+        """Remove a classic group whose id and offsets pass to a modern one."""
+
+    def random_uuid(self) -> str:
+        """Return a new member id."""
+
+
+@attrs.define(eq=False)
+class GroupStore:
+    """The modern groups of one shard."""
+
+    image: Image
+    classic: ClassicGroups
+    metadata_epoch: int = 0
+    """Grows with every change of topics or brokers, so that a group can cache what it derives from them."""
+    _managers: dict[str, GroupManager[Any]] = attrs.field(factory=dict)
+    _committed: dict[bytes, bytes] = attrs.field(factory=dict)
+    _pending: dict[bytes, list[ShardRecord]] = attrs.field(factory=dict)
+    _keys: dict[tuple[str, str], dict[bytes, Message]] = attrs.field(factory=dict)
+    """The keys that have a value, by group type and id."""
+    _hashes: dict[str, bytes] = attrs.field(factory=dict)
+
+    def __iter__(self) -> Iterator[ModernGroup]:
+        return (group for manager in self._managers.values() for group in manager.groups.values())
+
+    def find(self, group_id: str) -> ModernGroup | None:
+        """Return the modern group of an id."""
+        return next((one.groups[group_id] for one in self._managers.values() if group_id in one.groups), None)
+
+    def manager(self, group_type: str) -> GroupManager[Any]:
+        """Return the manager of a type, which is imported on first use."""
+        if group_type not in self._managers:
+            module = import_module(f"rafka.core.coordinator.group.{group_type}.manager")
+            self._managers[group_type] = module.new_manager(self)
+        return self._managers[group_type]
+
+    def handle(self, event: Requested, client: ClientIdentity, update: GroupUpdate) -> Message | None:
+        """Return the response to a request of a modern API, or None if it is parked."""
+        try:
+            return self.manager(TYPE_BY_API[event.api_key]).handle(event, client, update)
+        except GroupError as error:
+            return error_response(event.body, error.code, error.message)
+
+    def not_found(self, group_id: str, group_type: str) -> GroupError:
+        """Return the error for an id that names no group of this type."""
+        exists = group_id in self.classic.groups or self.find(group_id) is not None
+        reason = f"is not a {group_type} group" if exists else "not found"
+        return GroupError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id[:1000]} {reason}.")
+
+    def claim(self, group_id: str, group_type: str, update: GroupUpdate) -> None:
+        """Free an id for a new group. An empty classic group gives way. Raises: GroupError for any other."""
+        classic = self.classic.groups.get(group_id)
+        if self.find(group_id) is not None or (classic is not None and classic.state is not GroupState.EMPTY):
+            raise self.not_found(group_id, group_type)
+        if classic is not None:
+            self.classic.replace_classic(classic, update)
+
+    # ---- records -------------------------------------------------------------------------------
+
+    def write(self, key: Any, value: Message | None, update: GroupUpdate) -> None:
+        """Decide a record and fold it. The group may keep both messages, so the caller must not change them."""
+        record = framed(key.API_KEY, key, 0), None if value is None else framed(0, value, 0)
+        update.rows.append(record)
+        self._pending.setdefault(record[0], []).append(record)
+        self._fold(record[0], key, value)
+
+    def remove(self, group: ModernGroup, update: GroupUpdate) -> None:
+        """Write a tombstone for each record of a group, in the order that Kafka's loader insists on."""
+        for key in sorted(self._keys[group.group_type, group.group_id].values(), key=_removal_rank):
+            self.write(key, None, update)
+
+    @property
+    def has_pending(self) -> bool:
+        """Whether a decided record is neither committed nor lost."""
+        return bool(self._pending)
+
+    def apply(self, record: ShardRecord) -> str | None:
+        """Take a committed record, and fold it unless it was decided here. Return its group id; None if malformed."""
+        key, value = record
+        try:
+            named = _decode_key(key)
+            if not self._end_pending(record):
+                self._fold(key, named, _decode_value(key, value))
+        except RemoteProtocolError:
+            return None
+        if value is None:
+            self._committed.pop(key, None)
+        else:
+            self._committed[key] = value
+        return str(named.group_id)
+
+    def roll_back(self, record: ShardRecord, now: Now) -> str:
+        """Undo a record that will not be committed. Return its group id."""
+        key = record[0]
+        self._end_pending(record)
+        named = _decode_key(key)
+        value = self._pending[key][-1][1] if key in self._pending else self._committed.get(key)
+        self._fold(key, named, _decode_value(key, value))
+        self.classic.rebalancer.alarms.set((TIMER, TYPE_BY_RECORD[key[:2]], named.group_id), now.mono)
+        return str(named.group_id)
+
+    def _end_pending(self, record: ShardRecord) -> bool:
+        pending = self._pending.pop(record[0], [])
+        if rest := [one for one in pending if one is not record]:
+            self._pending[record[0]] = rest
+        return len(rest) < len(pending)
+
+    def _fold(self, key: bytes, named: Any, value: Message | None) -> None:
+        group_type, group_id = TYPE_BY_RECORD[key[:2]], named.group_id
+        manager = self.manager(group_type)
+        keys = self._keys.get((group_type, group_id), {})
+        if value is not None:
+            if not keys:
+                self._keys[group_type, group_id] = keys
+                manager.groups[group_id] = manager.new_group(group_id)
+            keys[key] = named
+        elif keys.pop(key, None) is None:
+            return
+        manager.groups[group_id].fold(named, value)
+        if not keys:
+            del self._keys[group_type, group_id], manager.groups[group_id]
+
+    # ---- timers --------------------------------------------------------------------------------
+
+    def set_timer(
+        self, group: ModernGroup, timer: tuple[Hashable, ...], ms: int, update: GroupUpdate
+    ) -> None:
+        """Set or move a timer, such as ("session", member id)."""
+        self.classic.rebalancer.alarms.set(_alarm(group, timer), update.after(ms))
+
+    def has_timer(self, group: ModernGroup, timer: tuple[Hashable, ...]) -> bool:
+        """Whether a timer is set."""
+        return _alarm(group, timer) in self.classic.rebalancer.alarms
+
+    def clear_timer(self, group: ModernGroup, timer: tuple[Hashable, ...]) -> None:
+        """Cancel a timer, if it is set."""
+        self.classic.rebalancer.alarms.clear(_alarm(group, timer))
+
+    def started(self, now: Now) -> None:
+        """Let every group resume at the next tick."""
+        for group in self:
+            self.classic.rebalancer.alarms.set(_alarm(group, ()), now.mono)
+
+    def on_alarm(self, key: tuple[Any, ...], update: GroupUpdate) -> None:
+        """Pass a due timer to its manager. The one without a name resumes its group."""
+        manager = self.manager(key[1])
+        group = manager.groups.get(key[2])
+        if group is not None and key[3:]:
+            manager.on_timer(group, key[3:], update)
+        elif group is not None:
+            manager.resume(group, update)
+
+    # ---- topics --------------------------------------------------------------------------------
+
+    def metadata_changed(self, change: MetadataChange, update: GroupUpdate) -> None:
+        """Forget the hashes of changed topics, and tell the managers."""
+        self.metadata_epoch += 1
+        if change.changed_brokers:
+            self._hashes.clear()
+        for name in (*change.deleted_topics, *change.changed_topics):
+            self._hashes.pop(name, None)
+        for manager in self._managers.values():
+            manager.metadata_changed(change, update)
+
+    def metadata_hash(self, names: Iterable[str]) -> int:
+        """Hash the ids, partition counts and racks of those topics that exist (KIP-1101); 0 if none does."""
+        topics = self.image.topics
+        hashes = b"".join(self._hash_of(topics[name]) for name in sorted(names) if name in topics)
+        return int.from_bytes(blake2b(hashes, digest_size=8).digest(), signed=True) if hashes else 0
+
+    def racks_of(self, partition: PartitionImage) -> list[str]:
+        """Return the racks that have a replica of a partition."""
+        brokers = map(self.image.brokers.get, partition.replicas)
+        return sorted({broker.rack for broker in brokers if broker is not None and broker.rack})
+
+    def _hash_of(self, topic: TopicImage) -> bytes:
+        if topic.name not in self._hashes:
+            racks = ascii([self.racks_of(one) for one in topic.partitions]).encode()
+            self._hashes[topic.name] = blake2b(topic.topic_id + racks, digest_size=8).digest()
+        return self._hashes[topic.name]
+
+
+def _alarm(group: ModernGroup, timer: tuple[Hashable, ...]) -> Hashable:
+    return TIMER, group.group_type, group.group_id, *timer
+
+
+def _removal_rank(key: Message) -> int:
+    """Rank a key by its class: assignments go before their members, and the group's epoch goes last."""
+    name = type(key).__name__
+    first = ("CurrentMember", "TargetAssignmentMember", "TargetAssignmentMetadata", "MemberMetadata")
+    other = len(first) + name.endswith("GroupMetadataKey")
+    return next((rank for rank, part in enumerate(first) if part in name), other)
+
+
+def _decode_key(key: bytes) -> Any:
+    kind = stored_class(GROUP_KEYS, int.from_bytes(key[:2]))
+    assert kind is not None
+    return decode(kind, 0, key[2:])
+
+
+def _decode_value(key: bytes, value: bytes | None) -> Message | None:
+    kind = stored_class(GROUP_VALUES, int.from_bytes(key[:2]))
+    assert kind is not None
+    return None if value is None else decode(kind, int.from_bytes(value[:2]), value[2:])

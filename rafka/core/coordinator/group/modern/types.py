@@ -1,0 +1,19 @@
+"""The APIs and record types of each type of modern group. Nothing else of a type is imported before its first use."""
+
+from typing import Final
+
+from rafka.core.api_rules import API_KEYS
+
+_APIS: Final[dict[str, tuple[str, ...]]] = {}
+_RECORDS: Final[dict[str, tuple[int, ...]]] = {}
+
+TYPE_BY_API: Final = {API_KEYS[api]: name for name, apis in _APIS.items() for api in apis}
+TYPE_BY_RECORD: Final = {one.to_bytes(2): name for name, records in _RECORDS.items() for one in records}
+"""By the first two bytes of a record's key."""
+TIMER: Final = "modern"
+"""The first item in the key of a modern group's alarm."""
+
+
+def is_modern(message: object) -> bool:
+    """Whether a request or a response is of an API of modern groups."""
+    return getattr(message, "API_KEY", None) in TYPE_BY_API
