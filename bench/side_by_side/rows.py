@@ -1,0 +1,70 @@
+"""The loads of the table and their goals, which are ratios of Rafka's figure to Apache Kafka's."""
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class Row:
+    """One load. kind: a method of `Loads`. goal: for the throughput, at least; for a latency, at most.
+
+    records: in a batch, in a transaction or, for a latency, in a second.
+    """
+
+    name: str
+    title: str
+    kind: str
+    goal: float
+    cpu_goal: float | None = None
+    connections: int = 1
+    in_flight: int = 1
+    records: int = 1
+    fetch_bytes: int = 1 << 20
+    nodes: int = 1
+    is_synced: bool = False
+
+
+KIB_16 = {"records": 15, "in_flight": 5}
+MIB_1 = {"records": 1000, "in_flight": 5}
+ROWS = [
+    Row("small-32", "32 connections, one 100-byte record each", "small", 2, 0.35, connections=32),
+    Row("small-8", "8 connections", "small", 1.5, 0.5, connections=8),
+    Row("small-1", "one connection", "small", 1.3, 0.75),
+    Row("small-8x8", "8 connections, 8 in flight each", "small", 4, 0.17, connections=8, in_flight=8),
+    Row("produce-16k", "16 KiB batches produced", "produce", 3, 0.4, **KIB_16),
+    Row(
+        "fetch-16k", "16 KiB batches fetched one at a time", "fetch", 1.2, 0.9, fetch_bytes=16 << 10, **KIB_16
+    ),
+    Row("fetch-16k-by-1m", "16 KiB batches fetched 1 MiB at a time", "fetch", 1.2, 0.9, **KIB_16),
+    Row("produce-1m", "1 MiB batches produced", "produce", 3, 0.4, **MIB_1),
+    Row("fetch-1m", "1 MiB batches fetched", "fetch", 1.5, 0.8, **MIB_1),
+    Row(
+        "fsync",
+        "fsync before the response, 64 connections",
+        "small",
+        15,
+        0.12,
+        connections=64,
+        is_synced=True,
+    ),
+    *(
+        Row(f"latency-{n}", f"end to end at {n:,} records/s", "latency", 0.6, records=n)
+        for n in (1000, 10_000)
+    ),
+    *(
+        Row(
+            f"transactions-{n}",
+            f"{n}-record transactions, 16 producers",
+            "transactions",
+            1.5,
+            0.5,
+            16,
+            records=n,
+        )
+        for n in (1, 10, 100)
+    ),
+    Row("replicated-32", "three replicas, 32 connections", "small", 3, 0.3, connections=32, nodes=3),
+    Row("replicated-16k", "three replicas, 16 KiB batches", "produce", 2.5, 0.4, nodes=3, **KIB_16),
+]
+SYNCED_REDIS_GOAL = 1.2
+START_MS_GOAL = 150
+IDLE_MIB_GOAL = 32
