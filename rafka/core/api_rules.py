@@ -22,6 +22,7 @@ class Family(Enum):
     ALL_GROUPS = auto()
     TRANSACTION = auto()
     ALL_TRANSACTIONS = auto()
+    TELEMETRY = auto()
     CONTROLLER = auto()
     QUORUM_ADMIN = auto()
     RAFT = auto()
@@ -57,6 +58,7 @@ _TABLE: Final = {
         "ListOffsets": CONCURRENT,
         "DeleteRecords": EXCLUSIVE,
         "OffsetForLeaderEpoch": CONCURRENT,
+        "AlterReplicaLogDirs": EXCLUSIVE,
         "DescribeLogDirs": CONCURRENT,
         "DescribeProducers": CONCURRENT,
     },
@@ -82,6 +84,10 @@ _TABLE: Final = {
     },
     Family.ALL_TRANSACTIONS: {
         "ListTransactions": CONCURRENT,
+    },
+    Family.TELEMETRY: {
+        "GetTelemetrySubscriptions": CONCURRENT,
+        "PushTelemetry": CONCURRENT,
     },
     Family.CONTROLLER: {
         "Metadata": EXCLUSIVE | DISCOVERY,

@@ -11,6 +11,7 @@ from rafka.core.config.settings import Settings
 from rafka.core.events import Connected
 from rafka.core.shape import value
 
+_SOFTWARE_LENGTH_MAX: Final = 100
 ANONYMOUS: Final = "User:ANONYMOUS"
 UNKNOWN_LISTENER: Final = "CLIENTS"
 """Stands for the name of a listener that the settings do not have."""
@@ -34,6 +35,9 @@ class ClientIdentity:
     host: str
     principal: str = ANONYMOUS
     client_id: str | None = None
+    port: int = 0
+    software: tuple[str, str] = ("unknown", "unknown")
+    """The name and version of its library, from ApiVersions (KIP-511)."""
 
     @property
     def is_forwarded(self) -> bool:
@@ -42,7 +46,12 @@ class ClientIdentity:
 
     def with_client_id(self, client_id: str | None) -> "ClientIdentity":
         """Return the identity for a request with another client id."""
-        return ClientIdentity(self.listener, self.host, self.principal, client_id)
+        return ClientIdentity(self.listener, self.host, self.principal, client_id, self.port, self.software)
+
+    def with_software(self, name: str, version: str) -> "ClientIdentity":
+        """Return the identity after an ApiVersions request that names the client's library."""
+        software = name[:_SOFTWARE_LENGTH_MAX], version[:_SOFTWARE_LENGTH_MAX]
+        return ClientIdentity(self.listener, self.host, self.principal, self.client_id, self.port, software)
 
 
 FORWARDED_CLIENT: Final = ClientIdentity(ClientListener("", 0), "")
@@ -58,7 +67,10 @@ def identify(event: Connected, settings: Settings, ports: Sequence[int]) -> Clie
             host, port = advertised.host, advertised.port or event.local_port
     is_controller = name in settings.membership.controller_names
     listener = ClientListener(host, port, name or UNKNOWN_LISTENER, is_controller)
-    return ClientIdentity(listener, event.peer.rpartition(":")[0].strip("[]"))
+    peer_host, _, peer_port = event.peer.rpartition(":")
+    return ClientIdentity(
+        listener, peer_host.strip("[]"), port=int(peer_port) if peer_port.isdecimal() else 0
+    )
 
 
 def _name_by_port(port: int, settings: Settings, ports: Sequence[int]) -> str:

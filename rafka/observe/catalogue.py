@@ -116,6 +116,17 @@ OPEN_TRANSACTIONS = Metric(
 TRANSACTIONS = Metric("rafka_transactions_total", COUNTER, "Transactions committed or aborted.", ("state",))
 TIMED_OUT = Metric("rafka_transaction_timeouts_total", COUNTER, "Transactions aborted at their timeout.")
 
+_OF_CLIENTS = ("metric", "attributes", "client_id", "client_instance_id")
+CLIENT_GAUGES = Metric(
+    "rafka_client_values", GAUGE, "The latest value of a gauge that a client pushed.", _OF_CLIENTS
+)
+CLIENT_COUNTERS = Metric(
+    "rafka_client_events_total", COUNTER, "The latest value of a counter that a client pushed.", _OF_CLIENTS
+)
+TRUNCATED_PUSHES = Metric(
+    "rafka_client_pushes_truncated_total", COUNTER, "Pushes of which some series were dropped at a limit."
+)
+
 CPU = Metric("process_cpu_seconds_total", COUNTER, "User and system CPU time.")
 MEMORY = Metric("process_resident_memory_bytes", GAUGE, "Resident memory.")
 VIRTUAL = Metric("process_virtual_memory_bytes", GAUGE, "Virtual memory.")

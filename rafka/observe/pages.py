@@ -9,6 +9,7 @@ from rafka.net.kafka.session import KafkaProtocol
 from rafka.net.server import Server
 from rafka.observe import catalogue as of
 from rafka.observe.catalogue import Metric
+from rafka.observe.clients import put_clients
 from rafka.observe.node import (
     LAGS_PER_TOPIC,
     NS,
@@ -84,6 +85,7 @@ class Pages:
         put_codecs(page, self._work)
         put_groups(page, self._node, self._pairs_max)
         put_transactions(page, self._node)
+        put_clients(page, self._node, now)
         for metric, number in process:
             page.one(metric, number)
         return page

@@ -281,6 +281,20 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         high=10_000,
     ),
     Setting(
+        "metrics.client.series.max",
+        ConfigType.INT,
+        "10000",
+        "How many series of pushed client metrics are kept; further ones are dropped. Rafka's own.",
+        low=0,
+    ),
+    Setting(
+        "telemetry.max.bytes",
+        ConfigType.INT,
+        "1048576",
+        "The largest push of client metrics, before and after decompression.",
+        low=1,
+    ),
+    Setting(
         "num.replica.fetchers",
         ConfigType.INT,
         "1",

@@ -152,7 +152,7 @@ _VALUES: Final = table(
         "group.streams.rack.aware.assignment.tags",
         ConfigType.LIST,
         "",
-        "The client tags over whose values the replicas of a task are spread.",
+        "The client tags that members are told to have; the sticky assignor ignores their values.",
     ),
 )
 

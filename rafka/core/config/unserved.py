@@ -106,7 +106,6 @@ _HARMLESS = {
     "metrics are served for Prometheus instead, see metrics.listen": """
     kafka.metrics.polling.interval.secs kafka.metrics.reporters metric.reporters metrics.num.samples
     metrics.recording.level metrics.sample.window.ms quota.window.num quota.window.size.seconds
-    telemetry.max.bytes
     """,
     "buffers, queues and checkpoints are managed by the broker itself": """
     delete.records.purgatory.purge.interval.requests fetch.purgatory.purge.interval.requests

@@ -54,6 +54,7 @@ from rafka.core.node.requests.leader_hints import LeaderHints
 from rafka.core.node.requests.partition_queries import PartitionQueries
 from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.requests.quorum import QuorumHandler
+from rafka.core.node.requests.telemetry import TelemetryHandler
 from rafka.core.node.requests.transactions import TransactionRoutes
 from rafka.core.node.router import CheckChain, RequestHandler, Router
 from rafka.core.node.shutdown import Shutdown
@@ -154,6 +155,7 @@ class Node:
 
     def _add_routes(self) -> None:
         """Name the handler of each family of requests, and the checks before them."""
+        self.telemetry = TelemetryHandler(self.out, self.image, self.entropy, self.coordinators.codecs)
         quorum = QuorumHandler(self.quorum, self.member)
         transactions = TransactionRoutes(self.coordinators, self.settings)
         handlers: dict[Family, RequestHandler] = {
@@ -164,12 +166,14 @@ class Node:
             Family.ALL_GROUPS: self.groups.broadcast,
             Family.TRANSACTION: transactions.handle,
             Family.ALL_TRANSACTIONS: transactions.broadcast,
+            Family.TELEMETRY: self.telemetry.handle,
             Family.CONTROLLER: self.control.handle,
             Family.QUORUM_ADMIN: quorum.handle_admin,
         }
         rules = list(RULES.values())
         chain: CheckChain = [
             (quorum.take_metadata_fetch, lambda rule: rule.family is Family.FETCH),
+            (self.router.note_software, lambda rule: rule.api.name == "ApiVersions"),
             (transactions.take_init, lambda rule: rule.api.name == "InitProducerId"),
         ]
         if self.member is not None:

@@ -7,6 +7,7 @@ it holds all requests but those that the cluster needs to form. Source: Kafka's 
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
+from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api_rules import EARLY, RULES, ApiRule, Family
 from rafka.core.client_identity import FORWARDED_CLIENT, ClientIdentity
 from rafka.core.events import Requested
@@ -54,6 +55,19 @@ class Router:
         self._on_controller_listener.discard(conn)
         if self._held:
             self._held = [request for request in self._held if request.conn != conn]
+
+    def note_software(self, request: Requested, client: ClientIdentity, _now: Now) -> bool:
+        """Remember the library that an ApiVersions names. As a check, it lets every request continue."""
+        body = request.body
+        if (
+            isinstance(body, ApiVersionsRequest)
+            and body.client_software_name
+            and request.conn in self.clients
+        ):
+            self.clients[request.conn] = client.with_software(
+                body.client_software_name, body.client_software_version
+            )
+        return False
 
     def route(self, request: Requested, now: Now) -> None:
         """Serve a request, or hold it until `open`. A request without a connection came out of an Envelope."""

@@ -15,6 +15,7 @@ from collections.abc import Hashable
 from typing import Any
 
 from rafka.core.client_identity import FORWARDED_CLIENT, ClientIdentity
+from rafka.core.config.broker import AUTO_UPGRADE
 from rafka.core.coordinator.shard import ShardDecision
 from rafka.core.log.log import Log
 from rafka.core.log.segment import Segment
@@ -83,6 +84,8 @@ def _migrate(server: StandIn) -> Machine:
         raise RecordingError("it was taken between the end of a disk script and the use of its result")
     for stand_in, new in converter.objects.items():
         _reshape(new, stand_in.fields, node)
+    node.settings.given[AUTO_UPGRADE] = "false"  # the release raised no features
+    node.telemetry._entropy = node.entropy
     _restore_clients(node, is_holding=old["_routes"] is not old["_serving"])
     node.coordinators._is_open = node.groups._is_open
     _bind_alarms(node)

@@ -203,7 +203,7 @@ def test_steps_that_are_refused(steps, code):
         (BROKER, "1", "no.such", ErrorCode.INVALID_REQUEST),
         (LOGGER, "1", "root", ErrorCode.INVALID_REQUEST),
         (GROUP, "g", "consumer.session.timeout.ms", ErrorCode.INVALID_CONFIG),
-        (METRICS, "m", "interval.ms", ErrorCode.INVALID_CONFIG),
+        (METRICS, "m", "match", ErrorCode.INVALID_CONFIG),
         (0, "x", "y", ErrorCode.INVALID_REQUEST),
     ],
 )

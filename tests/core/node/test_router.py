@@ -72,4 +72,6 @@ def test_the_listener_is_found_by_name_or_in_old_recordings_by_port(name, ports)
         "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,INSIDE:PLAINTEXT",
     }
     client = identify(Connected(1, "[::1]:5", "127.0.0.1", 7002, name), Settings.from_pairs(pairs), ports)
-    assert client == ClientIdentity(ClientListener("127.0.0.1", 7002, "INSIDE"), "::1", "User:ANONYMOUS")
+    assert client == ClientIdentity(
+        ClientListener("127.0.0.1", 7002, "INSIDE"), "::1", "User:ANONYMOUS", port=5
+    )

@@ -82,6 +82,8 @@ def test_only_reads_and_group_membership_let_later_requests_pass() -> None:
     names = {api.name for api in served if "broker" in api.listeners}
     assert {name for name in names if not name.startswith(("Describe", "List"))} == {
         "ApiVersions",
+        "GetTelemetrySubscriptions",
+        "PushTelemetry",
         "Fetch",
         "OffsetFetch",
         "OffsetForLeaderEpoch",
@@ -103,4 +105,5 @@ def test_api_versions_behind_update_features_shows_the_new_level() -> None:
     client.send(UpdateFeaturesRequest(feature_updates=[update]))
     behind = client.send(ApiVersionsRequest(client_software_name="a", client_software_version="1"))
     world.wait(1)
-    assert [one.max_version_level for one in client.answers()[behind].finalized_features] == [33]
+    levels = {one.name: one.max_version_level for one in client.answers()[behind].finalized_features}
+    assert levels["metadata.version"] == 33

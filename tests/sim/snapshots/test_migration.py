@@ -13,6 +13,7 @@ from rafka.core.effects import Send, Write
 from rafka.core.recording.digest import digests
 from rafka.core.recording.format import RecordingError
 from rafka.core.recording.frozen import SnapshotUnpickler, freeze
+from rafka.core.types import FileSlice
 from rafka.net.server import Server
 from rafka.sim.replay.replayer import Chain, Replay, ReplayEntropy, life_in
 from rafka.sim.snapshots.converter import RENAMES, Converter, declared_fields, resolve
@@ -46,6 +47,13 @@ def sends_other_requests(broker):
     sessions = (one.session for one in broker._connections.values() if one.session.admission.held)
     is_holding = any(slot.dialect.key == ALTER_REASSIGNMENTS for one in sessions for slot in one._order)
     return member is not None and (is_holding or bool(member.barrier.held))
+
+
+def registers(effect):
+    """Whether an effect sends a node's registration, which lists more features than the release's."""
+    return isinstance(effect, Send) and any(
+        b"streams.version" in bytes(one) for one in effect.pieces if not isinstance(one, FileSlice)
+    )
 
 
 def run_released(source, *arguments):
@@ -94,7 +102,7 @@ def test_a_replay_continues_with_the_recorded_effects_but_for_deliberate_changes
     def is_deliberate(effect):
         if isinstance(effect, Write):
             return effect.file.endswith(".chain")  # links have a new flag
-        return isinstance(effect, Send) and effect.conn in changed_connections
+        return isinstance(effect, Send) and (effect.conn in changed_connections or registers(effect))
 
     monkeypatch.setattr(Server, "_answer", watch_answer)
     monkeypatch.setattr(Replay, "_compare", lambda *_: None)

@@ -39,7 +39,8 @@ from rafka.core.message import Message
 from rafka.core.message.wire import STRING_LENGTH_MAX
 from rafka.core.metadata.configs.describe_configs import node_id_in, refusal_of_broker
 from rafka.core.metadata.configs.group_configs import group_checked
-from rafka.core.metadata.configs.topic_configs import checked, parsed, refused
+from rafka.core.metadata.configs.subscription_configs import subscription_checked
+from rafka.core.metadata.configs.topic_configs import checked, refused
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import BROKER, CLIENT_METRICS, GROUP, TOPIC, Image
 from rafka.core.metadata.opaque_records import config_key
@@ -48,11 +49,17 @@ from rafka.core.metadata.topics.names import wrong_with
 from rafka.core.stored.clear_elr_record import ClearElrRecord
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
+from rafka.core.telemetry.subscriptions import SUBSCRIPTION_SETTINGS
 
 _MIN_ISR: Final = "min.insync.replicas"
 _NAMED_MAX: Final = 20
 """How many settings one error message names."""
-_TABLES: Final = {TOPIC: TOPIC_SETTINGS, BROKER: STORED_SETTINGS, GROUP: GROUP_SETTINGS, CLIENT_METRICS: {}}
+_TABLES: Final = {
+    TOPIC: TOPIC_SETTINGS,
+    BROKER: STORED_SETTINGS,
+    GROUP: GROUP_SETTINGS,
+    CLIENT_METRICS: SUBSCRIPTION_SETTINGS,
+}
 
 
 class ConfigOperation(IntEnum):
@@ -298,7 +305,7 @@ def _checked(
     if resource[0] == GROUP:
         return group_checked(wanted, context.image)
     if resource[0] == CLIENT_METRICS:
-        return parsed(wanted, {}, "client metrics")
+        return subscription_checked(wanted)
     return _broker_checked(resource, wanted, _own(resource, context), context)
 
 

@@ -34,6 +34,7 @@ from rafka.core.config.setting import INT32_MAX, Setting
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.configs.group_configs import group_values
+from rafka.core.metadata.configs.subscription_configs import subscription_values
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import BROKER, CLIENT_METRICS, GROUP, TOPIC
 from rafka.core.metadata.topics.names import wrong_with
@@ -128,6 +129,8 @@ def _values(
     elif resource.resource_type == BROKER:
         for name, value in layers.all_brokers.items():
             yield STORED_SETTINGS[name], value, [Origin(name, value, DYNAMIC_ALL_BROKERS)]
+    elif resource.resource_type == CLIENT_METRICS:
+        yield from subscription_values(context.image, resource.resource_name)
     elif resource.resource_type == GROUP:
         yield from group_values(context.image, resource.resource_name)
 

@@ -156,6 +156,7 @@ class PartitionQueries:
             "ListOffsets": self._on_list_offsets,
             "DeleteRecords": self._on_delete_records,
             "OffsetForLeaderEpoch": self._on_epochs,
+            "AlterReplicaLogDirs": self._on_alter_log_dirs,
             "DescribeLogDirs": self._on_log_dirs,
             "DescribeProducers": self._on_producers,
         }
@@ -287,6 +288,11 @@ class PartitionQueries:
         deletion.result.error_code = code
         deletion.partial.missing -= 1
         self._answer(deletion.partial)
+
+    def _on_alter_log_dirs(self, event: Requested, _now: Now) -> None:
+        from rafka.core.node.requests.alter_log_dirs import alter_replica_log_dirs
+
+        self._answer(PartialResponse(event, alter_replica_log_dirs(event.body, self.partitions, self.image)))
 
     def _on_log_dirs(self, event: Requested, now: Now) -> None:
         """Answer DescribeLogDirs: the one directory and its replicas."""
