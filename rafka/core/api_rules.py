@@ -23,6 +23,8 @@ class Family(Enum):
     TRANSACTION = auto()
     ALL_TRANSACTIONS = auto()
     TELEMETRY = auto()
+    SHARE_FETCH = auto()
+    SHARE_STATE = auto()
     CONTROLLER = auto()
     QUORUM_ADMIN = auto()
     RAFT = auto()

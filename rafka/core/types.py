@@ -4,6 +4,7 @@ offset = a record's number; position = a byte in a file; index = a place in a li
 rest and cost 36 ns a call, so they are called at the edges, never in a loop over batches.
 """
 
+from binascii import b2a_base64
 from typing import NewType
 
 from rafka.core.shape import value
@@ -32,6 +33,12 @@ Uuid = NewType("Uuid", bytes)
 
 ZERO_UUID = Uuid(bytes(16))
 NO_ANSWER = Token(0)
+
+
+def uuid_text(uuid: Uuid) -> str:
+    """Write an id as Kafka does: base64url without padding."""
+    digits = b2a_base64(uuid, newline=False).rstrip(b"=")
+    return digits.replace(b"+", b"-").replace(b"/", b"_").decode()
 
 
 @value

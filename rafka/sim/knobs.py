@@ -14,6 +14,18 @@ SEQUENCES = 1 << 31
 WEEK_MS = 604_800_000
 SOON_MINUTES = 60
 """With a shorter retention, offsets can expire even in a short run, because clocks are off by up to a day."""
+_SHARE_SETTINGS = {
+    "group.share.heartbeat.interval.ms": "300",
+    "group.share.min.heartbeat.interval.ms": "300",
+    "group.share.session.timeout.ms": "1500",
+    "group.share.min.session.timeout.ms": "1500",
+    "group.share.min.record.lock.duration.ms": "1000",
+    "share.coordinator.state.topic.num.partitions": "2",
+    "share.coordinator.snapshot.update.records.per.snapshot": "12",
+    "share.coordinator.cold.partition.snapshot.interval.ms": "900",
+    "share.coordinator.state.topic.prune.interval.ms": "700",
+    "share.coordinator.write.timeout.ms": "500",
+}
 
 
 @value
@@ -116,6 +128,8 @@ class Knobs:
     """A follower's backoff after an error; never drawn."""
     trims: bool = False
     """Whether an admin client deletes records up to the log end of an out-of-sync replica; never drawn."""
+    share_consumers: int = 0
+    """The members of a share group, which has a topic and a producer of its own; never drawn."""
     probes: bool = False
     """Whether every listener is sent every API in every version, with valid and invalid input; never drawn."""
     is_beyond: bool = False
@@ -145,6 +159,7 @@ class Knobs:
             "log.cleaner.backoff.ms": str(self.cleaner_backoff_ms),
             "offsets.retention.minutes": str(self.offsets_retention_minutes),
             "offsets.retention.check.interval.ms": str(self.offsets_check_ms),
+            **(_SHARE_SETTINGS if self.share_consumers else {}),
         }
 
     def beyond(self) -> dict[str, str]:

@@ -1,4 +1,4 @@
-"""The broker settings of the transaction coordinator, and of its and the share coordinator's internal topic.
+"""The broker settings of the transaction coordinator, the share coordinator, and their internal topics.
 
 Sources: `TransactionLogConfig`, `TransactionStateManagerConfig` and `ShareCoordinatorConfig` of Kafka 4.4.
 """
@@ -68,6 +68,35 @@ COORDINATOR_ROWS: Final = (
         ConfigType.INT,
         "3600000",
         "How often the coordinator removes expired transactional ids.",
+        low=1,
+    ),
+    Setting(
+        "share.coordinator.write.timeout.ms",
+        ConfigType.INT,
+        "5000",
+        "How long the share coordinator waits for a write to be replicated.",
+        low=1,
+    ),
+    Setting(
+        "share.coordinator.snapshot.update.records.per.snapshot",
+        ConfigType.INT,
+        "500",
+        "The updates of a share partition between two of its snapshots.",
+        low=0,
+        high=500,
+    ),
+    Setting(
+        "share.coordinator.cold.partition.snapshot.interval.ms",
+        ConfigType.INT,
+        "300000",
+        "How often quiet share partitions get a new snapshot, which lets older records be pruned.",
+        low=1,
+    ),
+    Setting(
+        "share.coordinator.state.topic.prune.interval.ms",
+        ConfigType.INT,
+        "300000",
+        "How often obsolete records of __share_group_state are deleted.",
         low=1,
     ),
     *(row for topic, prefix in STATE_TOPIC_PREFIXES.items() for row in _state_topic(topic, prefix)),

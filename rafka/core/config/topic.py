@@ -91,7 +91,7 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "errors.deadletterqueue.group.enable",
         ConfigType.BOOLEAN,
         "false",
-        "Whether share groups may use this topic as a dead letter queue. No effect: Rafka has no share groups.",
+        "Whether share groups may use this topic as a dead letter queue.",
     ),
     Setting(
         "file.delete.delay.ms",

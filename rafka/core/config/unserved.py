@@ -82,12 +82,9 @@ _HARMLESS = {
     "partitions always verify transactions": """
     transaction.partition.verification.enable
     """,
-    "this broker has no share groups": """
-    group.share.dlq.manager.class.name group.share.persister.class.name share.coordinator.append.linger.ms
-    share.coordinator.cached.buffer.max.bytes share.coordinator.cold.partition.snapshot.interval.ms
-    share.coordinator.load.buffer.size share.coordinator.snapshot.update.records.per.snapshot
-    share.coordinator.state.topic.compression.codec share.coordinator.state.topic.prune.interval.ms
-    share.coordinator.write.timeout.ms share.fetch.purgatory.purge.interval.requests
+    "share state and dead letters are always written by the broker itself, uncompressed": """
+    group.share.dlq.manager.class.name group.share.persister.class.name
+    share.coordinator.state.topic.compression.codec
     """,
     "the metadata log and its connections are not tunable here": """
     alter.log.dirs.replication.quota.window.num alter.log.dirs.replication.quota.window.size.seconds
@@ -108,6 +105,8 @@ _HARMLESS = {
     metrics.recording.level metrics.sample.window.ms quota.window.num quota.window.size.seconds
     """,
     "buffers, queues and checkpoints are managed by the broker itself": """
+    share.coordinator.append.linger.ms share.coordinator.cached.buffer.max.bytes
+    share.coordinator.load.buffer.size share.fetch.purgatory.purge.interval.requests
     delete.records.purgatory.purge.interval.requests fetch.purgatory.purge.interval.requests
     group.coordinator.append.linger.ms group.coordinator.cached.buffer.max.bytes
     log.cleaner.io.buffer.load.factor log.cleaner.io.buffer.size

@@ -13,7 +13,7 @@ until an operator removes it.
 Sources: Kafka's `PartitionMetadataFile`, `LocalLog.logDeleteDirName`, `logStrayDirName`; KIP-516.
 """
 
-from binascii import Error, a2b_base64, b2a_base64
+from binascii import Error, a2b_base64
 from collections.abc import Iterable
 from errno import ENOENT
 
@@ -21,7 +21,7 @@ from rafka.core.effects import List, MakeDir, Read, Rename, Sync, SyncDir, Unlin
 from rafka.core.errors import StorageError
 from rafka.core.events import DiskEvent, Entry, Failed, Listed, Loaded
 from rafka.core.script import Script
-from rafka.core.types import NO_ANSWER, ZERO_UUID, File, Uuid
+from rafka.core.types import NO_ANSWER, ZERO_UUID, File, Uuid, uuid_text
 
 IDENTITY = "partition.metadata"
 DELETED = "-delete"
@@ -86,8 +86,7 @@ def owner_of(directory: File, entries: Iterable[Entry]) -> Script[Uuid | None]:
 
 def identity_text(topic_id: Uuid) -> bytes:
     """Write the content of `partition.metadata`."""
-    digits = b2a_base64(topic_id, newline=False).rstrip(b"=").replace(b"+", b"-").replace(b"/", b"_")
-    return b"version: 0\ntopic_id: %s\n" % digits
+    return b"version: 0\ntopic_id: %s\n" % uuid_text(topic_id).encode()
 
 
 def topic_id_in(text: bytes) -> Uuid | None:

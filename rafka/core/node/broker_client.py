@@ -29,7 +29,12 @@ LOCAL_TIMEOUT_MS: Final = 30_000
 _THIS_BROKER: Final = ClientIdentity(ClientListener("", 0), "")
 _CHANNELS: Final = {
     api: channel
-    for channel in (channels.TRANSACTION_PARTITIONS, channels.TRANSACTION_MARKERS, channels.SHARE_STATE)
+    for channel in (
+        channels.TRANSACTION_PARTITIONS,
+        channels.TRANSACTION_MARKERS,
+        channels.SHARE_STATE,
+        channels.DEAD_LETTERS,
+    )
     for api in channel.apis
 }
 

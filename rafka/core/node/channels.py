@@ -84,6 +84,8 @@ SHARE_STATE: Final = Channel(
         "WriteShareGroupState",
         "DeleteShareGroupState",
         "ReadShareGroupStateSummary",
+        "ListOffsets",
     ),
     timeout_ms=10_000,
 )
+DEAD_LETTERS: Final = Channel("dead-letters", INTER_BROKER, ("Produce",), timeout_ms=10_000)

@@ -57,6 +57,7 @@ from rafka.core.node.requests.quorum import QuorumHandler
 from rafka.core.node.requests.telemetry import TelemetryHandler
 from rafka.core.node.requests.transactions import TransactionRoutes
 from rafka.core.node.router import CheckChain, RequestHandler, Router
+from rafka.core.node.share.routes import ShareRoutes
 from rafka.core.node.shutdown import Shutdown
 from rafka.core.node.startup import Stage, Startup
 from rafka.core.plain_produce import PlainProduce
@@ -126,6 +127,7 @@ class Node:
         self.router = Router(self.produces.try_plain, is_holding=self.quorum.has_peers)
         self.member = self._member() if self.quorum.has_peers else None
         """None on a single node."""
+        self.events = PartitionEvents(self.fetches, self.queries, self.coordinators)
         self._add_routes()
         self.startup = Startup(out, self.control, partitions, self.coordinators, settings, self.member)
         self.log_manager = LogManager(
@@ -138,7 +140,6 @@ class Node:
             settings.producer_id_expiration_ms,
         )
         self.shutdown = Shutdown(out, partitions, self.control, self.fetches, self.startup.epochs)
-        self.events = PartitionEvents(self.fetches, self.queries, self.coordinators)
         self.replicas = replicas_of(settings, out, partitions, self.image, self.events.leadership_changed)
         dynamic = DynamicConfig(settings, self.startup, self.log_manager, self.replicas, self.member)
         self.publisher = MetadataPublisher(
@@ -158,6 +159,7 @@ class Node:
         self.telemetry = TelemetryHandler(self.out, self.image, self.entropy, self.coordinators.codecs)
         quorum = QuorumHandler(self.quorum, self.member)
         transactions = TransactionRoutes(self.coordinators, self.settings)
+        shares = ShareRoutes(self.coordinators, self.settings, self.purgatory, self.events)
         handlers: dict[Family, RequestHandler] = {
             Family.PRODUCE: self.produces.handle,
             Family.FETCH: self.fetches.handle,
@@ -167,6 +169,8 @@ class Node:
             Family.TRANSACTION: transactions.handle,
             Family.ALL_TRANSACTIONS: transactions.broadcast,
             Family.TELEMETRY: self.telemetry.handle,
+            Family.SHARE_FETCH: shares.handle_fetch,
+            Family.SHARE_STATE: shares.handle_state,
             Family.CONTROLLER: self.control.handle,
             Family.QUORUM_ADMIN: quorum.handle_admin,
         }
@@ -241,6 +245,8 @@ class Node:
                 self.router.disconnected(event.conn)
                 self.produces.backlog.disconnected(event.conn)
                 self.fetches.disconnected(event.conn)
+                if self.events.shares is not None:
+                    self.events.shares.disconnected(event.conn, now)
                 self.quorum.disconnected(event.conn)
                 if self.member is not None:
                     self.member.disconnected(event.conn)
@@ -344,6 +350,8 @@ class Node:
 
     def _end(self, now: Now) -> None:
         self.produces.backlog.clear()
+        if self.events.shares is not None:
+            self.events.shares.close(now)
         self.log_manager.end()
         self.replicas.end()
         member, epoch = self.member, -1
@@ -395,6 +403,8 @@ class Node:
             self.queries.moved(partition)
         if partition.readers or partition.copiers:
             self.fetches.moved(partition)
+        if self.events.shares is not None:
+            self.events.shares.manager.moved(partition)
 
 
 def _quorum_config(settings: Settings, identity: NodeIdentity) -> QuorumConfig:

@@ -1,5 +1,7 @@
 """Tells the requests and shards that wait on a partition of a change of its leader, or of its deletion."""
 
+from typing import TYPE_CHECKING
+
 from rafka.core.errors import ErrorCode
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.replicas.manager import LeadershipChange
@@ -7,6 +9,9 @@ from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.requests.partition_queries import PartitionQueries
 from rafka.core.replication.partition import Partition
 from rafka.core.types import Now
+
+if TYPE_CHECKING:
+    from rafka.core.node.share.handler import ShareFetchHandler
 
 
 class PartitionEvents:
@@ -16,6 +21,8 @@ class PartitionEvents:
         self._fetches = fetches
         self._queries = queries
         self._coordinators = coordinators
+        self.shares: ShareFetchHandler | None = None
+        """None before the first share fetch."""
 
     def leadership_changed(self, changes: list[LeadershipChange], now: Now) -> None:
         """Report the partitions that this broker has begun or ceased to lead."""
@@ -24,6 +31,8 @@ class PartitionEvents:
                 waiter.lost(ErrorCode.NOT_LEADER_OR_FOLLOWER, now)
             self._fetches.leadership_changed(change.partition, now)
             self._queries.moved(change.partition)
+            if self.shares is not None:
+                self.shares.manager.moved(change.partition)
             self._coordinators.leadership_changed(change.partition, now, is_leader=change.is_leader)
 
     def deleted(self, partition: Partition, now: Now) -> None:
@@ -32,3 +41,5 @@ class PartitionEvents:
             waiter.lost(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, now)
         self._fetches.moved(partition)
         self._queries.moved(partition, is_gone=True)
+        if self.shares is not None:
+            self.shares.manager.moved(partition)

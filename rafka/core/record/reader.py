@@ -24,13 +24,13 @@ NULL = 1
 """The varint of -1, the length of a null field."""
 
 
-def rows_of(batch: Buffer, codecs: Codecs | None = None) -> list[RecordRow]:
-    """Read the records of one checked batch; the decompressed size is bounded.
+def rows_of(batch: Buffer, codecs: Codecs | None = None, limit: int = UNPACKED_BYTES_MAX) -> list[RecordRow]:
+    """Read the records of one checked batch; the decompressed size is at most `limit` bytes.
 
     Raises CorruptRecord if the records do not match the header, or are compressed and `codecs` is None.
     """
     header = Header(batch)
-    data = _body(batch, header, codecs)
+    data = _body(batch, header, codecs, limit)
     try:
         rows, end = _rows(data, header)
     except IndexError as error:
@@ -67,12 +67,12 @@ def _short_record() -> re.Pattern[bytes]:
     return re.compile(rb"%b.%b%b(?:\x01|%b)(%b)\x00|.+" % (varint, varint, varint, field, field), re.DOTALL)
 
 
-def _body(batch: Buffer, header: Header, codecs: Codecs | None) -> bytes:
+def _body(batch: Buffer, header: Header, codecs: Codecs | None, limit: int = UNPACKED_BYTES_MAX) -> bytes:
     body: Buffer = memoryview(batch)[HEADER_BYTES : header.size_bytes]
     if header.codec != NONE:
         if codecs is None:
             raise CorruptRecord(0, f"codec {header.codec} and nothing to unpack it with")
-        body = codecs.decompress(header.codec, body, UNPACKED_BYTES_MAX)
+        body = codecs.decompress(header.codec, body, limit)
     return bytes(body)
 
 

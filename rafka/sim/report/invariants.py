@@ -32,6 +32,10 @@ PROMISES = {
     "LO9": "A log with damage in the middle is not opened as if it ended there",
     "LV": "Every operation finishes once the faults are over",
     "MD1": "A partition that was created survives a restart",
+    "SH1": "An acquired record of a share group has one holder",
+    "SH2": "A record's delivery count never goes down, and stays within the limit",
+    "SH3": "A share group never gets a record again after its acceptance or rejection was confirmed",
+    "SH4": "A share group accepts every record, or finds it in its dead-letter queue",
     "TX1": "An idempotent producer's records are in the log once each, in the order in which they were sent",
     "history": "The history that the clients saw has no anomaly",
 }

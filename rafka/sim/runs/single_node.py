@@ -27,6 +27,7 @@ from rafka.sim.outcome import Outcome
 from rafka.sim.profile import DAMAGING, Profile, knobs_of, levels_of
 from rafka.sim.protocol.prober import SWEEP_MS, Prober, probers_of
 from rafka.sim.random_streams import RandomStream
+from rafka.sim.share.workload import ShareWorkload
 from rafka.sim.world.broker import broker
 from rafka.sim.world.host import Host
 from rafka.sim.world.process import MS, Boot
@@ -78,6 +79,8 @@ class Run:
             self.world, self.ledger, self.knobs, chance.fork("scene"), history, self.PREFIX
         )
         self.keyed = keyed_of(self.shared, self.world, chance.fork("keyed"))
+        has_shares = self.knobs.share_consumers > 0
+        self.shares = ShareWorkload(self.world, self.shared, chance.fork("shares")) if has_shares else None
         self.nemesis = Nemesis(
             self.world,
             chance.fork("nemesis"),
@@ -112,7 +115,8 @@ class Run:
 
     def _client_factories(self) -> dict[str, ClientFactory]:
         """Return the factory of each client, by name."""
-        return ClientWorkload(self.world, self.shared, self.chance, self.keyed).factories
+        factories = ClientWorkload(self.world, self.shared, self.chance, self.keyed).factories
+        return factories if self.shares is None else factories | self.shares.factories()
 
     def outcome(self) -> Outcome:
         """Run all phases, and return the outcome."""
@@ -122,6 +126,10 @@ class Run:
             probers = probers_of(self.world, self.shared, self.chance) if self.knobs.probes else []
             self._chaos()
             self._settle()
+            if self.shares is not None:
+                self._phase = "drain"
+                self.shares.drain()
+                self.world.run(limit_ms=SETTLE_MS, events_max=SETTLE_EVENTS)
             if probers:
                 self._probe(probers)
             self._verify()
@@ -158,6 +166,8 @@ class Run:
     def _begin(self) -> None:
         others = [] if self.keyed is None else [self.keyed.creatable()]
         self.world.add_script("set-up", set_up(self.shared, self._topics(), others))
+        if self.shares is not None:
+            self.shares.set_up()
         self.world.run(limit_ms=SETTLE_MS)
 
     def _topics(self) -> list[CreatableTopic]:

@@ -19,6 +19,8 @@ UNREPORTED = {
     "unclean.leader.election.interval.ms": "300000",
     "group.consumer.regex.refresh.interval.ms": "600000",
     "group.share.initialize.retry.interval.ms": "30000",
+    "share.coordinator.cold.partition.snapshot.interval.ms": "300000",
+    "share.coordinator.state.topic.prune.interval.ms": "300000",
     "group.streams.acceptable.recovery.lag": "10000",
     "group.streams.max.warmup.replicas": "20",
     "group.streams.min.task.offset.interval.ms": "15000",

@@ -7,12 +7,12 @@ Source: Kafka's `FileQuorumStateStore`, QuorumStateData.json.
 """
 
 import json
-from binascii import Error, a2b_base64, b2a_base64
+from binascii import Error, a2b_base64
 from typing import Any
 
 from rafka.core.raft.effects import ElectionState
 from rafka.core.raft.voters import ReplicaKey
-from rafka.core.types import ZERO_UUID, Uuid
+from rafka.core.types import ZERO_UUID, Uuid, uuid_text
 
 NAME = "quorum-state"
 NOT_VOTED = -1
@@ -44,12 +44,6 @@ def election_in(text: bytes) -> ElectionState | None:
         return ElectionState(int(fields["leaderEpoch"]), voted, int(fields["leaderId"]))
     except (ValueError, KeyError, TypeError, Error):
         return None
-
-
-def uuid_text(uuid: Uuid) -> str:
-    """Write an id as Kafka does: base64url without padding."""
-    digits = b2a_base64(uuid, newline=False).rstrip(b"=")
-    return digits.replace(b"+", b"-").replace(b"/", b"_").decode()
 
 
 def uuid_in(text: str) -> Uuid:

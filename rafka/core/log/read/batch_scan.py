@@ -1,0 +1,79 @@
+"""A scan of batch headers, for readers that choose single batches and still send them as slices of the file."""
+
+from typing import NamedTuple
+
+from rafka.core.errors import CorruptRecord, ErrorCode
+from rafka.core.log.read import index_loader, search, segment_reader
+from rafka.core.log.state import LogState
+from rafka.core.record.batch import Header, check
+from rafka.core.script import Script
+from rafka.core.types import File
+
+
+class ScannedBatch(NamedTuple):
+    """A batch with data records. transaction_owner: its producer id if it is transactional, else -1."""
+
+    first_offset: int
+    last_offset: int
+    file: File
+    position: int
+    size_bytes: int
+    transaction_owner: int = -1
+
+
+class BatchScan(NamedTuple):
+    """All batches with data records before `end_offset`. Their positions hold in one generation of the log."""
+
+    batches: list[ScannedBatch]
+    end_offset: int
+    generation: int
+
+
+def scan_batches(log: LogState, offset: int, end: int) -> Script[BatchScan | ErrorCode]:
+    """List the batches with offsets in [offset, end), up to the end of one segment. The errors are `lookup`'s."""
+    return (yield from search.with_retries(log, lambda: _scan(log, offset, end)))
+
+
+def read_batch_at(log: LogState, offset: int) -> Script[memoryview | ErrorCode | None]:
+    """Read and check the batch that holds an offset; None if it was deleted or compacted away."""
+    return (yield from search.with_retries(log, lambda: _read(log, offset)))
+
+
+def _scan(log: LogState, offset: int, end: int) -> Script[BatchScan]:
+    offset, end = max(offset, log.log_start_offset), min(end, log.written_offset)
+    if offset >= end:
+        return BatchScan([], offset, log.generation)
+    segment, recent = log.segment_of(offset), log.tail.find(offset)
+    if recent >= 0 and log.tail.offsets[recent] >= segment.base_offset:
+        position = log.tail.positions[recent]
+    else:
+        if not segment.knows(offset):
+            yield from index_loader.load(log, segment)
+        position = segment.near(offset)
+    batches: list[ScannedBatch] = []
+    reached = offset
+
+    def is_last(header: Header) -> bool:
+        nonlocal position, reached
+        first, last = header.base_offset, header.last_offset
+        reached = first if first >= end else max(reached, last + 1)
+        if last >= offset and first < end and header.count and not header.is_control:
+            owner = header.producer_id if header.is_transactional else -1
+            batches.append(ScannedBatch(first, last, segment.file, position, header.size_bytes, owner))
+        position += header.size_bytes
+        return reached >= end
+
+    yield from search.find_header(log, segment, position, is_last)
+    if reached == offset:
+        raise CorruptRecord(position, f"no batch with offset {offset}")
+    return BatchScan(batches, reached, log.generation)
+
+
+def _read(log: LogState, offset: int) -> Script[memoryview | None]:
+    scan = yield from _scan(log, offset, offset + 1)
+    if not scan.batches:
+        return None
+    batch = scan.batches[0]
+    data = yield from segment_reader.read(log, log.segment_of(offset), batch.position, batch.size_bytes)
+    check(memoryview(data))
+    return memoryview(data)

@@ -1,0 +1,105 @@
+"""The positions of a share partition's deliverable batches, from its start offset to a little past its last delivery.
+
+Each batch header is read once, however often and to however many members the batch is delivered.
+"""
+
+from bisect import bisect_left
+from collections.abc import Sequence
+from typing import Final
+
+import attrs
+
+from rafka.core.errors import ErrorCode
+from rafka.core.log.read.batch_scan import BatchScan, ScannedBatch, scan_batches
+from rafka.core.machine import Alarm, Outbox
+from rafka.core.replication.partition import Partition
+from rafka.core.script import Script, StartedScript, run
+from rafka.core.share.partition import LAST_OFFSET
+from rafka.core.types import FileSlice, Now
+
+SCAN_OFFSETS: Final = 1000
+
+
+@attrs.define(eq=False, repr=False)
+class BatchCache:
+    """The batches before `end_offset`. on_scanned: called after each scan."""
+
+    out: Outbox
+    partition: Partition
+    on_scanned: Alarm
+    batches: list[ScannedBatch] = attrs.field(factory=list)
+    end_offset: int = 0
+    error: ErrorCode | None = None
+    """The failure of the last scan, until a fetch reports it."""
+    _generation: int = -1
+    _is_read_committed: bool = False
+    _scan: StartedScript[BatchScan | ErrorCode] | None = None
+
+    @property
+    def is_scanning(self) -> bool:
+        """Whether `on_scanned` is yet to be called."""
+        return self._scan is not None
+
+    @property
+    def readable_end(self) -> int:
+        """The offset up to which the group may read."""
+        return self.partition.last_stable_offset if self._is_read_committed else self.partition.high_watermark
+
+    def refresh(self, start_offset: int, *, is_read_committed: bool) -> None:
+        """Drop the batches that are consumed, deleted or moved. The others can be sent in this turn."""
+        log = self.partition.log
+        if (self._generation, self._is_read_committed) != (log.generation, is_read_committed):
+            self._generation, self._is_read_committed = log.generation, is_read_committed
+            self.batches, self.end_offset = [], 0
+            self.cancel()
+        first = max(start_offset, log.log_start_offset)
+        self.end_offset = max(self.end_offset, first)
+        del self.batches[: bisect_left(self.batches, first, key=LAST_OFFSET)]
+        if self.batches and self.batches[0].first_offset < first:
+            self.batches[0] = self.batches[0]._replace(first_offset=first)
+
+    def extend_to(self, offset: int) -> None:
+        """Start a scan if readable batches before an offset are missing."""
+        if self._scan is None and self.end_offset < min(offset, self.readable_end):
+            end = min(max(offset, self.end_offset + SCAN_OFFSETS), self.readable_end)
+            self._scan = run(self._deliverable(self.end_offset, end), self.out, self._scanned)
+
+    def size_from(self, offset: int) -> int:
+        """Return the bytes of the known batches from an offset on."""
+        return sum(
+            one.size_bytes for one in self.batches[bisect_left(self.batches, offset, key=LAST_OFFSET) :]
+        )
+
+    def cancel(self) -> None:
+        """Abandon the scan in progress."""
+        if self._scan is not None:
+            self._scan.on_done = None  # it may be loading an index that other readers wait for
+            self._scan = None
+
+    def _deliverable(self, offset: int, end: int) -> Script[BatchScan | ErrorCode]:
+        scan = yield from scan_batches(self.partition.log, offset, end)
+        return scan
+
+    def _scanned(self, scan: BatchScan | ErrorCode, now: Now) -> None:
+        self._scan = None
+        if isinstance(scan, ErrorCode):
+            self.error = self.partition.read_refusal(scan)
+        elif scan.generation == self._generation:
+            self.batches += scan.batches
+            self.end_offset = max(self.end_offset, scan.end_offset)
+        self.on_scanned(now)
+
+
+def slices_of(batches: Sequence[ScannedBatch]) -> list[FileSlice]:
+    """Return the bytes of batches, with one slice for adjacent ones."""
+    slices: list[FileSlice] = []
+    for batch in batches:
+        if (
+            slices
+            and slices[-1].file == batch.file
+            and slices[-1].position + slices[-1].length == batch.position
+        ):
+            slices[-1].length += batch.size_bytes
+        else:
+            slices.append(FileSlice(batch.file, batch.position, batch.size_bytes))
+    return slices

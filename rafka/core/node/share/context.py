@@ -1,0 +1,42 @@
+"""The parts of a node that its share partitions use, and their counters."""
+
+from collections import Counter
+from typing import Final
+
+import attrs
+
+from rafka.core.machine import Outbox
+from rafka.core.metadata.image import Image
+from rafka.core.node.broker_client import BrokerClient
+from rafka.core.record.compression import Codecs
+from rafka.core.types import MonoNs, Now
+
+_BACKOFF_MIN_NS: Final = 20_000_000
+_DOUBLINGS_MAX: Final = 6
+
+
+@attrs.define(eq=False)
+class ShareCounters:
+    """Numbers of offsets since the start. acknowledged: by type."""
+
+    acquired: int = 0
+    acknowledged: Counter[int] = attrs.field(factory=Counter)
+    expired: int = 0
+    dead_letters: int = 0
+    dropped_dead_letters: int = 0
+
+
+@attrs.define(eq=False, repr=False)
+class ShareContext:
+    """One for each node."""
+
+    out: Outbox
+    image: Image
+    brokers: BrokerClient
+    codecs: Codecs
+    counters: ShareCounters = attrs.field(factory=ShareCounters)
+
+
+def retry_time(failures: int, now: Now) -> MonoNs:
+    """Return the time of the next attempt after consecutive failures."""
+    return MonoNs(now.mono + (_BACKOFF_MIN_NS << min(failures, _DOUBLINGS_MAX)))

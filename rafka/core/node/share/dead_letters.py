@@ -1,0 +1,218 @@
+"""Writes a record to the group's dead-letter topic for each offset that was rejected or ran out of deliveries.
+
+The offsets stay in the state ARCHIVING until their records are committed, so the next leader repeats an interrupted
+write. An unavailable topic is retried without limit. If the settings rule the topic out, the offsets are archived with
+a warning. Source: KIP-1191; Kafka's `ShareGroupDLQStateManager`.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+import attrs
+
+from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.api.produce_response import ProduceResponse
+from rafka.core.errors import CorruptRecord, ErrorCode, code_of
+from rafka.core.events import Answered, PeerEvent
+from rafka.core.log.read.batch_scan import read_batch_at
+from rafka.core.machine import Alarm, bind
+from rafka.core.metadata.configs.group_configs import group_config
+from rafka.core.metadata.image import Image
+from rafka.core.metadata.topics.names import wrong_with
+from rafka.core.node.share.context import ShareContext, retry_time
+from rafka.core.record.batch import HEADER_BYTES, Header
+from rafka.core.record.builder import Record, build_batch
+from rafka.core.record.reader import rows_of
+from rafka.core.replication.partition import Partition
+from rafka.core.script import run
+from rafka.core.share.in_flight import ENDLESS
+from rafka.core.share.partition import SharePartition
+from rafka.core.types import Now
+
+TOPIC_ENABLED: Final = "errors.deadletterqueue.group.enable"
+SOURCE_BYTES_MAX: Final = 16 << 20
+"""Keys and values are not copied from a batch that decompresses to more."""
+_LETTERS_MAX: Final = 500
+_RECORD_OVERHEAD: Final = 64
+"""An upper bound on the bytes of a letter's lengths and deltas."""
+_REJECTED: Final = "Offset rejected by client."
+_EXHAUSTED: Final = "Offset delivery count exceeded the threshold."
+_PERMANENT: Final = (
+    ErrorCode.MESSAGE_TOO_LARGE,
+    ErrorCode.RECORD_LIST_TOO_LARGE,
+    ErrorCode.INVALID_RECORD,
+    ErrorCode.INVALID_TIMESTAMP,
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+)
+
+_Originals = Mapping[int, tuple[bytes | None, bytes | None]]
+"""Key and value by offset."""
+
+
+@attrs.define(eq=False, repr=False)
+class DeadLetterWriter:
+    """Writes one batch at a time for one share partition. on_progress: called when it can write the next."""
+
+    context: ShareContext
+    group_id: str
+    source: Partition
+    share: SharePartition
+    on_progress: Alarm
+    is_busy: bool = False
+    _offsets: list[int] = attrs.field(factory=list)
+    """The offsets whose letters are in flight."""
+    _failures: int = 0
+    _is_stopped: bool = False
+    _warned_of: str = ""
+
+    def advance(self, now: Now) -> None:
+        """Begin to write the next letters, if there are any."""
+        if self.is_busy or not (ranges := self.share.dead_letters()):
+            return
+        image = self.context.image
+        if (reason := _misconfiguration(image, self.group_id)) is not None:
+            self._dropped(sum(one.size for one in ranges), reason)
+            for one in ranges:
+                self.share.archive(one.first_offset, one.last_offset)
+            return
+        self.is_busy = True
+        first = ranges[0].first_offset
+        if group_config(image, self.group_id).errors_deadletterqueue_copy_record_enable:
+            run(read_batch_at(self.source.log, first), self.context.out, bind(self._copy, first))
+        else:
+            self._produce(range(first, ENDLESS), {}, now)
+
+    def stop(self) -> None:
+        """Write nothing more."""
+        self._is_stopped = True
+        self.context.out.alarms.clear(self._resume)
+
+    def answered(self, event: PeerEvent, now: Now) -> None:
+        """Archive the offsets of the letters in flight, or retry."""
+        if self._is_stopped:
+            return
+        code = _result_of(event)
+        if code is ErrorCode.NONE:
+            self.context.counters.dead_letters += len(self._offsets)
+        elif code in _PERMANENT:
+            self._dropped(len(self._offsets), f"the topic refuses the records with {code.name}")
+        else:
+            self._back_off(now)
+            return
+        for offset in self._offsets:
+            self.share.archive(offset, offset)
+        self._failures = 0
+        self._resume(now)
+
+    def _copy(self, first: int, batch: memoryview | ErrorCode | None, now: Now) -> None:
+        """Write the letters for the offsets of one source batch."""
+        if self._is_stopped:
+            return
+        if batch is ErrorCode.KAFKA_STORAGE_ERROR or _misconfiguration(self.context.image, self.group_id):
+            self._back_off(now)
+        elif isinstance(batch, memoryview):
+            try:
+                rows = rows_of(batch, self.context.codecs, SOURCE_BYTES_MAX)
+            except CorruptRecord:
+                rows = []  # the letters still name the records
+            self._produce(range(first, Header(batch).last_offset + 1), {row[4]: row[:2] for row in rows}, now)
+        else:
+            self._produce(range(first, max(first + 1, self.source.log.log_start_offset)), {}, now)
+
+    def _produce(self, offsets: range, originals: _Originals, now: Now) -> None:
+        image = self.context.image
+        name = group_config(image, self.group_id).errors_deadletterqueue_topic_name
+        topic = image.topic(name)
+        if topic is None or not topic.partitions:
+            self.context.brokers.send(self, image.node_id, _creation(name))  # any response leads to a retry
+            return
+        config = image.log_config(name)
+        room = min(config.max_message_bytes, config.segment_bytes) - HEADER_BYTES
+        letters: list[Record] = []
+        for letter in self._letters(offsets, originals, room):
+            room -= _size_of(letter)
+            if letters and (room < 0 or len(letters) == _LETTERS_MAX):
+                break
+            letters.append(letter)
+        self._offsets = [letter.offset for letter in letters]
+        target = topic.partitions[self.source.index % len(topic.partitions)]
+        data = PartitionProduceData(
+            index=target.index, records=bytes(build_batch(letters, timestamp=now.wall))
+        )
+        topics = [TopicProduceData(name=name, topic_id=topic.topic_id, partition_data=[data])]
+        self.context.brokers.send(
+            self, target.leader, ProduceRequest(acks=-1, timeout_ms=5_000, topic_data=topics)
+        )
+
+    def _letters(self, offsets: range, originals: _Originals, bytes_max: int) -> Iterator[Record]:
+        """Yield the letters that are due among some offsets. One that would be too large has only its headers."""
+        for one in self.share.dead_letters():
+            for offset in range(max(one.first_offset, offsets.start), min(one.last_offset + 1, offsets.stop)):
+                fields = {
+                    "topic": self.source.topic,
+                    "partition": self.source.index,
+                    "offset": offset,
+                    "group": self.group_id,
+                    "delivery.count": one.delivery_count,
+                    "message": _REJECTED if one.is_rejected else _EXHAUSTED,
+                }
+                headers = tuple((f"__dlq.errors.{name}", str(text).encode()) for name, text in fields.items())
+                key, value = originals.get(offset, (None, None))
+                letter = Record(key, value, headers, offset=offset)
+                yield letter if _size_of(letter) <= bytes_max else Record(None, None, headers, offset=offset)
+
+    def _dropped(self, count: int, reason: str) -> None:
+        self.context.counters.dropped_dead_letters += count
+        if reason != self._warned_of:
+            self._warned_of = reason
+            self.context.out.note("warning", "dead letters dropped", group=self.group_id, reason=reason)
+
+    def _back_off(self, now: Now) -> None:
+        self.context.out.alarms.set(self._resume, retry_time(self._failures, now))
+        self._failures += 1
+
+    def _resume(self, now: Now) -> None:
+        self.is_busy = False
+        self.on_progress(now)
+
+
+def _misconfiguration(image: Image, group_id: str) -> str | None:
+    config = group_config(image, group_id)
+    name, prefix = config.errors_deadletterqueue_topic_name, config.errors_deadletterqueue_topic_name_prefix
+    if wrong_with(name) is not None or name.startswith("__"):
+        return "errors.deadletterqueue.topic.name is not the name of an ordinary topic"
+    if not name.startswith(prefix):
+        return f"{name} does not begin with errors.deadletterqueue.topic.name.prefix={prefix}"
+    if image.topic(name) is None:
+        if config.errors_deadletterqueue_auto_create_topics_enable:
+            return None
+        return f"{name} does not exist; create it with {TOPIC_ENABLED}=true"
+    return (
+        None if image.own_config(name).get(TOPIC_ENABLED) == "true" else f"{name} needs {TOPIC_ENABLED}=true"
+    )
+
+
+def _creation(name: str) -> CreateTopicsRequest:
+    configs = [
+        CreatableTopicConfig(name=TOPIC_ENABLED, value="true"),
+        CreatableTopicConfig(name="message.timestamp.type", value="CreateTime"),
+    ]
+    return CreateTopicsRequest(
+        topics=[CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, configs=configs)]
+    )
+
+
+def _size_of(letter: Record) -> int:
+    headers = sum(len(name) + len(text or b"") for name, text in letter.headers)
+    return _RECORD_OVERHEAD + len(letter.key or b"") + len(letter.value or b"") + headers
+
+
+def _result_of(event: PeerEvent) -> ErrorCode:
+    topics = (
+        event.body.responses
+        if isinstance(event, Answered) and isinstance(event.body, ProduceResponse)
+        else []
+    )
+    codes = (code_of(one.error_code) for topic in topics for one in topic.partition_responses)
+    return next(codes, ErrorCode.REQUEST_TIMED_OUT)

@@ -1,0 +1,353 @@
+"""ShareFetch and ShareAcknowledge. A request passes three stages, and may be parked in the last two:
+
+    session        check the epoch, and update the session's partitions
+    acknowledge    apply the acknowledgements, and wait until they are stored
+    fetch          wait for records, then acquire them and respond in one turn
+
+Sources: KIP-932, KIP-1206, KIP-1222; Kafka's `KafkaApis.handleShareFetchRequest`, `DelayedShareFetch`.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+import attrs
+
+from rafka.core.api.share_acknowledge_request import ShareAcknowledgeRequest
+from rafka.core.api.share_acknowledge_response import ShareAcknowledgeResponse
+from rafka.core.api.share_fetch_request import ShareFetchRequest
+from rafka.core.api.share_fetch_response import ShareFetchResponse
+from rafka.core.effects import Reply
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
+from rafka.core.metadata.configs.group_configs import group_config
+from rafka.core.metadata.features import SHARE_FEATURE
+from rafka.core.node.partitions import Partitions
+from rafka.core.node.purgatory import Purgatory
+from rafka.core.node.requests.leader_hints import LeaderHints
+from rafka.core.node.share.context import ShareContext
+from rafka.core.node.share.leader import SharePartitionLeader
+from rafka.core.node.share.manager import NOT_LEADER, SharePartitionManager
+from rafka.core.node.share.responses import (
+    SUCCESS,
+    ShareOutcome,
+    share_acknowledge_response,
+    share_fetch_response,
+)
+from rafka.core.share.acknowledgements import AnyAcknowledgementBatch, acknowledged_ranges
+from rafka.core.share.partition import FetchBudget, ShareError
+from rafka.core.share.session import CLOSING_EPOCH, OPENING_EPOCH, ShareSession
+from rafka.core.share.state import TopicIdPartition
+from rafka.core.types import ConnId, MonoNs, Now, Ticket
+
+STORE_TIMEOUT_NS: Final = 10_000_000_000
+"""How long a request waits for the share coordinator or the disk; well below a client's request timeout."""
+SESSION_PARTITIONS_MAX: Final = 20_000
+MEMBER_ID_MAX: Final = 36
+RECORD_LIMIT: Final = 1
+"""The share acquire mode other than 0, batch_optimized."""
+_NOT_STORED: Final = ShareError(
+    ErrorCode.COORDINATOR_NOT_AVAILABLE, "The share coordinator has not confirmed the acknowledgements yet."
+)
+
+_Request = ShareFetchRequest | ShareAcknowledgeRequest
+
+
+@attrs.define(eq=False, repr=False)
+class DelayedShareRequest:
+    """A request in progress. fetch: None if it is not, or no longer, to acquire records."""
+
+    event: Requested
+    session: ShareSession
+    fetch: ShareFetchRequest | None
+    arrived_ns: int
+    outcomes: dict[TopicIdPartition, ShareOutcome] = attrs.field(factory=dict)
+    writes: dict[TopicIdPartition, tuple[SharePartitionLeader, int]] = attrs.field(factory=dict)
+    """The version that each share partition has yet to store."""
+    sources: dict[TopicIdPartition, SharePartitionLeader] | None = None
+    """The partitions to fetch from that have had no error; None before that stage."""
+    has_awaited_scans: bool = False
+    ticket: Ticket = Ticket(0)
+    waits_in: list[SharePartitionLeader] = attrs.field(factory=list)
+
+
+@attrs.define(eq=False)
+class _DelayedRefusal:
+    event: Requested
+    error: ShareError
+    ticket: Ticket = Ticket(0)
+
+
+class ShareFetchHandler:
+    """Serves both APIs. bytes_max: fetch.max.bytes."""
+
+    def __init__(
+        self, context: ShareContext, partitions: Partitions, purgatory: Purgatory, bytes_max: int
+    ) -> None:
+        self.context = context
+        self.manager = SharePartitionManager(context, partitions, LeaderHints(context.image), self._wake)
+        self._purgatory = purgatory
+        self._bytes_max = bytes_max
+        self._woken: dict[Ticket, None] = {}
+        self._latest: dict[ShareSession, DelayedShareRequest] = {}
+        """Each session's last request, while it is unanswered."""
+
+    def handle(self, event: Requested, now: Now) -> None:
+        """Begin a request, and answer it if it need not wait."""
+        request = event.body
+        assert isinstance(request, ShareFetchRequest | ShareAcknowledgeRequest)
+        session = self._session(event, request, now)
+        if isinstance(session, ShareError):
+            refusal = _DelayedRefusal(event, session)
+            if session.code is ErrorCode.SHARE_SESSION_LIMIT_REACHED and isinstance(
+                request, ShareFetchRequest
+            ):
+                # Clients retry at once.
+                self._purgatory.park(refusal, self._refuse, now, min(max(request.max_wait_ms, 0), 5_000))
+            else:
+                self._refuse(refusal, now)
+            return
+        delayed = self._latest[session] = DelayedShareRequest(event, session, None, now.mono)
+        self._acknowledge(delayed, request, now)
+        if request.share_session_epoch == CLOSING_EPOCH:
+            self.manager.end_session(session, now)
+        elif isinstance(request, ShareFetchRequest):
+            self._update_partitions(delayed, request, now)
+            delayed.fetch = request if request.max_records > 0 and request.max_bytes > 0 else None
+        self._proceed(delayed, now)
+
+    def disconnected(self, conn: ConnId, now: Now) -> None:
+        """End the sessions of a connection."""
+        for session in self.manager.sessions.of_connection(conn):
+            self._end_fetch(session, now)
+            self.manager.end_session(session, now)
+
+    def close(self, now: Now) -> None:
+        """Answer every request that waits: the node stops."""
+        self.manager.close()
+        for session in list(self._latest):
+            self._end_fetch(session, now)
+        self._retry_woken(now)
+
+    # ---- sessions ----------------------------------------------------------------------------------
+
+    def _session(self, event: Requested, request: _Request, now: Now) -> ShareSession | ShareError:
+        image, sessions = self.context.image, self.manager.sessions
+        if not image.features.get(SHARE_FEATURE, 0):
+            return ShareError(ErrorCode.UNSUPPORTED_VERSION, "Share groups need share.version 1 or higher.")
+        group_id, member_id = request.group_id or "", request.member_id or ""
+        previous = sessions.find(group_id, member_id)
+        if (reason := _malformed(request, previous)) is not None:
+            return ShareError(ErrorCode.INVALID_REQUEST, reason)
+        if isinstance(request, ShareFetchRequest) and request.share_session_epoch == OPENING_EPOCH:
+            session = sessions.open(
+                group_id, member_id, event.conn, group_config(image, group_id).share_max_share_sessions
+            )
+        else:
+            session = sessions.resume(group_id, member_id, request.share_session_epoch)
+        if isinstance(session, ErrorCode):
+            return ShareError(session)
+        if previous is not None:
+            self._end_fetch(previous, now)
+        return session
+
+    def _end_fetch(self, session: ShareSession, now: Now) -> None:
+        """Keep a session's parked request from acquiring records that its client no longer waits for."""
+        delayed = self._latest.pop(session, None)
+        if delayed is not None:
+            delayed.fetch = None
+            self._proceed(delayed, now)
+
+    def _update_partitions(self, delayed: DelayedShareRequest, request: ShareFetchRequest, now: Now) -> None:
+        session = delayed.session
+        for key in [
+            (topic.topic_id, one.partition_index) for topic in request.topics for one in topic.partitions
+        ]:
+            if key in session.partitions:
+                continue
+            session.partitions[key] = True
+            leader = self.manager.find(session.group_id, key)
+            if (
+                isinstance(leader, SharePartitionLeader)
+                and leader.share is not None
+                and key not in delayed.outcomes
+            ):
+                # The group may have been empty, and its offsets reset. Then this write is fenced.
+                leader.share.require_write()
+                delayed.writes[key] = leader, leader.share.version
+                leader.advance(now)
+        for forgotten in request.forgotten_topics_data:
+            for index in forgotten.partitions:
+                session.partitions.pop((forgotten.topic_id, index), None)
+
+    # ---- acknowledgements --------------------------------------------------------------------------
+
+    def _acknowledge(self, delayed: DelayedShareRequest, request: _Request, now: Now) -> None:
+        session = delayed.session
+        for key, batches in _acknowledgements(request).items():
+            outcome = delayed.outcomes[key] = ShareOutcome()
+            ranges = acknowledged_ranges(batches, may_renew=request.is_renew_ack)
+            leader = self.manager.find(session.group_id, key)
+            if ranges is None:
+                outcome.acknowledged = ShareError(
+                    ErrorCode.INVALID_REQUEST, "The acknowledgements are malformed."
+                )
+            elif not isinstance(leader, SharePartitionLeader):
+                outcome.acknowledged = leader or ShareError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+            elif isinstance(result := leader.acknowledge(session.member_id, ranges, now), ShareError):
+                outcome.acknowledged = result
+            else:
+                delayed.writes[key] = leader, result
+
+    def _check_writes(self, delayed: DelayedShareRequest, now: Now) -> None:
+        """Remove the writes that have succeeded, failed or timed out."""
+        is_late = now.mono >= delayed.arrived_ns + STORE_TIMEOUT_NS
+        for key, (leader, version) in list(delayed.writes.items()):
+            assert leader.share is not None
+            if leader.share.stored_version < version:
+                if leader.persister.error is None and not is_late:
+                    continue
+                if key in delayed.outcomes:
+                    delayed.outcomes[key].acknowledged = leader.persister.error or _NOT_STORED
+            del delayed.writes[key]
+
+    # ---- fetching ----------------------------------------------------------------------------------
+
+    def _try_fetch(self, delayed: DelayedShareRequest, fetch: ShareFetchRequest, now: Now) -> int | None:
+        """Acquire records if it is time to respond. Otherwise return until when to wait."""
+        sizes = self._prepare(delayed, fetch, now)
+        sources = delayed.sources or {}
+        until = delayed.arrived_ns + max(fetch.max_wait_ms, 0) * 1_000_000
+        scans_until = until + STORE_TIMEOUT_NS
+        if any(leader.cache.is_scanning for leader in sources.values()) and now.mono < scans_until:
+            # One wait gives every partition its turn. More could starve the fetch while producers append.
+            must_wait, delayed.has_awaited_scans = not (sizes and delayed.has_awaited_scans), True
+            if must_wait:
+                return scans_until
+        has_moved = any(outcome.fetched == NOT_LEADER for outcome in delayed.outcomes.values())
+        is_over = now.mono >= until or not sources or has_moved
+        if not is_over and sum(sizes.values()) < fetch.min_bytes:
+            return until
+        budget = FetchBudget(
+            delayed.session.member_id,
+            fetch.max_records,
+            min(fetch.max_bytes, self._bytes_max),
+            fetch.batch_size,
+            fetch.share_acquire_mode == RECORD_LIMIT,
+        )
+        for key in sizes:
+            if budget.records > 0 and (taken := sources[key].acquire(budget, now)).ranges:
+                delayed.outcomes.setdefault(key, ShareOutcome()).acquisition = taken
+        return until if budget.is_untouched and not is_over else None
+
+    def _prepare(
+        self, delayed: DelayedShareRequest, fetch: ShareFetchRequest, now: Now
+    ) -> dict[TopicIdPartition, int]:
+        """Return the available bytes of the partitions that have any, and set those with errors aside."""
+        session, earlier = delayed.session, delayed.sources
+        keys = list(session.partitions if earlier is None else earlier)
+        if earlier is None and keys:
+            session.first_partition = first = (session.first_partition + 1) % len(keys)
+            keys = keys[first:] + keys[:first]
+        delayed.sources, sizes = {}, {}
+        for key in keys:
+            error = None if earlier is None else earlier[key].persister.error
+            leader = error or self.manager.load(session.group_id, key, now)
+            size = leader if isinstance(leader, ShareError) else leader.prepare(fetch.max_records)
+            if isinstance(size, ShareError):
+                delayed.outcomes.setdefault(key, ShareOutcome()).fetched = size
+                continue
+            assert isinstance(leader, SharePartitionLeader)
+            delayed.sources[key] = leader
+            if size:
+                sizes[key] = size
+        return sizes
+
+    # ---- waiting and responding --------------------------------------------------------------------
+
+    def _proceed(self, delayed: DelayedShareRequest, now: Now) -> None:
+        """Take a request as far as it can go; then park it or respond."""
+        self._purgatory.finish(delayed.ticket)
+        for leader in delayed.waits_in:
+            del leader.waiters[delayed.ticket]
+        self._check_writes(delayed, now)
+        if delayed.writes:
+            leaders = [leader for leader, _ in delayed.writes.values()]
+            self._park(delayed, leaders, delayed.arrived_ns + STORE_TIMEOUT_NS, now)
+        elif (
+            delayed.fetch is not None and (until := self._try_fetch(delayed, delayed.fetch, now)) is not None
+        ):
+            self._park(delayed, list((delayed.sources or {}).values()), until, now)
+        else:
+            self._respond(delayed)
+
+    def _park(
+        self, delayed: DelayedShareRequest, leaders: list[SharePartitionLeader], until: int, now: Now
+    ) -> None:
+        ticket = self._purgatory.park(delayed, self._proceed, now, -((now.mono - until) // 1_000_000))
+        delayed.waits_in = leaders
+        for leader in leaders:
+            leader.waiters[ticket] = None
+
+    def _wake(self, tickets: Mapping[Ticket, None]) -> None:
+        if tickets:
+            self._woken.update(tickets)
+            self.context.out.alarms.set(self._retry_woken, MonoNs(0))
+
+    def _retry_woken(self, now: Now) -> None:
+        woken, self._woken = self._woken, {}
+        for ticket in sorted(woken):  # the member that has waited longest comes first
+            delayed = self._purgatory.find(ticket)
+            if isinstance(delayed, DelayedShareRequest):
+                self._proceed(delayed, now)
+
+    def _respond(self, delayed: DelayedShareRequest) -> None:
+        event, session, outcomes = delayed.event, delayed.session, delayed.outcomes
+        if self._latest.get(session) is delayed:
+            del self._latest[session]
+        if delayed.fetch is not None:
+            for key, is_due in session.partitions.items():
+                if is_due or key in outcomes:
+                    session.partitions[key] = outcomes.setdefault(key, ShareOutcome()).fetched != SUCCESS
+        build = (
+            share_fetch_response if isinstance(event.body, ShareFetchRequest) else share_acknowledge_response
+        )
+        lock_ms = group_config(self.context.image, session.group_id).share_record_lock_duration_ms
+        self.context.out.effects.append(
+            Reply(event.conn, event.correlation, build(outcomes, self.manager.hints, lock_ms))
+        )
+
+    def _refuse(self, refusal: _DelayedRefusal, _now: Now) -> None:
+        event, (code, message) = refusal.event, refusal.error
+        kind = ShareFetchResponse if isinstance(event.body, ShareFetchRequest) else ShareAcknowledgeResponse
+        self.context.out.effects.append(
+            Reply(event.conn, event.correlation, kind(error_code=code, error_message=message))
+        )
+
+
+def _acknowledgements(request: _Request) -> dict[TopicIdPartition, list[AnyAcknowledgementBatch]]:
+    found: dict[TopicIdPartition, list[AnyAcknowledgementBatch]] = {}
+    for topic in request.topics:
+        for one in topic.partitions:
+            if one.acknowledgement_batches or isinstance(request, ShareAcknowledgeRequest):
+                found.setdefault((topic.topic_id, one.partition_index), []).extend(
+                    one.acknowledgement_batches
+                )
+    return found
+
+
+def _malformed(request: _Request, session: ShareSession | None) -> str | None:
+    if not request.group_id or not 0 < len(request.member_id or "") <= MEMBER_ID_MAX:
+        return f"A group id and a member id of at most {MEMBER_ID_MAX} characters are required."
+    is_opening = request.share_session_epoch == OPENING_EPOCH
+    known = 0 if session is None or is_opening else len(session.partitions)
+    if max(known, sum(len(topic.partitions) for topic in request.topics)) > SESSION_PARTITIONS_MAX:
+        return f"A share session has at most {SESSION_PARTITIONS_MAX} partitions."
+    if isinstance(request, ShareAcknowledgeRequest):
+        return None
+    if is_opening and _acknowledgements(request):
+        return "The request that opens a share session cannot acknowledge records."
+    if request.is_renew_ack and any(
+        (request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms)
+    ):
+        return "A fetch that renews locks needs MaxBytes, MinBytes, MaxRecords and MaxWaitMs of 0."
+    return None if request.share_acquire_mode in (0, RECORD_LIMIT) else "The share acquire mode is unknown."

@@ -1,0 +1,143 @@
+"""One share partition in one leader epoch: its state machine with its log, coordinator, timer and dead-letter queue."""
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from rafka.core.errors import ErrorCode
+from rafka.core.metadata.configs.group_configs import group_config
+from rafka.core.node.share.batch_cache import BatchCache
+from rafka.core.node.share.context import ShareContext
+from rafka.core.node.share.dead_letters import DeadLetterWriter
+from rafka.core.node.share.persister import StatePersister, delivery_rules
+from rafka.core.replication.partition import Partition
+from rafka.core.share.acknowledgements import AcknowledgedRange
+from rafka.core.share.partition import Acquisition, FetchBudget, ShareError, SharePartition
+from rafka.core.share.state import SharePartitionKey
+from rafka.core.types import MonoNs, Now, Ticket
+
+UNCOUNTED_BYTES: Final = 1 << 31
+"""Satisfies any min_bytes."""
+
+
+class SharePartitionLeader:
+    """on_change: called whenever the requests in `waiters` may be able to go on."""
+
+    def __init__(
+        self,
+        context: ShareContext,
+        group_id: str,
+        partition: Partition,
+        on_change: Callable[["SharePartitionLeader"], None],
+    ) -> None:
+        self.key = SharePartitionKey(group_id, partition.topic_id, partition.index)
+        self.partition = partition
+        self.persister = StatePersister(
+            context, self.key, partition.topic, partition.leader_epoch, self.advance
+        )
+        self.cache = BatchCache(context.out, partition, self.advance)
+        self.waiters: dict[Ticket, None] = {}
+        self._context = context
+        self._on_change = on_change
+        self._dead_letters: DeadLetterWriter | None = None
+
+    @property
+    def share(self) -> SharePartition | None:
+        """The state machine, once it is loaded."""
+        return self.persister.share
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the broker still leads in the epoch in which it read the state."""
+        return self.partition.following is None and self.partition.leader_epoch == self.persister.leader_epoch
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether nothing is left to write."""
+        if self.share is None:
+            return self.persister.state_epoch < 0
+        return self.share.version == self.share.stored_version and not self.share.dead_letters()
+
+    def advance(self, now: Now) -> None:
+        """Start the writes and the timer that the state calls for, and wake the waiters."""
+        self._start_work(now)
+        self._on_change(self)
+
+    def close(self, error: ShareError) -> None:
+        """Stop all work. error: for the requests that wait."""
+        self.persister.stop(error)
+        self.cache.cancel()
+        self._context.out.alarms.clear(self._expire_locks)
+        if self._dead_letters is not None:
+            self._dead_letters.stop()
+
+    def prepare(self, max_records: int) -> int | ShareError:
+        """Return about how many bytes `acquire` can give in this turn, and scan the log if it has more."""
+        share, cache = self._configured(), self.cache
+        if cache.error is not None:
+            code, cache.error = cache.error, None
+            return ShareError(code)
+        if share is None:
+            return 0
+        level = group_config(self._context.image, self.key.group_id).share_isolation_level
+        cache.refresh(share.start_offset, is_read_committed=level == "read_committed")
+        offset = share.next_offset()
+        if offset is None:
+            return 0
+        cache.extend_to(max(offset, share.end_offset) + min(max_records, share.rules.max_record_locks))
+        if offset >= cache.end_offset:
+            return 0
+        return UNCOUNTED_BYTES if cache.end_offset < cache.readable_end else max(cache.size_from(offset), 1)
+
+    def acquire(self, budget: FetchBudget, now: Now) -> Acquisition:
+        """Acquire records, after `prepare` has found some."""
+        share, before = self.share, budget.records
+        assert share is not None
+        taken = share.acquire(budget, self.cache.batches, self.cache.end_offset, now.mono)
+        self._context.counters.acquired += before - budget.records
+        self.partition.log.traffic.fetched_bytes += sum(one.size_bytes for one in taken.batches)
+        self._start_work(now)
+        return taken
+
+    def acknowledge(self, member_id: str, ranges: Sequence[AcknowledgedRange], now: Now) -> int | ShareError:
+        """Apply acknowledgements; return the version that must be stored before they are confirmed."""
+        share = self._configured()
+        if share is None:
+            return ShareError(
+                ErrorCode.INVALID_RECORD_STATE, "The records were acquired from another leader."
+            )
+        start = share.start_offset
+        if (error := share.acknowledge(member_id, ranges, now.mono)) is not None:
+            return error
+        for first, last, kind in ranges:
+            self._context.counters.acknowledged[kind] += max(last + 1 - max(first, start), 0)
+        self.advance(now)
+        return share.version
+
+    def release_member(self, member_id: str, now: Now) -> None:
+        """Release the records that a member holds."""
+        if (share := self._configured()) is not None:
+            share.release_member(member_id)
+        self.advance(now)
+
+    def _configured(self) -> SharePartition | None:
+        if self.share is not None:
+            self.share.rules = delivery_rules(self._context.image, self.key.group_id)
+        return self.share
+
+    def _expire_locks(self, now: Now) -> None:
+        share = self._configured()
+        assert share is not None
+        self._context.counters.expired += share.expire_locks(now.mono)
+        self.advance(now)
+
+    def _start_work(self, now: Now) -> None:
+        share = self.share
+        if share is not None and self.persister.error is None:
+            if self._dead_letters is None:
+                self._dead_letters = DeadLetterWriter(
+                    self._context, self.key.group_id, self.partition, share, self.advance
+                )
+            self._dead_letters.advance(now)
+            if share.next_expiry is not None:
+                self._context.out.alarms.set(self._expire_locks, MonoNs(share.next_expiry))
+        self.persister.advance(now)

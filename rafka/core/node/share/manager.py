@@ -1,0 +1,107 @@
+"""The share partitions that this broker leads.
+
+One is loaded for its first fetch. It is dropped when the leader epoch changes, when its coordinator fences it, or when
+its group has no session here and everything is stored. Source: Kafka's `SharePartitionManager`.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+import attrs
+
+from rafka.core.errors import ErrorCode
+from rafka.core.node.partitions import Partitions
+from rafka.core.node.requests.leader_hints import LeaderHints
+from rafka.core.node.share.context import ShareContext
+from rafka.core.node.share.leader import SharePartitionLeader
+from rafka.core.replication.partition import Partition
+from rafka.core.share.partition import ShareError
+from rafka.core.share.session import ShareSession, ShareSessions
+from rafka.core.share.state import TopicIdPartition
+from rafka.core.types import Now, Ticket
+
+NOT_LEADER: Final = ShareError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+
+
+@attrs.define(eq=False, repr=False)
+class SharePartitionManager:
+    """wake: makes parked requests try again."""
+
+    context: ShareContext
+    partitions: Partitions
+    hints: LeaderHints
+    wake: Callable[[Mapping[Ticket, None]], None]
+    sessions: ShareSessions = attrs.field(factory=ShareSessions)
+    _by_partition: dict[Partition, dict[str, SharePartitionLeader]] = attrs.field(factory=dict)
+    _by_group: dict[str, dict[SharePartitionLeader, None]] = attrs.field(factory=dict)
+
+    def leaders(self) -> list[SharePartitionLeader]:
+        """Return all share partitions."""
+        return [leader for leaders in self._by_group.values() for leader in leaders]
+
+    def find(self, group_id: str, key: TopicIdPartition) -> SharePartitionLeader | ShareError | None:
+        """Return a share partition; None if this broker leads the partition but has not loaded it."""
+        partition = self._partition(key)
+        if partition is None:
+            return ShareError(self.hints.refusal(*key))
+        if partition.following is not None:
+            return NOT_LEADER
+        leader = self._by_partition.get(partition, {}).get(group_id)
+        if leader is not None and not leader.is_current:
+            self._drop(leader, NOT_LEADER)
+            return None
+        return leader
+
+    def load(self, group_id: str, key: TopicIdPartition, now: Now) -> SharePartitionLeader | ShareError:
+        """Return a share partition, and begin to load it if necessary."""
+        if (found := self.find(group_id, key)) is not None:
+            return found
+        partition = self._partition(key)
+        assert partition is not None
+        leader = SharePartitionLeader(self.context, group_id, partition, self._changed)
+        self._by_partition.setdefault(partition, {})[group_id] = leader
+        self._by_group.setdefault(group_id, {})[leader] = None
+        leader.advance(now)
+        return leader
+
+    def end_session(self, session: ShareSession, now: Now) -> None:
+        """Close a session, and release its member's records."""
+        self.sessions.close(session)
+        for leader in list(self._by_group.get(session.group_id, ())):
+            leader.release_member(session.member_id, now)
+
+    def moved(self, partition: Partition) -> None:
+        """React to new records, a new leader or the removal of a partition."""
+        for leader in list(self._by_partition.get(partition, {}).values()):
+            self._changed(leader)
+
+    def close(self) -> None:
+        """Drop all share partitions."""
+        for leader in self.leaders():
+            self._drop(leader, NOT_LEADER)
+
+    def _partition(self, key: TopicIdPartition) -> Partition | None:
+        return (self.partitions.by_id(key[0]) or {}).get(key[1])
+
+    def _changed(self, leader: SharePartitionLeader) -> None:
+        group_id, topic_id, index = leader.key
+        if leader.persister.error is not None:
+            self._drop(leader, leader.persister.error)
+        elif self._partition((topic_id, index)) is not leader.partition:
+            self._drop(leader, ShareError(self.hints.refusal(topic_id, index)))
+        elif not leader.is_current or (not self.sessions.has_group(group_id) and leader.is_settled):
+            self._drop(leader, NOT_LEADER)
+        else:
+            self.wake(leader.waiters)
+
+    def _drop(self, leader: SharePartitionLeader, error: ShareError) -> None:
+        group_id, partition = leader.key.group_id, leader.partition
+        if leader not in self._by_group.get(group_id, ()):
+            return  # by an earlier alarm of this turn
+        leader.close(error)
+        self.wake(leader.waiters)
+        del self._by_group[group_id][leader], self._by_partition[partition][group_id]
+        if not self._by_group[group_id]:
+            del self._by_group[group_id]
+        if not self._by_partition[partition]:
+            del self._by_partition[partition]

@@ -1,0 +1,176 @@
+"""Loads one share partition from the share coordinator, and stores its changes.
+
+One request is in flight at a time, and a write carries every change so far, so concurrent acknowledgements share it.
+A request is retried until it succeeds or is refused for good. A start offset that share.auto.offset.reset chose is
+stored before the first delivery: the next leader would choose a later one, and skip unacknowledged records.
+Source: Kafka's `DefaultStatePersister`.
+"""
+
+from typing import Final
+
+import attrs
+
+from rafka.core.api import read_share_group_state_request, write_share_group_state_request
+from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from rafka.core.api.list_offsets_response import ListOffsetsResponse
+from rafka.core.api.read_share_group_state_response import PartitionResult
+from rafka.core.coordinator.share.messages import (
+    READ_STATE,
+    RETRIABLE_STATE_ERRORS,
+    WRITE_STATE,
+    coordinator_key,
+    state_entries,
+)
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Answered, PeerEvent
+from rafka.core.machine import Alarm
+from rafka.core.message import Message
+from rafka.core.metadata.configs.group_configs import group_config
+from rafka.core.metadata.features import SHARE_FEATURE
+from rafka.core.metadata.image import Image
+from rafka.core.metadata.topics.names import SHARE_GROUP_STATE
+from rafka.core.node.share.context import ShareContext, retry_time
+from rafka.core.share.partition import DeliveryRules, ShareError, SharePartition, StateWrite
+from rafka.core.share.state import SharePartitionKey, state_ranges
+from rafka.core.types import Now
+
+_DEAD_LETTERS_FROM: Final = 2
+"""The share.version."""
+_TIMESTAMPS: Final = {"latest": -1, "earliest": -2}
+_FENCED: Final = (ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.FENCED_STATE_EPOCH)
+
+
+def delivery_rules(image: Image, group_id: str) -> DeliveryRules:
+    """Return a group's current rules."""
+    config = group_config(image, group_id)
+    return DeliveryRules(
+        config.share_record_lock_duration_ms,
+        config.share_delivery_count_limit,
+        config.share_partition_max_record_locks,
+        config.share_renew_acknowledge_enable,
+        bool(config.errors_deadletterqueue_topic_name)
+        and image.features.get(SHARE_FEATURE, 0) >= _DEAD_LETTERS_FROM,
+    )
+
+
+@attrs.define(eq=False, repr=False)
+class StatePersister:
+    """The client of one share partition's coordinator. on_progress: called after each result and each backoff."""
+
+    context: ShareContext
+    key: SharePartitionKey
+    topic: str
+    leader_epoch: int
+    on_progress: Alarm
+    share: SharePartition | None = None
+    """Set once the state is loaded."""
+    error: ShareError | None = None
+    """Set once the persister has stopped."""
+    state_epoch: int = -1
+    _start_offset: int = -1
+    """Chosen here, for a share partition that has none."""
+    _is_past_end: bool = False
+    """Whether all records are older than by_duration asks for."""
+    _sent_version: int = 0
+    _is_waiting: bool = False
+    _failures: int = 0
+
+    def advance(self, now: Now) -> None:
+        """Send the next request, if one is needed and none is in flight."""
+        if self._is_waiting or self.error is not None:
+            return
+        if self.share is not None:
+            if (write := self.share.pending_write()) is not None:
+                self._write(write)
+        elif self.state_epoch < 0:
+            data = read_share_group_state_request.PartitionData(
+                partition=self.key.partition, leader_epoch=self.leader_epoch
+            )
+            self._send(READ_STATE.request(self.key.group_id, [(self.key.topic_id, data)]))
+        elif self._start_offset < 0:
+            self._look_up_start(now)
+        else:
+            self._write(StateWrite(0, self._start_offset, 0, []))
+
+    def stop(self, error: ShareError) -> None:
+        """Send nothing more."""
+        self.error = error
+        self.context.out.alarms.clear(self._resume)
+
+    def answered(self, event: PeerEvent, now: Now) -> None:
+        """Take the result of the request in flight."""
+        if self.error is not None:
+            return
+        if isinstance(event, Answered) and self._take(event.body):
+            self._failures = 0
+            self._resume(now)
+        else:
+            self.context.out.alarms.set(self._resume, retry_time(self._failures, now))
+            self._failures += 1
+
+    def _resume(self, now: Now) -> None:
+        self._is_waiting = False
+        self.on_progress(now)
+
+    def _take(self, response: Message) -> bool:
+        """Apply a response; return False if the request must be retried."""
+        if isinstance(response, ListOffsetsResponse):
+            found = response.topics[0].partitions[0]
+            if not found.error_code:
+                self._start_offset, self._is_past_end = found.offset, found.offset < 0
+            return not found.error_code
+        results = [result for _, result in state_entries(response)]
+        if len(results) != 1 or results[0].error_code in RETRIABLE_STATE_ERRORS:
+            return False
+        result = results[0]
+        if result.error_code in _FENCED:
+            self.error = ShareError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        elif result.error_code:
+            self.error = ShareError(ErrorCode.UNKNOWN_SERVER_ERROR, result.error_message)
+        elif isinstance(result, PartitionResult):
+            self.state_epoch = result.state_epoch
+            if result.start_offset >= 0:
+                self.share = SharePartition(
+                    result.start_offset, state_ranges(result.state_batches), self._rules()
+                )
+        elif self.share is None:
+            self.share = SharePartition(self._start_offset, [], self._rules())
+        else:
+            self.share.stored(self._sent_version)
+        return True
+
+    def _rules(self) -> DeliveryRules:
+        return delivery_rules(self.context.image, self.key.group_id)
+
+    def _look_up_start(self, now: Now) -> None:
+        config = group_config(self.context.image, self.key.group_id)
+        timestamp = _TIMESTAMPS.get("latest" if self._is_past_end else config.share_auto_offset_reset)
+        if timestamp is None:
+            timestamp = max(now.wall - config.share_auto_offset_reset_duration_ms, 0)
+        partition = ListOffsetsPartition(
+            partition_index=self.key.partition, current_leader_epoch=self.leader_epoch, timestamp=timestamp
+        )
+        request = ListOffsetsRequest(
+            replica_id=-1, topics=[ListOffsetsTopic(name=self.topic, partitions=[partition])]
+        )
+        self._is_waiting = True
+        self.context.brokers.send(self, self.context.image.node_id, request)
+
+    def _write(self, write: StateWrite) -> None:
+        self._sent_version = write.version
+        data = write_share_group_state_request.PartitionData(
+            partition=self.key.partition,
+            state_epoch=self.state_epoch,
+            leader_epoch=self.leader_epoch,
+            start_offset=write.start_offset,
+            delivery_complete_count=min(write.delivery_complete_count, (1 << 31) - 1),
+            state_batches=[
+                write_share_group_state_request.StateBatch(**one._asdict()) for one in write.ranges
+            ],
+        )
+        self._send(WRITE_STATE.request(self.key.group_id, [(self.key.topic_id, data)]))
+
+    def _send(self, request: Message) -> None:
+        brokers = self.context.brokers
+        self._is_waiting = True
+        brokers.send(self, brokers.coordinator_of(SHARE_GROUP_STATE, coordinator_key(self.key)), request)

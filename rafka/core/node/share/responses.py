@@ -1,0 +1,93 @@
+"""The responses to ShareFetch and ShareAcknowledge."""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import attrs
+
+from rafka.core.api import share_acknowledge_response as acknowledge
+from rafka.core.api import share_fetch_response as fetch
+from rafka.core.coordinator.share.messages import grouped
+from rafka.core.errors import ErrorCode
+from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
+from rafka.core.node.share.batch_cache import slices_of
+from rafka.core.share.partition import Acquisition, ShareError
+from rafka.core.share.state import TopicIdPartition
+
+SUCCESS: Final = ShareError(ErrorCode.NONE)
+
+
+@attrs.define(eq=False)
+class ShareOutcome:
+    """The result of a request in one partition."""
+
+    acknowledged: ShareError = SUCCESS
+    fetched: ShareError = SUCCESS
+    acquisition: Acquisition | None = None
+
+    @property
+    def needs_hint(self) -> bool:
+        """Whether the response names the partition's leader."""
+        return self.acknowledged.code in HINTED or self.fetched.code in HINTED
+
+
+ShareOutcomes = Mapping[TopicIdPartition, ShareOutcome]
+
+
+def share_fetch_response(
+    outcomes: ShareOutcomes, hints: LeaderHints, lock_ms: int
+) -> fetch.ShareFetchResponse:
+    """Build the response to a ShareFetch. It must be sent in the turn of its acquisitions."""
+    rows = []
+    for key, outcome in outcomes.items():
+        taken = outcome.acquisition or Acquisition([], [])
+        data = fetch.PartitionData(
+            partition_index=key[1],
+            error_code=outcome.fetched.code,
+            error_message=outcome.fetched.message,
+            acknowledge_error_code=outcome.acknowledged.code,
+            acknowledge_error_message=outcome.acknowledged.message,
+            records=slices_of(taken.batches) or b"",
+            acquired_records=[
+                fetch.AcquiredRecords(first_offset=first, last_offset=last, delivery_count=count)
+                for first, last, _, count in taken.ranges
+            ],
+        )
+        if outcome.needs_hint:
+            data.current_leader.leader_id, data.current_leader.leader_epoch = hints.leader(*key)
+        rows.append((key[0], data))
+    return fetch.ShareFetchResponse(
+        acquisition_lock_timeout_ms=lock_ms,
+        responses=[
+            fetch.ShareFetchableTopicResponse(topic_id=topic, partitions=own)
+            for topic, own in grouped(rows).items()
+        ],
+        node_endpoints=[fetch.NodeEndpoint(**fields) for fields in _endpoints(outcomes, hints)],
+    )
+
+
+def share_acknowledge_response(
+    outcomes: ShareOutcomes, hints: LeaderHints, lock_ms: int
+) -> acknowledge.ShareAcknowledgeResponse:
+    """Build the response to a ShareAcknowledge."""
+    rows = []
+    for key, outcome in outcomes.items():
+        code, message = outcome.acknowledged
+        data = acknowledge.PartitionData(partition_index=key[1], error_code=code, error_message=message)
+        if outcome.needs_hint:
+            data.current_leader.leader_id, data.current_leader.leader_epoch = hints.leader(*key)
+        rows.append((key[0], data))
+    return acknowledge.ShareAcknowledgeResponse(
+        acquisition_lock_timeout_ms=lock_ms,
+        responses=[
+            acknowledge.ShareAcknowledgeTopicResponse(topic_id=topic, partitions=own)
+            for topic, own in grouped(rows).items()
+        ],
+        node_endpoints=[acknowledge.NodeEndpoint(**fields) for fields in _endpoints(outcomes, hints)],
+    )
+
+
+def _endpoints(outcomes: ShareOutcomes, hints: LeaderHints) -> list[dict[str, Any]]:
+    leaders = dict.fromkeys(hints.leader(*key)[0] for key, outcome in outcomes.items() if outcome.needs_hint)
+    places = filter(None, map(hints.place, leaders))
+    return [dict(zip(("node_id", "host", "port", "rack"), place, strict=True)) for place in places]

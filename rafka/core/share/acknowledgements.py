@@ -1,0 +1,50 @@
+"""The acknowledgements in ShareFetch and ShareAcknowledge. Sources: KIP-932, KIP-1222."""
+
+from collections.abc import Iterable
+from itertools import groupby
+from typing import Final, NamedTuple, Protocol
+
+GAP: Final = 0
+"""The consumer found no record at an acquired offset."""
+ACCEPT: Final = 1
+RELEASE: Final = 2
+REJECT: Final = 3
+RENEW: Final = 4
+
+
+class AcknowledgedRange(NamedTuple):
+    """Consecutive offsets with one type of acknowledgement."""
+
+    first_offset: int
+    last_offset: int
+    kind: int
+
+
+class AnyAcknowledgementBatch(Protocol):
+    """The `AcknowledgementBatch` of either request. It has one type for all offsets, or one for each."""
+
+    first_offset: int
+    last_offset: int
+    acknowledge_types: list[int]
+
+
+def acknowledged_ranges(
+    batches: Iterable[AnyAcknowledgementBatch], *, may_renew: bool
+) -> list[AcknowledgedRange] | None:
+    """Return one partition's acknowledgements as ascending, disjoint ranges; None if they are malformed."""
+    ranges: list[AcknowledgedRange] = []
+    for batch in batches:
+        first, last, kinds = batch.first_offset, batch.last_offset, batch.acknowledge_types
+        previous = ranges[-1].last_offset if ranges else -1
+        if not previous < first <= last or len(kinds) not in (1, last - first + 1):
+            return None
+        if min(kinds) < GAP or max(kinds) > (RENEW if may_renew else REJECT):
+            return None
+        if len(kinds) == 1:
+            ranges.append(AcknowledgedRange(first, last, kinds[0]))
+            continue
+        for kind, run in groupby(kinds):
+            length = len(list(run))
+            ranges.append(AcknowledgedRange(first, first + length - 1, kind))
+            first += length
+    return ranges

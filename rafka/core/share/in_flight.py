@@ -1,0 +1,79 @@
+"""The state of every offset of a share partition from its start offset on, as a list of adjacent ranges."""
+
+from bisect import bisect_right
+from operator import attrgetter
+from typing import Final
+
+import attrs
+
+from rafka.core.share.state import ACKNOWLEDGED, ARCHIVED, AVAILABLE
+
+ENDLESS: Final = 1 << 64
+"""The last offset of the final range, beyond any offset in a request."""
+_FIRST_OFFSET: Final = attrgetter("first_offset")
+
+
+@attrs.define(eq=False)
+class InFlightRange:
+    """Consecutive offsets in one state."""
+
+    first_offset: int
+    last_offset: int
+    state: int = AVAILABLE
+    delivery_count: int = 0
+    version: int = 0
+    """The share partition's version at the last change that has to be stored."""
+    member_id: str = ""
+    """The holder of the acquisition lock."""
+    locked_until: int = 0
+    first_size: int = 0
+    """The number of records that were first delivered together with these."""
+    is_rejected: bool = False
+
+    @property
+    def size(self) -> int:
+        """The number of offsets."""
+        return self.last_offset - self.first_offset + 1
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the state is final."""
+        return self.state in (ACKNOWLEDGED, ARCHIVED)
+
+
+class InFlightRanges:
+    """Ranges without holes. The final one is endless, and holds the records that were never delivered."""
+
+    def __init__(self, start_offset: int) -> None:
+        self.ranges = [InFlightRange(start_offset, ENDLESS)]
+
+    def at(self, offset: int) -> InFlightRange:
+        """Return the range of an offset; the first range for an offset before it."""
+        return self.ranges[self._index(offset)]
+
+    def overlapping(self, first: int, last: int) -> list[InFlightRange]:
+        """Return the ranges that have any of these offsets."""
+        return self.ranges[self._index(first) : bisect_right(self.ranges, last, key=_FIRST_OFFSET)]
+
+    def isolate(self, first: int, last: int) -> list[InFlightRange]:
+        """Split ranges where needed, and return those that have only these offsets."""
+        self._split(first)
+        self._split(last + 1)
+        return self.overlapping(first, last)
+
+    def drop_complete(self) -> None:
+        """Move the start offset past the complete records."""
+        count = 0
+        while self.ranges[count].is_complete:
+            count += 1
+        del self.ranges[:count]
+
+    def _index(self, offset: int) -> int:
+        return max(bisect_right(self.ranges, offset, key=_FIRST_OFFSET) - 1, 0)
+
+    def _split(self, offset: int) -> None:
+        index = self._index(offset)
+        lower = self.ranges[index]
+        if lower.first_offset < offset:
+            self.ranges.insert(index + 1, attrs.evolve(lower, first_offset=offset))
+            lower.last_offset = offset - 1

@@ -1,0 +1,321 @@
+"""A share partition: which member of a share group holds which record of one partition, and what became of the others.
+
+    available ──acquire──> acquired ──accept──> acknowledged
+        ^                   │    └──reject──> (archiving ──>) archived
+        └──release, expiry──┴──at the delivery count limit──^
+
+A change takes effect at once, raises `version`, and is never rolled back: the owner stores `pending_write` until
+that succeeds, or discards the share partition. A record is neither delivered again nor dead-lettered before its last
+change is stored, so the next leader continues from the same delivery count. Acquisitions are not stored.
+
+Sources: KIP-932, KIP-1191, KIP-1206, KIP-1222; Kafka's `SharePartition`.
+"""
+
+from bisect import bisect_left
+from collections.abc import Sequence
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+import attrs
+
+from rafka.core.errors import ErrorCode
+from rafka.core.log.read.batch_scan import ScannedBatch
+from rafka.core.shape import value
+from rafka.core.share.acknowledgements import ACCEPT, REJECT, RELEASE, RENEW, AcknowledgedRange
+from rafka.core.share.in_flight import InFlightRange, InFlightRanges
+from rafka.core.share.state import (
+    ACKNOWLEDGED,
+    ACQUIRED,
+    ARCHIVED,
+    ARCHIVING,
+    AVAILABLE,
+    StateRange,
+    combine,
+)
+
+LAST_OFFSET: Final = attrgetter("last_offset")
+
+
+class ShareError(NamedTuple):
+    """The error of one partition in a response."""
+
+    code: ErrorCode
+    message: str | None = None
+
+
+@value
+class DeliveryRules:
+    """The group's settings. max_record_locks: how far past the start offset a first delivery may begin."""
+
+    lock_duration_ms: int
+    delivery_count_limit: int
+    max_record_locks: int
+    may_renew: bool
+    has_dead_letter_queue: bool
+
+
+@attrs.define(eq=False)
+class FetchBudget:
+    """What one ShareFetch may still acquire, over all its partitions."""
+
+    member_id: str
+    records: int
+    size_bytes: int
+    batch_size: int
+    """The size from which an acquired range ends with the next batch."""
+    is_record_limit: bool
+    """Whether `records` is strict. Otherwise the last batch is acquired whole."""
+    is_untouched: bool = True
+    """Whether nothing is acquired yet. The first batch may exceed `size_bytes`."""
+
+
+@value
+class Acquisition:
+    """The records that a fetch acquired in one partition, and the batches that contain them."""
+
+    ranges: list[StateRange]
+    batches: list[ScannedBatch]
+
+
+@value
+class StateWrite:
+    """All changes up to `version` that are not known to be stored."""
+
+    version: int
+    start_offset: int
+    delivery_complete_count: int
+    ranges: list[StateRange]
+
+
+class SharePartition:
+    """The delivery state at a partition's leader. Times are monotonic nanoseconds."""
+
+    def __init__(self, start_offset: int, stored: Sequence[StateRange], rules: DeliveryRules) -> None:
+        self.rules = rules
+        self.in_flight = InFlightRanges(start_offset)
+        self.version = 0
+        self.stored_version = 0
+        self.next_expiry: int | None = None
+        """No acquisition lock expires before this time."""
+        for first, last, state, count in combine(stored, start_offset):
+            (one,) = self.in_flight.isolate(first, last)
+            one.state = state if ACKNOWLEDGED <= state <= ARCHIVED else AVAILABLE
+            one.delivery_count, one.first_size = count, one.size
+            one.is_rejected = state == ARCHIVING and count < rules.delivery_count_limit
+        self.in_flight.drop_complete()
+
+    @property
+    def start_offset(self) -> int:
+        """The first offset whose delivery is not complete."""
+        return self.in_flight.ranges[0].first_offset
+
+    @property
+    def end_offset(self) -> int:
+        """The offset from which no record has been delivered."""
+        return self.in_flight.ranges[-1].first_offset
+
+    def count(self, state: int) -> int:
+        """Return the number of in-flight offsets in a state."""
+        return sum(one.size for one in self.in_flight.ranges[:-1] if one.state == state)
+
+    # ---- acquisition -------------------------------------------------------------------------------
+
+    def next_offset(self) -> int | None:
+        """Return the first offset that can be acquired if the log has it; None at the in-flight limit."""
+        return next((one.first_offset for one in self.in_flight.ranges if self._is_acquirable(one)), None)
+
+    def acquire(
+        self, budget: FetchBudget, batches: Sequence[ScannedBatch], end: int, now: int
+    ) -> Acquisition:
+        """Lock available records below `end` for a member, lowest first, and charge them to its budget.
+
+        batches: all deliverable batches from the start offset to `end`. Available offsets outside them are archived:
+        they were deleted, compacted away or aborted, or are transaction markers.
+        """
+        taken = Acquisition([], [])
+        offset = self.next_offset()
+        while offset is not None and offset < end and budget.records > 0:
+            one = self.in_flight.at(offset)
+            if one.first_offset < end and self._is_acquirable(one):
+                index = bisect_left(batches, one.first_offset, key=LAST_OFFSET)
+                next_record = batches[index].first_offset if index < len(batches) else end
+                if one.first_offset < next_record:
+                    self._skip(one, next_record)
+                elif not self._take(one, batches, index, budget, taken, now):
+                    break
+            offset = one.last_offset + 1
+        return taken
+
+    def _is_acquirable(self, one: InFlightRange) -> bool:
+        if one.state != AVAILABLE or one.version > self.stored_version:
+            return False
+        return one.delivery_count > 0 or one.first_offset < self.start_offset + self.rules.max_record_locks
+
+    def _skip(self, one: InFlightRange, end: int) -> None:
+        self.in_flight.isolate(one.first_offset, min(one.last_offset, end - 1))
+        self._change(one, ARCHIVED)
+        self.in_flight.drop_complete()
+
+    def _take(
+        self,
+        one: InFlightRange,
+        batches: Sequence[ScannedBatch],
+        index: int,
+        budget: FetchBudget,
+        taken: Acquisition,
+        now: int,
+    ) -> bool:
+        """Acquire the front of a range that begins in `batches[index]`; return whether the fetch may go on."""
+        first, wanted, limit = one.first_offset, budget.records, one.last_offset
+        throttled = self._throttled_size(one)
+        if throttled is not None:
+            if taken.ranges:
+                return False
+            limit = min(limit, first + throttled - 1)
+        if one.delivery_count == 0:
+            wanted = min(wanted, self.start_offset + self.rules.max_record_locks - first)
+        if budget.is_record_limit:
+            limit = min(limit, first + wanted - 1)
+        else:
+            wanted = min(wanted, max(budget.batch_size, 1))
+        last = min(limit, _take_batches(batches, index, min(limit, first + wanted - 1), budget, taken))
+        if last < first:
+            return False
+        self.in_flight.isolate(first, last)
+        one.state, one.member_id = ACQUIRED, budget.member_id
+        one.delivery_count += 1
+        one.first_size = one.first_size or one.size
+        self._lock(one, now)
+        budget.records -= one.size
+        taken.ranges.append(StateRange(first, last, ACQUIRED, one.delivery_count))
+        return throttled is None
+
+    def _throttled_size(self, one: InFlightRange) -> int | None:
+        """Return how many records that failed often are delivered together, so that a bad one ends up alone."""
+        limit = self.rules.delivery_count_limit
+        halvings = one.delivery_count - max(2, (limit + 1) // 2) + 1
+        if halvings <= 0:
+            return None
+        return 1 if one.delivery_count >= limit - 1 else max(1, one.first_size >> halvings)
+
+    def _lock(self, one: InFlightRange, now: int) -> None:
+        one.locked_until = now + self.rules.lock_duration_ms * 1_000_000
+        if self.next_expiry is None or one.locked_until < self.next_expiry:
+            self.next_expiry = one.locked_until
+
+    # ---- the end of a delivery ---------------------------------------------------------------------
+
+    def acknowledge(self, member_id: str, ranges: Sequence[AcknowledgedRange], now: int) -> ShareError | None:
+        """Apply all acknowledgements, or none. Offsets before the start offset are ignored."""
+        for acknowledged in ranges:
+            if (error := self._refusal(member_id, acknowledged)) is not None:
+                return error
+        for first, last, kind in ranges:
+            for one in self.in_flight.isolate(first, last):
+                if kind == RENEW:
+                    self._lock(one, now)
+                elif kind == RELEASE:
+                    self._release(one)
+                elif kind == REJECT:
+                    one.is_rejected = True
+                    self._give_up(one)
+                else:
+                    self._change(one, ACKNOWLEDGED if kind == ACCEPT else ARCHIVED)
+        self.in_flight.drop_complete()
+        return None
+
+    def release_member(self, member_id: str) -> None:
+        """Release the records of a member whose share session has ended."""
+        for one in self.in_flight.ranges:
+            if one.state == ACQUIRED and one.member_id == member_id:
+                self._release(one)
+        self.in_flight.drop_complete()
+
+    def expire_locks(self, now: int) -> int:
+        """Release the records whose locks have expired; return their number."""
+        held = [one for one in self.in_flight.ranges if one.state == ACQUIRED]
+        expired = [one for one in held if one.locked_until <= now]
+        self.next_expiry = min((one.locked_until for one in held if one.locked_until > now), default=None)
+        for one in expired:
+            self._release(one)
+        self.in_flight.drop_complete()
+        return sum(one.size for one in expired)
+
+    def dead_letters(self) -> list[InFlightRange]:
+        """Return the ranges to write to the dead-letter queue."""
+        stored = self.stored_version
+        return [one for one in self.in_flight.ranges if one.state == ARCHIVING and one.version <= stored]
+
+    def archive(self, first: int, last: int) -> None:
+        """Complete offsets of `dead_letters`."""
+        for one in self.in_flight.isolate(first, last):
+            assert one.state == ARCHIVING
+            self._change(one, ARCHIVED)
+        self.in_flight.drop_complete()
+
+    def _refusal(self, member_id: str, acknowledged: AcknowledgedRange) -> ShareError | None:
+        first, last, kind = acknowledged
+        if self.start_offset < self.end_offset <= last:
+            return ShareError(ErrorCode.INVALID_REQUEST, f"Offset {last} has not been delivered.")
+        for one in self.in_flight.overlapping(first, last):
+            if one.state != ACQUIRED or one.member_id != member_id:
+                text = f"The member does not hold offset {max(first, one.first_offset)}; its lock may have expired."
+                return ShareError(ErrorCode.INVALID_RECORD_STATE, text)
+            if kind == RENEW and not self.rules.may_renew:
+                text = "The group has share.renew.acknowledge.enable=false."
+                return ShareError(ErrorCode.INVALID_RECORD_STATE, text)
+        return None
+
+    def _release(self, one: InFlightRange) -> None:
+        if one.delivery_count >= self.rules.delivery_count_limit:
+            self._give_up(one)
+        else:
+            self._change(one, AVAILABLE)
+
+    def _give_up(self, one: InFlightRange) -> None:
+        self._change(one, ARCHIVING if self.rules.has_dead_letter_queue else ARCHIVED)
+
+    def _change(self, one: InFlightRange, state: int) -> None:
+        self.version += 1
+        one.state, one.member_id, one.version = state, "", self.version
+
+    # ---- storage -----------------------------------------------------------------------------------
+
+    def require_write(self) -> None:
+        """Make a write pending, even if nothing has changed."""
+        self.version += 1
+
+    def pending_write(self) -> StateWrite | None:
+        """Return what the share coordinator may lack."""
+        if self.version == self.stored_version:
+            return None
+        ranges = self.in_flight.ranges
+        changed = [
+            StateRange(one.first_offset, one.last_offset, one.state, one.delivery_count)
+            for one in ranges
+            if one.version > self.stored_version
+        ]
+        complete = sum(one.size for one in ranges if one.is_complete)
+        return StateWrite(self.version, self.start_offset, complete, changed)
+
+    def stored(self, version: int) -> None:
+        """Learn that the write of a version is committed."""
+        self.stored_version = max(self.stored_version, version)
+
+
+def _take_batches(
+    batches: Sequence[ScannedBatch], index: int, goal: int, budget: FetchBudget, taken: Acquisition
+) -> int:
+    """Add adjacent batches up to offset `goal` while they fit; return the last offset that they cover."""
+    last = batches[index].first_offset - 1
+    while last < goal and index < len(batches) and batches[index].first_offset == last + 1:
+        batch = batches[index]
+        if not taken.batches or taken.batches[-1] is not batch:
+            if batch.size_bytes > budget.size_bytes and not budget.is_untouched:
+                break
+            budget.size_bytes -= batch.size_bytes
+            budget.is_untouched = False
+            taken.batches.append(batch)
+        last = batch.last_offset
+        index += 1
+    return last

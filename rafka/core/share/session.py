@@ -1,0 +1,86 @@
+"""Share sessions: the partitions that each member fetches from this broker, and the order of its requests.
+
+Epoch 0 opens or replaces a session, each later request has the next epoch, and -1 marks the last one. A session also
+ends with the connection that opened it. Source: KIP-932; Kafka's `ShareSessionCache`.
+"""
+
+from typing import Final
+
+import attrs
+
+from rafka.core.errors import ErrorCode
+from rafka.core.share.state import TopicIdPartition
+from rafka.core.types import ConnId
+
+OPENING_EPOCH: Final = 0
+CLOSING_EPOCH: Final = -1
+_EPOCH_MAX: Final = (1 << 31) - 1
+
+
+@attrs.define(eq=False)
+class ShareSession:
+    """One member's session. epoch: of its next request."""
+
+    group_id: str
+    member_id: str
+    conn: ConnId
+    epoch: int = 1
+    first_partition: int = -1
+    """The position in `partitions` at which the last fetch began. It rotates, so that no partition starves."""
+    partitions: dict[TopicIdPartition, bool] = attrs.field(factory=dict)
+    """For each partition, whether the next response lists it even without records: it is new, or had an error."""
+
+
+@attrs.define(eq=False)
+class ShareSessions:
+    """The sessions of one broker."""
+
+    _by_group: dict[str, dict[str, ShareSession]] = attrs.field(factory=dict)
+    _by_conn: dict[ConnId, dict[ShareSession, None]] = attrs.field(factory=dict)
+    count: int = 0
+
+    def find(self, group_id: str, member_id: str) -> ShareSession | None:
+        """Return a member's session."""
+        return self._by_group.get(group_id, {}).get(member_id)
+
+    def has_group(self, group_id: str) -> bool:
+        """Return whether any member of a group has a session."""
+        return group_id in self._by_group
+
+    def of_connection(self, conn: ConnId) -> list[ShareSession]:
+        """Return the sessions that a connection opened."""
+        return list(self._by_conn.get(conn, ()))
+
+    def open(self, group_id: str, member_id: str, conn: ConnId, limit: int) -> ShareSession | ErrorCode:
+        """Open a session, in place of the member's previous one."""
+        previous = self.find(group_id, member_id)
+        if previous is not None:
+            self.close(previous)
+        elif self.count >= limit:
+            return ErrorCode.SHARE_SESSION_LIMIT_REACHED
+        session = ShareSession(group_id, member_id, conn)
+        self._by_group.setdefault(group_id, {})[member_id] = session
+        self._by_conn.setdefault(conn, {})[session] = None
+        self.count += 1
+        return session
+
+    def resume(self, group_id: str, member_id: str, epoch: int) -> ShareSession | ErrorCode:
+        """Check the epoch of a request that does not open a session, and expect the next."""
+        if epoch == OPENING_EPOCH:
+            return ErrorCode.INVALID_SHARE_SESSION_EPOCH
+        session = self.find(group_id, member_id)
+        if session is None:
+            return ErrorCode.SHARE_SESSION_NOT_FOUND
+        if epoch not in (session.epoch, CLOSING_EPOCH):
+            return ErrorCode.INVALID_SHARE_SESSION_EPOCH
+        session.epoch = session.epoch % _EPOCH_MAX + 1
+        return session
+
+    def close(self, session: ShareSession) -> None:
+        """Remove an open session."""
+        self.count -= 1
+        del self._by_group[session.group_id][session.member_id], self._by_conn[session.conn][session]
+        if not self._by_group[session.group_id]:
+            del self._by_group[session.group_id]
+        if not self._by_conn[session.conn]:
+            del self._by_conn[session.conn]

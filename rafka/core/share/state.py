@@ -1,0 +1,83 @@
+"""The durable state of a share partition's records, as its leader and the share coordinator exchange it.
+
+Of two states of one offset, the one with the larger (delivery count, delivery state) wins. A record only moves up in
+that order, so writes may be repeated or reordered. Source: KIP-932; Kafka's `PersisterStateBatchCombiner`.
+"""
+
+from collections.abc import Iterable
+from heapq import heappop, heappush
+from typing import Final, NamedTuple, Protocol
+
+from rafka.core.types import Uuid
+
+AVAILABLE: Final = 0
+ACQUIRED: Final = 1
+"""Known only to the leader, and never stored."""
+ACKNOWLEDGED: Final = 2
+ARCHIVING: Final = 3
+"""On its way to the dead-letter queue."""
+ARCHIVED: Final = 4
+
+NO_START_OFFSET: Final = -1
+"""The leader chooses the start offset by share.auto.offset.reset."""
+
+TopicIdPartition = tuple[Uuid, int]
+
+
+class SharePartitionKey(NamedTuple):
+    """One partition as one share group consumes it."""
+
+    group_id: str
+    topic_id: Uuid
+    partition: int
+
+
+class StateRange(NamedTuple):
+    """Consecutive offsets in one state. The fields are those of the protocol's `StateBatch`."""
+
+    first_offset: int
+    last_offset: int
+    delivery_state: int
+    delivery_count: int
+
+
+class AnyStateBatch(Protocol):
+    """The `StateBatch` of any request, response or record."""
+
+    first_offset: int
+    last_offset: int
+    delivery_state: int
+    delivery_count: int
+
+
+def state_ranges(batches: Iterable[AnyStateBatch]) -> list[StateRange]:
+    """Convert the state batches of a message."""
+    return [
+        StateRange(one.first_offset, one.last_offset, one.delivery_state, one.delivery_count)
+        for one in batches
+    ]
+
+
+def combine(ranges: Iterable[StateRange], start_offset: int) -> list[StateRange]:
+    """Return the winning state of each offset from `start_offset` on, in the fewest ascending ranges."""
+    waiting = sorted(ranges, reverse=True)
+    begun: list[tuple[int, int, int]] = []
+    combined: list[StateRange] = []
+    offset = max(start_offset, 0)
+    while waiting or begun:
+        if not begun:
+            offset = max(offset, waiting[-1].first_offset)
+        while waiting and waiting[-1].first_offset <= offset:
+            one = waiting.pop()
+            heappush(begun, (-one.delivery_count, -one.delivery_state, one.last_offset))
+        count, state, last = -begun[0][0], -begun[0][1], begun[0][2]
+        if last < offset:
+            heappop(begun)
+            continue
+        if waiting:
+            last = min(last, waiting[-1].first_offset - 1)
+        if combined and combined[-1][1:] == (offset - 1, state, count):
+            offset = combined.pop().first_offset
+        combined.append(StateRange(offset, last, state, count))
+        offset = last + 1
+    return combined

@@ -1,0 +1,132 @@
+"""The promises of share groups, checked on every response that a share consumer receives.
+
+    SH1  an acquired record has one holder, until its lock expires or its partition's leader changes
+    SH2  a delivery count never goes down, rises after a confirmed release, and stays within the limit
+    SH3  a record is not delivered after its acceptance or rejection was confirmed
+    SH4  every record is accepted in the end, or is in the dead-letter queue for a reason
+
+A response binds the requests sent after its arrival, unless their broker had not yet learned of a newer leader epoch:
+a deposed leader still delivers, though it can confirm nothing.
+"""
+
+from collections import defaultdict
+from typing import Final
+
+import attrs
+
+from rafka.core.shape import value
+from rafka.core.share.acknowledgements import ACCEPT, REJECT, RELEASE
+from rafka.sim.oracles.ledger import Ledger, Violation
+
+LOCK_MS: Final = 1000
+_NEVER_AGAIN: Final = 1 << 15
+
+QueuePlace = tuple[int, int]
+"""Partition and offset."""
+
+
+@value
+class ShareExchange:
+    """A request and its response, for one partition.
+
+    known_epoch: the broker's leader epoch at `sent_ns`. newest_epoch: the same at `received_ns`.
+    term: the broker's host, process and leader epoch, if they stayed the same throughout.
+    """
+
+    member_id: str
+    sent_ns: int
+    received_ns: int
+    known_epoch: int
+    newest_epoch: int
+    term: tuple[int, int, int] | None
+
+
+@attrs.define(eq=False)
+class _QueuedRecord:
+    content: bytes | None = None
+    deliveries: list[tuple[ShareExchange, int]] = attrs.field(factory=list)
+    floors: list[tuple[ShareExchange, int]] = attrs.field(factory=list)
+    """The lowest delivery count that each response allows afterwards."""
+    sent_kinds: set[int] = attrs.field(factory=set)
+    is_dead_letter: bool = False
+
+
+class ShareOracle:
+    """The records of one share group. starts_earliest: whether records before the first delivery count."""
+
+    def __init__(self, ledger: Ledger, delivery_count_limit: int, *, starts_earliest: bool) -> None:
+        self.limit = delivery_count_limit
+        self.starts_earliest = starts_earliest
+        self.deleted_before: dict[int, int] = defaultdict(int)
+        self._ledger = ledger
+        self._records: dict[QueuePlace, _QueuedRecord] = defaultdict(_QueuedRecord)
+
+    def saw(self, place: QueuePlace, content: bytes | None) -> None:
+        """Check a record's value against all other sightings."""
+        record = self._records[place]
+        if content is None or record.content not in (None, content):
+            raise Violation("LO2", f"{place} is {content!r}, and was {record.content!r}")
+        record.content = content
+
+    def delivered(self, place: QueuePlace, count: int, exchange: ShareExchange) -> None:
+        """Check an acquired record."""
+        record = self._records[place]
+        self._ledger.count("share deliveries" if count == 1 else "share redeliveries")
+        for earlier, floor in reversed(record.floors):
+            is_binding = (
+                earlier.received_ns <= exchange.sent_ns and earlier.newest_epoch <= exchange.known_epoch
+            )
+            if is_binding and floor == _NEVER_AGAIN:
+                raise Violation("SH3", f"{place} is delivered after {earlier.member_id} completed it")
+            if is_binding and count < floor:
+                raise Violation("SH2", f"{place} has delivery count {count} instead of at least {floor}")
+        if not 1 <= count <= self.limit:
+            raise Violation("SH2", f"{place} has delivery count {count}, and the limit is {self.limit}")
+        for other, other_count in record.deliveries:
+            if other_count == count and exchange.term is not None and other.term == exchange.term:
+                raise Violation(
+                    "SH1", f"delivery {count} of {place} went to {other.member_id} and {exchange.member_id}"
+                )
+        record.deliveries.append((exchange, count))
+        record.floors.append((exchange, count))
+
+    def held(self, place: QueuePlace, count: int, locked: ShareExchange, until_ns: int) -> None:
+        """Check a lock whose session is known to have lasted until a time. locked: its acquisition."""
+        until_ns = min(until_ns, locked.sent_ns + LOCK_MS * 1_000_000)
+        for other, other_count in self._records[place].deliveries:
+            if (
+                other_count > count
+                and other.received_ns < until_ns
+                and locked.term
+                and other.term == locked.term
+            ):
+                raise Violation("SH1", f"{other.member_id} acquired {place} while {locked.member_id} held it")
+
+    def acknowledging(self, place: QueuePlace, kind: int) -> None:
+        """Record an acknowledgement that may take effect."""
+        self._records[place].sent_kinds.add(kind)
+
+    def confirmed(self, place: QueuePlace, count: int, kind: int, exchange: ShareExchange) -> None:
+        """Record an acceptance, release or rejection that the broker confirmed."""
+        self._ledger.count("share acknowledgements")
+        self._records[place].floors.append((exchange, count + 1 if kind == RELEASE else _NEVER_AGAIN))
+
+    def dead_letter(self, place: QueuePlace, count: int, content: bytes | None) -> None:
+        """Check a record of the dead-letter queue."""
+        record = self._records[place]
+        record.is_dead_letter = True
+        self._ledger.count("dead letters")
+        if place[1] >= self.deleted_before[place[0]]:
+            self.saw(place, content)
+        if count < self.limit and REJECT not in record.sent_kinds:
+            raise Violation("SH4", f"{place} is a dead letter after {count} deliveries, and was not rejected")
+
+    def drained(self) -> None:
+        """Check that nothing is lost, once the group has no lag and the dead-letter queue has been read."""
+        begun: set[int] = set()
+        for (index, offset), record in sorted(self._records.items()):
+            if record.deliveries or self.starts_earliest:
+                begun.add(index)
+            is_due = index in begun and offset >= self.deleted_before[index]
+            if is_due and ACCEPT not in record.sent_kinds and not record.is_dead_letter:
+                raise Violation("SH4", f"{(index, offset)} is neither accepted nor a dead letter")

@@ -1,0 +1,182 @@
+"""The share group of a run: its set-up, its producer and consumers, and the final check that it drains its topic."""
+
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+
+from rafka.client.consumer.completed_fetch import records_from
+from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from rafka.core.api.delete_groups_request import DeleteGroupsRequest
+from rafka.core.api.delete_records_request import (
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsTopic,
+)
+from rafka.core.api.describe_share_group_offsets_request import (
+    DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsRequestGroup,
+)
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.incremental_alter_configs_request import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+)
+from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.errors import ErrorCode
+from rafka.core.node.share.dead_letters import TOPIC_ENABLED
+from rafka.core.record.builder import build_batch
+from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript
+from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.share.consumer import fetches, heartbeats
+from rafka.sim.share.oracle import LOCK_MS, ShareOracle
+from rafka.sim.share.queue import DEAD_LETTERS, QUEUE, RETRY_MS, SHARE_GROUP, BrokerRoute, SimulatedQueue
+from rafka.sim.world.world import World
+
+_TIMEOUT_MS = 1500
+_GROUP_RESOURCE = 32
+
+_RoutedScript = Callable[[str, BrokerRoute, RandomStream], WorkloadScript]
+
+
+class ShareWorkload:
+    """The clients of one share group."""
+
+    def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
+        oracle = ShareOracle(shared.ledger, chance.one_of(2, 3, 5, 10), starts_earliest=chance.happens(0.6))
+        self._queue = SimulatedQueue(world, shared, oracle, chance.one_of(1, 1, 2, 3))
+        self._chance = chance
+        self._incarnations: Counter[str] = Counter()
+
+    def set_up(self) -> None:
+        """Start the client that creates the topics and configures the group."""
+        self._start("share-set-up", self._set_up, timeout_ms=0)
+
+    def factories(self) -> dict[str, Callable[[], SimClient]]:
+        """Return the function that starts the next incarnation of each client."""
+        scripts: dict[str, _RoutedScript] = {"share-producer": self._produce}
+        for number in range(self._queue.shared.knobs.share_consumers):
+            scripts |= self._consumer(str(number))
+        return {name: partial(self._start, name, script) for name, script in scripts.items()}
+
+    def drain(self) -> None:
+        """Start a consumer that accepts what is left, and a client that checks the outcome."""
+        self._queue.is_draining = True
+        for name, script in {**self._consumer("last"), "share-audit": self._audit}.items():
+            self._start(name, script, timeout_ms=20_000)
+
+    def _consumer(self, tag: str) -> dict[str, _RoutedScript]:
+        assigned: list[int] = []
+        return {
+            f"share-member-{tag}": partial(heartbeats, self._queue, assigned),
+            f"share-fetcher-{tag}": partial(fetches, self._queue, assigned),
+        }
+
+    def _start(self, name: str, script: _RoutedScript, timeout_ms: int = _TIMEOUT_MS) -> SimClient:
+        self._incarnations[name] += 1
+        own, route = f"{name}.{self._incarnations[name]}", BrokerRoute()
+        route.client = self._queue.world.add_script(
+            own, script(own, route, self._chance.fork(own)), timeout_ms=timeout_ms
+        )
+        route.client.entity = name
+        return route.client
+
+    def _set_up(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        queue = self._queue
+        settings = {
+            "share.auto.offset.reset": "earliest" if queue.oracle.starts_earliest else "latest",
+            "share.delivery.count.limit": str(queue.oracle.limit),
+            "share.record.lock.duration.ms": str(LOCK_MS),
+            "share.partition.max.record.locks": "100",
+            "errors.deadletterqueue.topic.name": DEAD_LETTERS,
+            "errors.deadletterqueue.copy.record.enable": "true",
+        }
+        configs = [AlterableConfig(name=name, value=text) for name, text in settings.items()]
+        group = AlterConfigsResource(
+            resource_type=_GROUP_RESOURCE, resource_name=SHARE_GROUP, configs=configs
+        )
+        while (
+            not (altered := (yield from route.ask(IncrementalAlterConfigsRequest(resources=[group]))))
+            or altered.responses[0].error_code
+        ):
+            yield Wait(RETRY_MS)
+        own = {"retention.ms": "-1", "retention.bytes": "-1", TOPIC_ENABLED: "true"}
+        kept = [CreatableTopicConfig(name=name, value=text) for name, text in own.items()]
+        topics = [
+            CreatableTopic(name=name, num_partitions=count, replication_factor=-1, configs=kept)
+            for name, count in ((DEAD_LETTERS, 1), (QUEUE, queue.partitions))
+        ]
+        while (found := (yield from route.to_leader(QUEUE, 0))) is None:
+            yield from route.ask(CreateTopicsRequest(topics=topics, timeout_ms=_TIMEOUT_MS))
+        queue.topic_id = found.topic_id
+
+    def _produce(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        queue = self._queue
+        while not queue.shared.is_over:
+            index = chance.below(queue.partitions)
+            yield Wait(chance.below(100) + queue.shared.rest_ms)
+            if not (yield from route.to_leader(QUEUE, index)):
+                continue
+            values = [queue.shared.value(name).encode() for _ in range(1 + chance.below(8))]
+            data = PartitionProduceData(index=index, records=build_batch(values, timestamp=1))
+            topics = [TopicProduceData(topic_id=queue.topic_id, partition_data=[data])]
+            response = yield from route.ask(
+                ProduceRequest(acks=-1, timeout_ms=_TIMEOUT_MS, topic_data=topics)
+            )
+            if response is None or (result := response.responses[0].partition_responses[0]).error_code:
+                continue
+            for offset, content in enumerate(values, result.base_offset):
+                queue.oracle.saw((index, offset), content)
+            if chance.happens(0.01):
+                offset = max(result.base_offset - chance.below(10), queue.oracle.deleted_before[index])
+                queue.oracle.deleted_before[index] = offset
+                trimmed = DeleteRecordsTopic(
+                    name=QUEUE, partitions=[DeleteRecordsPartition(partition_index=index, offset=offset)]
+                )
+                yield from route.ask(DeleteRecordsRequest(topics=[trimmed], timeout_ms=_TIMEOUT_MS))
+
+    def _audit(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        """Wait until the group has no lag, read its dead letters, and delete it once its members have expired."""
+        queue = self._queue
+        group = DescribeShareGroupOffsetsRequestGroup(group_id=SHARE_GROUP, topics=None)
+        while queue.is_draining:
+            yield Wait(200)
+            yield from route.to_coordinator()
+            response = yield from route.ask(DescribeShareGroupOffsetsRequest(groups=[group]))
+            topics = response.groups[0].topics if response else []
+            queue.is_draining = [one.lag for topic in topics for one in topic.partitions] != [
+                0
+            ] * queue.partitions
+        yield from self._read_dead_letters(route)
+        queue.oracle.drained()
+        code = -1
+        while code not in (ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND):
+            yield Wait(500)
+            yield from route.to_coordinator()
+            response = yield from route.ask(DeleteGroupsRequest(groups_names=[SHARE_GROUP]))
+            code = response.results[0].error_code if response else -1
+
+    def _read_dead_letters(self, route: BrokerRoute) -> WorkloadScript:
+        offset, end = 0, 1
+        while offset < end:
+            topic = yield from route.to_leader(DEAD_LETTERS, 0)
+            if topic is None:
+                continue
+            wanted = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1 << 20)
+            topics = [FetchTopic(topic_id=topic.topic_id, partitions=[wanted])]
+            response = yield from route.ask(
+                FetchRequest(max_wait_ms=1000, min_bytes=1, max_bytes=1 << 20, topics=topics)
+            )
+            if response is None or (data := response.responses[0].partitions[0]).error_code:
+                yield Wait(RETRY_MS)
+                continue
+            end = data.high_watermark
+            for record in records_from(memoryview(bytes(data.records)), offset, self._queue.shared.codecs)[0]:
+                headers = dict(record.headers)
+                index, source, count = (
+                    int(headers[f"__dlq.errors.{name}"] or b"")
+                    for name in ("partition", "offset", "delivery.count")
+                )
+                self._queue.oracle.dead_letter((index, source), count, record.value)
+                offset = record.offset + 1
