@@ -21,6 +21,8 @@ class Family(Enum):
     GROUP = auto()
     ALL_GROUPS = auto()
     TRANSACTION = auto()
+    TRANSACTION_MARKERS = auto()
+    TRANSACTION_OFFSETS = auto()
     ALL_TRANSACTIONS = auto()
     TELEMETRY = auto()
     SHARE_FETCH = auto()
@@ -83,6 +85,12 @@ _TABLE: Final = {
         "AddOffsetsToTxn": EXCLUSIVE,
         "EndTxn": EXCLUSIVE,
         "DescribeTransactions": CONCURRENT,
+    },
+    Family.TRANSACTION_MARKERS: {
+        "WriteTxnMarkers": CONCURRENT,
+    },
+    Family.TRANSACTION_OFFSETS: {
+        "TxnOffsetCommit": EXCLUSIVE,
     },
     Family.ALL_TRANSACTIONS: {
         "ListTransactions": CONCURRENT,

@@ -11,6 +11,7 @@ from collections.abc import Hashable
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC
 from rafka.core.coordinator.group.shard import EXPIRY
 from rafka.core.machine import Alarms
+from rafka.core.metadata.topics.names import TRANSACTION_STATE
 from rafka.core.node.node import Node
 from rafka.core.types import MonoNs, Now
 
@@ -38,6 +39,10 @@ def skip_time(elapsed_ms: int, node: Node, now: Now) -> None:
         _bring_forward(shard.rebalancer.alarms, elapsed_ms * 1_000_000, now)
         shard.rebalancer.alarms.set(EXPIRY, now.mono)
         node.groups.tick(index, now)
+    if transactions := node.coordinators.find(TRANSACTION_STATE):
+        for index, ids in list(transactions.shards.items()):
+            ids.pick_overdue(list(ids.states), now)
+            transactions.tick(index, now)
     node.out.alarms.set(node.log_manager.check_retention, now.mono)
     node.out.alarms.set(node.log_manager.start_cleaning, now.mono)
 
@@ -46,8 +51,10 @@ def has_caught_up(node: Node, now: Now) -> bool:
     """Whether the work that `skip_time` started is finished and visible to clients."""
     next_alarm = node.out.alarms.next()
     offsets = node.partitions.by_name(OFFSETS_TOPIC) or {}
+    transactions = node.coordinators.find(TRANSACTION_STATE)
     return (
         node.log_manager.is_idle
+        and (transactions is None or all(shard.is_idle for shard in transactions.shards.values()))
         and (next_alarm is None or next_alarm > now.mono)
         and all((shard.rebalancer.alarms.next() or 0) > now.mono for shard in node.groups.shards.values())
         and not any(len(partition.acks) for partition in offsets.values())

@@ -13,6 +13,7 @@ from tests.process.restartable_broker import RestartableBroker
 SETTINGS = {
     "offsets.topic.num.partitions": "4",
     "group.initial.rebalance.delay.ms": "0",
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": "500",
     "log.cleaner.backoff.ms": "300",
 }
 

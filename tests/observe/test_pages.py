@@ -17,6 +17,7 @@ from rafka.net.compression import Compression
 from rafka.net.http import HttpRequest
 from rafka.observe.pages import Pages
 from rafka.observe.tally import Tally
+from tests.core.coordinator.transaction.conftest import TransactionWorld
 from tests.core.node.brokers import Cluster
 from tests.core.node.replicas.test_manager import Producer
 from tests.core.node.requests.test_groups import Groups
@@ -145,3 +146,17 @@ def test_deleted_records_do_not_count_as_lag(log_start, lag):
     topic = DeleteRecordsTopic(name="t", partitions=[DeleteRecordsPartition(offset=log_start)])
     client.ask(DeleteRecordsRequest(topics=[topic], timeout_ms=1000))
     assert f'rafka_group_lag_records{{group="g",topic="t"}} {lag}\n' in get(world, "/metrics")[1]
+
+
+def test_transactions_are_counted():
+    world = TransactionWorld()
+    done, slow = world.producer("done"), world.producer("slow", timeout_ms=1)
+    assert [slow.send(0, b"a"), done.send(0, b"b"), done.end(True), done.send(0, b"c")] == [0] * 4
+    world.wait(11_000)
+    assert {
+        "rafka_transactional_ids 2",
+        "rafka_open_transactions 1",
+        'rafka_transactions_total{state="committed"} 1',
+        'rafka_transactions_total{state="aborted"} 1',
+        "rafka_transaction_timeouts_total 1",
+    } <= set(get(world, "/metrics")[1].splitlines())

@@ -3,6 +3,7 @@
 from datetime import timedelta
 
 import pytest
+from confluent_kafka import KafkaException, Producer
 
 import rafka.testing
 from rafka.client.blocking import Admin, Consumer
@@ -70,3 +71,17 @@ def test_a_duration_needs_a_unit_and_cannot_be_negative():
         rafka.testing.broker().advance(5)
     with pytest.raises(ConfigError, match="only moves forward"):
         rafka.testing.broker().advance(days=-1)
+
+
+def test_a_transaction_times_out():
+    with rafka.testing.broker() as b:
+        b.create_topic("t")
+        producer = Producer({"bootstrap.servers": b.bootstrap, "transactional.id": "slow", "log_level": 0})
+        producer.list_topics("t", 30)
+        producer.init_transactions(30)
+        producer.begin_transaction()
+        producer.produce("t", "late")
+        assert producer.flush(30) == 0
+        b.advance(minutes=2)
+        with pytest.raises(KafkaException, match="fenced"):
+            producer.commit_transaction(30)

@@ -9,7 +9,7 @@ from rafka.core.log import roll
 from rafka.core.log.formats.chain import PREFIX_BYTES
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState, PendingWrite
-from rafka.core.record.batch import Batch, place
+from rafka.core.record.batch import TRANSACTIONAL, Batch, place
 from rafka.core.record.crc64 import summed
 from rafka.core.types import Now
 
@@ -41,6 +41,8 @@ def append(log: LogState, batches: Sequence[Batch], leader_epoch: int, now: Now)
         last_offset = offset + header.last_offset_delta
         _enqueue(log, segment, view, offset, last_offset, header.max_timestamp)
         log.producers.update(header, offset, now.wall)
+        if header.attributes & TRANSACTIONAL:
+            log.track_transactions().update(view, header, offset)
         offset = last_offset + 1
     return first
 
@@ -97,6 +99,8 @@ def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now) -> Non
             log.tail.truncate(0)
         _enqueue(log, segment, view, offset, header.last_offset, header.max_timestamp)
         log.producers.update(header, offset, now.wall)
+        if header.attributes & TRANSACTIONAL:
+            log.track_transactions().update(view, header, offset)
 
 
 def _enqueue(

@@ -64,7 +64,7 @@ def remove(log: LogState, names: Iterable[str]) -> Script[None]:
 def remove_segments(log: LogState, gone: list[Segment]) -> Script[None]:
     """Delete segments now, newest first and each durably, so that a crash leaves no gap. Raises StorageError."""
     for segment in reversed(gone):
-        yield from remove(log, segment.file_names())
+        yield from remove(log, log.names_of(segment))
         ensure((yield SyncDir(log.directory)))
 
 

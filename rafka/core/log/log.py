@@ -39,6 +39,7 @@ class Log(LogState):
     is_current = offsets.is_current
     slices = offsets.slices
     reaches = offsets.reaches
+    aborted_in = offsets.aborted_in
     verify = verification.verify
 
     # Reads by time.

@@ -115,11 +115,15 @@ def drop_segments(log: LogState, now: Now) -> None:
     if log.active is None and log.log_start_offset == log.log_end_offset:
         count = len(log.segments)
     if count > 0:
-        files = (File(f"{log.directory}/{name}") for one in log.segments[:count] for name in one.file_names())
+        files = (
+            File(f"{log.directory}/{name}") for one in log.segments[:count] for name in log.names_of(one)
+        )
         newest = log.file(
             log.points.snapshot[0], SNAPSHOT
         )  # the last link names it; the next save deletes it
         file_deletion.schedule(log, [file for file in files if file != newest], now)
+        if log.transactions is not None:
+            log.transactions.aborted.advance(log.end_of(log.segments[count - 1]))
         del log.segments[:count]
         log.mark_synced(log.log_start_offset)
         log.out.alarms.set(log.tick, MonoNs(0))

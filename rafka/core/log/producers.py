@@ -13,6 +13,7 @@ remembers the lowest sequence, but only for transactions.
 """
 
 from collections import deque
+from collections.abc import Iterable
 
 from rafka.core.errors import ErrorCode
 from rafka.core.record.batch import Header
@@ -68,7 +69,7 @@ class Producers:
         for seen in batches:
             if seen[0] == first and seen[1] == last:
                 return Duplicate(seen[2])
-        if not batches or first == (batches[-1][1] + 1) % SEQUENCES:
+        if first == ((batches[-1][1] + 1) % SEQUENCES if batches else 0):  # none: a marker began the epoch
             return None
         return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
 
@@ -84,7 +85,7 @@ class Producers:
         That holds for all remembered batches: after a crash the state may have to be rebuilt from the log alone.
         """
         state = self._states.get(header.producer_id)
-        if state is None:
+        if state is None or (header.is_transactional and header.producer_epoch < state[0]):
             return False
         durable = [base_offset for _, _, base_offset in state[1] if base_offset < durable_offset]
         return not durable or header.base_offset in durable  # none: a crash may lose all remembered batches
@@ -177,16 +178,21 @@ class Producers:
             for producer, (epoch, batches, wall_ms) in self._states.items()
         ]
 
+    def epoch_of(self, producer: int) -> int:
+        """Return a producer's latest epoch; -1 if it is unknown."""
+        state = self._states.get(producer)
+        return -1 if state is None else state[0]
+
     def last_offset(self, producer: int) -> int:
         """Return the base offset of an active producer's last batch; -1 if none is remembered."""
         batches = self._states[producer][1]
         return batches[-1][2] if batches else -1
 
-    def expire(self, before_ms: int) -> None:
+    def expire(self, before_ms: int, exempt: Iterable[int] = ()) -> None:
         """Expire producers idle since before `before_ms` (producer.id.expiration.ms), except during their writes."""
         if self._awaited:
             self._awaited = {k: awaited for k, awaited in self._awaited.items() if awaited[2] >= before_ms}
-        writing = {producer for _, producer, _ in self._undo}
+        writing = {producer for _, producer, _ in self._undo}.union(exempt)
         kept = {k: state for k, state in self._states.items() if state[2] >= before_ms or k in writing}
         if len(kept) < len(self._states):
             self._states = kept

@@ -1,6 +1,6 @@
 """Retention: which segments are deleted by size and by time.
 
-Whole segments are deleted, oldest first, and none that reaches past the high watermark:
+Whole segments are deleted, oldest first, and none that reaches past the last stable offset:
 
 - by size, while the remaining segments hold at least retention.bytes;
 - then by time, while the segment's largest timestamp is older than retention.ms. A future timestamp keeps its

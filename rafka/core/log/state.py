@@ -19,11 +19,14 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import DiskEvent
 from rafka.core.log.epochs import Epochs
 from rafka.core.log.formats.chain import NO_PRODUCERS, seed
+from rafka.core.log.formats.producer_snapshot import TransactionSnapshot
+from rafka.core.log.formats.txn_index import TXN_INDEX
 from rafka.core.log.producers import Producers, ProducerStateEntry
 from rafka.core.log.read.index_cache import IndexCache
 from rafka.core.log.read.tail import Tail
 from rafka.core.log.segment import Segment, file_name
 from rafka.core.log.traffic import Traffic
+from rafka.core.log.transactions import LogTransactions
 from rafka.core.machine import Outbox
 from rafka.core.script import StartedScript
 from rafka.core.shape import value
@@ -85,6 +88,7 @@ class RecoveryPoint:
     producers: dict[int, ProducerStateEntry] | None
     is_end: bool
     is_newest: bool
+    transactions: TransactionSnapshot | None = None
 
 
 class RecoveryPoints:
@@ -154,6 +158,7 @@ class LogState:
         "tail": "The locations of the newest batches.",
         "epochs": "The start offset of each leader epoch.",
         "producers": "The state of idempotent producers.",
+        "transactions": "None until the first transactional batch.",
         "log_start_offset": "Records below it are deleted.",
         "durable_offset": "Records below it may be acknowledged.",
         "written_offset": "Records below it are in the files.",
@@ -195,7 +200,6 @@ class LogState:
         "failed": "The last write error, until a write succeeds.",
         "is_offline": "Whether appends are refused for good.",
         "is_damaged": "Whether stored data is corrupt, so that the log must be copied from a complete replica.",
-        "has_aborted": "Whether Kafka has left aborted transactions in the log. Such a log is not served.",
         "failed_searches": "The number of consecutive searches that ended in a disk error.",
         "next_verification_at": "The earliest time for the next `verify`.",
     }
@@ -218,6 +222,7 @@ class LogState:
         self.tail = Tail()
         self.epochs = Epochs()
         self.producers = Producers()
+        self.transactions: LogTransactions | None = None
         self.log_start_offset = 0
         self.durable_offset = 0
         self.written_offset = 0
@@ -254,7 +259,6 @@ class LogState:
         self.failed: ErrorCode | None = None
         self.is_offline = False
         self.is_damaged = False
-        self.has_aborted = False
         self.failed_searches = 0
         self.next_verification_at = 0
 
@@ -336,7 +340,30 @@ class LogState:
         """Return the path of one of the files that are named after `offset`."""
         return File(f"{self.directory}/{file_name(offset, suffix)}")
 
+    def names_of(self, segment: Segment) -> list[str]:
+        """Return the names of all files that a segment may have."""
+        index = [] if self.transactions is None else [file_name(segment.base_offset, TXN_INDEX)]
+        return segment.file_names() + index
+
+    def has_open_transaction(self, producer_id: int) -> bool:
+        """Return whether a producer has transactional batches after its last marker."""
+        return self.transactions is not None and producer_id in self.transactions.open
+
     # ---- changes -------------------------------------------------------------------------------------
+
+    def track_transactions(self) -> LogTransactions:
+        """Return the state of transactions, which the log keeps from now on."""
+        if self.transactions is None:
+            self.transactions = LogTransactions()
+        return self.transactions
+
+    def expire_producers(self, before_ms: int) -> None:
+        """Forget the producers that have been idle since before `before_ms` and have no open transaction."""
+        known = self.transactions
+        self.producers.expire(before_ms, () if known is None else known.open)
+        if known is not None:
+            epochs = known.coordinator_epochs.items()
+            known.coordinator_epochs = {key: one for key, one in epochs if self.producers.epoch_of(key) >= 0}
 
     def attempt(self) -> int:
         """Return a number that no other temporary file of this process has."""
@@ -373,7 +400,7 @@ class LogState:
         self.roll_limits = None
 
     def rewind(self, end: int) -> None:
-        """Lower the offsets, the tail and the leader epochs to `end`, up to which the log is written."""
+        """Lower the offsets, the tail, the leader epochs and the transactions to `end`, which is written."""
         self.invalidate_lookups()
         self.log_end_offset = self.written_offset = end
         self.durable_offset = min(self.durable_offset, end)
@@ -382,11 +409,15 @@ class LogState:
         self.syncing_offset = min(self.syncing_offset, end)
         self.tail.truncate(end)
         self.epochs.truncate(end)
+        if self.transactions is not None:
+            self.transactions.truncate(end)
 
     def clear(self, offset: int, states: dict[int, ProducerStateEntry]) -> None:
         """Become an empty log at `offset` with the given producer state; `mark_durable` must follow."""
         self.segments.clear()
         self.tail.truncate(0)
+        if self.transactions is not None:
+            self.transactions = LogTransactions()
         self.producers.load(states)
         self.producers.is_changed = True
         self.epochs.truncate(0)

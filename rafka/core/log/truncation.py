@@ -15,6 +15,7 @@ from rafka.core.log.compaction import swap
 from rafka.core.log.directory import ensure, make
 from rafka.core.log.formats.chain import NO_PRODUCERS, UNKNOWN
 from rafka.core.log.formats.checkpoint import CLEANED_UP_TO, LOG_START, log_start_text, replace
+from rafka.core.log.formats.txn_index import TXN_INDEX
 from rafka.core.log.producers import Producers
 from rafka.core.log.read import index_loader, offsets, search
 from rafka.core.log.read.segment_reader import Moved
@@ -100,6 +101,7 @@ def _truncate(log: LogState, location: BatchLocation, offset: int) -> Script[Non
         end = max(min(before, offset), log.log_start_offset)
     if log.first_dirty_offset > end:
         yield from _reset_cleaner_offset(log)
+    yield from _reopen_transactions(log, end)
     if kept:
         yield from index_loader.load(log, log.segments[kept - 1], with_times=True)
     log.points.snapshot = (UNKNOWN, 0)
@@ -115,6 +117,8 @@ def _truncate(log: LogState, location: BatchLocation, offset: int) -> Script[Non
     yield from file_deletion.remove_segments(log, gone)
     if log.active is not None:  # links and indexes first, because they cover the truncated batches
         derived = [file_name(log.active.base_offset, suffix) for suffix in DERIVED_SUFFIXES]
+        if log.transactions is not None:
+            derived.append(file_name(log.active.base_offset, TXN_INDEX))
         yield from file_deletion.remove(log, derived)
         ensure((yield SyncDir(log.directory)))
         ensure((yield Truncate(log.active.file, position)))
@@ -172,6 +176,28 @@ def _read_producers(log: LogState, end: int) -> Script[None]:
         unknown = {producer: at for producer, at in unknown.items() if producer not in states}
         log.producers.load(log.producers.states() | states)
         log.producers.is_changed = True
+
+
+def _reopen_transactions(log: LogState, end: int) -> Script[None]:
+    """Find the transactions that were open at `end`, if settled markers are about to be truncated."""
+    known = log.transactions
+    if known is None or end >= known.settled_offset:
+        return
+    found: dict[int, int] = {}
+
+    def take(header: Header) -> bool:
+        if header.base_offset >= end:
+            return True
+        if header.is_control:
+            found.pop(header.producer_id, None)
+        elif header.is_transactional:
+            found.setdefault(header.producer_id, header.base_offset)
+        return False
+
+    for segment in log.segments[: log.segment_index(end - 1) + 1]:
+        yield from search.find_header(log, segment, 0, take)
+    known.open, known.settled_offset = found, end
+    known.ended.clear()
 
 
 def _reset_cleaner_offset(log: LogState) -> Script[None]:

@@ -81,8 +81,8 @@ class LogManager:
         self._later(self.check_retention, self.retention_check_interval_ms, now)
         for partition in self.partitions:
             log = partition.log
-            log.producers.expire(now.wall - self.producer_id_expiration_ms)
-            watermark = partition.high_watermark
+            log.expire_producers(now.wall - self.producer_id_expiration_ms)
+            watermark = partition.last_stable_offset
             if log.is_all_deleted or expired(
                 log.segments, watermark, log.log_end_offset, log.config, now.wall
             ):

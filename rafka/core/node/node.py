@@ -55,11 +55,11 @@ from rafka.core.node.requests.partition_queries import PartitionQueries
 from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.requests.quorum import QuorumHandler
 from rafka.core.node.requests.telemetry import TelemetryHandler
-from rafka.core.node.requests.transactions import TransactionRoutes
 from rafka.core.node.router import CheckChain, RequestHandler, Router
 from rafka.core.node.share.routes import ShareRoutes
 from rafka.core.node.shutdown import Shutdown
 from rafka.core.node.startup import Stage, Startup
+from rafka.core.node.transactions.routes import TransactionRoutes
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.record.compression import Codecs
 from rafka.core.replication.fetch_session import FetchSessions
@@ -158,7 +158,7 @@ class Node:
         """Name the handler of each family of requests, and the checks before them."""
         self.telemetry = TelemetryHandler(self.out, self.image, self.entropy, self.coordinators.codecs)
         quorum = QuorumHandler(self.quorum, self.member)
-        transactions = TransactionRoutes(self.coordinators, self.settings)
+        transactions = TransactionRoutes(self.coordinators, self.produces, self.settings)
         shares = ShareRoutes(self.coordinators, self.settings, self.purgatory, self.events)
         handlers: dict[Family, RequestHandler] = {
             Family.PRODUCE: self.produces.handle,
@@ -167,6 +167,8 @@ class Node:
             Family.GROUP: self.groups.handle,
             Family.ALL_GROUPS: self.groups.broadcast,
             Family.TRANSACTION: transactions.handle,
+            Family.TRANSACTION_MARKERS: transactions.write_markers,
+            Family.TRANSACTION_OFFSETS: transactions.commit_offsets,
             Family.ALL_TRANSACTIONS: transactions.broadcast,
             Family.TELEMETRY: self.telemetry.handle,
             Family.SHARE_FETCH: shares.handle_fetch,

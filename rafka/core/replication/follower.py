@@ -19,7 +19,6 @@ for an operator to inspect.
                                                    this response: a leader whose log starts inside that batch would
                                                    not serve a fetch at its base offset
     invalid batches                                RejectResponse: no batch is appended
-    transactional batches                          RejectResponse, and stop fetching from this leader (see below)
     valid batches, or none                         append; take the leader's high watermark, up to the durable offset
     OFFSET_OUT_OF_RANGE, leader starts later       RestartAt the leader's start; also if it starts exactly at this
                                                    log's end, because it cannot verify the earlier records
@@ -27,8 +26,6 @@ for an operator to inspect.
 
 Only a truncation lowers the high watermark.
 
-Other brokers of the cluster may support transactions. This version does not: as leader it would show aborted records
-to read_committed consumers. It therefore never joins the ISR of a partition with transactions, and never leads one.
 Sources: KIP-101, KIP-279, KIP-595; Kafka's `AbstractFetcherThread`, `ReplicaFetcherThread`.
 """
 
@@ -132,9 +129,6 @@ class FollowerState:
             return RejectResponse(wrong)
         if log.refuses(now) is not None:
             return None  # the disk was full a moment ago
-        if any(header.is_transactional for _, header in batches):
-            self.refused = "it has transactions, which this version has not: leave it to other brokers"
-            return RejectResponse(self.refused)
         self.is_unclean = False
         if batches:
             log.append_as_follower(batches, now)

@@ -94,8 +94,11 @@ class Partition:
 
     @property
     def last_stable_offset(self) -> int:
-        """The end offset for read_committed consumers. No transaction is ever open."""
-        return self.high_watermark
+        """The end offset for read_committed consumers. No open transaction has a record below it."""
+        log, end = self.log, self.high_watermark
+        if log.transactions is None:
+            return end
+        return min(end, max(log.transactions.stable_offset(end), log.log_start_offset))
 
     @property
     def low_watermark(self) -> int:
@@ -240,6 +243,8 @@ class Partition:
         role = self.role
         if role is not None:
             role.advance()
+        if self.log.transactions is not None:
+            self.log.transactions.settle(self.high_watermark)
         released = self.acks.reach(self.high_watermark)
         if self.kept is not self.acks:
             released += self.kept.reach(self.log.durable_offset)

@@ -100,6 +100,8 @@ def _remembers(known: Sequence[BatchMetadata], left: Sequence[BatchMetadata], *,
     Compaction keeps the headers of the cached batches only. Without fsync, a power loss can then remove the last
     batches, so that the cache again includes batches that compaction has dropped.
     """
+    if not left:  # only a marker
+        return True
     if fsync:
         return left == known[-len(left) :]
     among = [batch for batch in left if batch[2] >= known[0][2]] if len(known) == BATCHES_KEPT else left
@@ -129,4 +131,9 @@ def check_readers(node: Node, partition: Partition) -> None:
             continue
         for key, wanted in fetch.context.partitions.items():
             if key[1] == partition.index and key[0] in (partition.topic, partition.topic_id):
-                assert wanted.fetch_offset >= partition.high_watermark, "a parked fetch has data available"
+                end = (
+                    partition.last_stable_offset
+                    if fetch.request.isolation_level == 1
+                    else partition.high_watermark
+                )
+                assert wanted.fetch_offset >= end, "a parked fetch has data available"

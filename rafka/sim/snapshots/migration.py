@@ -50,6 +50,7 @@ ADDED: AddedFields = {
     DelayedFetch: lambda: {"lookups": {}},  # a snapshot has no running script
     DelayedProduce: lambda: {"acks": -1},
     Log: lambda: {
+        "transactions": None,
         "points": RecoveryPoints(),
         "start_checkpoint": StartCheckpoint(),
         "deletions": FileDeletions(),

@@ -170,8 +170,7 @@ def _forgets_at_roll(plant: Plant) -> None:
 
 @bug("T31", "here", "active producers expire", "TX1", "LO5", "LO2")
 def _expires_active(plant: Plant) -> None:
-    def expire(original: Any, producers: Any, before_ms: int) -> None:
-        del before_ms
+    def expire(original: Any, producers: Any, *_: Any) -> None:
         if producers._states:
             plant.hit()
         original(producers, 1 << 62)

@@ -51,6 +51,7 @@ public final class Driver {
             case "producing" -> new Producing(driver).all();
             case "consuming" -> new Consuming(driver).all();
             case "groups" -> new Groups(driver).all();
+            case "transactions" -> new Transactions(driver).all();
             case "topics" -> new Topics(driver).all();
             case "surviving" -> new Surviving(driver).all();
             case "administering" -> new Administering(driver).all();

@@ -60,6 +60,10 @@ type member interface {
 }
 
 func main() {
+	if len(os.Args) == 4 && os.Args[1] == "franz-go-transactions" {
+		copyExactlyOnce(os.Args[2], os.Args[3])
+		return
+	}
 	makers := map[string]func(string) client{"franz-go": newFranz, "sarama": newSarama, "kafka-go": newSegmentio}
 	if len(os.Args) != 4 || makers[os.Args[1]] == nil {
 		fmt.Fprintln(os.Stderr, "usage: matrix franz-go|sarama|kafka-go BOOTSTRAP NAME")

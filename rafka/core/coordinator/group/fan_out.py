@@ -4,6 +4,7 @@ Also builds the response for an unavailable shard, since every API puts the erro
 """
 
 from collections.abc import Iterable
+from typing import Any, TypeGuard
 
 from rafka.core.api.delete_groups_request import DeleteGroupsRequest
 from rafka.core.api.delete_groups_response import DeletableGroupResult, DeleteGroupsResponse
@@ -38,6 +39,14 @@ from rafka.core.coordinator.group.rebalance import join_refused, sync_refused
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 
+TXN_OFFSET_COMMIT = 28
+
+
+def is_txn_commit(message: object) -> TypeGuard[Any]:
+    """Whether a request or response is of TxnOffsetCommit, whose classes are imported on first use."""
+    return getattr(message, "API_KEY", -1) == TXN_OFFSET_COMMIT
+
+
 OneGroup = (
     JoinGroupRequest
     | SyncGroupRequest
@@ -62,7 +71,9 @@ def groups_of(request: object, version: int) -> list[str]:
         case _ if is_modern(request):
             return modern.groups_of(request)
         case _:
-            assert isinstance(request, OneGroup), f"not a request of groups: {request!r}"
+            assert isinstance(request, OneGroup) or is_txn_commit(request), (
+                f"not a request of groups: {request!r}"
+            )
             return [request.group_id]
 
 
@@ -105,6 +116,10 @@ def merged(request: object, parts: Iterable[object]) -> Message:
 
 def unavailable(request: object, version: int, code: ErrorCode) -> Message:
     """Return the error response to a request whose shard is loading or is on another broker."""
+    if is_txn_commit(request):
+        from rafka.core.coordinator.group.txn_offset_commit import as_offset_commit, as_txn_response
+
+        return as_txn_response(_commit_refused(as_offset_commit(request, version)[0], code), version)
     match request:
         case JoinGroupRequest():
             return join_refused(code, request.member_id, version)

@@ -1,8 +1,8 @@
 """OffsetFetch: one group up to version 7, many from 8 on (KIP-709), topics by id from 10 on.
 
 A partition without a committed offset, or of an unknown group, gets offset -1 and no error. A null topic list means
-all topics of the group. With require_stable the runtime first waits for pending commits. UNSTABLE_OFFSET_COMMIT is
-never returned, because no commit belongs to a transaction.
+all topics of the group. With require_stable the runtime first waits for pending commits, and a partition with an
+offset in an open transaction gets UNSTABLE_OFFSET_COMMIT.
 
 A topic may be deleted while the group has no coordinator. Its offsets do not apply to a new topic of the same name.
 """
@@ -32,19 +32,29 @@ def fetch(
 ) -> OffsetFetchResponse:
     """Answer an OffsetFetch from the committed offsets."""
     if version >= 8:
-        groups = [_group(asked, version, offsets, topics) for asked in request.groups]
+        groups = [_group(asked, version, offsets, topics, request.require_stable) for asked in request.groups]
         return OffsetFetchResponse(groups=groups)
     asked = (
         [OffsetFetchRequestTopics(name=t.name, partition_indexes=t.partition_indexes) for t in request.topics]
         if request.topics is not None
         else None
     )
-    group = _group(OffsetFetchRequestGroup(group_id=request.group_id, topics=asked), version, offsets, topics)
+    group = _group(
+        OffsetFetchRequestGroup(group_id=request.group_id, topics=asked),
+        version,
+        offsets,
+        topics,
+        request.require_stable,
+    )
     return OffsetFetchResponse(topics=[_old_topic(topic) for topic in group.topics])
 
 
 def _group(
-    asked: OffsetFetchRequestGroup, version: int, offsets: CommittedOffsets, topics: Topics
+    asked: OffsetFetchRequestGroup,
+    version: int,
+    offsets: CommittedOffsets,
+    topics: Topics,
+    require_stable: bool,
 ) -> OffsetFetchResponseGroup:
     wanted = _all_topics(asked.group_id, offsets, topics) if asked.topics is None else asked.topics
     answers = []
@@ -56,7 +66,9 @@ def _group(
             continue  # a deleted topic has no id for the response
         code = ErrorCode.UNKNOWN_TOPIC_ID if name is None else ErrorCode.NONE
         rows = [
-            _partition(index, _committed(asked.group_id, name or "", index, offsets, topics), code)
+            _partition(index, None, ErrorCode.UNSTABLE_OFFSET_COMMIT)
+            if require_stable and offsets.pending.has(asked.group_id, (name or "", index))
+            else _partition(index, _committed(asked.group_id, name or "", index, offsets, topics), code)
             for index in topic.partition_indexes
         ]
         answers.append(

@@ -24,11 +24,13 @@ from rafka.core.api.offset_delete_response import (
     OffsetDeleteResponseTopic,
 )
 from rafka.core.coordinator.group.classic import Group, GroupState
+from rafka.core.coordinator.group.pending_offsets import OffsetKey, PendingOffsets
 from rafka.core.coordinator.group.rebalance import GroupUpdate
 from rafka.core.coordinator.group.records import offset_row
 from rafka.core.coordinator.group.settings import GroupSettings, Topics
 from rafka.core.coordinator.shard import ShardRecord
 from rafka.core.errors import ErrorCode
+from rafka.core.record.marker import TransactionMarker
 from rafka.core.stored.offset_commit_value import OffsetCommitValue
 from rafka.core.types import Uuid
 
@@ -40,7 +42,6 @@ FOREVER: Final = (1 << 63) - 1
 
 UNKNOWN: Final = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
 
-OffsetKey = tuple[str, int]
 Verdicts = list[tuple[int, ErrorCode]]
 """Partition indexes of one topic, each with its error code."""
 K = TypeVar("K")
@@ -51,9 +52,12 @@ class CommittedOffsets:
     """The committed offsets of one shard: group id to (topic, partition) to the record's value."""
 
     of: dict[str, dict[OffsetKey, OffsetCommitValue]] = attrs.field(factory=dict)
+    pending: PendingOffsets = attrs.field(factory=PendingOffsets)
 
     def fold(self, group_id: str, key: OffsetKey, committed: OffsetCommitValue | None) -> None:
-        """Apply one record."""
+        """Apply one record that is not part of a transaction."""
+        if self.pending.has(group_id, key):
+            (self.pending.remove if committed is None else self.pending.supersede)(group_id, key)
         if committed is not None:
             self.of.setdefault(group_id, {})[key] = committed
             return
@@ -61,6 +65,15 @@ class CommittedOffsets:
         kept.pop(key, None)
         if not kept:
             self.of.pop(group_id, None)
+
+    def end_transaction(self, marker: TransactionMarker) -> None:
+        """Apply a marker."""
+        for group_id, key, committed in self.pending.end(marker):
+            self.of.setdefault(group_id, {})[key] = committed
+
+    def partitions_of(self, group_id: str) -> list[OffsetKey]:
+        """Return the partitions for which a group has a committed or pending offset."""
+        return list(dict.fromkeys([*self.of.get(group_id, ()), *self.pending.of.get(group_id, ())]))
 
     def find(self, group_id: str, key: OffsetKey) -> OffsetCommitValue | None:
         """Return the committed offset of a partition."""
@@ -186,7 +199,7 @@ def delete(
                 code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
             elif topic.name in subscribed:
                 code = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC
-            elif is_stored:
+            elif is_stored or offsets.pending.has(request.group_id, (topic.name, index)):
                 update.rows.append(offset_row(request.group_id, topic.name, index, None))
             verdicts.append((index, code))
         decided.append((topic.name, verdicts))
@@ -199,7 +212,7 @@ def delete(
 
 def all_tombstones(group_id: str, offsets: CommittedOffsets) -> list[ShardRecord]:
     """Return the records that remove every offset of a group."""
-    return [offset_row(group_id, topic, index, None) for topic, index in offsets.of.get(group_id, {})]
+    return [offset_row(group_id, topic, index, None) for topic, index in offsets.partitions_of(group_id)]
 
 
 def expired(
@@ -224,6 +237,6 @@ def expired(
     for key, committed in offsets.of.get(group.group_id, {}).items():
         since = committed.commit_timestamp if empty_since == -1 else empty_since
         at = since + retention_ms if committed.expire_timestamp == -1 else committed.expire_timestamp
-        if key[0] not in subscribed and at <= wall_ms:
+        if key[0] not in subscribed and at <= wall_ms and not offsets.pending.has(group.group_id, key):
             due.append(key)
     return due

@@ -30,6 +30,7 @@ from rafka.core.api.sync_group_request import SyncGroupRequest
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.coordinator.group.admin import delete_groups, describe_groups, list_groups
 from rafka.core.coordinator.group.classic import Group, GroupState, ReplyAddress, restored
+from rafka.core.coordinator.group.fan_out import is_txn_commit
 from rafka.core.coordinator.group.join import Join, on_join
 from rafka.core.coordinator.group.modern.types import TIMER, TYPE_BY_API, TYPE_BY_RECORD
 from rafka.core.coordinator.group.offset_fetch import fetch
@@ -99,6 +100,8 @@ class GroupShard:
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> ShardDecision:
         """Decide one request. A parked one has no reply yet."""
         update = GroupUpdate(now)
+        if is_txn_commit(event.body):
+            return self._on_txn_commit(event, update)
         address = ReplyAddress(event.conn, event.correlation, event.api_version)
         match event.body:
             case _ if event.api_key in TYPE_BY_API:
@@ -181,10 +184,7 @@ class GroupShard:
 
     def _on_commit(self, request: OffsetCommitRequest, version: int, update: GroupUpdate) -> object:
         group = self.groups.get(request.group_id)
-        if (modern := self._modern(request.group_id)) is not None:
-            refusal = self._store().manager(modern.group_type).refusal_of_commit(modern, request, version)
-        else:
-            refusal = refusal_of_commit(group, request, version)
+        refusal = self._refusal_of_commit(request, version)
         if refusal is ErrorCode.NONE and group is not None and request.member_id in group.members:
             member = group.members[request.member_id]
             if member.joining is None:  # a commit counts as a heartbeat
@@ -192,6 +192,23 @@ class GroupShard:
         response = commit(request, version, refusal, self.topics, self.settings, update)
         self._committing.update(key for key, _ in update.rows)
         return response
+
+    def _refusal_of_commit(self, request: OffsetCommitRequest, version: int) -> ErrorCode:
+        if (modern := self._modern(request.group_id)) is not None:
+            return self._store().manager(modern.group_type).refusal_of_commit(modern, request, version)
+        return refusal_of_commit(self.groups.get(request.group_id), request, version)
+
+    def _on_txn_commit(self, event: Requested, update: GroupUpdate) -> ShardDecision:
+        from rafka.core.coordinator.group import txn_offset_commit as txn
+
+        body = event.body
+        assert is_txn_commit(body)
+        request, version = txn.as_offset_commit(body, event.api_version)
+        refusal = txn.refusal_in_transaction(request, self._refusal_of_commit(request, version))
+        response = commit(request, version, refusal, self.topics, self.settings, update)
+        self._committing.update(key for key, _ in update.rows)
+        reply = Reply(event.conn, event.correlation, txn.as_txn_response(response, event.api_version))
+        return ShardDecision(update.rows, [reply], ProducerIdAndEpoch(body.producer_id, body.producer_epoch))
 
     def _on_fetch(self, request: OffsetFetchRequest, version: int) -> object:
         response = fetch(request, version, self.offsets, self.topics)
@@ -236,7 +253,7 @@ class GroupShard:
         """Keep an empty classic group for the offsets of an id, exactly if no other group has that id."""
         known = self.groups.get(group_id)
         if self._modern(group_id) is None:
-            if known is None and group_id in self.offsets.of:
+            if known is None and self.offsets.partitions_of(group_id):
                 self.groups[group_id] = Group(group_id)
         elif known is not None and not known.members:
             del self.groups[group_id]
@@ -302,7 +319,7 @@ class GroupShard:
             rows = [offset_row(group.group_id, topic, index, None) for topic, index in places]
             due = [row for row in rows if row[0] not in self._committing]
             update.rows += due
-            remaining = len(self.offsets.of.get(group.group_id, {})) - len(due)
+            remaining = len(self.offsets.partitions_of(group.group_id)) - len(due)
             if not isinstance(group, Group):
                 if group.is_empty and remaining == 0 and group.group_type != "share":
                     self._store().remove(group, update)
@@ -340,8 +357,8 @@ class GroupShard:
             return update.decision()
         update.rows += [
             offset_row(group_id, topic, index, None)
-            for group_id, places in self.offsets.of.items()
-            for topic, index in places
+            for group_id in dict.fromkeys([*self.offsets.of, *self.offsets.pending.of])
+            for topic, index in self.offsets.partitions_of(group_id)
             if topic in change.deleted_topics
         ]
         return update.decision()
@@ -357,7 +374,7 @@ class GroupShard:
         self, record: ShardRecord, offset: Offset, producer: ProducerIdAndEpoch | None, now: Now
     ) -> None:
         """Fold one record. Malformed records and those of unknown types are skipped."""
-        del offset, producer
+        del offset
         key, value = record
         if key[:2] in TYPE_BY_RECORD:
             if (group_id := self._store().apply(record)) is not None:
@@ -380,15 +397,19 @@ class GroupShard:
         committed = None if value is None else offset_value(value)
         if committed is None and value is not None:
             return
-        self.offsets.fold(named.group, (named.topic, named.partition), committed)
+        if producer is not None and committed is not None:
+            self.offsets.pending.add(
+                producer.producer_id, named.group, (named.topic, named.partition), committed
+            )
+        else:
+            self.offsets.fold(named.group, (named.topic, named.partition), committed)
         if committed is not None and named.group not in self.groups:
             self._adopt_offsets(named.group)
 
     def apply_marker(self, marker: TransactionMarker, now: Now) -> None:
-        """Ignore a marker: `apply` takes transactional offset commits at once.
-
-        Only a log written by Apache Kafka has them, and it is not loaded if any transaction in it was aborted.
-        """
+        """Commit or drop the offsets of a transaction."""
+        del now
+        self.offsets.end_transaction(marker)
 
     def _fold_group(self, group_id: str, stored: GroupMetadataValue, now: Now) -> None:
         known = self.groups.get(group_id)

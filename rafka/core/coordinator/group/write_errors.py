@@ -10,6 +10,7 @@ from rafka.core.api.leave_group_response import LeaveGroupResponse
 from rafka.core.api.offset_commit_response import OffsetCommitResponse
 from rafka.core.api.offset_delete_response import OffsetDeleteResponse
 from rafka.core.api.sync_group_response import SyncGroupResponse
+from rafka.core.coordinator.group.fan_out import is_txn_commit
 from rafka.core.coordinator.group.modern import fan_out as modern
 from rafka.core.coordinator.group.modern.types import is_modern
 from rafka.core.coordinator.group.rebalance import sync_refused
@@ -25,7 +26,7 @@ def refused(body: object, code: ErrorCode) -> object:
             return JoinGroupResponse(error_code=code, member_id=body.member_id, protocol_name=name)
         case SyncGroupResponse():
             return sync_refused(code)
-        case OffsetCommitResponse() | OffsetDeleteResponse():
+        case _ if isinstance(body, OffsetCommitResponse | OffsetDeleteResponse) or is_txn_commit(body):
             for topic in body.topics:
                 for partition in topic.partitions:
                     partition.error_code = code

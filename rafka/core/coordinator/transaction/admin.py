@@ -78,5 +78,13 @@ def merge_listings(
         for one in part.transaction_states
         if (not names or one.transaction_state in names) and (not producers or one.producer_id in producers)
     ]
+    if request.transactional_id_pattern:
+        from rafka.core.regex.pattern import Pattern, PatternError
+
+        try:
+            pattern = Pattern(request.transactional_id_pattern)
+        except PatternError:
+            return listed.ListTransactionsResponse(error_code=ErrorCode.INVALID_REGULAR_EXPRESSION)
+        found = [one for one in found if pattern.fullmatch(one.transactional_id)]
     unknown = [name for name in names if name not in _NAMES]
     return listed.ListTransactionsResponse(unknown_state_filters=unknown, transaction_states=found)

@@ -26,8 +26,9 @@ import attrs
 from rafka.core.effects import Read, Unlink, Write
 from rafka.core.errors import CorruptRecord, RafkaError, StorageError
 from rafka.core.events import Loaded
-from rafka.core.log.compaction.record_filter import OffsetMap, compact
+from rafka.core.log.compaction.record_filter import OffsetMap, compact, discard
 from rafka.core.log.compaction.swap import CLEANED, CleaningAborted, has_segments, swap
+from rafka.core.log.compaction.transaction_filter import TransactionFilter
 from rafka.core.log.directory import ensure
 from rafka.core.log.formats.chain import REWRITTEN, TIMES_VALIDATED
 from rafka.core.log.formats.checkpoint import CLEANED_UP_TO, log_start_text, replace
@@ -148,6 +149,7 @@ class _Cleaner:
     _before: int = 0
     _after: int = 0
     _budget: CpuBudget = attrs.field(factory=CpuBudget)
+    _transactions: TransactionFilter = attrs.field(init=False)
 
     @property
     def log(self) -> Log:
@@ -156,6 +158,7 @@ class _Cleaner:
     def run(self) -> Script[Cleaned]:
         log = self.log
         self._generation = log.generation
+        self._transactions = TransactionFilter(log, self.found.end_offset)
         yield from self._index()
         end = self.offsets.end_offset
         sources = [segment for segment in log.closed_segments() if segment.base_offset < end]
@@ -197,7 +200,9 @@ class _Cleaner:
                 if header.last_offset >= limit:
                     return False
                 steps = self.offsets.add(batch, header, self.codecs)
-                if header.last_offset >= start and not (yield from self._paced(steps, (segment,))):
+                if self._transactions.is_aborted(header):
+                    self.offsets.end_offset = max(start, header.last_offset + 1)
+                elif header.last_offset >= start and not (yield from self._paced(steps, (segment,))):
                     return False
                 position += header.size_bytes
         return True
@@ -218,6 +223,10 @@ class _Cleaner:
             if is_changed:
                 yield from swap(self.log, group, new, self.check)
                 self._generation = self.log.generation
+                if self.log.transactions is not None:
+                    self.log.producers.is_changed = (
+                        True  # the snapshot describes the indexes of aborted transactions
+                    )
                 yield from recovery_point.save_now(
                     self.log, new, self.log.end_of(new), is_end=True, is_newest=False
                 )
@@ -233,6 +242,7 @@ class _Cleaner:
     def _copy(self, group: Sequence[Segment], end: int, new: Segment) -> Script[bool]:
         """Write the retained records, and return whether the copy differs from a single unchanged segment."""
         is_changed = len(group) > 1
+        dropped_markers = set()
         for segment in group:
             position = 0
             while position < segment.size_bytes:
@@ -247,16 +257,28 @@ class _Cleaner:
                     if left is not None:
                         kept.append(left)
                         self._account(new, left, header if left is batch else Header(left))
+                    elif header.is_control:
+                        dropped_markers.add(header.base_offset)
                 if kept:
                     ensure((yield Write(new.file, at, kept)))
                     self.check(group)
         assert new.size_bytes > 0, "the last batch stays"
+        if self.log.transactions is not None and is_changed:
+            # Before the swap: with an entry but no marker, consumers would skip the producer's later transactions.
+            self.log.transactions.aborted.remove(dropped_markers, new.base_offset, end)
         return is_changed
 
     def _compacted(self, batch: memoryview, header: Header, *, is_last: bool) -> CpuSteps[Buffer | None]:
         keep = is_last or self.log.producers.needs(header, self.log.durable_offset)
         retention_ms = self.log.config.delete_retention_ms
-        return compact(batch, header, self.offsets, self.codecs, self.wall_ms, retention_ms, is_needed=keep)
+        is_cleanable = header.is_transactional and header.last_offset < self.offsets.end_offset
+        if is_cleanable and self._transactions.is_obsolete(header):
+            return discard(batch, header, self.codecs, self.wall_ms, retention_ms, is_needed=keep)
+        return (
+            yield from compact(
+                batch, header, self.offsets, self.codecs, self.wall_ms, retention_ms, is_needed=keep
+            )
+        )
 
     def _account(self, new: Segment, batch: Buffer, header: Header) -> None:
         new.add_stored(header, batch, self.log.config.index_interval_bytes)

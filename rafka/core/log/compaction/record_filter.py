@@ -132,6 +132,29 @@ def compact(
     return _sealed(header, attributes, base, newest, count, body)
 
 
+def discard(
+    batch: memoryview,
+    header: Header,
+    codecs: Codecs,
+    now: WallMs,
+    delete_retention_ms: int,
+    *,
+    is_needed: bool,
+) -> Buffer | None:
+    """Return the remainder of an aborted batch, or of a marker whose transaction has no batch left."""
+    if not header.is_control or not header.count:
+        return _emptied(header) if is_needed else None
+    if header.attributes & DELETE_HORIZON:
+        return batch if is_needed or now < header.base_timestamp else None
+    horizon = min(now + delete_retention_ms, INT64_MAX)
+    stream = RecordStream(batch, header, codecs)
+    body = b"".join(
+        _retimed(data, one, header.base_timestamp - horizon) for data, records, _ in stream for one in records
+    )
+    attributes = header.attributes & ~CODEC_MASK | DELETE_HORIZON
+    return _sealed(header, attributes, horizon, header.max_timestamp, header.count, body)
+
+
 def _kept(
     records: list[RecordLayout], header: Header, offsets: OffsetMap, *, is_over: bool
 ) -> list[RecordLayout]:

@@ -17,14 +17,20 @@ a producer that retries several batches after a restart would be refused.
     count     int32, then for each producer with former batches:
         producer_id              int64
         batches                  int32, then oldest first: first_sequence int32, last_sequence int32, offset int64
+    only in a log with transactions (`log/transactions.py`):
+        settled_offset           int64
+        count                    int32, then marker offset, producer id and first offset, each int64
+        count                    int32, then a `.txnindex` file's base offset, size and CRC-32C, each int64
 
 Source: Kafka's `ProducerStateManager`.
 """
 
 from struct import Struct, error
+from typing import Any
 
 from rafka.core.log.producers import SEQUENCES, BatchMetadata, ProducerStateEntry
 from rafka.core.record.crc32c import crc32c
+from rafka.core.shape import value
 
 SNAPSHOT = ".snapshot"
 VERSION = 1
@@ -34,10 +40,27 @@ _count = Struct(">i")
 _entry = Struct(">qhiqiqiq")
 _former = Struct(">qi")
 _batch = Struct(">iiq")
+_row = Struct(">qqq")
 
 
-def snapshot_of(states: dict[int, ProducerStateEntry]) -> bytes:
+@value
+class TransactionSnapshot:
+    """The fields of `LogTransactions`, with base offset, size and CRC of each index in place of its entries."""
+
+    open: dict[int, int]
+    coordinator_epochs: dict[int, int]
+    settled_offset: int
+    ended: list[tuple[int, int, int]]
+    indexes: list[tuple[int, int, int]]
+
+
+def snapshot_of(
+    states: dict[int, ProducerStateEntry], transactions: TransactionSnapshot | None = None
+) -> bytes:
     """Write a snapshot."""
+    epochs, starts = (
+        ({}, {}) if transactions is None else (transactions.coordinator_epochs, transactions.open)
+    )
     parts = [_count.pack(len(states))]
     former = [_count.pack(sum(len(batches) > 1 for _, batches, _ in states.values()))]
     for producer, (epoch, batches, wall_ms) in states.items():
@@ -46,10 +69,15 @@ def snapshot_of(states: dict[int, ProducerStateEntry]) -> bytes:
             first, last_sequence, offset = batches[-1]
             delta = (last_sequence - first) % SEQUENCES
             last_offset = offset + delta
-        parts.append(_entry.pack(producer, epoch, last_sequence, last_offset, delta, wall_ms, -1, -1))
+        transaction = epochs.get(producer, -1), starts.get(producer, -1)
+        parts.append(_entry.pack(producer, epoch, last_sequence, last_offset, delta, wall_ms, *transaction))
         if len(batches) > 1:
             former.append(_former.pack(producer, len(batches) - 1))
             former += [_batch.pack(*batch) for batch in batches[:-1]]
+    if transactions is not None:
+        former.append(transactions.settled_offset.to_bytes(8))
+        for rows in (transactions.ended, transactions.indexes):
+            former += [_count.pack(len(rows)), *(_row.pack(*row) for row in rows)]
     content = b"".join(parts + former)
     return _head.pack(VERSION, crc32c(content)) + content
 
@@ -72,6 +100,35 @@ def states_in(data: bytes) -> dict[int, ProducerStateEntry] | None:
     except (error, KeyError):
         return None
     return states
+
+
+def transactions_in(data: bytes) -> TransactionSnapshot | None:
+    """Parse the transactions in a snapshot that a link names; None if the log had none."""
+    content = memoryview(data)[_head.size :]
+    entries, at = _rows(_entry, content, 0)
+    (count,) = _count.unpack_from(content, at)
+    at += _count.size
+    for _ in range(count):
+        at += _former.size + _former.unpack_from(content, at)[1] * _batch.size
+    if at == len(content):
+        return None
+    ended, indexes_at = _rows(_row, content, at + 8)
+    return TransactionSnapshot(
+        open={
+            producer: first for first, producer in sorted((one[7], one[0]) for one in entries) if first >= 0
+        },
+        coordinator_epochs={one[0]: one[6] for one in entries if one[6] >= 0},
+        settled_offset=int.from_bytes(content[at : at + 8]),
+        ended=ended,
+        indexes=_rows(_row, content, indexes_at)[0],
+    )
+
+
+def _rows(layout: Struct, content: memoryview, at: int) -> tuple[list[Any], int]:
+    """Read a count and that many rows; return the rows and their end."""
+    start = at + _count.size
+    end = start + _count.unpack_from(content, at)[0] * layout.size
+    return list(layout.iter_unpack(content[start:end])), end
 
 
 def _producers(content: memoryview) -> tuple[dict[int, ProducerStateEntry], int]:

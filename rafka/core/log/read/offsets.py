@@ -4,7 +4,10 @@ The newest batches are found in memory. Older ones are found through the segment
 header. Slices must be sent in the turn in which they were cut.
 """
 
+from bisect import bisect_left
+
 from rafka.core.errors import ErrorCode
+from rafka.core.log.formats.txn_index import AbortedRange
 from rafka.core.log.read import index_loader, search
 from rafka.core.log.segment import BatchLocation
 from rafka.core.log.state import LogState
@@ -82,6 +85,18 @@ def reaches(log: LogState, piece: FileSlice, end_offset: int) -> bool:
     return piece.file == log.segment_before(end_offset).file and piece.position + piece.length == at
 
 
+def aborted_in(log: LogState, offset: int, piece: FileSlice, end_offset: int) -> list[AbortedRange]:
+    """Return the aborted transactions with records in a result of `slices` for `offset`, and perhaps a few more."""
+    if log.transactions is None or not log.transactions.aborted.data:
+        return []
+    segment = log.segment_of(offset)
+    index = bisect_left(segment.positions, piece.position + piece.length)
+    end = (
+        segment.base_offset + segment.offsets[index] if index < len(segment.offsets) else log.end_of(segment)
+    )
+    return log.transactions.aborted.overlapping(offset, min(end, end_offset))
+
+
 def _end_position(log: LogState, location: BatchLocation, end_offset: int) -> int:
     """Return where `end_offset` lies in location's file, or the file's end if that comes first."""
     segment = log.segment_of(location.base_offset)
@@ -90,6 +105,8 @@ def _end_position(log: LogState, location: BatchLocation, end_offset: int) -> in
     if end_offset == log.written_offset:
         return log.written_position
     position = log.tail.position_of(end_offset)
+    if position is None and log.transactions is not None:
+        position = segment.near(end_offset)  # a long transaction holds the last stable offset below the tail
     return (
         position
         if position is not None and position > location.position

@@ -47,10 +47,17 @@ from rafka.core.log.formats.checkpoint import (
     epochs_in,
     log_start_in,
 )
-from rafka.core.log.formats.producer_snapshot import SNAPSHOT, crc_of, states_in
+from rafka.core.log.formats.producer_snapshot import (
+    SNAPSHOT,
+    TransactionSnapshot,
+    crc_of,
+    states_in,
+    transactions_in,
+)
+from rafka.core.log.formats.txn_index import TXN_INDEX
 from rafka.core.log.producers import ProducerStateEntry
 from rafka.core.log.read import index_loader
-from rafka.core.log.recovery import recovery_point
+from rafka.core.log.recovery import recovery_point, transaction_files
 from rafka.core.log.recovery.segment_scan import make_durable, scan
 from rafka.core.log.segment import DERIVED_SUFFIXES, SUFFIX, Segment, base_offset_of, file_name
 from rafka.core.log.state import LogState
@@ -58,9 +65,8 @@ from rafka.core.record.batch import Header
 from rafka.core.script import Script
 from rafka.core.types import File, Uuid
 
-ABORTED = ".txnindex"
-"""Kafka writes this file for a segment with an aborted transaction."""
-WITH_ABORTED = "transactions in it were aborted, and this version would show them: leave it to Apache Kafka"
+ENDED_MAX = 1_000
+"""The transactions whose markers a scan takes for uncommitted. It does not know the high watermark."""
 NEWEST_LINKS = 16
 """The number of links read at first; a crash damages only the last few."""
 
@@ -101,12 +107,15 @@ def recover(log: LogState, known: Container[Uuid | None] | None = None) -> Scrip
 class _LogLoader:
     """One recovery in progress."""
 
-    __slots__ = ("_known_offset", "_modified_ms", "_proof", "log")
+    __slots__ = ("_known_offset", "_linked_offset", "_modified_ms", "_proof", "_transactions", "log")
 
     def __init__(self, log: LogState) -> None:
         self.log = log
         self._known_offset = 0
         """The offset from which batches are applied to the producer state of the snapshot."""
+        self._linked_offset = 0
+        """The same for transactions, which only the snapshot that a link names has."""
+        self._transactions: TransactionSnapshot | None = None
         self._proof: _StoredSegment | None = None
         """The segment whose link identified the topic, kept to save a second read."""
         self._modified_ms: dict[str, int] = {}
@@ -120,9 +129,6 @@ class _LogLoader:
         if not (yield from self._is_ours(entries)):
             yield from self._free_name(entries, known)
             return
-        log.has_aborted = any(entry.name.endswith(ABORTED) and entry.size for entry in entries)
-        if log.has_aborted:
-            log.out.note("error", "log not served", log=log.directory, reason=WITH_ABORTED)
         yield from file_deletion.remove(
             log, [entry.name for entry in entries if entry.name.endswith(TEMPORARY)]
         )
@@ -192,7 +198,7 @@ class _LogLoader:
         gone = {base for base, following in pairwise(bases) if following <= (start or 0)}
         yield from file_deletion.remove(self.log, _names(gone))
         bases = [base for base in bases if base not in gone]
-        for suffix in DERIVED_SUFFIXES:
+        for suffix in (*DERIVED_SUFFIXES, TXN_INDEX):
             besides = ((name, base_offset_of(name, suffix)) for name in sizes if name.endswith(suffix))
             lone = [name for name, base in besides if base is not None and base not in bases]
             yield from file_deletion.remove(self.log, lone)
@@ -277,6 +283,8 @@ class _LogLoader:
             yield from file_deletion.remove(
                 log, [file_name(found.base_offset, suffix) for suffix in DERIVED_SUFFIXES]
             )
+        if not found.links and (index := file_name(found.base_offset, TXN_INDEX)) in self._modified_ms:
+            yield from file_deletion.remove(log, [index])
         if segment.size_bytes < found.size_bytes or not found.links:
             yield from self._scan(segment, found.size_bytes, is_last=following is None)
         if found.link is not None and not found.links:
@@ -330,6 +338,12 @@ class _LogLoader:
             # Producer expiration counts from the append, and record timestamps may be far older than that.
             log.producers.update(header, header.base_offset, max(header.max_timestamp, segment.modified_ms))
             log.producers.mark_written(header.last_offset + 1)
+        if header.is_transactional and header.base_offset >= self._linked_offset:
+            transactions = log.track_transactions()
+            transactions.update(batch, header, header.base_offset)
+            log.producers.is_changed = True
+            if len(transactions.ended) > ENDED_MAX:
+                transactions.settle(transactions.ended[1][0])
         log.log_end_offset = header.last_offset + 1
 
     # ---- producer state and leader epochs ------------------------------------------------------------
@@ -347,12 +361,15 @@ class _LogLoader:
         if link is None:
             yield from self._start_without_link(found, sizes, start)
             return
-        self._known_offset = link.end_offset
+        self._known_offset = self._linked_offset = link.end_offset
         if link.snapshot_offset != NO_PRODUCERS:
             states = yield from self._snapshot_of(link.snapshot_offset, sizes, link.snapshot_crc)
             if states is None:
                 raise _Untrusted(f"{log.file(link.snapshot_offset, SNAPSHOT)} is not what it was")
             log.producers.load(states)
+        bases = [one.base_offset for one in found]
+        if not (yield from transaction_files.restore(log, self._transactions, bases, sizes)):
+            raise _Untrusted(f"an index of aborted transactions in {log.directory} is not what it was")
         log.points.snapshot = (link.snapshot_offset, link.snapshot_crc)
         yield from self._read_epochs(link, sizes, max(start, found[0].base_offset))
 
@@ -361,7 +378,8 @@ class _LogLoader:
     ) -> Script[None]:
         """Load the producer state before the first batch, as far as a snapshot has it."""
         log = self.log
-        self._known_offset = 0
+        self._known_offset = self._linked_offset = 0
+        log.transactions = None
         log.points.snapshot = (NO_PRODUCERS, 0)
         log.epochs.truncate(0)
         first = found[0].base_offset if found else start
@@ -385,6 +403,8 @@ class _LogLoader:
             return None
         data = yield from content(self.log.file(offset, SNAPSHOT), sizes[name])
         states = states_in(data)
+        if states is not None and crc == crc_of(data):
+            self._transactions = transactions_in(data)
         return states if states is not None and crc in (None, crc_of(data)) else None
 
     def _read_epochs(self, link: ChainLink, sizes: dict[str, int], start: int) -> Script[None]:

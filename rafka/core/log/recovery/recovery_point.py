@@ -23,7 +23,7 @@ from rafka.core.log.formats.index import (
     time_entries,
 )
 from rafka.core.log.formats.producer_snapshot import SNAPSHOT, crc_of, snapshot_of
-from rafka.core.log.producers import ProducerStateEntry
+from rafka.core.log.recovery import transaction_files
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState, RecoveryPoint
 from rafka.core.record.crc32c import crc32c_from
@@ -72,6 +72,7 @@ def take(
         producers,
         is_end,
         is_newest,
+        None if producers is None else transaction_files.take_snapshot(log),
     )
 
 
@@ -154,9 +155,11 @@ def _save(log: LogState, point: RecoveryPoint, *, durably: bool) -> Script[None]
     if point.producers is not None:
         # At the start of the log or a segment it may replace a durable snapshot, the only record of deleted batches.
         begins = point.end_offset == log.log_start_offset or log.has_segment_at(point.end_offset)
-        yield from _save_producers(log, point.end_offset, point.producers, durably=point.is_end or begins)
+        snapshot = snapshot_of(point.producers, point.transactions)
+        yield from _save_producers(log, point.end_offset, snapshot, durably=point.is_end or begins)
     if log.points.saved_epochs != log.epochs.entries and (durably or needs_epoch_file(log)):
         yield from _save_epochs(log, durably=durably)
+    yield from transaction_files.save_index(log, point)
     link = yield from _save_indexes(log, point)
     at = segment.links_saved
     content = b"".join(encode(one, log.seed, segment.base_offset) for one in _links(point, link))
@@ -174,11 +177,9 @@ def _save(log: LogState, point: RecoveryPoint, *, durably: bool) -> Script[None]
         ensure((yield Unlink(log.file(former, SNAPSHOT))))
 
 
-def _save_producers(
-    log: LogState, offset: int, states: dict[int, ProducerStateEntry], *, durably: bool
-) -> Script[None]:
+def _save_producers(log: LogState, offset: int, content: bytes, *, durably: bool) -> Script[None]:
     """Write a producer snapshot. durably: recovery depends on it once the segments below `offset` are deleted."""
-    file, content = log.file(offset, SNAPSHOT), snapshot_of(states)
+    file = log.file(offset, SNAPSHOT)
     if durably:
         yield from replace(file, content, log.attempt())
     else:

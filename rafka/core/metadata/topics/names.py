@@ -15,13 +15,14 @@ TRANSACTION_STATE: Final = "__transaction_state"
 SHARE_GROUP_STATE: Final = "__share_group_state"
 OTHER_INTERNAL: Final = (TRANSACTION_STATE, SHARE_GROUP_STATE)
 """The internal topics of the coordinators that depend on a feature. Not every broker can host them."""
+INTERNAL_TOPICS: Final = frozenset((CONSUMER_OFFSETS, *OTHER_INTERNAL))
 LENGTH_MAX: Final = 249
 _LEGAL: Final = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-")
 
 
 def is_internal(name: str) -> bool:
     """Whether clients are told that the topic is internal."""
-    return name == CONSUMER_OFFSETS or name in OTHER_INTERNAL
+    return name in INTERNAL_TOPICS
 
 
 def wrong_with(name: str) -> str | None:

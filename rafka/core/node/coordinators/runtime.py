@@ -12,6 +12,8 @@ shares their outcome.
 On a replicated partition, replies wait at most `Coordinator.write_timeout_ms`. The client is then told to look up its
 coordinator, since this broker may be cut off and replaced. The records stay, and are applied if they commit later.
 
+A decision's calls to brokers leave with its replies, and each result is one more decision of the same shard.
+
 `coordinator/shard.py` has the interfaces. Source: Kafka's `CoordinatorRuntime`, which applies records before they are
 committed and rolls them back on failure.
 """
@@ -125,7 +127,7 @@ class CoordinatorRuntime(Generic[S]):
     def preload(self, partition: Partition, pool: ScriptPool, now: Now) -> None:
         """Load an unreplicated partition during start-up."""
         log = partition.log
-        if log.has_aborted or log.is_offline:
+        if log.is_offline:
             return
         if log.log_end_offset == log.log_start_offset:
             self.serve_empty(partition, now)
@@ -212,7 +214,7 @@ class CoordinatorRuntime(Generic[S]):
         """Pass a request to the shards that own its keys."""
         topic = self.image.topic(self.coordinator.topic)
         if topic is None or not topic.partitions:
-            self._refuse(event, ErrorCode.COORDINATOR_NOT_AVAILABLE)
+            self.refuse(event, ErrorCode.COORDINATOR_NOT_AVAILABLE)
             return
         parts = self.coordinator.split(event, len(topic.partitions))
         bodies = parts if isinstance(parts, list) else list(parts.items())
@@ -266,7 +268,7 @@ class CoordinatorRuntime(Generic[S]):
         if shard is None:
             is_loading = index in self._loading
             code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if is_loading else ErrorCode.NOT_COORDINATOR
-            self._refuse(event, code)
+            self.refuse(event, code)
             return
         partition = self._partition(index)
         if partition is not None and partition.acks and self.coordinator.needs_stable_read(event.body):
@@ -282,9 +284,10 @@ class CoordinatorRuntime(Generic[S]):
         if is_serving and code is not ErrorCode.NOT_LEADER_OR_FOLLOWER:
             self._execute(index, shard, shard.handle(read.event, read.client, now), now)
         else:
-            self._refuse(read.event, ErrorCode.NOT_COORDINATOR)
+            self.refuse(read.event, ErrorCode.NOT_COORDINATOR)
 
-    def _refuse(self, event: Requested, code: ErrorCode) -> None:
+    def refuse(self, event: Requested, code: ErrorCode) -> None:
+        """Answer a request with an error, without a shard."""
         body = self.coordinator.unavailable_response(event, code)
         self._replies.send([Reply(event.conn, event.correlation, body)])
 

@@ -22,7 +22,6 @@ from rafka.core.log.log import Log
 from rafka.core.machine import Address, CommitWaiter, Outbox, bind
 from rafka.core.metadata.image import Image, PartitionImage, TopicImage
 from rafka.core.metadata.nodes.directories import LOST
-from rafka.core.metadata.topics.names import OTHER_INTERNAL
 from rafka.core.node import channels
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.replicas.alter_partition import AlterPartitionManager
@@ -237,9 +236,6 @@ class ReplicaManager:
             return self._renew(partition, now, is_copied=is_copied)
         was_leader = partition.following is None
         epoch = max(image.leader_epoch, partition.leader_epoch)
-        if partition.log.has_aborted or partition.topic in OTHER_INTERNAL:
-            partition.become_follower(NO_NODE, epoch)  # keep the log for a broker that can serve it
-            return []
         if image.replicas == (me,):
             self._assign_fetcher(partition)
             self._led.pop(partition, None)

@@ -9,6 +9,7 @@ in total. The first partition with data returns at least one whole batch, so tha
 
 A follower's fetch (replica_id >= 0) reports its log end offset. That counts once, at the first attempt, and only if the
 follower's log is a prefix of this one. Followers read up to the written offset, consumers up to the high watermark.
+With read_committed they read up to the last stable offset, and are told which transactions to skip.
 From version 11 a consumer may read from a follower, up to that replica's high watermark; the leader recommends one
 (`replica_selector.py`). A broker that does not lead the partition names the leader (KIP-951). A throttled follower
 outside the ISR gets no records while its quota is spent (`replication/throttle.py`).
@@ -31,6 +32,7 @@ import attrs
 
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest
 from rafka.core.api.fetch_response import (
+    AbortedTransaction,
     EpochEndOffset,
     FetchableTopicResponse,
     FetchResponse,
@@ -285,7 +287,7 @@ class FetchHandler:
         taken: _ReadResult,
         end: int = -1,
     ) -> PartitionData:
-        """Return the records below `end`; -1 stands for the high watermark."""
+        """Return the records below `end`; -1 stands for the end at the isolation level."""
         log = partition.log
         refusal = _refusal(partition, wanted)
         if refusal is None and partition.following is not None and not _may_read(fetch, partition):
@@ -302,7 +304,7 @@ class FetchHandler:
             if diverging_epoch is not None:
                 return _diverged(data, diverging_epoch)
         if end < 0:
-            end = data.high_watermark
+            end = data.high_watermark if data.aborted_transactions is None else data.last_stable_offset
             if self.nearest is not None:
                 rack = fetch.request.rack_id
                 data.preferred_read_replica = self.nearest.replica(partition, rack, wanted.fetch_offset)
@@ -321,6 +323,8 @@ class FetchHandler:
             if is_first or bytes_max >= place.size_bytes:
                 pieces = log.slices(place, max(bytes_max, 0), end, at_least_one=is_first)
                 data.records = pieces or b""
+                if log.transactions is not None and pieces and data.aborted_transactions is not None:
+                    data.aborted_transactions = _aborted(log, wanted.fetch_offset, pieces[0], end)
                 if pieces and pieces[0].length < bytes_max and not log.reaches(pieces[0], end):
                     taken.is_urgent = True  # the remaining records need another fetch
             else:
@@ -533,6 +537,13 @@ def _answer_for(partition: Partition, wanted: FetchPartition) -> PartitionData:
     data.preferred_read_replica = -1
     data.records = b""
     return data
+
+
+def _aborted(log: Log, offset: int, piece: FileSlice, end: int) -> list[AbortedTransaction]:
+    found = log.aborted_in(offset, piece, end)
+    return [
+        AbortedTransaction(producer_id=producer_id, first_offset=first) for producer_id, first, _ in found
+    ]
 
 
 def _diverged(data: PartitionData, diverging_epoch: tuple[int, int] | ErrorCode) -> PartitionData:

@@ -12,7 +12,7 @@ from rafka.core.api.offset_commit_response import OffsetCommitResponse
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest
 from rafka.core.api.sync_group_response import SyncGroupResponse
 from rafka.core.config.settings import Settings
-from rafka.core.coordinator.group.fan_out import cut, groups_of, merged, unavailable
+from rafka.core.coordinator.group.fan_out import cut, groups_of, is_txn_commit, merged, unavailable
 from rafka.core.coordinator.group.modern.types import is_modern
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
 from rafka.core.coordinator.group.settings import GroupSettings
@@ -73,7 +73,7 @@ class GroupCoordinatorService:
         It could name a generation whose id is reused after a crash, or call a member unknown that a newer
         coordinator still has.
         """
-        return isinstance(response, MEMBERSHIP_RESPONSES) or is_modern(response)
+        return isinstance(response, MEMBERSHIP_RESPONSES) or is_modern(response) or is_txn_commit(response)
 
     def unavailable_response(self, event: Requested, code: ErrorCode) -> object:
         """Return the error response to a request that reached no shard."""

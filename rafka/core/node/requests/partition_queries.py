@@ -185,7 +185,7 @@ class PartitionQueries:
                 elif wanted.timestamp >= 0 or wanted.timestamp == MAX_TIMESTAMP:
                     self._look_up(partial, partition, wanted.timestamp, result)
                 else:
-                    _special(partition, wanted.timestamp, request.replica_id, result)
+                    _special(partition, wanted.timestamp, request, result)
             response.topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=results))
         self._answer(partial)
 
@@ -194,7 +194,7 @@ class PartitionQueries:
         result = query.result
         if isinstance(found, ErrorCode):
             result.error_code = query.partition.read_refusal(found)
-        elif isinstance(found, tuple) and found[1] < query.partition.high_watermark:
+        elif isinstance(found, tuple) and found[1] < _readable_end(query.partition, query.partial.event.body):
             result.timestamp, result.offset, result.leader_epoch = found
         elif isinstance(found, tuple):
             result.error_code = _not_yet(query.partition, query.partial.event.api_version) or ErrorCode.NONE
@@ -449,11 +449,18 @@ def _no_end(partition: Partition) -> ErrorCode | None:
     return ErrorCode.KAFKA_STORAGE_ERROR if partition.log.is_offline else None
 
 
+def _readable_end(partition: Partition, request: object) -> int:
+    assert isinstance(request, ListOffsetsRequest)
+    return partition.last_stable_offset if request.isolation_level == 1 else partition.high_watermark
+
+
 def _special(
-    partition: Partition, timestamp: int, replica_id: int, result: ListOffsetsPartitionResponse
+    partition: Partition, timestamp: int, request: ListOffsetsRequest, result: ListOffsetsPartitionResponse
 ) -> None:
     if timestamp == LATEST:
-        result.offset = partition.high_watermark if replica_id < 0 else partition.log.log_end_offset
+        result.offset = (
+            _readable_end(partition, request) if request.replica_id < 0 else partition.log.log_end_offset
+        )
         result.leader_epoch = partition.leader_epoch
     elif timestamp in (EARLIEST, EARLIEST_LOCAL):
         result.offset = partition.log.log_start_offset
@@ -486,13 +493,15 @@ def _epoch_end(
 def _producers(partition: Partition | None, index: int, missing: ErrorCode) -> PartitionResponse:
     if partition is None:
         return PartitionResponse(partition_index=index, error_code=missing)
+    known = partition.log.transactions
     active = [
         ProducerState(
             producer_id=producer_id,
             producer_epoch=epoch,
             last_sequence=last_sequence,
             last_timestamp=wall_ms,
-            coordinator_epoch=-1,  # no transaction coordinator has written here
+            coordinator_epoch=-1 if known is None else known.coordinator_epochs.get(producer_id, -1),
+            current_txn_start_offset=-1 if known is None else known.open.get(producer_id, -1),
         )
         for producer_id, epoch, last_sequence, wall_ms in partition.log.producers.active()
     ]

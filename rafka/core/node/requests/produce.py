@@ -9,7 +9,7 @@ The request's timeout limits only the wait for other replicas, as in Kafka. A ba
 going to be stored, and a timeout would make the client send it twice.
 
 An idempotent producer's repeat of a batch that is already there is answered like the first time, once that batch is
-committed. Transactions are not served; a transactional batch is refused.
+committed. A request with a transactional id first passes `node/transactions/writes.py`.
 
 A `PlainProduce` takes a fast path with the same result (`try_plain`): one combined comparison, and the general path if
 that fails. Plain produces with the same turn, partition and timeout wait together as a `Cohort`. Sources: KIP-98;
@@ -17,6 +17,7 @@ Kafka's `ReplicaManager.appendRecords` and `LogValidator`.
 """
 
 from collections import Counter
+from collections.abc import Callable
 
 import attrs
 
@@ -31,17 +32,17 @@ from rafka.core.api.produce_response import (
 )
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, INT64_MAX, SEGMENT_BYTES_MIN
-from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC
 from rafka.core.effects import Close, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.log.producers import Duplicate
 from rafka.core.machine import Outbox
+from rafka.core.metadata.topics.names import INTERNAL_TOPICS
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
 from rafka.core.node.validation.backlog import Backlog
-from rafka.core.node.validation.validator import IDS_FROM, NO_TRANSACTIONS, Validated, Validator
+from rafka.core.node.validation.validator import IDS_FROM, Validated, Validator
 from rafka.core.plain_produce import PLAIN_FROM, PRODUCE, Acknowledge, PlainProduce
 from rafka.core.record.batch import (
     CRC_STARTS,
@@ -160,6 +161,8 @@ class ProduceHandler:
     """The cohorts that may still grow in this turn."""
     _is_sent_on: bool = False
     """Whether any request has been refused because another broker leads."""
+    serve_transactional: Callable[[Requested, list[Validated], Now], None] = attrs.field(init=False)
+    """Verifies the transaction of a request, and then calls `serve`."""
     backlog: Backlog = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -173,7 +176,7 @@ class ProduceHandler:
         partition = None if found is None else found.get(head.index)
         return (
             partition is not None
-            and partition.topic != OFFSETS_TOPIC
+            and partition.topic not in INTERNAL_TOPICS
             and one.conn not in self.backlog.queues
             and partition.append_refusal(acks=head.acks, now=now) is None
             and self._take(partition, one, now)
@@ -215,6 +218,8 @@ class ProduceHandler:
         if producer >= 0:
             header = Header(view)
             if sequence < 0 or log.producers.check(header) is not None:
+                return False
+            if log.transactions is not None and producer in log.transactions.open:
                 return False
         if (
             config.record_validation == "auto"
@@ -266,14 +271,21 @@ class ProduceHandler:
         """Validate a request and append its batches: at once, or in `resume` if validation takes long."""
         validated = self.backlog.submit(event, now)
         if validated is not None:
-            self._serve(event, validated, now)
+            self._admit(event, validated, now)
 
     def resume(self, now: Now) -> None:
         """Continue with the requests whose validation began in an earlier turn."""
         for event, validated in self.backlog.resume(now):
-            self._serve(event, validated, now)
+            self._admit(event, validated, now)
 
-    def _serve(self, event: Requested, validated: list[Validated], now: Now) -> None:
+    def _admit(self, event: Requested, validated: list[Validated], now: Now) -> None:
+        assert isinstance(event.body, ProduceRequest)
+        if event.body.transactional_id is None:
+            self.serve(event, validated, now)
+        else:
+            self.serve_transactional(event, validated, now)
+
+    def serve(self, event: Requested, validated: list[Validated], now: Now) -> None:
         """Append the batches of a request, and answer it unless it must wait."""
         batches = iter(validated)
         request = event.body
@@ -281,7 +293,7 @@ class ProduceHandler:
         response = ProduceResponse()
         parked = DelayedProduce(event.conn, event.correlation, response, request.acks)
         parked.is_hinted = event.api_version >= HINTS_FROM
-        refusal = _refusal(request)
+        refusal = None if -1 <= request.acks <= 1 else _ACKS
         by_id = event.api_version >= IDS_FROM
         for topic in request.topic_data:
             found = self.partitions.by_id(topic.topic_id) if by_id else self.partitions.by_name(topic.name)
@@ -501,18 +513,11 @@ def requested(one: PlainProduce) -> Requested:
     return Requested(one.conn, one.correlation, PRODUCE, head.api_version, head.client_id, body)
 
 
-def _refusal(request: ProduceRequest) -> BatchRejection | None:
-    """Return the error that applies to all partitions of a request, if any."""
-    if not -1 <= request.acks <= 1:
-        return _ACKS
-    return None if request.transactional_id is None else NO_TRANSACTIONS
-
-
 def _accept(partition: Partition, validated: Validated, event: Requested, now: Now) -> Batch | BatchRejection:
     """Apply the rules that depend on the moment of the append, which may be some turns after validation."""
     request = event.body
     assert isinstance(request, ProduceRequest)
-    if partition.topic == OFFSETS_TOPIC and event.client_id != ADMIN_CLIENT_ID:
+    if partition.topic in INTERNAL_TOPICS and event.client_id != ADMIN_CLIENT_ID:
         return BatchRejection(ErrorCode.INVALID_TOPIC_EXCEPTION, "clients may not write to an internal topic")
     validated_for, header, batch = validated
     if header is None:
@@ -523,6 +528,8 @@ def _accept(partition: Partition, validated: Validated, event: Requested, now: N
         return BatchRejection(refusal or ErrorCode.NOT_LEADER_OR_FOLLOWER, "")
     if isinstance(batch, BatchRejection):
         return batch
+    if partition.log.has_open_transaction(header.producer_id) and not header.is_transactional:
+        return BatchRejection(ErrorCode.INVALID_TXN_STATE, "the producer has an open transaction")
     view, config = batch[0], partition.log.config
     if len(view) > SEGMENT_BYTES_MIN and len(view) > config.segment_bytes:
         why = f"the batch has {len(view)} bytes, but segment.bytes is {config.segment_bytes}"

@@ -28,7 +28,6 @@ from rafka.core.types import ConnId, Now
 IDS_FROM = 13
 ZSTD_FROM = 7
 SMALL_BYTES = 16 << 10
-NO_TRANSACTIONS = BatchRejection(ErrorCode.INVALID_TXN_STATE, "this broker does not support transactions")
 
 Validated = tuple[Partition | None, Header | None, Batch | BatchRejection]
 """The partition whose settings were applied, the header as sent (None: unreadable), and the batch to store."""
@@ -62,7 +61,7 @@ class Validator:
                 header = batch[1]
                 if partition is not None:
                     config = partition.log.config
-                    refused = _unsupported(header, event.api_version) if header.attributes else None
+                    refused = _unsupported(header, request, event.api_version) if header.attributes else None
                     if refused := refused or check_header(header, config):
                         batch = refused
                     elif needs_records(header, config, now.wall):
@@ -129,9 +128,10 @@ class Validator:
         return result
 
 
-def _unsupported(header: Header, version: int) -> BatchRejection | None:
-    if header.attributes & TRANSACTIONAL:
-        return NO_TRANSACTIONS
+def _unsupported(header: Header, request: ProduceRequest, version: int) -> BatchRejection | None:
+    if header.attributes & TRANSACTIONAL and request.transactional_id is None:
+        why = "a transactional batch needs a transactional id"
+        return BatchRejection(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, why)
     if version < ZSTD_FROM and header.attributes & CODEC_MASK == ZSTD:
         return BatchRejection(
             ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, f"zstd needs Produce version {ZSTD_FROM}"

@@ -124,10 +124,11 @@ def partition_codes(topics):
     return [ErrorCode(code) for _, code in rows]
 
 
-def read_committed(ask, topic, index):
-    """Return the values of a short log that a read_committed consumer gets."""
+def read_committed(ask, topic, index, offset=0):
+    """Return the values that a read_committed consumer gets."""
     wanted = FetchTopic(
-        topic=topic, partitions=[FetchPartition(partition=index, partition_max_bytes=1 << 20)]
+        topic=topic,
+        partitions=[FetchPartition(partition=index, fetch_offset=offset, partition_max_bytes=1 << 20)],
     )
     (found,) = ask(FetchRequest(isolation_level=1, topics=[wanted]), 12).responses[0].partitions
     assert found.error_code == 0
@@ -136,13 +137,14 @@ def read_committed(ask, topic, index):
     while data:
         size = 12 + int.from_bytes(data[8:12])
         header, records, data = Header(memoryview(data)), records_of(data[:size]), data[size:]
+        begun = {one for one in starts if one[1] <= header.last_offset}
+        starts -= begun
+        aborting |= {producer_id for producer_id, _ in begun}
         if header.is_control:
             aborting.discard(header.producer_id)
-        elif (header.producer_id, records[0].offset) in starts:
-            aborting.add(header.producer_id)
         elif header.producer_id not in aborting:
             values += [one.value for one in records]
-    return values
+    return values + (read_committed(ask, topic, index, header.last_offset + 1) if found.records else [])
 
 
 def fetch_offset(ask, group, topic, index, *, stable=True):

@@ -21,9 +21,7 @@ from rafka.core.api.unregister_broker_request import UnregisterBrokerRequest
 from rafka.core.effects import MakeDir, Read, Sync, Write
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.image import RECOVERED, TOPIC
-from rafka.core.record.batch import split
 from rafka.core.record.builder import Record, build_batch
-from rafka.core.replication.partition import NO_NODE
 from rafka.core.script import run
 from rafka.core.types import File
 from tests.core.node.brokers import MS, Cluster
@@ -82,55 +80,6 @@ def test_a_record_is_on_all_replicas_before_it_is_acknowledged() -> None:
     cluster.wait(1000)
     assert [cluster[n].ends() for n in (1, 2, 3)] == [(0, 3, 3)] * 3, "followers learn the high watermark"
     assert cluster[1].values() == cluster[2].values() == cluster[3].values(), "byte for byte"
-
-
-def test_a_replica_of_transactions_is_never_in_sync() -> None:
-    cluster = Cluster()
-    topic = cluster.topic("t", [1, 2])
-    producer = Producer(cluster, 1)
-    assert producer.ask(topic, b"a") == (ErrorCode.NONE, 0)
-    leader = cluster[1]
-    aborted = build_batch(
-        [Record(None, b"b")],
-        timestamp=5,
-        transactional=True,
-        producer_id=7,
-        producer_epoch=0,
-        base_sequence=0,
-    )
-    leader.partition().log.append(split(memoryview(bytearray(aborted))), 0, leader.now)  # as Kafka's would
-    assert producer.ask(topic, b"c", acks=1) == (ErrorCode.NONE, 2)
-    cluster.wait(2_000)
-    assert cluster[2].node.deadline() > cluster.mono_ns + MS, "it does not wake again and again"
-    cluster.wait(60_000)
-    assert cluster[2].ends()[2] == 1
-    assert cluster.image().isr == (1,)
-    assert cluster[2].notes.count(("error", "leader refused")) == 1
-    assert producer.ask(cluster.topic("u", [1, 2]), b"d") == (ErrorCode.NONE, 0), (
-        "other partitions are copied"
-    )
-
-
-def test_coordinators_that_are_not_here_keep_their_topics() -> None:
-    cluster = Cluster()
-    topic = cluster.topic("__transaction_state", [1, 2])
-    assert Producer(cluster, 1).ask(topic, b"a") == (ErrorCode.NOT_LEADER_OR_FOLLOWER, -1)
-    assert cluster[2].partition("__transaction_state").leader_id == NO_NODE
-
-
-def test_a_log_in_which_kafka_has_aborted_transactions_is_left_as_it_is() -> None:
-    cluster = Cluster()
-    topic = cluster.topic("t", [1, 2])
-    assert Producer(cluster, 1).ask(topic, b"a") == (ErrorCode.NONE, 0)
-    cluster.stop(2)
-    cluster[2].disk.perform(Write(File("t-0/00000000000000000000.txnindex"), 0, [bytes(34)]))
-    cluster.wait(60_000)
-    assert Producer(cluster, 1).ask(topic, b"c") == (ErrorCode.NONE, 1)
-    cluster.start(2)
-    cluster.wait(60_000)
-    assert cluster.image().isr == (1,)
-    assert cluster[2].ends()[2] == 1, "neither begun anew nor copied to"
-    assert cluster[2].notes.count(("error", "log not served")) == 1
 
 
 def test_acks_all_waits_for_a_follower_and_acks_one_does_not() -> None:

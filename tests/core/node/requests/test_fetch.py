@@ -6,11 +6,10 @@ from rafka.core.api.create_partitions_request import CreatePartitionsRequest, Cr
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic
 from rafka.core.api.list_groups_request import ListGroupsRequest
-from rafka.core.effects import Write
 from rafka.core.errors import ErrorCode
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.record.builder import Record, build_batch, records_of
-from rafka.core.types import File, Uuid
+from rafka.core.types import Uuid
 from rafka.net.compression import Compression
 from tests.core.node.requests.test_produce import producing
 from tests.core.node.world import WALL_MS, World
@@ -301,21 +300,6 @@ def test_a_reader_whose_log_parts_from_ours_is_told_where():  # KIP-595
     assert (asked(3, 0).diverging_epoch.epoch, asked(3, 0).diverging_epoch.end_offset) == (0, 2)
     assert (asked(2, 3).diverging_epoch.epoch, asked(2, 3).diverging_epoch.end_offset) == (0, 2)
     assert asked(2, 6).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
-
-
-def test_records_that_kafka_aborted_are_never_served():
-    topic = Topic(partitions=2)
-    topic.write(b"a")
-    topic.write(b"b", index=1)
-    names = File("t-0/00000000000000000000.txnindex"), File("t-1/00000000000000000000.txnindex")
-    for file, data in zip(names, (bytes(34), b""), strict=True):
-        topic.world.disk.perform(Write(file, 0, [data]))
-    topic.world.restart()
-    topic.reader = topic.world.connect()
-    listed, empty = rows(topic.fetch((0, 0), (1, 0)))
-    assert (listed.error_code, listed.records) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, b"")
-    assert values(empty) == [b"b"]
-    assert ("error", "log not served") in topic.world.notes
 
 
 def test_everything_is_still_there_after_a_restart():

@@ -1,9 +1,9 @@
-"""Routes requests to the transaction coordinator, which is imported for the first of them.
+"""Routes the requests of transactions to the coordinator or to partitions. Each part is imported on first use.
 
-The logic of transactions is in `core/coordinator/transaction`.
+The coordinator is in `core/coordinator/transaction`.
 """
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.client_identity import ClientIdentity
@@ -13,15 +13,23 @@ from rafka.core.events import Requested
 from rafka.core.metadata.topics.auto_creation import has_coordinator
 from rafka.core.metadata.topics.names import TRANSACTION_STATE
 from rafka.core.node.coordinators.table import Coordinators
+from rafka.core.node.requests.produce import ProduceHandler
+from rafka.core.node.validation.validator import Validated
 from rafka.core.types import Now
+
+if TYPE_CHECKING:
+    from rafka.core.node.transactions.writes import TransactionalWrites
 
 
 class TransactionRoutes:
     """Declares the transaction coordinator of a node, and has the handlers for its requests."""
 
-    def __init__(self, coordinators: Coordinators, settings: Settings) -> None:
+    def __init__(self, coordinators: Coordinators, produces: ProduceHandler, settings: Settings) -> None:
         self._coordinators = coordinators
         self._settings = settings
+        self._produces = produces
+        self._writes: TransactionalWrites | None = None
+        produces.serve_transactional = self._produce
         coordinators.declare(TRANSACTION_STATE, self._build)
 
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
@@ -41,6 +49,24 @@ class TransactionRoutes:
             return False
         self.handle(event, client, now)
         return True
+
+    def write_markers(self, event: Requested, _client: ClientIdentity, now: Now) -> None:
+        """Serve WriteTxnMarkers."""
+        self._leader_side().markers.handle(event, now)
+
+    def commit_offsets(self, event: Requested, client: ClientIdentity, now: Now) -> None:
+        """Serve TxnOffsetCommit."""
+        self._leader_side().commit_offsets(event, client, now)
+
+    def _produce(self, event: Requested, validated: list[Validated], now: Now) -> None:
+        self._leader_side().produce(event, validated, now)
+
+    def _leader_side(self) -> "TransactionalWrites":
+        if self._writes is None:
+            from rafka.core.node.transactions.writes import TransactionalWrites
+
+            self._writes = TransactionalWrites(self._produces, self._coordinators)
+        return self._writes
 
     def _build(self) -> Coordinator[Any]:
         from rafka.core.coordinator.transaction.service import TransactionCoordinatorService

@@ -1,0 +1,144 @@
+"""WriteTxnMarkers: append a coordinator's or an operator's markers, and answer once they are committed.
+
+A marker may be written again, since the coordinator repeats its request. Sources: KIP-98, KIP-664, KIP-1228.
+"""
+
+from typing import Final
+
+import attrs
+
+from rafka.core.api.write_txn_markers_request import WritableTxnMarker, WriteTxnMarkersRequest
+from rafka.core.api.write_txn_markers_response import (
+    WritableTxnMarkerPartitionResult,
+    WritableTxnMarkerResult,
+    WritableTxnMarkerTopicResult,
+    WriteTxnMarkersResponse,
+)
+from rafka.core.coordinator.transaction.metadata import BUMPING_VERSION, LAST_EPOCH
+from rafka.core.effects import Reply
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
+from rafka.core.log.log import Log
+from rafka.core.metadata.topics.auto_creation import has_coordinator
+from rafka.core.metadata.topics.names import TRANSACTION_STATE
+from rafka.core.node.coordinators.table import Coordinators
+from rafka.core.node.purgatory import Purgatory
+from rafka.core.node.requests.leader_hints import LeaderHints
+from rafka.core.node.transactions.verifier import TransactionVerifier
+from rafka.core.record.batch import Header
+from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, build_marker
+from rafka.core.replication.partition import Partition
+from rafka.core.types import Now, Ticket
+
+MARKER_TIMEOUT_MS: Final = 5_000
+"""The coordinator's later requests wait behind a slow one, on the same connection."""
+
+
+@attrs.define(eq=False)
+class _DelayedMarkers:
+    reply: Reply
+    missing: int = 0
+    ticket: Ticket = Ticket(0)
+
+
+@attrs.define(eq=False)
+class _MarkerAppend:
+    """The `CommitWaiter` of one marker."""
+
+    handler: "MarkerHandler"
+    request: _DelayedMarkers
+    result: WritableTxnMarkerPartitionResult
+
+    def committed(self, now: Now) -> None:
+        self.lost(ErrorCode.NONE, now)
+
+    def lost(self, code: ErrorCode, now: Now) -> None:
+        request, purgatory = self.request, self.handler.purgatory
+        if purgatory.find(request.ticket) is not None:
+            self.result.error_code = code
+            request.missing -= 1
+            if not request.missing and purgatory.finish(request.ticket):
+                self.handler.respond(request, now)
+
+
+@attrs.define(eq=False, repr=False)
+class MarkerHandler:
+    """Serves WriteTxnMarkers over the node's partitions."""
+
+    coordinators: Coordinators
+    purgatory: Purgatory
+    hints: LeaderHints
+    verifier: TransactionVerifier
+
+    def handle(self, event: Requested, now: Now) -> None:
+        """Append the markers of a request."""
+        assert isinstance(event.body, WriteTxnMarkersRequest)
+        response = WriteTxnMarkersResponse()
+        delayed = _DelayedMarkers(Reply(event.conn, event.correlation, response))
+        for asked in event.body.markers:
+            topics = [
+                WritableTxnMarkerTopicResult(
+                    name=topic.name,
+                    partitions=[
+                        self._append(asked, topic.name, index, delayed, now)
+                        for index in dict.fromkeys(topic.partition_indexes)
+                    ],
+                )
+                for topic in asked.topics
+            ]
+            response.markers.append(WritableTxnMarkerResult(producer_id=asked.producer_id, topics=topics))
+        if delayed.missing:
+            self.purgatory.park(delayed, self.respond, now, MARKER_TIMEOUT_MS)
+        else:
+            self.respond(delayed, now)
+
+    def respond(self, delayed: _DelayedMarkers, _now: Now) -> None:
+        """Send a response. Markers that are not committed yet have REQUEST_TIMED_OUT in it."""
+        self.coordinators.out.effects.append(delayed.reply)
+
+    def _append(
+        self, asked: WritableTxnMarker, topic: str, index: int, delayed: _DelayedMarkers, now: Now
+    ) -> WritableTxnMarkerPartitionResult:
+        partitions = self.coordinators.partitions
+        partition = partitions.find(topic, index)
+        refusal = (
+            self.hints.refusal(topic, index) if partition is None else self._refusal(partition, asked, now)
+        )
+        result = WritableTxnMarkerPartitionResult(
+            partition_index=index, error_code=refusal or ErrorCode.REQUEST_TIMED_OUT
+        )
+        if partition is None or refusal:
+            return result
+        producer = ProducerIdAndEpoch(asked.producer_id, asked.producer_epoch)
+        marker = TransactionMarker(producer, asked.transaction_result, asked.coordinator_epoch)
+        batch = memoryview(build_marker(marker, now.wall))
+        partitions.append(partition, [(batch, Header(batch))], now)
+        if asked.transaction_version < BUMPING_VERSION:
+            self.verifier.transaction_ended(partition, asked.producer_id)
+        self.coordinators.marker_appended(partition, marker)
+        partition.acks.wait(partition.log.log_end_offset, _MarkerAppend(self, delayed, result))
+        delayed.missing += 1
+        return result
+
+    def _refusal(self, partition: Partition, asked: WritableTxnMarker, now: Now) -> ErrorCode | None:
+        if asked.producer_id < 0 or asked.producer_epoch < 0:
+            return ErrorCode.INVALID_REQUEST
+        if partition.log.transactions is None and not has_coordinator(
+            TRANSACTION_STATE, self.coordinators.image
+        ):
+            return ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT  # an older follower would stop at the marker
+        refusal = partition.append_refusal(acks=-1, now=now) or self.coordinators.marker_refusal(partition)
+        return refusal or _fencing_error(partition.log, asked)
+
+
+def _fencing_error(log: Log, marker: WritableTxnMarker) -> ErrorCode | None:
+    producer_id, epoch = marker.producer_id, log.producers.epoch_of(marker.producer_id)
+    # A marker of version 2 has the epoch of the next transaction, and must not end that one.
+    is_next_open = marker.transaction_version >= BUMPING_VERSION and log.has_open_transaction(producer_id)
+    if marker.producer_epoch < epoch or (is_next_open and marker.producer_epoch == epoch <= LAST_EPOCH):
+        return ErrorCode.INVALID_PRODUCER_EPOCH
+    if log.transactions is not None and marker.coordinator_epoch < log.transactions.coordinator_epochs.get(
+        producer_id, -1
+    ):
+        return ErrorCode.TRANSACTION_COORDINATOR_FENCED
+    return None

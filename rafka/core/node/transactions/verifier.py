@@ -1,0 +1,156 @@
+"""Admits a transaction's first write to a partition only if its coordinator will send a marker there (KIP-890).
+
+Without this, a late write opens a transaction that nobody ends. For a producer of protocol version 1 the coordinator
+verifies that the partition was added; for version 2 it adds the partition. The writes of one transactional id keep
+their order. Source: Kafka's `AddPartitionsToTxnManager` and `VerificationGuard`.
+"""
+
+from collections import deque
+from collections.abc import Mapping
+from typing import Final, Protocol
+
+import attrs
+
+from rafka.core.api.add_partitions_to_txn_request import (
+    AddPartitionsToTxnRequest,
+    AddPartitionsToTxnTopic,
+    AddPartitionsToTxnTransaction,
+)
+from rafka.core.api.add_partitions_to_txn_response import AddPartitionsToTxnResponse
+from rafka.core.coordinator.transaction.metadata import TxnPartition, indexes_by_topic
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Answered, PeerEvent
+from rafka.core.metadata.topics.auto_creation import has_coordinator
+from rafka.core.metadata.topics.names import TRANSACTION_STATE
+from rafka.core.node.broker_client import BrokerClient
+from rafka.core.record.marker import ProducerIdAndEpoch
+from rafka.core.replication.partition import Partition
+from rafka.core.types import Now, Token
+
+UNVERIFIED: Final = ErrorCode.COORDINATOR_NOT_AVAILABLE
+"""The result of every failure that a retry may overcome."""
+_VERDICTS: Final[dict[int, ErrorCode]] = {
+    ErrorCode.PRODUCER_FENCED: ErrorCode.INVALID_PRODUCER_EPOCH,
+    **{
+        code: code
+        for code in (
+            ErrorCode.NONE,
+            ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+            ErrorCode.INVALID_REQUEST,
+            ErrorCode.INVALID_TXN_STATE,
+            ErrorCode.TRANSACTION_ABORTABLE,
+        )
+    },
+}
+
+
+class VerificationWaiter(Protocol):
+    """A request with transactional records."""
+
+    def verified(self, errors: Mapping[Partition, ErrorCode], now: Now) -> None:
+        """Append to the partitions without an error. The permission ends with this call."""
+
+
+@attrs.define(eq=False)
+class Verification:
+    """One write to verify. adds: whether the producer uses protocol version 2."""
+
+    transactional_id: str
+    producer: ProducerIdAndEpoch
+    partitions: list[Partition]
+    adds: bool
+    waiter: VerificationWaiter
+    asked: dict[Partition, int] = attrs.field(factory=dict)
+    """The partitions for which the coordinator's answer will count, with their leader epochs."""
+
+
+@attrs.define(eq=False, repr=False)
+class TransactionVerifier:
+    """The verifications of one broker."""
+
+    brokers: BrokerClient
+    _queues: dict[str, deque[Verification]] = attrs.field(factory=dict)
+    """By transactional id. The first of each queue waits for its coordinator."""
+    _asked: dict[Token, Verification] = attrs.field(factory=dict)
+
+    def verify(self, write: Verification, now: Now) -> None:
+        """Call a write's waiter, at once if its transaction is already open in all its partitions."""
+        queue = self._queues.setdefault(write.transactional_id, deque())
+        queue.append(write)
+        if len(queue) == 1:
+            self._continue(write.transactional_id, now)
+
+    def transaction_ended(self, partition: Partition, producer_id: int) -> None:
+        """Void the answers that are on their way, after a marker that may have left the producer's epoch as it was."""
+        for write in self._asked.values():
+            if write.producer.producer_id == producer_id:
+                write.asked.pop(partition, None)
+
+    def answered(self, event: PeerEvent, now: Now) -> None:
+        """Finish a write with its coordinator's answer."""
+        key = self._asked.pop(event.token).transactional_id
+        queue, verdicts = self._queues[key], _verdicts_in(event)
+        self._finish(queue.popleft(), verdicts, now)
+        while queue and not verdicts:  # each would wait as long again, while its client retries
+            self._finish(queue.popleft(), verdicts, now)
+        self._continue(key, now)
+
+    def _continue(self, key: str, now: Now) -> None:
+        queue = self._queues[key]
+        while queue:
+            write = queue[0]
+            write.asked = {
+                one: one.leader_epoch for one in write.partitions if self._known(one, write.producer) is None
+            }
+            if write.asked:
+                coordinator = self.brokers.coordinator_of(TRANSACTION_STATE, key)
+                self._asked[self.brokers.send(self, coordinator, _request_for(write))] = write
+                return
+            self._finish(queue.popleft(), {}, now)
+        del self._queues[key]
+
+    def _finish(self, write: Verification, verdicts: Mapping[TxnPartition, ErrorCode], now: Now) -> None:
+        errors = {}
+        for partition in write.partitions:
+            code = self._known(partition, write.producer)
+            if code is None and write.asked.get(partition) == partition.leader_epoch:
+                code = verdicts.get((partition.topic, partition.index))
+            if code is not ErrorCode.NONE:
+                errors[partition] = code or UNVERIFIED
+        write.waiter.verified(errors, now)
+
+    def _known(self, partition: Partition, producer: ProducerIdAndEpoch) -> ErrorCode | None:
+        """Return the verdict that needs no coordinator, if there is one."""
+        if partition.following is not None:
+            return ErrorCode.NOT_LEADER_OR_FOLLOWER
+        epoch = partition.log.producers.epoch_of(producer.producer_id)
+        if producer.epoch < epoch:
+            return ErrorCode.INVALID_PRODUCER_EPOCH
+        if producer.epoch == epoch and partition.log.has_open_transaction(producer.producer_id):
+            return ErrorCode.NONE
+        return None if has_coordinator(TRANSACTION_STATE, self.brokers.image) else ErrorCode.INVALID_TXN_STATE
+
+
+def _request_for(write: Verification) -> AddPartitionsToTxnRequest:
+    topics = indexes_by_topic([(one.topic, one.index) for one in write.asked])
+    transaction = AddPartitionsToTxnTransaction(
+        transactional_id=write.transactional_id,
+        producer_id=write.producer.producer_id,
+        producer_epoch=write.producer.epoch,
+        verify_only=not write.adds,
+        topics=[AddPartitionsToTxnTopic(name=name, partitions=indexes) for name, indexes in topics.items()],
+    )
+    return AddPartitionsToTxnRequest(transactions=[transaction])
+
+
+def _verdicts_in(event: PeerEvent) -> dict[TxnPartition, ErrorCode]:
+    if not isinstance(event, Answered):
+        return {}
+    assert isinstance(event.body, AddPartitionsToTxnResponse)
+    return {
+        (topic.name, one.partition_index): _VERDICTS[one.partition_error_code]
+        for result in event.body.results_by_transaction
+        for topic in result.topic_results
+        for one in topic.results_by_partition
+        if one.partition_error_code in _VERDICTS
+    }

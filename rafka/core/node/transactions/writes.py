@@ -1,0 +1,158 @@
+"""The two requests that write transactional records, Produce and TxnOffsetCommit, while they are verified."""
+
+from collections.abc import Mapping
+from typing import Final
+
+import attrs
+
+from rafka.core.api.produce_request import ProduceRequest
+from rafka.core.api.txn_offset_commit_request import TxnOffsetCommitRequest
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
+from rafka.core.node.coordinators.runtime import write_error
+from rafka.core.node.coordinators.table import Coordinators
+from rafka.core.node.requests.produce import ProduceHandler
+from rafka.core.node.transactions.markers import MarkerHandler
+from rafka.core.node.transactions.verifier import UNVERIFIED, TransactionVerifier, Verification
+from rafka.core.node.validation.validator import Validated
+from rafka.core.record.batch import Header
+from rafka.core.record.marker import ProducerIdAndEpoch
+from rafka.core.record.validate import BatchRejection
+from rafka.core.replication.partition import Partition
+from rafka.core.types import Now
+
+_ABORTABLE_PRODUCE: Final = 11
+_ADDING_PRODUCE: Final = 12
+_ADDING_COMMIT: Final = 5
+_IDS_IN_COMMIT: Final = 6
+
+
+class TransactionalWrites:
+    """The part of transactions that partition leaders play."""
+
+    def __init__(self, produces: ProduceHandler, coordinators: Coordinators) -> None:
+        self._produces = produces
+        self._coordinators = coordinators
+        self._verifier = TransactionVerifier(coordinators.brokers)
+        self.markers = MarkerHandler(coordinators, produces.purgatory, produces.hints, self._verifier)
+
+    def produce(self, event: Requested, validated: list[Validated], now: Now) -> None:
+        """Serve a validated Produce that has a transactional id."""
+        assert isinstance(event.body, ProduceRequest)
+        producer, partitions = ProducerIdAndEpoch(-1, -1), []
+        for partition, header, batch in validated:
+            if (
+                partition is not None
+                and header is not None
+                and header.is_transactional
+                and not isinstance(batch, BatchRejection)
+            ):
+                producer = ProducerIdAndEpoch(header.producer_id, header.producer_epoch)
+                partitions.append(partition)
+        waiter = _WaitingProduce(self._produces, event, validated, producer)
+        adds = event.api_version >= _ADDING_PRODUCE
+        self._verifier.verify(
+            Verification(event.body.transactional_id or "", producer, partitions, adds, waiter), now
+        )
+
+    def commit_offsets(self, event: Requested, client: ClientIdentity, now: Now) -> None:
+        """Serve a TxnOffsetCommit."""
+        request, coordinators = event.body, self._coordinators
+        assert isinstance(request, TxnOffsetCommitRequest)
+        topic, partition = coordinators.image.topic(OFFSETS_TOPIC), None
+        if topic is not None and topic.partitions and request.group_id and self._names_a_partition(event):
+            partition = coordinators.partitions.find(
+                OFFSETS_TOPIC, partition_for(request.group_id, len(topic.partitions))
+            )
+        if partition is None or coordinators.marker_refusal(partition):
+            coordinators.handle(OFFSETS_TOPIC, event, client, now)  # it is refused, and nothing is written
+            return
+        producer = ProducerIdAndEpoch(request.producer_id, request.producer_epoch)
+        waiter = _WaitingCommit(coordinators, event, client, partition)
+        adds = event.api_version >= _ADDING_COMMIT
+        self._verifier.verify(
+            Verification(request.transactional_id, producer, [partition], adds, waiter), now
+        )
+
+    def _names_a_partition(self, event: Requested) -> bool:
+        assert isinstance(event.body, TxnOffsetCommitRequest)
+        image = self._coordinators.image
+        for asked in event.body.topics:
+            topic = (
+                image.topic_by_id(asked.topic_id)
+                if event.api_version >= _IDS_IN_COMMIT
+                else image.topic(asked.name)
+            )
+            if topic is not None and any(
+                0 <= one.partition_index < len(topic.partitions) for one in asked.partitions
+            ):
+                return True
+        return False
+
+
+@attrs.define(eq=False)
+class _WaitingProduce:
+    handler: ProduceHandler
+    event: Requested
+    validated: list[Validated]
+    producer: ProducerIdAndEpoch
+
+    def verified(self, errors: Mapping[Partition, ErrorCode], now: Now) -> None:
+        for index, (partition, header, batch) in enumerate(self.validated):
+            if (
+                partition is None
+                or header is None
+                or not header.is_transactional
+                or isinstance(batch, BatchRejection)
+            ):
+                continue
+            if rejection := self._rejection(partition, header, errors.get(partition)):
+                if rejection.error_code in (ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.NOT_LEADER_OR_FOLLOWER):
+                    partition.log.producers.refused(header, now.wall)
+                self.validated[index] = partition, header, rejection
+        self.handler.serve(self.event, self.validated, now)
+
+    def _rejection(
+        self, partition: Partition, header: Header, code: ErrorCode | None
+    ) -> BatchRejection | None:
+        version = self.event.api_version
+        if (header.producer_id, header.producer_epoch) != (self.producer.producer_id, self.producer.epoch):
+            return BatchRejection(
+                ErrorCode.INVALID_PRODUCER_ID_MAPPING, "the request has batches of several producers"
+            )
+        if code is UNVERIFIED:  # every client retries this code, and without a request for metadata
+            return BatchRejection(
+                ErrorCode.NOT_ENOUGH_REPLICAS, "the transaction coordinator is busy or not available"
+            )
+        if code is ErrorCode.TRANSACTION_ABORTABLE:
+            code = code if version >= _ABORTABLE_PRODUCE else ErrorCode.INVALID_TXN_STATE
+            return BatchRejection(code, "the partition was not added to the transaction")
+        is_new = partition.log.producers.epoch_of(header.producer_id) < 0
+        if code is None and is_new and header.base_sequence and version >= _ADDING_PRODUCE:
+            return BatchRejection(
+                ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, "a transaction begins with sequence 0"
+            )
+        return None if code is None else BatchRejection(code, "")
+
+
+@attrs.define(eq=False)
+class _WaitingCommit:
+    coordinators: Coordinators
+    event: Requested
+    client: ClientIdentity
+    partition: Partition
+
+    def verified(self, errors: Mapping[Partition, ErrorCode], now: Now) -> None:
+        groups, code = self.coordinators.find(OFFSETS_TOPIC), errors.get(self.partition)
+        assert groups is not None
+        if self.coordinators.partitions.of_log(self.partition.log) is None:
+            groups.refuse(self.event, ErrorCode.NOT_COORDINATOR)
+        elif code is None:
+            groups.handle(self.event, self.client, now)
+        else:
+            groups.refuse(
+                self.event,
+                ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if code is UNVERIFIED else write_error(code),
+            )

@@ -1,0 +1,19 @@
+"""Every sentence in the sections of docs/guarantees.md names a test that exists."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+DOCS = Path(__file__).parents[2] / "docs"
+SECTIONS = re.split(r"^## .*\n", (DOCS / "guarantees.md").read_text("utf-8"), flags=re.MULTILINE)[1:]
+ITEMS = [" ".join(item.split()) for section in SECTIONS for item in section.split("\n- ") if item.strip()]
+
+
+@pytest.mark.parametrize("item", ITEMS, ids=lambda item: item[:50])
+def test_a_promise_is_one_sentence_with_its_test(item):
+    found = re.fullmatch(r"(.+)\. \(\[test\]\((\S+)\)<!-- (test_\w+) -->\)", item)
+    assert found, "write: - Sentence. ([test](../tests/FILE.py)<!-- test_NAME -->)"
+    sentence, path, name = found.groups()
+    assert ". " not in sentence
+    assert f"\ndef {name}(" in (DOCS / path).read_text("utf-8")
