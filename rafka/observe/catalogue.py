@@ -124,7 +124,7 @@ CLIENT_COUNTERS = Metric(
     "rafka_client_events_total", COUNTER, "The latest value of a counter that a client pushed.", _OF_CLIENTS
 )
 TRUNCATED_PUSHES = Metric(
-    "rafka_client_pushes_truncated_total", COUNTER, "Pushes of which some series were dropped at a limit."
+    "rafka_client_truncated_pushes_total", COUNTER, "Pushes of which some series were dropped at a limit."
 )
 
 CPU = Metric("process_cpu_seconds_total", COUNTER, "User and system CPU time.")

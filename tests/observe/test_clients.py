@@ -153,3 +153,15 @@ def test_a_damaged_payload_is_read_or_called_corrupt(at, damage):
     payload = metric("a", 1, 2)
     with suppress(CorruptRecord):
         assert len(list(data_points(payload[:at] + damage + payload[at + len(damage) :]))) <= 1
+
+
+def test_telemetry_is_advertised_only_where_it_can_be_wanted():
+    subscribed = World()
+    subscribe(subscribed, metrics="*")
+    for world, expected in (
+        (World(), False),
+        (World(metrics_listen="127.0.0.1:0"), True),
+        (subscribed, True),
+    ):
+        keys = [one.api_key for one in world.connect().ask(ApiVersionsRequest(), 0).api_keys]
+        assert (PushTelemetryRequest.API_KEY in keys) == expected

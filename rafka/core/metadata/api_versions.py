@@ -1,8 +1,9 @@
 """ApiVersions: the APIs that this node serves, and the cluster's finalized features.
 
-The response is the table that sessions enforce, with two exceptions that Kafka also makes. Produce is
+The response is the table that sessions enforce, with three exceptions that Kafka also makes. Produce is
 advertised from version 0, because librdkafka otherwise disables compression; versions below the table's are
-still refused. Each listener advertises only its own APIs, so clients do not see the controller's.
+still refused. Each listener advertises only its own APIs, so clients do not see the controller's. Telemetry
+is advertised only with metrics.listen or a subscription, because librdkafka prints a line for each client that uses it.
 
 Only supported features are listed. An omitted feature is at level 0.
 
@@ -29,6 +30,7 @@ from rafka.core.metadata.decision import ControllerContext, ControllerResult
 from rafka.core.metadata.features import ADVERTISED_FEATURES, KRAFT_FEATURE, level_of_quorum
 
 _PRODUCE: Final = 0
+_TELEMETRY: Final = (71, 72)
 _ALPHANUMERIC: Final = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789")
 _INNER: Final = _ALPHANUMERIC | frozenset("-.")
 
@@ -44,12 +46,14 @@ def api_versions(request: ApiVersionsRequest, context: ControllerContext) -> Con
     if code is not ErrorCode.NONE:
         return ControllerResult(ApiVersionsResponse(error_code=code), [])
     listener = "controller" if context.on_controller_listener else "broker"
+    has_telemetry = context.settings.metrics_listen is not None or context.image.client_metrics_configs
+    hidden = () if has_telemetry else _TELEMETRY
     levels = dict(context.image.features)
     if level := level_of_quorum(context.voters):
         levels[KRAFT_FEATURE] = level
     return ControllerResult(
         ApiVersionsResponse(
-            api_keys=_keys(tuple(context.served.items()), listener),
+            api_keys=_keys(tuple(context.served.items()), listener, hidden),
             supported_features=[
                 SupportedFeatureKey(name=name, min_version=low, max_version=high)
                 for name, (low, high) in ADVERTISED_FEATURES.items()
@@ -67,12 +71,14 @@ def api_versions(request: ApiVersionsRequest, context: ControllerContext) -> Con
 
 
 @lru_cache(maxsize=8)
-def _keys(served: tuple[tuple[int, tuple[int, int]], ...], listener: str) -> list[ApiVersion]:
+def _keys(
+    served: tuple[tuple[int, tuple[int, int]], ...], listener: str, hidden: tuple[int, ...]
+) -> list[ApiVersion]:
     """Return the APIs of a listener, which are the same for every client."""
     return [
         ApiVersion(api_key=key, min_version=0 if key == _PRODUCE else low, max_version=high)
         for key, (low, high) in sorted(served)
-        if listener in APIS[key].listeners
+        if listener in APIS[key].listeners and key not in hidden
     ]
 
 

@@ -89,6 +89,7 @@ def test_only_reads_and_group_membership_let_later_requests_pass() -> None:
         "OffsetForLeaderEpoch",
         "Heartbeat",
         "JoinGroup",
+        "StreamsGroupDescribe",
         "SyncGroup",
     }
 

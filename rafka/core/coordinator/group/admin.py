@@ -34,7 +34,7 @@ def list_groups(
     request: ListGroupsRequest, groups: dict[str, Group], modern: Iterable["ModernGroup"]
 ) -> ListGroupsResponse:
     """List the groups that match the state and type filters, ignoring case. An empty filter matches all."""
-    states = [state.lower() for state in request.states_filter]
+    states = [state.lower().replace("not_ready", "notready") for state in request.states_filter]
     types = [kind.lower() for kind in request.types_filter]
     rows = [(one.group_id, one.protocol_type or "", one.state.value, CLASSIC) for one in groups.values()]
     rows += [(one.group_id, one.group_type, one.state, one.group_type) for one in modern]

@@ -4,8 +4,12 @@ from typing import Final
 
 from rafka.core.api_rules import API_KEYS
 
-_APIS: Final[dict[str, tuple[str, ...]]] = {}
-_RECORDS: Final[dict[str, tuple[int, ...]]] = {}
+_APIS: Final[dict[str, tuple[str, ...]]] = {
+    "streams": ("StreamsGroupHeartbeat", "StreamsGroupDescribe", "StreamsGroupTopologyDescriptionUpdate"),
+}
+_RECORDS: Final[dict[str, tuple[int, ...]]] = {
+    "streams": (17, 19, 20, 21, 22, 23),
+}
 
 TYPE_BY_API: Final = {API_KEYS[api]: name for name, apis in _APIS.items() for api in apis}
 TYPE_BY_RECORD: Final = {one.to_bytes(2): name for name, records in _RECORDS.items() for one in records}

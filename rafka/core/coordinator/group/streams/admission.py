@@ -1,0 +1,116 @@
+"""The checks of a StreamsGroupHeartbeat, which all come before its first record. Each raises GroupError.
+
+Source: `GroupCoordinatorService` and `GroupMetadataManager` of Kafka 4.4.
+"""
+
+from typing import Final
+
+from rafka.core.api.streams_group_heartbeat_request import StreamsGroupHeartbeatRequest, Topology
+from rafka.core.coordinator.group.modern.group import GroupError
+from rafka.core.coordinator.group.streams.group import StreamsGroup
+from rafka.core.coordinator.group.streams.tasks import ACTIVE, TaskRoles
+from rafka.core.coordinator.group.streams.topology import ConfiguredTopology, wrong_with_topology
+from rafka.core.errors import ErrorCode
+from rafka.core.message import decode, encode
+from rafka.core.stored.streams_group_topology_value import StreamsGroupTopologyValue
+
+JOIN_EPOCH: Final = 0
+STATIC_LEAVE_EPOCH: Final = -2
+TOPOLOGY_BYTES_MAX: Final = 1_000_000
+"""A topology must fit into a batch of the offsets topic."""
+
+
+def check_form(request: StreamsGroupHeartbeatRequest) -> None:
+    """Check what does not depend on the group."""
+    ids = request.group_id, request.member_id, request.instance_id, request.rack_id
+    lists = [request.active_tasks, request.standby_tasks, request.warmup_tasks]
+    epoch, joins = request.member_epoch, request.member_epoch == JOIN_EPOCH
+    offsets = request.task_offsets or (), request.task_end_offsets or ()
+    repeats = any(len({(one.subtopology_id, one.partition) for one in each}) < len(each) for each in offsets)
+    for is_wrong, why in (
+        (
+            any(one is not None and not one.strip() for one in ids),
+            "No group, member, instance or rack id may be empty.",
+        ),
+        (epoch < STATIC_LEAVE_EPOCH, "The member epoch must be at least -2."),
+        (
+            epoch == STATIC_LEAVE_EPOCH and request.instance_id is None,
+            "Only a static member can leave with epoch -2.",
+        ),
+        (joins and request.rebalance_timeout_ms < 0, "A joining member must give its rebalance timeout."),
+        (joins and lists != [[], [], []], "A joining member must report empty lists of tasks."),
+        (joins != (request.topology is not None), "The topology must be sent when joining, and only then."),
+        (0 < lists.count(None) < len(lists), "Active, standby and warm-up tasks must be reported together."),
+        (repeats, "The offset of a task is reported twice."),
+    ):
+        if is_wrong:
+            raise GroupError(ErrorCode.INVALID_REQUEST, why)
+
+
+def checked_topology(sent: Topology) -> StreamsGroupTopologyValue:
+    """Return the stored form of a valid topology."""
+    data = encode(sent, 0)
+    if len(data) > TOPOLOGY_BYTES_MAX:
+        raise GroupError(
+            ErrorCode.STREAMS_INVALID_TOPOLOGY, f"The topology exceeds {TOPOLOGY_BYTES_MAX} bytes."
+        )
+    if any(one.source_topic_regex for one in sent.subtopologies):
+        raise GroupError(ErrorCode.INVALID_REQUEST, "Patterns of source topics need group.protocol=classic.")
+    topology = decode(StreamsGroupTopologyValue, 0, data)  # the two messages have the same layout
+    if (wrong := wrong_with_topology(topology)) is not None:
+        raise GroupError(ErrorCode.STREAMS_INVALID_TOPOLOGY, wrong)
+    return topology
+
+
+def check_join(
+    group: StreamsGroup,
+    request: StreamsGroupHeartbeatRequest,
+    topology: StreamsGroupTopologyValue,
+    size_max: int,
+) -> None:
+    """Check that an existing group can take a member. A static member may repeat its own join."""
+    known = group.static_members.get(request.instance_id or "", request.member_id)
+    if known not in group.members and len(group.members) >= size_max:
+        raise GroupError(
+            ErrorCode.GROUP_MAX_SIZE_REACHED, f"group.streams.max.size allows {size_max} members."
+        )
+    if known != request.member_id and group.tasks_of(known).epoch != STATIC_LEAVE_EPOCH:
+        raise GroupError(ErrorCode.UNRELEASED_INSTANCE_ID, f"Member {known} still has this instance id.")
+    ours, theirs = (
+        (each.epoch, {one.subtopology_id: one for one in each.subtopologies})
+        for each in (group.topology, topology)
+    )
+    if 0 <= group.topology.epoch <= topology.epoch and ours != theirs:
+        why = "The topology differs from the group's. Use a new application.id, or delete the group first."
+        raise GroupError(ErrorCode.INVALID_REQUEST, why)
+
+
+def check_member(group: StreamsGroup, member_id: str, instance_id: str | None) -> None:
+    """Check that the sender of a request is a member."""
+    known = member_id if instance_id is None else group.static_members.get(instance_id)
+    if known not in group.members:
+        raise GroupError(
+            ErrorCode.UNKNOWN_MEMBER_ID, f"{member_id} is not a member of group {group.group_id}."
+        )
+    if known != member_id:
+        raise GroupError(ErrorCode.FENCED_INSTANCE_ID, f"Member {known} now has this instance id.")
+
+
+def check_epoch(group: StreamsGroup, request: StreamsGroupHeartbeatRequest, owned: TaskRoles | None) -> None:
+    """Check a member's epoch. The previous one passes if the member has only missed a response."""
+    tasks = group.tasks_of(request.member_id)
+    if request.member_epoch == tasks.epoch:
+        return
+    runs_its_own = owned is not None and all(
+        tasks.assigned.get(task) in (role, ACTIVE) for task, role in owned.items()
+    )
+    if not (runs_its_own and request.member_epoch == tasks.previous_epoch < tasks.epoch):
+        why = f"The member's epoch is {tasks.epoch}, not {request.member_epoch}. It must drop its tasks and rejoin."
+        raise GroupError(ErrorCode.FENCED_MEMBER_EPOCH, why)
+
+
+def check_owned(group: StreamsGroup, configured: ConfiguredTopology, owned: TaskRoles) -> None:
+    """Check that the reported tasks exist, or did until their topics were replaced."""
+    for task in owned if configured.obstacle is None else ():
+        if not configured.has(task) and task not in group.holders:
+            raise GroupError(ErrorCode.INVALID_REQUEST, f"The topology has no task {task[0]}_{task[1]}.")

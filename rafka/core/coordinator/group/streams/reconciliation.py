@@ -1,0 +1,133 @@
+"""Moves a member towards its target assignment, one heartbeat at a time.
+
+A member first gives up the tasks that it loses, in its old epoch. It then enters the target's epoch, and gets each new
+task once nobody is in the way. A replica that only changes its role stays with the member, which keeps its stores open.
+
+Source: `CurrentAssignmentBuilder` of Kafka 4.4's streams groups.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from rafka.core.coordinator.group.streams.tasks import (
+    ACTIVE,
+    STANDBY,
+    TaskId,
+    TaskRoles,
+    roles_of,
+    task_lists,
+)
+from rafka.core.shape import value
+from rafka.core.stored.streams_group_current_member_assignment_value import (
+    StreamsGroupCurrentMemberAssignmentValue,
+    TaskIds,
+)
+
+# A member's state, as stored.
+STABLE: Final = 1
+UNREVOKED_TASKS: Final = 2
+UNRELEASED_TASKS: Final = 3
+
+
+@value
+class MemberTasks:
+    """A member's current assignment. since: the epoch in which it got each active task (KIP-1251)."""
+
+    epoch: int
+    previous_epoch: int
+    state: int
+    assigned: TaskRoles
+    revoking: TaskRoles
+    since: Mapping[TaskId, int]
+
+    def held(self) -> dict[TaskId, int]:
+        """Return the tasks that the member may be running. A demoted task counts as active until it is revoked."""
+        return {**self.assigned, **self.revoking}
+
+    def record(self) -> StreamsGroupCurrentMemberAssignmentValue:
+        """Return the stored form."""
+        active, standby, warmup = task_lists(self.assigned, TaskIds)
+        revoking_active, revoking_standby, revoking_warmup = task_lists(self.revoking, TaskIds)
+        for entry in (*active, *revoking_active):
+            entry.assignment_epochs = [self.since[entry.subtopology_id, one] for one in entry.partitions]
+        return StreamsGroupCurrentMemberAssignmentValue(
+            member_epoch=self.epoch,
+            previous_member_epoch=self.previous_epoch,
+            state=self.state,
+            active_tasks=active,
+            standby_tasks=standby,
+            warmup_tasks=warmup,
+            active_tasks_pending_revocation=revoking_active,
+            standby_tasks_pending_revocation=revoking_standby,
+            warmup_tasks_pending_revocation=revoking_warmup,
+        )
+
+
+NO_TASKS: Final = MemberTasks(0, 0, STABLE, {}, {}, {})
+
+
+def member_tasks_of(record: StreamsGroupCurrentMemberAssignmentValue) -> MemberTasks:
+    """Read the stored form. Older versions of Kafka stored no epochs of tasks."""
+    since: dict[TaskId, int] = {}
+    for entry in (*record.active_tasks, *record.active_tasks_pending_revocation):
+        epochs = dict(zip(entry.partitions, entry.assignment_epochs or (), strict=False))
+        since |= {
+            (entry.subtopology_id, one): epochs.get(one, record.member_epoch) for one in entry.partitions
+        }
+    return MemberTasks(
+        record.member_epoch,
+        record.previous_member_epoch,
+        record.state,
+        roles_of(record.active_tasks, record.standby_tasks, record.warmup_tasks),
+        roles_of(
+            record.active_tasks_pending_revocation,
+            record.standby_tasks_pending_revocation,
+            record.warmup_tasks_pending_revocation,
+        ),
+        since,
+    )
+
+
+def reconciled(
+    current: MemberTasks,
+    target: TaskRoles,
+    target_epoch: int,
+    owned: TaskRoles | None,
+    is_blocked: Callable[[TaskId, int], bool],
+) -> MemberTasks:
+    """Return a member's next assignment.
+
+    owned: the tasks that it reports; None: it does not say. is_blocked: whether another member is in a replica's way.
+    """
+    if (current.state == STABLE and current.epoch == target_epoch) or still_runs(current.revoking, owned):
+        return current
+    kept: dict[TaskId, int] = {}
+    granted: dict[TaskId, int] = {}
+    for task, role in target.items():
+        before = current.assigned.get(task)
+        if before is not None and role in (ACTIVE, before):
+            kept[task] = before
+        if role != before and not is_blocked(task, role):
+            changes_in_place = before is not None and role != ACTIVE and (before != ACTIVE or role == STANDBY)
+            (kept if changes_in_place else granted)[task] = role
+    revoking = {
+        task: role
+        for task, role in current.assigned.items()
+        if task not in kept or (role == ACTIVE and kept[task] != ACTIVE)
+    }
+    since = {task: current.since[task] for task, role in current.assigned.items() if role == ACTIVE}
+    if still_runs(revoking, owned):
+        epoch = min(current.epoch + (current.state == UNREVOKED_TASKS), target_epoch)
+        return MemberTasks(epoch, current.epoch, UNREVOKED_TASKS, kept, revoking, since)
+    assigned = kept | granted
+    since = {task: since.get(task, target_epoch) for task, role in assigned.items() if role == ACTIVE}
+    state = STABLE if assigned == target else UNRELEASED_TASKS
+    return MemberTasks(target_epoch, current.epoch, state, assigned, {}, since)
+
+
+def still_runs(revoking: TaskRoles, owned: TaskRoles | None) -> bool:
+    """Whether a member may still be running a task that it must give up. Only an active one may stay as a standby."""
+    return any(
+        owned is None or (owned.get(task) == ACTIVE if role == ACTIVE else task in owned)
+        for task, role in revoking.items()
+    )

@@ -1,0 +1,67 @@
+"""Connects a streams group to the cluster's topics: follows their changes, and creates its internal topics."""
+
+from typing import Final
+
+from rafka.core.api.create_topics_request import CreateTopicsRequest
+from rafka.core.api.create_topics_response import CreateTopicsResponse
+from rafka.core.coordinator.group.modern.store import GroupStore
+from rafka.core.coordinator.group.rebalance import GroupUpdate
+from rafka.core.coordinator.group.streams.group import StreamsGroup
+from rafka.core.coordinator.group.streams.topology import (
+    ConfiguredTopology,
+    configure,
+    required_topics,
+    summarized,
+)
+from rafka.core.coordinator.shard import ShardCall, ShardDecision
+from rafka.core.errors import ErrorCode, code_of
+from rafka.core.message import Message
+from rafka.core.shape import value
+from rafka.core.types import Now
+
+_BACKOFF: Final = ("creation",)
+_BACKOFF_MS: Final = 2000
+_TIMEOUT_MS: Final = 10_000
+_ERROR_LENGTH_MAX: Final = 500
+
+
+def configured_topology(group: StreamsGroup, store: GroupStore) -> ConfiguredTopology:
+    """Return the group's topology against the current topics, and bring `group.topics_hash` up to date."""
+    if group.configured is None or group.topics_epoch != store.metadata_epoch:
+        topics = store.image.topics
+        existing = {
+            name: len(topics[name].partitions) for name in required_topics(group.topology) if name in topics
+        }
+        topics_hash = store.metadata_hash(existing)
+        if group.configured is None or topics_hash != group.topics_hash:
+            group.configured, group.endpoints = configure(group.topology, existing), None
+        group.topics_hash, group.topics_epoch = topics_hash, store.metadata_epoch
+    return group.configured
+
+
+def create_missing(group: StreamsGroup, store: GroupStore, update: GroupUpdate) -> None:
+    """Ask the controller for the missing internal topics, unless that was just done."""
+    missing = configured_topology(group, store).missing
+    if not missing:
+        group.creation_error = ""
+    elif not store.has_timer(group, _BACKOFF):
+        store.set_timer(group, _BACKOFF, _BACKOFF_MS, update)
+        request = CreateTopicsRequest(topics=list(missing), timeout_ms=_TIMEOUT_MS)
+        update.calls.append(ShardCall(store.image.node_id, request, _InternalTopicCreation(group)))
+
+
+@value
+class _InternalTopicCreation:
+    """Keeps the controller's errors, which later heartbeats report."""
+
+    group: StreamsGroup
+
+    def answered(self, _call: ShardCall, response: Message | None, _now: Now) -> ShardDecision:
+        if isinstance(response, CreateTopicsResponse):
+            errors = [
+                f"{one.name} ({(one.error_message or code_of(one.error_code).name)[:_ERROR_LENGTH_MAX]})"
+                for one in response.topics
+                if one.error_code not in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS)
+            ]
+            self.group.creation_error = summarized(errors)
+        return ShardDecision()
