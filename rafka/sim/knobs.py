@@ -14,6 +14,12 @@ SEQUENCES = 1 << 31
 WEEK_MS = 604_800_000
 SOON_MINUTES = 60
 """With a shorter retention, offsets can expire even in a short run, because clocks are off by up to a day."""
+_TRANSACTION_SETTINGS = {
+    "transaction.state.log.num.partitions": "2",
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": "300",
+    "transactional.id.expiration.ms": "900",
+    "transaction.remove.expired.transaction.cleanup.interval.ms": "700",
+}
 _SHARE_SETTINGS = {
     "group.share.heartbeat.interval.ms": "300",
     "group.share.min.heartbeat.interval.ms": "300",
@@ -128,6 +134,8 @@ class Knobs:
     """A follower's backoff after an error; never drawn."""
     trims: bool = False
     """Whether an admin client deletes records up to the log end of an out-of-sync replica; never drawn."""
+    transactors: int = 0
+    """The transactional ids, which have topics and a consumer of their own; never drawn."""
     share_consumers: int = 0
     """The members of a share group, which has a topic and a producer of its own; never drawn."""
     probes: bool = False
@@ -159,6 +167,7 @@ class Knobs:
             "log.cleaner.backoff.ms": str(self.cleaner_backoff_ms),
             "offsets.retention.minutes": str(self.offsets_retention_minutes),
             "offsets.retention.check.interval.ms": str(self.offsets_check_ms),
+            **(_TRANSACTION_SETTINGS if self.transactors else {}),
             **(_SHARE_SETTINGS if self.share_consumers else {}),
         }
 

@@ -123,6 +123,15 @@ def check_groups(node: Node) -> None:
             )
 
 
+def check_stable_offset(partition: Partition) -> None:
+    """Assert that the last stable offset has passed neither the high watermark nor an open transaction."""
+    log = partition.log
+    if log.transactions is not None:
+        limits = [max(first, log.log_start_offset) for first in log.transactions.open.values()]
+        if partition.last_stable_offset > min([*limits, partition.high_watermark]):
+            raise Violation("TX5", f"{log.directory}: the last stable offset has passed an open transaction")
+
+
 def check_readers(node: Node, partition: Partition) -> None:
     """Assert that no fetch stays parked once its data is available."""
     for ticket in partition.readers:

@@ -37,6 +37,11 @@ PROMISES = {
     "SH3": "A share group never gets a record again after its acceptance or rejection was confirmed",
     "SH4": "A share group accepts every record, or finds it in its dead-letter queue",
     "TX1": "An idempotent producer's records are in the log once each, in the order in which they were sent",
+    "TX2": "A producer epoch has one owner, and a fenced producer cannot commit",
+    "TX3": "No record or offset of an aborted or open transaction is shown as committed",
+    "TX4": "A committed transaction is whole in all its partitions",
+    "TX5": "A replica's open and aborted transactions match its batches",
+    "TX6": "A group's stable offset is that of its last committed transaction",
     "history": "The history that the clients saw has no anomaly",
 }
 

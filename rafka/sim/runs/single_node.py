@@ -28,6 +28,7 @@ from rafka.sim.profile import DAMAGING, Profile, knobs_of, levels_of
 from rafka.sim.protocol.prober import SWEEP_MS, Prober, probers_of
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.share.workload import ShareWorkload
+from rafka.sim.transactions.workload import TransactionWorkload
 from rafka.sim.world.broker import broker
 from rafka.sim.world.host import Host
 from rafka.sim.world.process import MS, Boot
@@ -79,8 +80,12 @@ class Run:
             self.world, self.ledger, self.knobs, chance.fork("scene"), history, self.PREFIX
         )
         self.keyed = keyed_of(self.shared, self.world, chance.fork("keyed"))
-        has_shares = self.knobs.share_consumers > 0
-        self.shares = ShareWorkload(self.world, self.shared, chance.fork("shares")) if has_shares else None
+        self.workloads: list[ShareWorkload | TransactionWorkload] = []
+        """The optional workloads, which have their own topics and oracles."""
+        if self.knobs.share_consumers:
+            self.workloads.append(ShareWorkload(self.world, self.shared, chance.fork("shares")))
+        if self.knobs.transactors:
+            self.workloads.append(TransactionWorkload(self.world, self.shared, chance.fork("transactions")))
         self.nemesis = Nemesis(
             self.world,
             chance.fork("nemesis"),
@@ -116,7 +121,9 @@ class Run:
     def _client_factories(self) -> dict[str, ClientFactory]:
         """Return the factory of each client, by name."""
         factories = ClientWorkload(self.world, self.shared, self.chance, self.keyed).factories
-        return factories if self.shares is None else factories | self.shares.factories()
+        for workload in self.workloads:
+            factories |= workload.factories()
+        return factories
 
     def outcome(self) -> Outcome:
         """Run all phases, and return the outcome."""
@@ -126,9 +133,9 @@ class Run:
             probers = probers_of(self.world, self.shared, self.chance) if self.knobs.probes else []
             self._chaos()
             self._settle()
-            if self.shares is not None:
+            for workload in self.workloads:
                 self._phase = "drain"
-                self.shares.drain()
+                workload.drain()
                 self.world.run(limit_ms=SETTLE_MS, events_max=SETTLE_EVENTS)
             if probers:
                 self._probe(probers)
@@ -166,8 +173,8 @@ class Run:
     def _begin(self) -> None:
         others = [] if self.keyed is None else [self.keyed.creatable()]
         self.world.add_script("set-up", set_up(self.shared, self._topics(), others))
-        if self.shares is not None:
-            self.shares.set_up()
+        for workload in self.workloads:
+            workload.set_up()
         self.world.run(limit_ms=SETTLE_MS)
 
     def _topics(self) -> list[CreatableTopic]:

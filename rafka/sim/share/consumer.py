@@ -15,11 +15,12 @@ from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.share.acknowledgements import ACCEPT, REJECT, RELEASE, RENEW
 from rafka.core.share.session import CLOSING_EPOCH
+from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute
 from rafka.sim.clients.scripted_client import DropConnection, Wait, WorkloadScript, WorkloadSubscript
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.share.oracle import LOCK_MS, QueuePlace, ShareExchange
-from rafka.sim.share.queue import QUEUE, RETRY_MS, SHARE_GROUP, BrokerRoute, SimulatedQueue
+from rafka.sim.share.queue import QUEUE, SHARE_GROUP, SimulatedQueue
 
 _REJOIN = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.GROUP_ID_NOT_FOUND)
 
@@ -31,7 +32,7 @@ def heartbeats(
     epoch, has_coordinator = 0, False
     while queue.is_open:
         names = None if has_coordinator and epoch else [QUEUE]
-        if not has_coordinator and not (yield from route.to_coordinator()):
+        if not has_coordinator and not (yield from route.to_coordinator(SHARE_GROUP)):
             continue
         sent = -1 if epoch and chance.happens(0.03) else epoch
         response = yield from route.ask(

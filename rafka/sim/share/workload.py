@@ -1,6 +1,5 @@
 """The share group of a run: its set-up, its producer and consumers, and the final check that it drains its topic."""
 
-from collections import Counter
 from collections.abc import Callable
 from functools import partial
 
@@ -26,18 +25,17 @@ from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest,
 from rafka.core.errors import ErrorCode
 from rafka.core.node.share.dead_letters import TOPIC_ENABLED
 from rafka.core.record.builder import build_batch
+from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
 from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript
 from rafka.sim.clients.shared_state import SharedState
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.share.consumer import fetches, heartbeats
 from rafka.sim.share.oracle import LOCK_MS, ShareOracle
-from rafka.sim.share.queue import DEAD_LETTERS, QUEUE, RETRY_MS, SHARE_GROUP, BrokerRoute, SimulatedQueue
+from rafka.sim.share.queue import DEAD_LETTERS, QUEUE, SHARE_GROUP, SimulatedQueue
 from rafka.sim.world.world import World
 
 _TIMEOUT_MS = 1500
 _GROUP_RESOURCE = 32
-
-_RoutedScript = Callable[[str, BrokerRoute, RandomStream], WorkloadScript]
 
 
 class ShareWorkload:
@@ -46,41 +44,31 @@ class ShareWorkload:
     def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
         oracle = ShareOracle(shared.ledger, chance.one_of(2, 3, 5, 10), starts_earliest=chance.happens(0.6))
         self._queue = SimulatedQueue(world, shared, oracle, chance.one_of(1, 1, 2, 3))
-        self._chance = chance
-        self._incarnations: Counter[str] = Counter()
+        self._clients = RoutedClients(world, chance)
 
     def set_up(self) -> None:
         """Start the client that creates the topics and configures the group."""
-        self._start("share-set-up", self._set_up, timeout_ms=0)
+        self._clients.start("share-set-up", self._set_up, timeout_ms=0)
 
     def factories(self) -> dict[str, Callable[[], SimClient]]:
         """Return the function that starts the next incarnation of each client."""
-        scripts: dict[str, _RoutedScript] = {"share-producer": self._produce}
+        scripts: dict[str, RoutedScript] = {"share-producer": self._produce}
         for number in range(self._queue.shared.knobs.share_consumers):
             scripts |= self._consumer(str(number))
-        return {name: partial(self._start, name, script) for name, script in scripts.items()}
+        return {name: partial(self._clients.start, name, script) for name, script in scripts.items()}
 
     def drain(self) -> None:
         """Start a consumer that accepts what is left, and a client that checks the outcome."""
         self._queue.is_draining = True
         for name, script in {**self._consumer("last"), "share-audit": self._audit}.items():
-            self._start(name, script, timeout_ms=20_000)
+            self._clients.start(name, script, timeout_ms=20_000)
 
-    def _consumer(self, tag: str) -> dict[str, _RoutedScript]:
+    def _consumer(self, tag: str) -> dict[str, RoutedScript]:
         assigned: list[int] = []
         return {
             f"share-member-{tag}": partial(heartbeats, self._queue, assigned),
             f"share-fetcher-{tag}": partial(fetches, self._queue, assigned),
         }
-
-    def _start(self, name: str, script: _RoutedScript, timeout_ms: int = _TIMEOUT_MS) -> SimClient:
-        self._incarnations[name] += 1
-        own, route = f"{name}.{self._incarnations[name]}", BrokerRoute()
-        route.client = self._queue.world.add_script(
-            own, script(own, route, self._chance.fork(own)), timeout_ms=timeout_ms
-        )
-        route.client.entity = name
-        return route.client
 
     def _set_up(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
         queue = self._queue
@@ -142,7 +130,7 @@ class ShareWorkload:
         group = DescribeShareGroupOffsetsRequestGroup(group_id=SHARE_GROUP, topics=None)
         while queue.is_draining:
             yield Wait(200)
-            yield from route.to_coordinator()
+            yield from route.to_coordinator(SHARE_GROUP)
             response = yield from route.ask(DescribeShareGroupOffsetsRequest(groups=[group]))
             topics = response.groups[0].topics if response else []
             queue.is_draining = [one.lag for topic in topics for one in topic.partitions] != [
@@ -153,7 +141,7 @@ class ShareWorkload:
         code = -1
         while code not in (ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND):
             yield Wait(500)
-            yield from route.to_coordinator()
+            yield from route.to_coordinator(SHARE_GROUP)
             response = yield from route.ask(DeleteGroupsRequest(groups_names=[SHARE_GROUP]))
             code = response.results[0].error_code if response else -1
 

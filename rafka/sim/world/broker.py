@@ -18,7 +18,7 @@ from rafka.net.compression import Compression
 from rafka.net.kafka.session import KafkaProtocol
 from rafka.net.peers import Peers
 from rafka.net.server import Limits, Server
-from rafka.sim.oracles.memory_audit import check_groups, check_readers
+from rafka.sim.oracles.memory_audit import check_groups, check_readers, check_stable_offset
 from rafka.sim.world.process import Boot
 
 IDENTITY = NodeIdentity(1, "c2ltdWxhdGVkLWNsdXN0ZXI", Uuid(b"simulated-disk-1"), "/sim")
@@ -78,6 +78,7 @@ class CheckedBroker(Server[KafkaProtocol]):
             if partition is not None:
                 is_voting = directory == METADATA and self.core.quorum.has_peers
                 self._check(partition.log, may_be_cut=is_voting or partition.following is not None)
+                check_stable_offset(partition)
                 check_readers(self.core, partition)
         if has_groups:
             check_groups(self.core)

@@ -119,8 +119,8 @@ class TransactionShard:
     partition: ShardPartition
     counts: TransactionCounts
     states: dict[str, TransactionMetadata] = attrs.field(factory=dict)
-    unfinished: dict[str, None] = attrs.field(factory=dict)
-    """The ids with an open or prepared transaction."""
+    unfinished: dict[str, int] = attrs.field(factory=dict)
+    """The ids with an open or prepared transaction, and when it times out even if the wall clock goes back."""
     _active: dict[str, _Activity] = attrs.field(factory=dict)
     _ready: deque[str] = attrs.field(factory=deque)
     """The ids that the next tick advances."""
@@ -197,14 +197,14 @@ class TransactionShard:
         return key, state
 
     def _set(self, key: str, state: TransactionMetadata | None, now: Now) -> None:
-        self.unfinished.pop(key, None)
+        until = self.unfinished.pop(key, None)
         if state is None:
             self.states.pop(key, None)
             return
         self.states[key] = state
         self._schedule(_EXPIRY_CHECK, self.settings.expiry_check_ms * MS, now)
         if state.status is TransactionStatus.ONGOING or state.status in PREPARED:
-            self.unfinished[key] = None
+            self.unfinished[key] = until or now.mono + state.timeout_ms * MS
             self._schedule(_ABORT_CHECK, self.settings.abort_check_ms * MS, now)
 
     @property
@@ -340,7 +340,7 @@ class TransactionShard:
         """Abort a transaction that has timed out, or remove an expired id. The next check repeats a failure."""
         activity, state = self._active[key], self.states.get(key)
         activity.is_overdue = False
-        if state is None or not self._is_overdue(state, now):
+        if state is None or not self._is_overdue(key, now):
             return
         if state.status is not TransactionStatus.ONGOING:
             self._write(key, None, out)
@@ -393,13 +393,14 @@ class TransactionShard:
     def pick_overdue(self, keys: Sequence[str], now: Now) -> None:
         """Let the next tick end those of the ids that have timed out or expired."""
         for key in keys:
-            if self._is_overdue(self.states[key], now):
+            if self._is_overdue(key, now):
                 self._activity(key).is_overdue = True
                 self._ready.append(key)
 
-    def _is_overdue(self, state: TransactionMetadata, now: Now) -> bool:
+    def _is_overdue(self, key: str, now: Now) -> bool:
+        state = self.states[key]
         if state.status is TransactionStatus.ONGOING:
-            return state.started_ms + state.timeout_ms < now.wall
+            return state.started_ms + state.timeout_ms < now.wall or self.unfinished[key] < now.mono
         return state.status not in PREPARED and state.updated_ms + self.settings.id_expiration_ms <= now.wall
 
     def _record_completions(self, out: _DecisionBuilder, now: Now) -> None:

@@ -160,6 +160,8 @@ def _is_repeated_end(state: TransactionMetadata, producer: ProducerIdAndEpoch, v
         return False
     if version < BUMPING_VERSION:
         return not producer_error(state, producer)
+    if state.version < BUMPING_VERSION:
+        return False  # the transaction that ended belongs to a successor
     if state.epoch == 0:
         return producer.producer_id == state.previous_id != state.producer_id and producer.epoch == LAST_EPOCH
     return producer.producer_id == state.producer_id and producer.epoch == state.epoch - 1

@@ -1,0 +1,193 @@
+"""The transactions of a run: their topics, producers and read_committed consumers, and the final check."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.fetch_response import PartitionData
+from rafka.core.api.offset_fetch_request import OffsetFetchRequest, OffsetFetchRequestTopic
+from rafka.core.node.cluster.forwarder import error_codes
+from rafka.core.node.startup import Stage
+from rafka.core.record.batch import HEADER_BYTES, Header
+from rafka.core.record.builder import records_of
+from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients
+from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript, WorkloadSubscript
+from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.oracles.ledger import Violation
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.transactions.oracle import BALANCES, JOURNAL, TransactionOracle, audit_replica
+from rafka.sim.transactions.producer import ScriptedTransactor
+from rafka.sim.world.world import World
+
+_PATIENCE_NS: Final = 45_000_000_000
+"""How long a transaction may stay open after the faults. A lost marker is sent again after 30 s."""
+
+
+class TransactionWorkload:
+    """The transactional clients of a run. In half of the runs two producers compete for one id."""
+
+    def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
+        self._world = world
+        self._shared = shared
+        self._oracle = TransactionOracle(shared.ledger)
+        self._clients = RoutedClients(world, chance)
+        self._partitions = [(BALANCES, 0), *((JOURNAL, index) for index in range(chance.one_of(1, 2, 3)))]
+        self._ids = [f"txn-{number}" for number in range(shared.knobs.transactors)]
+        self._ids += self._ids[: chance.below(2)]
+
+    def set_up(self) -> None:
+        """Start the client that creates the topics."""
+        self._clients.start("txn-set-up", self._set_up, timeout_ms=0)
+
+    def factories(self) -> dict[str, Callable[[], SimClient]]:
+        """Return the function that starts the next incarnation of each client."""
+        scripts = {
+            f"transactor-{number}": partial(self._transact, key) for number, key in enumerate(self._ids)
+        }
+        named = {**scripts, "txn-reader": self._read}
+        return {name: partial(self._clients.start, name, script) for name, script in named.items()}
+
+    def drain(self) -> None:
+        """Start the client that waits for all transactions to end, and checks their outcomes."""
+        self._clients.start("txn-audit", self._audit, timeout_ms=20_000)
+
+    def _set_up(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        # A follower that is away for longer than delete.retention.ms would miss markers.
+        horizon = "300" if self._shared.knobs.nodes == 1 else str(1 << 50)
+        compacted = {
+            "cleanup.policy": "compact",
+            "min.cleanable.dirty.ratio": "0",
+            "delete.retention.ms": horizon,
+        }
+        kept = {"retention.ms": "-1", "retention.bytes": "-1"}
+        topics = [
+            CreatableTopic(
+                name=name,
+                num_partitions=count,
+                replication_factor=-1,
+                configs=[CreatableTopicConfig(name=key, value=text) for key, text in configs.items()],
+            )
+            for name, count, configs in ((BALANCES, 1, compacted), (JOURNAL, len(self._partitions) - 1, kept))
+        ]
+        while not (yield from route.to_leader(JOURNAL, 0)):
+            yield from route.ask(CreateTopicsRequest(topics=topics, timeout_ms=1000))
+
+    def _transact(self, key: str, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        protocol = chance.one_of(1, 2, 2)
+        return ScriptedTransactor(
+            name, key, protocol, self._partitions, route, self._shared, self._oracle, chance
+        ).script()
+
+    def _read(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        positions = dict.fromkeys(self._partitions, 0)
+        while not self._shared.is_over:
+            partition = chance.one_of(*self._partitions)
+            start = chance.below(positions[partition] + 1) if chance.happens(0.3) else positions[partition]
+            _, end, _ = yield from self._fetch(
+                name, route, partition, start, chance.one_of(100, 700, 1 << 20)
+            )
+            positions[partition] = max(end, positions[partition])
+            # A deposed group coordinator may still answer with an older offset.
+            yield from self._check_offset(
+                route, chance.one_of(*self._ids), is_current=self._shared.knobs.nodes == 1
+            )
+            if chance.happens(0.1):
+                self._audit_replicas()
+            yield Wait(chance.below(60))
+
+    def _audit(self, name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        until = self._world.time_ns + _PATIENCE_NS
+        contents: dict[tuple[str, int], dict[int, str]] = {one: {} for one in self._partitions}
+        for partition, content in contents.items():
+            position, high_watermark = 0, -1
+            while position != high_watermark or position <= self._last_acknowledged(partition):
+                found, position, high_watermark = yield from self._fetch(
+                    name, route, partition, position, 1 << 20
+                )
+                content.update(found)
+                if self._world.time_ns > until:
+                    raise Violation(
+                        "LV", f"read_committed consumers of {partition} stay at offset {position}"
+                    )
+        for group in self._ids:
+            while not (yield from self._check_offset(route, group, is_current=True)):
+                yield Wait(200)
+                if self._world.time_ns > until:
+                    raise Violation("LV", f"{group} gets no stable offset")
+        for (topic, index), content in contents.items():
+            self._oracle.read_all(f"{topic}-{index}", content, range(1 << 62))
+        self._audit_replicas()
+        self._oracle.judge_history()
+
+    def _last_acknowledged(self, partition: tuple[str, int]) -> int:
+        key = f"{partition[0]}-{partition[1]}"
+        return max((one.offset for one in self._oracle.records.values() if one.partition == key), default=-1)
+
+    def _fetch(
+        self, name: str, route: BrokerRoute, partition: tuple[str, int], start: int, size: int
+    ) -> WorkloadSubscript:
+        """Fetch and check once; return the values by offset, the next offset, and the high watermark or -1."""
+        (topic, index), oracle = partition, self._oracle
+        wanted = FetchTopic(
+            topic=topic,
+            partitions=[FetchPartition(partition=index, fetch_offset=start, partition_max_bytes=size)],
+        )
+        request = FetchRequest(isolation_level=1, max_wait_ms=60, min_bytes=1, topics=[wanted])
+        response = (yield from route.to_leader(topic, index)) and (yield from route.ask(request, 12))
+        if not response or (data := response.responses[0].partitions[0]).error_code:
+            yield Wait(RETRY_MS)
+            return {}, start, -1
+        key, (found, end) = f"{topic}-{index}", _committed_values(data, bytes(data.records), start)
+        oracle.read(key, found)
+        if topic == JOURNAL and end > start:
+            oracle.read_all(key, found, range(start, end))
+            process = self._shared.process(name)
+            for kind in ("invoke", "ok"):
+                oracle.note(process, kind, "seek", [key])
+            oracle.note(process, "invoke", "poll", [["poll"]])
+            oracle.note(process, "ok", "poll", [["poll", {key: [list(one) for one in found.items()]}]])
+        return found, end, data.high_watermark
+
+    def _check_offset(self, route: BrokerRoute, group: str, *, is_current: bool) -> WorkloadSubscript:
+        """Check a group's stable offset, and return whether there was one."""
+        at_least = self._oracle.last_offset(group) if is_current else -1
+        topics = [OffsetFetchRequestTopic(name=JOURNAL, partition_indexes=[0])]
+        request = OffsetFetchRequest(group_id=group, topics=topics, require_stable=True)
+        response = (yield from route.to_coordinator(group)) and (yield from route.ask(request, 7))
+        if not response or any(error_codes(response)):
+            return False
+        self._oracle.fetched_offset(group, response.topics[0].partitions[0].committed_offset, at_least)
+        return True
+
+    def _audit_replicas(self) -> None:
+        for host in self._world.hosts:
+            node: Any = getattr(host.process and host.process.machine, "core", None)
+            if node is None or node.startup.stage is not Stage.SERVING:
+                continue
+            for partition in (node.partitions.by_name(JOURNAL) or {}).values():
+                log = partition.log
+                is_busy = log.is_offline or log.is_truncating or node.replicas.is_opening(partition)
+                if not is_busy and log.written_offset == log.log_end_offset:
+                    audit_replica(partition, host.disk)
+                    self._shared.ledger.count("TX5")
+
+
+def _committed_values(data: PartitionData, records: bytes, start: int) -> tuple[dict[int, str], int]:
+    """Skip markers and aborted batches as a consumer does; return the values by offset, and the next offset."""
+    aborted, at = [(one.producer_id, one.first_offset) for one in data.aborted_transactions or ()], 0
+    found: dict[int, str] = {}
+    while at + HEADER_BYTES <= len(records) and at + (header := Header(records, at)).size_bytes <= len(
+        records
+    ):
+        begun = [one for one in aborted if one[0] == header.producer_id and one[1] <= header.base_offset]
+        if header.is_control:
+            aborted = [one for one in aborted if one not in begun]
+        elif header.count and not begun:
+            found |= {
+                one.offset: (one.value or b"").decode()
+                for one in records_of(records[at : at + header.size_bytes])
+            }
+        at, start = at + header.size_bytes, header.last_offset + 1
+    return found, start
