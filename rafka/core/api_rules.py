@@ -67,6 +67,8 @@ _TABLE: Final = {
         "DescribeProducers": CONCURRENT,
     },
     Family.GROUP: {
+        "ConsumerGroupHeartbeat": EXCLUSIVE,
+        "ConsumerGroupDescribe": CONCURRENT,
         "OffsetCommit": EXCLUSIVE,
         "OffsetFetch": CONCURRENT,
         "JoinGroup": CONCURRENT,

@@ -65,6 +65,7 @@ if TYPE_CHECKING:
     from rafka.core.coordinator.group.modern.group import ModernGroup
     from rafka.core.coordinator.group.modern.store import GroupStore
 
+MembershipRequest = JoinGroupRequest | SyncGroupRequest | HeartbeatRequest | LeaveGroupRequest
 EXPIRY: Final = ("expiry",)
 PREFIX_MAX: Final = 8_000
 """Characters of a client id or instance id used in a member id, which must fit a string of 32,767 bytes."""
@@ -104,8 +105,8 @@ class GroupShard:
             return self._on_txn_commit(event, update)
         address = ReplyAddress(event.conn, event.correlation, event.api_version)
         match event.body:
-            case _ if event.api_key in TYPE_BY_API:
-                if (response := self._store().handle(event, client, update)) is not None:
+            case _ if group_type := self._modern_type_of(event):
+                if (response := self._store().handle(group_type, event, client, update)) is not None:
                     update.replies.append(address.reply(response))
             case JoinGroupRequest():
                 self._on_join(event, event.body, f"/{client.host}", update)  # as Kafka prints an address
@@ -161,14 +162,14 @@ class GroupShard:
             update,
         )
 
+    def _allows_session(self, timeout_ms: int) -> bool:
+        settings = self.settings
+        return settings.group_min_session_timeout_ms <= timeout_ms <= settings.group_max_session_timeout_ms
+
     def _refusal_of_join(self, request: JoinGroupRequest) -> ErrorCode:
-        low, high = (
-            self.settings.group_min_session_timeout_ms,
-            self.settings.group_max_session_timeout_ms,
-        )
         if request.group_id == "":
             return ErrorCode.INVALID_GROUP_ID
-        if not low <= request.session_timeout_ms <= high:
+        if not self._allows_session(request.session_timeout_ms):
             return ErrorCode.INVALID_SESSION_TIMEOUT
         modern = self._modern(request.group_id)
         if modern is not None and (not modern.is_empty or modern.group_type == "share"):
@@ -230,6 +231,17 @@ class GroupShard:
 
     def _modern(self, group_id: str) -> "ModernGroup | None":
         return None if self.modern is None else self.modern.find(group_id)
+
+    def _modern_type_of(self, event: Requested) -> str | None:
+        """Return the type whose manager takes a request. A consumer group serves classic members too."""
+        body = event.body
+        if not isinstance(body, MembershipRequest):
+            return TYPE_BY_API.get(event.api_key)
+        group = self._modern(body.group_id)
+        if group is None or group.is_empty or group.group_type != "consumer":
+            return None
+        is_valid = not isinstance(body, JoinGroupRequest) or self._allows_session(body.session_timeout_ms)
+        return group.group_type if is_valid else None
 
     def replace_classic(self, group: Group, update: GroupUpdate) -> None:
         """Remove a classic group whose id and offsets pass to a modern one. Its parked members rejoin."""

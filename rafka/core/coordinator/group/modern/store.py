@@ -16,13 +16,14 @@ from rafka.core.client_identity import ClientIdentity
 from rafka.core.coordinator.group.classic import Group, GroupState
 from rafka.core.coordinator.group.modern.fan_out import error_response
 from rafka.core.coordinator.group.modern.group import GroupError, GroupManager, ModernGroup
-from rafka.core.coordinator.group.modern.types import TIMER, TYPE_BY_API, TYPE_BY_RECORD
+from rafka.core.coordinator.group.modern.types import TIMER, TYPE_BY_RECORD
 from rafka.core.coordinator.group.rebalance import GroupUpdate, Rebalancer
 from rafka.core.coordinator.group.records import framed
 from rafka.core.coordinator.shard import MetadataChange, ShardRecord
 from rafka.core.errors import ErrorCode, RemoteProtocolError
 from rafka.core.events import Requested
 from rafka.core.message import Message, decode
+from rafka.core.metadata.configs.group_configs import group_config
 from rafka.core.metadata.image import Image, PartitionImage, TopicImage
 from rafka.core.stored import GROUP_KEYS, GROUP_VALUES, stored_class
 from rafka.core.types import Now
@@ -70,12 +71,22 @@ class GroupStore:
             self._managers[group_type] = module.new_manager(self)
         return self._managers[group_type]
 
-    def handle(self, event: Requested, client: ClientIdentity, update: GroupUpdate) -> Message | None:
-        """Return the response to a request of a modern API, or None if it is parked."""
+    def handle(
+        self, group_type: str, event: Requested, client: ClientIdentity, update: GroupUpdate
+    ) -> Message | None:
+        """Return the response to a request for a modern group, or None if it is parked."""
         try:
-            return self.manager(TYPE_BY_API[event.api_key]).handle(event, client, update)
+            return self.manager(group_type).handle(event, client, update)
         except GroupError as error:
             return error_response(event.body, error.code, error.message)
+
+    def require(self, group_type: str, feature: str) -> None:
+        """Check that a type's protocol is switched on. Raises: GroupError."""
+        if not self.image.features.get(feature):
+            raise GroupError(ErrorCode.UNSUPPORTED_VERSION, f"{feature} is 0: run `rafka feature upgrade`.")
+        if group_type not in group_config(self.image, "").coordinator_rebalance_protocols:
+            message = f"group.coordinator.rebalance.protocols lacks {group_type}."
+            raise GroupError(ErrorCode.UNSUPPORTED_VERSION, message)
 
     def not_found(self, group_id: str, group_type: str) -> GroupError:
         """Return the error for an id that names no group of this type."""

@@ -1,0 +1,164 @@
+"""JoinGroup, SyncGroup, Heartbeat and LeaveGroup in a consumer group, while its members migrate (KIP-848).
+
+A join takes the place of the new protocol's heartbeat, and is never parked. The generation is the member's epoch, and
+no member is the leader. REBALANCE_IN_PROGRESS makes a member join whenever its assignment can move on.
+"""
+
+from rafka.core.api.heartbeat_request import HeartbeatRequest
+from rafka.core.api.heartbeat_response import HeartbeatResponse
+from rafka.core.api.join_group_request import JoinGroupRequest
+from rafka.core.api.join_group_response import JoinGroupResponse
+from rafka.core.api.leave_group_request import LeaveGroupRequest, MemberIdentity
+from rafka.core.api.leave_group_response import LeaveGroupResponse, MemberResponse
+from rafka.core.api.sync_group_request import SyncGroupRequest
+from rafka.core.api.sync_group_response import SyncGroupResponse
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.coordinator.group.classic import CONSUMER_PROTOCOL, Member
+from rafka.core.coordinator.group.consumer.group import ConsumerGroup
+from rafka.core.coordinator.group.consumer.heartbeat import check_room
+from rafka.core.coordinator.group.consumer.migration import (
+    classic_metadata,
+    downgrade_if_classic,
+    embedded_assignment,
+    fence,
+    owned_by,
+)
+from rafka.core.coordinator.group.consumer.reconciliation import STABLE, UNRELEASED, UNREVOKED
+from rafka.core.coordinator.group.consumer.transition import GroupTransition
+from rafka.core.coordinator.group.fan_out import unavailable
+from rafka.core.coordinator.group.modern.group import GroupError
+from rafka.core.coordinator.group.rebalance import join_refused
+from rafka.core.errors import ErrorCode, RemoteProtocolError
+from rafka.core.events import Requested
+from rafka.core.message import Message
+from rafka.core.stored.consumer_group_member_metadata_value import ClassicMemberMetadata
+
+
+def answer_classic(change: GroupTransition, event: Requested, client: ClientIdentity) -> Message:
+    """Return the response to a request of the classic protocol."""
+    try:
+        match event.body:
+            case JoinGroupRequest():
+                return _join(change, event.body, event.api_version, client)
+            case SyncGroupRequest():
+                return _sync(change, event.body)
+            case HeartbeatRequest():
+                return _heartbeat(change, event.body)
+            case _:
+                assert isinstance(event.body, LeaveGroupRequest)
+                return _leave(change, event.body, event.api_version)
+    except GroupError as error:
+        return unavailable(event.body, event.api_version, error.code)
+
+
+def _join(
+    change: GroupTransition, request: JoinGroupRequest, version: int, client: ClientIdentity
+) -> Message:
+    group, instance_id = change.group, request.group_instance_id
+    member_id = request.member_id or change.store.classic.random_uuid()
+    if change.config.consumer_migration_policy == "disabled" and not group.classic_count:
+        raise GroupError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
+    check_room(group, member_id, instance_id, change.config.consumer_max_size)
+    is_common = any(group.classic_protocols[one.name] == group.classic_count for one in request.protocols)
+    if request.protocol_type != CONSUMER_PROTOCOL or not is_common:
+        raise GroupError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
+    if not request.member_id and instance_id is None and version >= 4:
+        return join_refused(ErrorCode.MEMBER_ID_REQUIRED, member_id, version)
+    if request.member_id and instance_id is not None:
+        group.validate(member_id, instance_id)
+    member = Member(
+        member_id=member_id,
+        instance_id=instance_id,
+        client_id=client.client_id or "",
+        client_host=f"/{client.host}",
+        session_timeout_ms=request.session_timeout_ms,
+        rebalance_timeout_ms=request.rebalance_timeout_ms if version else request.session_timeout_ms,
+        protocols=[(one.name, bytes(one.metadata)) for one in request.protocols],
+    )
+    try:
+        metadata = classic_metadata(member)
+    except RemoteProtocolError:
+        raise GroupError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL) from None
+    if not request.member_id and instance_id is not None and instance_id in group.instances:
+        change.take_over(group.instances[instance_id], member_id)
+    change.stop_timers(member_id)
+    change.subscribe(member_id, metadata, owned_by(member, change.store.image))
+    change.expect("sync", member_id)
+    response = JoinGroupResponse(
+        generation_id=group.assignment(member_id).epoch,
+        protocol_type=CONSUMER_PROTOCOL,
+        protocol_name=member.protocols[0][0],
+        member_id=member_id,
+    )
+    downgrade_if_classic(change, group.epoch)
+    if (classic := change.store.classic.groups.get(group.group_id)) is not None:
+        response.protocol_name = classic.protocol
+    return response
+
+
+def _sync(change: GroupTransition, request: SyncGroupRequest) -> Message:
+    group, member_id = change.group, request.member_id
+    classic = _validated(group, request)
+    if request.protocol_type not in (None, CONSUMER_PROTOCOL):
+        raise GroupError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
+    # The member may have joined before the upgrade, and been told any of its protocols.
+    if request.protocol_name not in [None, *(one.name for one in classic.supported_protocols)]:
+        raise GroupError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
+    current = group.assignment(member_id)
+    if current.epoch < group.target_epoch and current.state != UNREVOKED:
+        change.expect("join", member_id)
+        raise GroupError(ErrorCode.REBALANCE_IN_PROGRESS)
+    change.store.clear_timer(group, ("sync", member_id))
+    change.start_session(member_id)
+    assignment = embedded_assignment(change, member_id, classic)
+    return SyncGroupResponse(
+        protocol_type=request.protocol_type, protocol_name=request.protocol_name, assignment=assignment
+    )
+
+
+def _heartbeat(change: GroupTransition, request: HeartbeatRequest) -> Message:
+    group, member_id = change.group, request.member_id
+    _validated(group, request)
+    change.start_session(member_id)
+    if group.classic_count == len(group.members):  # no other kind of heartbeat will move the group on
+        change.refresh()
+        change.assign()
+    current = group.assignment(member_id)
+    missing = (one for one in group.targets.get(member_id, ()) if one not in current.assigned)
+    is_waiting = current.state == UNRELEASED and any(one in group.held for one in missing)
+    if current.epoch < group.target_epoch or not (current.state == STABLE or is_waiting):
+        change.expect("join", member_id)
+        return HeartbeatResponse(error_code=ErrorCode.REBALANCE_IN_PROGRESS)
+    return HeartbeatResponse()
+
+
+def _leave(change: GroupTransition, request: LeaveGroupRequest, version: int) -> Message:
+    """Remove members of either protocol: administrators use this request too."""
+    group = change.group
+    leaving: dict[str, None] = {}
+    results = []
+    for one in request.members if version >= 3 else [MemberIdentity(member_id=request.member_id)]:
+        results.append(MemberResponse(member_id=one.member_id, group_instance_id=one.group_instance_id))
+        member_id = one.member_id or group.instances.get(one.group_instance_id or "", "")
+        try:
+            group.validate(member_id, one.group_instance_id)
+            leaving[member_id] = None
+        except GroupError as error:
+            results[-1].error_code = error.code
+    if leaving:
+        fence(change, leaving)
+    return (
+        LeaveGroupResponse(members=results)
+        if version >= 3
+        else LeaveGroupResponse(error_code=results[0].error_code)
+    )
+
+
+def _validated(group: ConsumerGroup, request: SyncGroupRequest | HeartbeatRequest) -> ClassicMemberMetadata:
+    group.validate(request.member_id, request.group_instance_id)
+    classic = group.members[request.member_id].classic_member_metadata
+    if classic is None:
+        raise GroupError(ErrorCode.UNKNOWN_MEMBER_ID)
+    if request.generation_id != group.assignment(request.member_id).epoch:
+        raise GroupError(ErrorCode.ILLEGAL_GENERATION)
+    return classic

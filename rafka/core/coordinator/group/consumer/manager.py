@@ -1,0 +1,118 @@
+"""The consumer groups of one shard: dispatch of requests and timers, and who may commit and fetch offsets."""
+
+from collections.abc import Hashable, Iterator
+from typing import Any
+
+import attrs
+
+from rafka.core.api.consumer_group_describe_request import ConsumerGroupDescribeRequest
+from rafka.core.api.offset_commit_request import OffsetCommitRequest
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.coordinator.group.consumer.classic_members import answer_classic
+from rafka.core.coordinator.group.consumer.describe import describe
+from rafka.core.coordinator.group.consumer.group import CONSUMER, ConsumerGroup
+from rafka.core.coordinator.group.consumer.heartbeat import answer_heartbeat
+from rafka.core.coordinator.group.consumer.migration import fence
+from rafka.core.coordinator.group.consumer.reconciliation import TopicIdPartition
+from rafka.core.coordinator.group.consumer.transition import GroupTransition
+from rafka.core.coordinator.group.modern.group import GroupManager
+from rafka.core.coordinator.group.modern.store import GroupStore
+from rafka.core.coordinator.group.modern.types import is_modern
+from rafka.core.coordinator.group.rebalance import GroupUpdate
+from rafka.core.coordinator.shard import MetadataChange
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
+from rafka.core.message import Message
+from rafka.core.metadata.features import GROUP_FEATURE
+
+
+@attrs.define(eq=False)
+class ConsumerGroupManager:
+    """The `GroupManager` of consumer groups."""
+
+    store: GroupStore
+    groups: dict[str, ConsumerGroup] = attrs.field(factory=dict)
+
+    def new_group(self, group_id: str) -> ConsumerGroup:
+        """Return a group without records."""
+        return ConsumerGroup(group_id)
+
+    def handle(self, event: Requested, client: ClientIdentity, update: GroupUpdate) -> Message:
+        """Answer a request of the consumer protocol, or a classic one for a consumer group. Raises: GroupError."""
+        body: Any = event.body
+        if not is_modern(body):
+            return answer_classic(
+                GroupTransition(self.store, self.groups[body.group_id], update), event, client
+            )
+        self.store.require(CONSUMER, GROUP_FEATURE)
+        if isinstance(body, ConsumerGroupDescribeRequest):
+            return describe(self.store, body)
+        return answer_heartbeat(self.store, body, event.api_version, client, update)
+
+    def resume(self, group: ConsumerGroup, update: GroupUpdate) -> None:
+        """Start the timers that the members lack."""
+        change = GroupTransition(self.store, group, update)
+        for member_id in group.members:
+            if not self.store.has_timer(group, ("session", member_id)):
+                change.start_session(member_id)
+            change.await_revocation(member_id)
+
+    def on_timer(self, group: ConsumerGroup, timer: tuple[Hashable, ...], update: GroupUpdate) -> None:
+        """Go on matching topics, or remove the member whose time is up."""
+        change = GroupTransition(self.store, group, update)
+        match timer:
+            case ("patterns",):
+                change.refresh()
+            case (name, str(member_id)) if member_id in group.members:
+                if name != "revocation" or group.assignment(member_id).revoking:
+                    fence(change, [member_id])
+            case _:
+                pass
+
+    def metadata_changed(self, change: MetadataChange, update: GroupUpdate) -> None:
+        """Tell the patterns. A group notices the change at its next heartbeat."""
+        del update
+        for group in self.groups.values():
+            for pattern in group.patterns.values():
+                pattern.topics_changed(change.changed_topics, change.deleted_topics)
+
+    def refusal_of_commit(
+        self, group: ConsumerGroup, request: OffsetCommitRequest, version: int
+    ) -> ErrorCode:
+        """Accept a member's epoch, or an older one in which it already had all these partitions (KIP-1251)."""
+        epoch, member = request.generation_id_or_member_epoch, group.members.get(request.member_id)
+        if member is None:
+            return ErrorCode.NONE if epoch < 0 and group.is_empty else ErrorCode.UNKNOWN_MEMBER_ID
+        if member.classic_member_metadata is None and version < 9:
+            return ErrorCode.UNSUPPORTED_VERSION
+        current = group.assignment(request.member_id)
+        if epoch < current.epoch:
+            held = current.held
+            if all(one in held and held[one] <= epoch for one in self._existing(request)):
+                return ErrorCode.NONE
+        return self.refusal_of_fetch(group, request.member_id, epoch)
+
+    def refusal_of_fetch(self, group: ConsumerGroup, member_id: str | None, member_epoch: int) -> ErrorCode:
+        """Accept an administrator, who names no member, and a member in its epoch."""
+        if member_id is None and member_epoch < 0:
+            return ErrorCode.NONE
+        if member_id is None or member_id not in group.members:
+            return ErrorCode.UNKNOWN_MEMBER_ID
+        if member_epoch == group.assignment(member_id).epoch:
+            return ErrorCode.NONE
+        is_classic = group.members[member_id].classic_member_metadata is not None
+        return ErrorCode.ILLEGAL_GENERATION if is_classic else ErrorCode.STALE_MEMBER_EPOCH
+
+    def _existing(self, request: OffsetCommitRequest) -> Iterator[TopicIdPartition]:
+        image = self.store.image
+        for row in request.topics:
+            if topic := image.topic(row.name) or image.topic_by_id(row.topic_id):
+                indexes = (one.partition_index for one in row.partitions)
+                yield from (
+                    (topic.topic_id, index) for index in indexes if 0 <= index < len(topic.partitions)
+                )
+
+
+def new_manager(store: GroupStore) -> GroupManager[ConsumerGroup]:
+    """Create the manager for a shard."""
+    return ConsumerGroupManager(store)

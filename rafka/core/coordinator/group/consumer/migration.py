@@ -1,0 +1,186 @@
+"""Converts a running group between the classic and the consumer protocol (KIP-848).
+
+The first member of the new protocol upgrades a classic group, and the last one to go downgrades it. Generations and
+epochs continue each other. Classic members embed their subscriptions and assignments as versioned bytes.
+"""
+
+from collections.abc import Iterable
+from typing import Any, TypeVar
+
+from rafka.core.coordinator.group.classic import CONSUMER_PROTOCOL, Group, GroupState, Member
+from rafka.core.coordinator.group.consumer.group import FIRST_EPOCH
+from rafka.core.coordinator.group.consumer.reconciliation import (
+    STABLE,
+    CurrentAssignment,
+    TopicIdPartition,
+    by_topic,
+)
+from rafka.core.coordinator.group.consumer.transition import GroupTransition, create_group
+from rafka.core.coordinator.group.modern.group import GroupError
+from rafka.core.coordinator.group.modern.store import GroupStore
+from rafka.core.coordinator.group.rebalance import GroupUpdate
+from rafka.core.coordinator.group.records import framed, group_row
+from rafka.core.errors import ErrorCode, RemoteProtocolError
+from rafka.core.message import Message, codec
+from rafka.core.metadata.configs.group_configs import group_config
+from rafka.core.metadata.image import Image
+from rafka.core.stored.consumer_group_member_metadata_value import (
+    ClassicMemberMetadata,
+    ClassicProtocol,
+    ConsumerGroupMemberMetadataValue,
+)
+from rafka.core.stored.consumer_protocol_assignment import ConsumerProtocolAssignment, TopicPartition
+from rafka.core.stored.consumer_protocol_subscription import ConsumerProtocolSubscription
+
+M = TypeVar("M", bound=Message)
+
+
+def upgrade(store: GroupStore, classic: Group, update: GroupUpdate) -> GroupTransition:
+    """Replace a classic group that has members by a consumer group. Raises: GroupError, before any change."""
+    config = group_config(store.image, classic.group_id)
+    if config.consumer_migration_policy not in ("bidirectional", "upgrade"):
+        raise _not_upgraded(classic, "group.consumer.migration.policy forbids it")
+    if classic.protocol_type != CONSUMER_PROTOCOL:
+        raise _not_upgraded(classic, "its members are not consumers")
+    if len(classic.members) > config.consumer_max_size:
+        raise _not_upgraded(classic, "it is larger than group.consumer.max.size")
+    try:
+        members = [
+            (one, classic_metadata(one), _assigned(classic, one, store.image))
+            for one in classic.members.values()
+        ]
+    except RemoteProtocolError:
+        raise _not_upgraded(classic, "a subscription or an assignment is malformed") from None
+    store.classic.replace_classic(classic, update)
+    epoch = max(classic.generation, FIRST_EPOCH)
+    change = create_group(store, classic.group_id, epoch, update)
+    for member, metadata, assigned in members:
+        held = {one: epoch for one in assigned if one not in change.group.held}
+        change.write_member(member.member_id, metadata)
+        change.write_target(member.member_id, held)
+        change.write_assignment(member.member_id, CurrentAssignment(epoch, epoch, STABLE, held, {}))
+        change.start_session(member.member_id)
+    change.write_target_epoch(0)
+    return change
+
+
+def downgrade_if_classic(change: GroupTransition, generation: int) -> None:
+    """Replace a group that has only classic members by a classic group, if the settings allow that."""
+    group, store, update = change.group, change.store, change.update
+    rebalancer = store.classic.rebalancer
+    if change.config.consumer_migration_policy not in ("bidirectional", "downgrade"):
+        return
+    if not 0 < group.classic_count == len(group.members) <= rebalancer.settings.group_max_size:
+        return
+    classic = Group(
+        group.group_id, GroupState.STABLE, CONSUMER_PROTOCOL, generation=generation, is_restored=False
+    )
+    classic.state_timestamp = update.now.wall
+    for member_id in group.members:
+        classic.add(_classic_member(change, member_id))
+    if not classic.common_protocols():
+        return
+    classic.protocol = classic.selected_protocol()
+    is_stable = group.state == "Stable"
+    for member_id in group.members:
+        change.stop_timers(member_id)
+    store.remove(group, update)
+    store.classic.groups[group.group_id] = classic
+    update.rows.append(group_row(group.group_id, classic.stored()))
+    rebalancer.restart_timers(classic, update)
+    if not is_stable:
+        rebalancer.begin(classic, update)
+
+
+def fence(change: GroupTransition, member_ids: Iterable[str]) -> None:
+    """Remove members that have left or timed out, which may downgrade the group."""
+    generation = change.group.epoch
+    change.remove(member_ids)
+    downgrade_if_classic(change, generation)
+
+
+def classic_metadata(member: Member) -> ConsumerGroupMemberMetadataValue:
+    """Return a classic member as a consumer group stores it. Raises: RemoteProtocolError."""
+    subscription = _embedded(ConsumerProtocolSubscription, member.protocols[0][1])
+    protocols = [ClassicProtocol(name=name, metadata=data) for name, data in member.protocols]
+    return ConsumerGroupMemberMetadataValue(
+        instance_id=member.instance_id,
+        rack_id=subscription.rack_id or None,
+        client_id=member.client_id,
+        client_host=member.client_host,
+        subscribed_topic_names=sorted(set(subscription.topics)),
+        subscribed_topic_regex="",
+        rebalance_timeout_ms=member.rebalance_timeout_ms,
+        server_assignor=None,
+        classic_member_metadata=ClassicMemberMetadata(
+            session_timeout_ms=member.session_timeout_ms, supported_protocols=protocols
+        ),
+    )
+
+
+def owned_by(member: Member, image: Image) -> list[TopicIdPartition]:
+    """Return the partitions that a classic member reported as its own when it joined."""
+    return _with_ids(_embedded(ConsumerProtocolSubscription, member.protocols[0][1]).owned_partitions, image)
+
+
+def embedded_assignment(change: GroupTransition, member_id: str, classic: ClassicMemberMetadata) -> bytes:
+    """Encode a classic member's assignment, in the version of its subscription."""
+    rows = [
+        TopicPartition(topic=topic.name, partitions=indexes)
+        for topic_id, indexes in by_topic(change.group.assignment(member_id).assigned)
+        if (topic := change.store.image.topic_by_id(topic_id)) is not None
+    ]
+    version = _version(ConsumerProtocolAssignment, classic.supported_protocols[0].metadata)
+    return framed(version, ConsumerProtocolAssignment(assigned_partitions=rows), version)
+
+
+def _classic_member(change: GroupTransition, member_id: str) -> Member:
+    member = change.group.members[member_id]
+    classic = member.classic_member_metadata
+    assert classic is not None
+    return Member(
+        member_id=member_id,
+        instance_id=member.instance_id,
+        client_id=member.client_id,
+        client_host=member.client_host,
+        session_timeout_ms=classic.session_timeout_ms,
+        rebalance_timeout_ms=member.rebalance_timeout_ms,
+        protocols=[(one.name, one.metadata) for one in classic.supported_protocols],
+        assignment=embedded_assignment(change, member_id, classic),
+        has_synced=True,
+        is_new=False,
+    )
+
+
+def _assigned(classic: Group, member: Member, image: Image) -> list[TopicIdPartition]:
+    if (
+        not member.assignment
+    ):  # an interrupted rebalance has cleared it, but a cooperative member still consumes
+        return owned_by(member, image)
+    assignment = _embedded(ConsumerProtocolAssignment, member.assignment)
+    if assignment.user_data:
+        raise _not_upgraded(classic, "the user data of its custom assignor would be lost")
+    return _with_ids(assignment.assigned_partitions, image)
+
+
+def _with_ids(rows: Iterable[Any], image: Image) -> list[TopicIdPartition]:
+    return [
+        (topic.topic_id, index)
+        for row in rows
+        if (topic := image.topic(row.topic))
+        for index in row.partitions
+    ]
+
+
+def _embedded(kind: type[M], data: bytes) -> M:
+    """Decode an embedded message. Newer versions only append fields, so they are read as the newest known."""
+    return codec(kind, _version(kind, data)).decode(data, 2)[0]
+
+
+def _version(kind: type[Message], data: bytes) -> int:
+    return min(int.from_bytes(data[:2]), kind.VERSIONS[-1])
+
+
+def _not_upgraded(classic: Group, reason: str) -> GroupError:
+    message = f"The classic group {classic.group_id[:1000]} cannot become a consumer group: {reason}."
+    return GroupError(ErrorCode.GROUP_ID_NOT_FOUND, message)

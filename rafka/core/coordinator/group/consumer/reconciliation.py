@@ -1,0 +1,135 @@
+"""Moves one member's assignment towards its target, so that no partition ever has two owners (KIP-848).
+
+    any state ──target lacks partitions that it owns──> UNREVOKED ──it no longer reports them──┐
+        └──────────────> the target's epoch: UNRELEASED while others hold some of it, else STABLE <──┘
+
+Sources: KIP-848, KIP-1251 (assignment epochs); Kafka's `CurrentAssignmentBuilder`.
+"""
+
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
+from typing import Final, Protocol
+
+from rafka.core.shape import value
+from rafka.core.stored.consumer_group_current_member_assignment_value import (
+    ConsumerGroupCurrentMemberAssignmentValue,
+    TopicPartitions,
+)
+from rafka.core.types import Uuid
+
+STABLE: Final = 0
+UNREVOKED: Final = 1
+UNRELEASED: Final = 2
+
+TopicIdPartition = tuple[Uuid, int]
+AssignmentEpochs = Mapping[TopicIdPartition, int]
+"""Partitions, each with the member epoch in which the member received it."""
+
+
+class _TopicRow(Protocol):
+    topic_id: Uuid
+    partitions: list[int]
+
+
+@value
+class CurrentAssignment:
+    """What a member may consume, and what it has been told to give up."""
+
+    epoch: int
+    previous_epoch: int
+    state: int
+    assigned: AssignmentEpochs
+    revoking: AssignmentEpochs
+
+    @property
+    def held(self) -> AssignmentEpochs:
+        """The partitions that no other member may get."""
+        return {**self.assigned, **self.revoking}
+
+    def stored(self) -> ConsumerGroupCurrentMemberAssignmentValue:
+        """Return the value of its record."""
+        return ConsumerGroupCurrentMemberAssignmentValue(
+            member_epoch=self.epoch,
+            previous_member_epoch=self.previous_epoch,
+            state=self.state,
+            assigned_partitions=_rows(self.assigned),
+            partitions_pending_revocation=_rows(self.revoking),
+        )
+
+
+UNASSIGNED: Final = CurrentAssignment(0, -1, STABLE, {}, {})
+
+
+def reconciled(
+    current: CurrentAssignment,
+    target: Sequence[TopicIdPartition],
+    target_epoch: int,
+    owned: Collection[TopicIdPartition] | None,
+    held: Container[TopicIdPartition],
+) -> CurrentAssignment:
+    """Return a member's next assignment. owned: what it reports, if it does; held: by any member, itself too."""
+    if current.state == UNREVOKED and _may_own(owned, current.revoking):
+        return current
+    kept = {one: current.assigned[one] for one in target if one in current.assigned}
+    revoking = {one: epoch for one, epoch in current.assigned.items() if one not in kept}
+    if _may_own(owned, revoking):
+        return CurrentAssignment(current.epoch, current.epoch, UNREVOKED, kept, revoking)
+    kept |= {one: target_epoch for one in target if one not in held or one in current.revoking}
+    state = STABLE if len(kept) == len(target) else UNRELEASED
+    return CurrentAssignment(target_epoch, current.epoch, state, kept, {})
+
+
+def without_unsubscribed(
+    current: CurrentAssignment, topic_ids: Container[Uuid], owned: Collection[TopicIdPartition] | None
+) -> CurrentAssignment:
+    """Revoke the topics that a member has unsubscribed from, without waiting for a new target."""
+    kept = {one: epoch for one, epoch in current.assigned.items() if one[0] in topic_ids}
+    if len(kept) == len(current.assigned):
+        return current
+    revoking = {one: epoch for one, epoch in current.held.items() if one not in kept}
+    if _may_own(owned, revoking):
+        return CurrentAssignment(current.epoch, current.epoch, UNREVOKED, kept, revoking)
+    return CurrentAssignment(current.epoch, current.epoch, current.state, kept, current.revoking)
+
+
+def assignment_of(stored: ConsumerGroupCurrentMemberAssignmentValue) -> CurrentAssignment:
+    """Read the value of a record."""
+    epoch = stored.member_epoch
+    assigned = _epochs(stored.assigned_partitions, epoch)
+    revoking = _epochs(stored.partitions_pending_revocation, epoch)
+    return CurrentAssignment(epoch, stored.previous_member_epoch, stored.state, assigned, revoking)
+
+
+def flattened(rows: Iterable[_TopicRow]) -> list[TopicIdPartition]:
+    """Return the partitions of a message's list of topics."""
+    return [(row.topic_id, index) for row in rows for index in row.partitions]
+
+
+def by_topic(partitions: Iterable[TopicIdPartition]) -> list[tuple[Uuid, list[int]]]:
+    """Group partitions by topic, in sorted order."""
+    topics: dict[Uuid, list[int]] = {}
+    for topic_id, index in sorted(partitions):
+        topics.setdefault(topic_id, []).append(index)
+    return list(topics.items())
+
+
+def _may_own(owned: Collection[TopicIdPartition] | None, partitions: AssignmentEpochs) -> bool:
+    return bool(partitions) and (owned is None or any(one in partitions for one in owned))
+
+
+def _rows(epochs: AssignmentEpochs) -> list[TopicPartitions]:
+    return [
+        TopicPartitions(
+            topic_id=topic, partitions=indexes, assignment_epochs=[epochs[topic, i] for i in indexes]
+        )
+        for topic, indexes in by_topic(epochs)
+    ]
+
+
+def _epochs(rows: Iterable[TopicPartitions], member_epoch: int) -> AssignmentEpochs:
+    """Records of older Kafka versions have no assignment epochs, and the member's stands in."""
+    epochs = {}
+    for row in rows:
+        given = dict(zip(row.partitions, row.assignment_epochs or (), strict=False))
+        for index in row.partitions:
+            epochs[row.topic_id, index] = given.get(index, max(member_epoch, 0))
+    return epochs
