@@ -18,6 +18,7 @@ RANGES: Mapping[str, tuple[int, int]] = {
     "groups": (0, 20),
     "members": (1, 20),
     "transactors": (0, 20),
+    "stream_threads": (0, 20),
     "share_consumers": (0, 20),
     "in_flight": (1, 5),
     "batch_records": (1, 1000),

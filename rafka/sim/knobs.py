@@ -20,6 +20,14 @@ _TRANSACTION_SETTINGS = {
     "transactional.id.expiration.ms": "900",
     "transaction.remove.expired.transaction.cleanup.interval.ms": "700",
 }
+STREAMS_SESSION_MS = 1500
+_STREAMS_SETTINGS = {
+    "group.streams.session.timeout.ms": str(STREAMS_SESSION_MS),
+    "group.streams.heartbeat.interval.ms": "100",
+    "group.streams.assignment.interval.ms": "100",
+    "group.streams.initial.rebalance.delay.ms": "50",
+    "group.streams.num.standby.replicas": "1",
+}
 _SHARE_SETTINGS = {
     "group.share.heartbeat.interval.ms": "300",
     "group.share.min.heartbeat.interval.ms": "300",
@@ -138,6 +146,8 @@ class Knobs:
     """The transactional ids, which have topics and a consumer of their own; never drawn."""
     share_consumers: int = 0
     """The members of a share group, which has a topic and a producer of its own; never drawn."""
+    stream_threads: int = 0
+    """The members of a streams group, which has topics of its own; never drawn."""
     probes: bool = False
     """Whether every listener is sent every API in every version, with valid and invalid input; never drawn."""
     is_beyond: bool = False
@@ -168,6 +178,8 @@ class Knobs:
             "offsets.retention.minutes": str(self.offsets_retention_minutes),
             "offsets.retention.check.interval.ms": str(self.offsets_check_ms),
             **(_TRANSACTION_SETTINGS if self.transactors else {}),
+            **(_STREAMS_SETTINGS if self.stream_threads else {}),
+            **({"metrics.listen": "127.0.0.1:0"} if self.probes else {}),  # advertises telemetry
             **(_SHARE_SETTINGS if self.share_consumers else {}),
         }
 

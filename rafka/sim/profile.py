@@ -5,6 +5,7 @@
     network        only connections and clients misbehave
     sound-disks    default, but disks can only be slow
     storage        default's disk and power, and disks that damage bytes: loss is excused there, false data never is
+    streams        default, with a streams group in place of most other clients: see streams/oracle.py
     transactions   default, with transactional producers in place of most other clients: see transactions/oracle.py
     beyond-budget  everything, and disks that lie about syncs
     protocol       default, and every API in every version at every listener: see protocol/prober.py
@@ -69,6 +70,19 @@ PROFILES: Mapping[str, Profile] = {
     "network": Profile("network", _swarm("net", "client", "part"), flush_os=0.0),
     "sound-disks": Profile("sound-disks", _swarm(*ALL, without=FAILING + DAMAGING + LYING + REPLACING)),
     "storage": Profile("storage", _swarm("proc", "loss", "disk", "node", without=LYING)),
+    "streams": Profile(
+        "streams",
+        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        flush_os=0.0,
+        knobs={
+            "stream_threads": 4,
+            "producers": 1,
+            "readers": 0,
+            "groups": 0,
+            "topics": 1,
+            "has_admin": False,
+        },
+    ),
     "transactions": Profile(
         "transactions",
         _swarm(*ALL, without=DAMAGING + LYING + REPLACING),

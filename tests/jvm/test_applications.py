@@ -98,11 +98,14 @@ def test_kafka_streams_counts_and_restores_its_state_from_the_changelog(
 ) -> None:
     create(bootstrap, name, 2)
     source = str(HERE / "streams" / "WordCount.java")
+    static = "group.instance.id=only"  # a restart does not wait for the old session to end
     with closing(consumer_of(bootstrap, f"{name}-reader")) as reader:
         reader.assign([TopicPartition(create(bootstrap, f"{name}-counts"), 0, 0)])
         for run in (1, 2):
             offsets(send(producer_of(bootstrap), name, [b"red green", b"red blue red"]))
-            with application(tmp_path / "log", source, bootstrap, name, str(tmp_path / f"state-{run}")):
+            with application(
+                tmp_path / "log", source, bootstrap, name, str(tmp_path / f"state-{run}"), static
+            ):
                 counts = {one.key(): int(one.value()) for one in take(reader, 5, START_SECONDS)}
             assert counts == {b"red": 3 * run, b"green": run, b"blue": run}
 

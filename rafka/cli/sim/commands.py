@@ -146,6 +146,7 @@ def sim(  # noqa: PLR0913 – one parameter for each option
       default        all faults that a broker must survive without loss
       network        connections and clients misbehave
       sound-disks    default, but disks are never full and never fail
+      streams        default, with the members of a streams group
       storage        crashes, and disks that corrupt data
       beyond-budget  all faults, and disks that lie about syncs
       exhaustive     every crash point of a small run

@@ -28,6 +28,7 @@ from rafka.sim.profile import DAMAGING, Profile, knobs_of, levels_of
 from rafka.sim.protocol.prober import SWEEP_MS, Prober, probers_of
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.share.workload import ShareWorkload
+from rafka.sim.streams.workload import StreamsWorkload
 from rafka.sim.transactions.workload import TransactionWorkload
 from rafka.sim.world.broker import broker
 from rafka.sim.world.host import Host
@@ -80,10 +81,12 @@ class Run:
             self.world, self.ledger, self.knobs, chance.fork("scene"), history, self.PREFIX
         )
         self.keyed = keyed_of(self.shared, self.world, chance.fork("keyed"))
-        self.workloads: list[ShareWorkload | TransactionWorkload] = []
+        self.workloads: list[ShareWorkload | StreamsWorkload | TransactionWorkload] = []
         """The optional workloads, which have their own topics and oracles."""
         if self.knobs.share_consumers:
             self.workloads.append(ShareWorkload(self.world, self.shared, chance.fork("shares")))
+        if self.knobs.stream_threads:
+            self.workloads.append(StreamsWorkload(self.world, self.shared, chance.fork("streams")))
         if self.knobs.transactors:
             self.workloads.append(TransactionWorkload(self.world, self.shared, chance.fork("transactions")))
         self.nemesis = Nemesis(

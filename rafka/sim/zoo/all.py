@@ -10,6 +10,7 @@ from rafka.sim.zoo import (
     raft_logs,
     replication,
     storage,
+    streams,
 )
 from rafka.sim.zoo.registry import Bug, Bugs
 
@@ -18,6 +19,7 @@ FAMILIES: tuple[Bugs, ...] = (
     files.BUGS,
     producers.BUGS,
     groups.BUGS,
+    streams.BUGS,
     protocol.BUGS,
     raft.BUGS,
     raft_logs.BUGS,

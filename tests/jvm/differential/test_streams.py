@@ -43,6 +43,8 @@ def streams_group(wire, chance, name):
     threads = [StreamThread(wire, name, "a"), StreamThread(wire, name, "b", "static")]
     for thread in chance.choices(threads, k=150):
         fields = chance.choice(ODD) if chance.random() < 0.4 else {}
+        if "shutdown_application" in fields and not describe(wire, name).members:
+            continue  # Kafka would shut down the next application that joins
         response = (thread.send if fields.get("member_epoch") == 1000 else thread.beat)(**fields)
         statuses = [one.status_code for one in response.status or ()]
         yield thread.ids, fields, response.error_code, response.member_epoch, statuses, thread.tasks

@@ -241,7 +241,7 @@ def test_flush_is_changed_between_two_batches():
 
 
 def test_only_what_is_served_is_advertised_and_unknown_versions_are_told_so():  # KIP-511
-    world = World()
+    world = World(metrics_listen="127.0.0.1:0")
     client = world.connect()
     request = ApiVersionsRequest(client_software_name="c", client_software_version="1")
     answer = client.ask(request)

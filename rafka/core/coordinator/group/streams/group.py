@@ -101,6 +101,11 @@ class StreamsGroup:
         """Return a member's current assignment."""
         return self.current.get(member_id, NO_TASKS)
 
+    def request_shutdown(self, member_id: str) -> None:
+        """Tell all members to stop, until none is left."""
+        if self.members and self.shutdown_by is None:
+            self.shutdown_by = member_id
+
     def is_blocked(self, member_id: str, task: TaskId, role: int) -> bool:
         """Whether a replica must wait: for the other active one, or for any other in the same process."""
         process_id = self.members[member_id].process_id

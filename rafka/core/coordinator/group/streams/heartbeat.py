@@ -18,7 +18,7 @@ from rafka.core.api.streams_group_heartbeat_response import Status, StreamsGroup
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.group import GroupConfig
 from rafka.core.coordinator.group.modern.fan_out import MESSAGE_MAX
-from rafka.core.coordinator.group.streams.admission import JOIN_EPOCH
+from rafka.core.coordinator.group.streams.admission import JOIN_EPOCH, STATIC_LEAVE_EPOCH
 from rafka.core.coordinator.group.streams.assignor import TaskCandidate, assign_tasks
 from rafka.core.coordinator.group.streams.endpoints import endpoints_of
 from rafka.core.coordinator.group.streams.reconciliation import UNRELEASED_TASKS, MemberTasks, reconciled
@@ -66,7 +66,7 @@ class StreamsHeartbeat:
         store.set_timer(group, (SESSION, self._member_id), config.streams_session_timeout_ms, self._update)
         create_missing(group, store, self._update)
         if self._request.shutdown_application:
-            group.shutdown_by = group.shutdown_by or self._member_id
+            group.request_shutdown(self._member_id)
         endpoints_epoch, endpoints = endpoints_of(group, store.image)
         response = StreamsGroupHeartbeatResponse(
             member_id=self._member_id,
@@ -94,13 +94,13 @@ class StreamsHeartbeat:
         """Pass the records of a static member that has left to its successor."""
         group, write = self._group, self._write
         former = group.static_members.get(self._request.instance_id or "", self._member_id)
-        if former != self._member_id:
+        if group.tasks_of(former).epoch == STATIC_LEAVE_EPOCH:
             member, target, tasks = (
                 group.members[former],
                 group.target.get(former, {}),
                 group.tasks_of(former),
             )
-            if self._member_id in group.members:
+            if self._member_id != former and self._member_id in group.members:
                 write.fence(self._member_id)
             write.remove(former)
             write.member(self._member_id, member)

@@ -57,15 +57,8 @@ class StreamsGroupManager:
 
     def handle(self, event: Requested, client: ClientIdentity, update: GroupUpdate) -> Message:
         """Return the response to a request. Raises: GroupError."""
-        request, image = event.body, self.store.image
-        if STREAMS_FEATURE not in image.features:
-            raise GroupError(
-                ErrorCode.UNSUPPORTED_VERSION, f"{STREAMS_FEATURE} is 0: run `rafka feature upgrade`."
-            )
-        if STREAMS not in group_config(image, "").coordinator_rebalance_protocols:
-            raise GroupError(
-                ErrorCode.UNSUPPORTED_VERSION, "group.coordinator.rebalance.protocols lacks streams."
-            )
+        request = event.body
+        self.store.require(STREAMS, STREAMS_FEATURE)
         if isinstance(request, StreamsGroupHeartbeatRequest):
             return self._heartbeat(request, event.api_version, client, update)
         if isinstance(request, StreamsGroupDescribeRequest):
@@ -132,6 +125,10 @@ class StreamsGroupManager:
         self, request: StreamsGroupHeartbeatRequest, version: int, client: ClientIdentity, update: GroupUpdate
     ) -> StreamsGroupHeartbeatResponse:
         admission.check_form(request)
+        if request.shutdown_application and request.member_epoch < 0 and request.group_id in self.groups:
+            self.groups[request.group_id].request_shutdown(
+                request.member_id
+            )  # it may have been fenced meanwhile
         config, owned = group_config(self.store.image, request.group_id), None
         if request.active_tasks is not None:
             owned = roles_of(request.active_tasks, request.standby_tasks or (), request.warmup_tasks or ())
@@ -200,8 +197,6 @@ def _needs(group: StreamsGroup, timer: Hashable, member_id: str) -> bool:
 def _leave(write: StreamsWriter, request: StreamsGroupHeartbeatRequest) -> StreamsGroupHeartbeatResponse:
     """Remove a member. A static one may instead keep its tasks for a successor, until its session ends."""
     group, member_id, epoch = write.group, request.member_id, request.member_epoch
-    if request.shutdown_application:
-        group.shutdown_by = group.shutdown_by or member_id
     if epoch == admission.STATIC_LEAVE_EPOCH:
         tasks = group.tasks_of(member_id)
         since = dict.fromkeys(tasks.since, 0)

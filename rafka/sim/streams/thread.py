@@ -1,0 +1,131 @@
+"""A scripted member of a streams group. It revokes at its own pace, and sometimes commits like a zombie."""
+
+from typing import Final
+
+import attrs
+
+from rafka.core.api.offset_commit_request import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+)
+from rafka.core.api.streams_group_heartbeat_request import (
+    Endpoint,
+    StreamsGroupHeartbeatRequest,
+    Subtopology,
+    TaskIds,
+    TopicInfo,
+    Topology,
+)
+from rafka.core.api.streams_group_heartbeat_response import StreamsGroupHeartbeatResponse
+from rafka.core.coordinator.group.streams.tasks import ACTIVE, TaskId, roles_of, task_lists
+from rafka.core.errors import ErrorCode
+from rafka.sim.clients.broker_route import BrokerRoute
+from rafka.sim.clients.scripted_client import MS, Wait, WorkloadScript
+from rafka.sim.knobs import STREAMS_SESSION_MS
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.streams.oracle import StreamsOracle, ThreadView
+
+APPLICATION: Final = "word-count"
+INPUTS: Final = {"0": "lines", "1": "word-count-repartition"}
+"""The topic that each subtopology reads. The second is stateful."""
+_TOPOLOGY: Final = Topology(
+    subtopologies=[
+        Subtopology(subtopology_id="0", source_topics=[INPUTS["0"]], repartition_sink_topics=[INPUTS["1"]]),
+        Subtopology(
+            subtopology_id="1",
+            repartition_source_topics=[TopicInfo(name=INPUTS["1"])],
+            state_changelog_topics=[TopicInfo(name="word-count-changelog")],
+        ),
+    ]
+)
+_LEASE_NS: Final = STREAMS_SESSION_MS * MS // 2
+_UNKNOWN: Final = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.GROUP_ID_NOT_FOUND)
+
+
+@attrs.define(eq=False)
+class ScriptedStreamThread:
+    """One member id, from its first join until it leaves."""
+
+    oracle: StreamsOracle
+    route: BrokerRoute
+    chance: RandomStream
+    view: ThreadView
+    instance_id: str | None = None
+    _is_in_sync: bool = False
+    """Whether the last heartbeat succeeded and asked for no change. The next then reports no tasks."""
+    _given_up: dict[TaskId, int] = attrs.field(factory=dict)
+    """The last epoch in which it had each of its former active tasks."""
+
+    def beat(self) -> WorkloadScript:
+        """Send one heartbeat, act on the response, and pause."""
+        view, sent_ns = self.view, self.oracle.shared.clock.time_ns
+        response = yield from self.route.ask(self._request(view.epoch), self.chance.below(2))
+        code = None if response is None else response.error_code
+        if code == ErrorCode.NONE:
+            self._take(response, sent_ns)
+            if self._is_in_sync and self._given_up:
+                yield from self._commit_stale(*self._given_up.popitem())
+        else:
+            self._is_in_sync = False
+            if code in _UNKNOWN:
+                self.oracle.told_epoch(view, -1)
+            if code in (*_UNKNOWN, ErrorCode.FENCED_MEMBER_EPOCH):
+                self._stop()
+            else:
+                yield from self.route.to_coordinator(APPLICATION)
+        yield Wait(20 + self.chance.below(100))
+
+    def leave(self) -> WorkloadScript:
+        """Stop all tasks and say so, once."""
+        self._stop()
+        yield from self.route.ask(self._request(-1 if self.instance_id is None else -2))
+
+    def _stop(self) -> None:
+        self.view.epoch, self.view.tasks, self.view.lease_end_ns = 0, {}, 0
+        self._given_up.clear()
+
+    def _request(self, epoch: int) -> StreamsGroupHeartbeatRequest:
+        view = self.view
+        request = StreamsGroupHeartbeatRequest(
+            group_id=APPLICATION, member_id=view.member_id, member_epoch=epoch, instance_id=self.instance_id
+        )
+        if not self._is_in_sync:
+            request.active_tasks, request.standby_tasks, request.warmup_tasks = task_lists(
+                view.tasks, TaskIds
+            )
+        if epoch == 0:
+            request.topology, request.rebalance_timeout_ms = _TOPOLOGY, STREAMS_SESSION_MS
+            request.process_id, request.user_endpoint = (
+                view.process_id,
+                Endpoint(host=view.process_id, port=80),
+            )
+        return request
+
+    def _take(self, response: StreamsGroupHeartbeatResponse, sent_ns: int) -> None:
+        view = self.view
+        self.oracle.told_epoch(view, response.member_epoch)
+        self._is_in_sync = response.active_tasks is None
+        if self._is_in_sync or view.epoch == 0:  # otherwise a rebalance timeout may be running
+            view.lease_end_ns = sent_ns + _LEASE_NS
+        if response.active_tasks is not None and self.chance.happens(0.7):
+            tasks = roles_of(response.active_tasks, response.standby_tasks or (), response.warmup_tasks or ())
+            self._given_up |= {
+                task: view.epoch for task, role in view.tasks.items() if role == ACTIVE != tasks.get(task)
+            }
+            view.tasks = tasks
+        view.epoch = response.member_epoch
+        self.oracle.runs(view)
+
+    def _commit_stale(self, task: TaskId, epoch: int) -> WorkloadScript:
+        partition = OffsetCommitRequestPartition(partition_index=task[1], committed_offset=0)
+        request = OffsetCommitRequest(
+            group_id=APPLICATION,
+            member_id=self.view.member_id,
+            generation_id_or_member_epoch=epoch,
+            topics=[OffsetCommitRequestTopic(name=INPUTS[task[0]], partitions=[partition])],
+        )
+        if epoch < self.view.epoch and (response := (yield from self.route.ask(request, 9))) is not None:
+            self.oracle.stale_commit(
+                self.view, task, is_accepted=not response.topics[0].partitions[0].error_code
+            )

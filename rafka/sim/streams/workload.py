@@ -1,0 +1,72 @@
+"""The streams group of a run: members that come and go, and the final check that new members get every task."""
+
+from collections.abc import Callable
+from functools import partial
+from itertools import count
+
+from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
+from rafka.core.coordinator.group.streams.tasks import ACTIVE, STANDBY
+from rafka.sim.clients.broker_route import BrokerRoute, RoutedClients
+from rafka.sim.clients.scripted_client import SimClient, WorkloadScript
+from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.streams.oracle import StreamsOracle, ThreadView
+from rafka.sim.streams.thread import INPUTS, ScriptedStreamThread
+from rafka.sim.world.world import World
+
+
+class StreamsWorkload:
+    """The clients of one streams group. Its internal topics are created while faults strike."""
+
+    def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
+        self._shared = shared
+        self._oracle = StreamsOracle(shared)
+        self._partitions = chance.one_of(1, 2, 3)
+        self._clients = RoutedClients(world, chance)
+        self._last = [ThreadView(f"last-thread-{number}", f"process-{number}") for number in range(2)]
+
+    def set_up(self) -> None:
+        """Start the client that creates the source topic."""
+        self._clients.start("streams-set-up", self._set_up, timeout_ms=0)
+
+    def factories(self) -> dict[str, Callable[[], SimClient]]:
+        """Return the function that starts the next incarnation of each client."""
+        names = [f"stream-thread-{number}" for number in range(self._shared.knobs.stream_threads)]
+        return {name: partial(self._clients.start, name, partial(self._come_and_go, name)) for name in names}
+
+    def drain(self) -> None:
+        """Start two members that stay until they run all replicas. The others have ended without leaving."""
+        for view in self._last:
+            self._clients.start(view.member_id, partial(self._take_over, view), timeout_ms=20_000)
+
+    def _set_up(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        source = CreatableTopic(name=INPUTS["0"], num_partitions=self._partitions, replication_factor=-1)
+        while (yield from route.to_leader(source.name, 0)) is None:
+            yield from route.ask(CreateTopicsRequest(topics=[source]))
+
+    def _come_and_go(
+        self, instance_id: str, name: str, route: BrokerRoute, chance: RandomStream
+    ) -> WorkloadScript:
+        is_static = chance.happens(0.3)
+        for life in count():
+            view = ThreadView(f"{name}.{life}", f"process-{chance.below(3)}")
+            thread = ScriptedStreamThread(
+                self._oracle, route, chance, view, instance_id if is_static else None
+            )
+            for _ in range(1 + chance.below(60)):
+                if self._shared.is_over:
+                    return
+                yield from thread.beat()
+            self._shared.on_trigger_point("rebalance")
+            yield from thread.leave()
+
+    def _take_over(
+        self, view: ThreadView, _name: str, route: BrokerRoute, chance: RandomStream
+    ) -> WorkloadScript:
+        thread = ScriptedStreamThread(self._oracle, route, chance, view)
+        kinds = ("0", ACTIVE), ("1", ACTIVE), ("1", STANDBY)
+        replicas = sorted(((name, index), role) for name, role in kinds for index in range(self._partitions))
+        while self._last:
+            yield from thread.beat()
+            if sorted(replica for one in self._last for replica in one.tasks.items()) == replicas:
+                self._last = []

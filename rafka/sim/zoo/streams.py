@@ -1,0 +1,64 @@
+"""Bugs of streams groups."""
+
+from typing import Any
+
+from rafka.core.coordinator.group.streams import reconciliation
+from rafka.core.coordinator.group.streams.group import StreamsGroup
+from rafka.core.coordinator.group.streams.manager import StreamsGroupManager
+from rafka.core.coordinator.group.streams.reconciliation import MemberTasks
+from rafka.core.coordinator.group.streams.tasks import ACTIVE, TaskId
+from rafka.core.errors import ErrorCode
+from rafka.sim.zoo.registry import Plant, family
+
+BUGS, bug = family("streams groups", "streams")
+
+
+def _instead(plant: Plant, right: Any, wrong: Any) -> Any:
+    if wrong != right:
+        plant.hit()
+    return wrong
+
+
+@bug("SG01", "KIP-1071", "a heartbeat that reports no tasks counts as a revocation", "SG1", "SG2")
+def _silence_revokes(plant: Plant) -> None:
+    def still_runs(original: Any, revoking: Any, owned: Any) -> Any:
+        return _instead(plant, original(revoking, owned), original(revoking, owned or {}))
+
+    plant.patch(reconciliation, "still_runs", still_runs)
+
+
+@bug("SG02", "KIP-1071", "a task counts as a standby before its member has demoted it", "SG1")
+def _demotes_early(plant: Plant) -> None:
+    def held(original: Any, tasks: MemberTasks) -> Any:
+        return _instead(plant, original(tasks), {**tasks.revoking, **tasks.assigned})
+
+    plant.patch(MemberTasks, "held", held)
+
+
+@bug("SG03", "KIP-1071", "a standby does not wait for another thread of its process", "SG2")
+def _shares_a_directory(plant: Plant) -> None:
+    def is_blocked(original: Any, group: StreamsGroup, member_id: str, task: TaskId, role: int) -> Any:
+        right = original(group, member_id, task, role)
+        return _instead(plant, right, right and role == ACTIVE)
+
+    plant.patch(StreamsGroup, "is_blocked", is_blocked)
+
+
+@bug("SG04", "KIP-1251", "an older member epoch may commit for any task", "SG4")
+def _any_older_epoch(plant: Plant) -> None:
+    def refusal_of_commit(original: Any, *arguments: Any) -> Any:
+        code = original(*arguments)
+        return _instead(plant, code, ErrorCode.NONE if code is ErrorCode.STALE_MEMBER_EPOCH else code)
+
+    plant.patch(StreamsGroupManager, "refusal_of_commit", refusal_of_commit)
+
+
+@bug(
+    "SG05",
+    "KIP-1071",
+    "loaded members get no session timer, so dead ones keep their tasks",
+    "LV",
+    faults=("proc.kill",),
+)
+def _no_sessions_after_load(plant: Plant) -> None:
+    plant.patch(StreamsGroupManager, "resume", lambda *_: plant.hit())
