@@ -26,10 +26,10 @@ ITEM_NS = 1_500
 """The estimated cost of a record, and of a record header."""
 DECOMPRESSED_BYTE_NS = 2
 COMPRESSED_BYTE_NS = 15
-TURN_NS = 5_000_000
-"""After this much work a caller gives way to the event loop."""
+TURN_NS = 1_500_000
+"""After this much work a caller gives way to the event loop. With one more step, the turn stays below 5 ms."""
 
-RUN_ITEMS = 2048
+RUN_ITEMS = 512
 HEADERS_MAX = 1 << 16
 CACHE_BYTES = 8 << 20
 LAYOUT_BYTES = 200

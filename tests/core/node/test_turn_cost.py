@@ -1,0 +1,145 @@
+"""The work of one turn is bounded, and requests that wait or take the general path cost little; see decision 0051."""
+
+import pytest
+
+from rafka.core.api.delete_topics_request import DeleteTopicsRequest
+from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from rafka.core.api.metadata_request import MetadataRequest
+from rafka.core.api.produce_request import PartitionProduceData
+from rafka.core.record.builder import Record, build_batch
+from rafka.core.record.compression import ZSTD
+from rafka.net.compression import Compression
+from tests.core.node.brokers import Cluster
+from tests.core.node.costs import counted
+from tests.core.node.requests.test_fetch import Topic, rows, values
+from tests.core.node.requests.test_produce import batch, only, producing
+from tests.core.node.world import WALL_MS
+
+TURN_BYTECODES = 500_000
+"""Five milliseconds, at 10 ns a bytecode."""
+RECORDS = 10_000
+
+
+def assert_short_turns(costs, scale=1):
+    turn = costs.longest
+    assert turn.total() * scale <= TURN_BYTECODES, f"a turn is too long, mostly in {turn.most_common(5)}"
+
+
+def large_batch():
+    records = [Record(b"%d" % (n % 100), b"value", timestamp=WALL_MS + n) for n in range(RECORDS)]
+    return bytes(build_batch(records, timestamp=WALL_MS, codec=ZSTD, codecs=Compression()))
+
+
+def offsets_at(timestamp, count=1):
+    wanted = [ListOffsetsPartition(partition_index=index, timestamp=timestamp) for index in range(count)]
+    return ListOffsetsRequest(topics=[ListOffsetsTopic(name="t", partitions=wanted)])
+
+
+def produce_to(topic, count):
+    request = producing(topic.id, None)
+    request.topic_data[0].partition_data = [
+        PartitionProduceData(index=index, records=batch(b"v")) for index in range(count)
+    ]
+    assert not any(one.error_code for one in topic.writer.ask(request).responses[0].partition_responses)
+
+
+def cost_of(action):
+    """Count the second run of an action: the first compiles codecs and creates files."""
+    action()
+    with counted() as costs:
+        action()
+    return costs
+
+
+# ---- work that is spread over turns ----------------------------------------------------------------
+
+
+def test_a_lookup_by_time_in_a_large_batch():
+    topic = Topic(record_validation="full")
+    topic.writer.ask(producing(topic.id, large_batch()))
+    with counted() as costs:
+        response = topic.reader.ask(offsets_at(WALL_MS + RECORDS - 1))
+    assert response.topics[0].partitions[0].offset == RECORDS - 1
+    assert_short_turns(costs)
+
+
+def test_validation_and_recompression_of_a_large_batch():
+    topic = Topic(compression_type="lz4")
+    request = producing(topic.id, large_batch())
+    with counted() as costs:
+        assert only(topic.writer.ask(request)).error_code == 0
+    assert_short_turns(costs)
+
+
+def test_compaction_of_a_large_batch():
+    topic = Topic(cleanup_policy="compact", segment_ms="1000")
+    topic.writer.ask(producing(topic.id, large_batch()))
+    topic.writer.ask(
+        producing(topic.id, bytes(build_batch([Record(b"k", b"v")], timestamp=WALL_MS + 20_000)))
+    )
+    with counted() as costs:
+        topic.world.wait(60_000)
+    assert len(values(rows(topic.fetch((0, 0)))[0])) == 100
+    assert_short_turns(costs)
+
+
+# ---- work that is done in one turn, and the size up to which that turn is short --------------------
+
+SAMPLE = 50
+UNDIVIDED = {
+    "Produce": (200, lambda topic: produce_to(topic, SAMPLE)),
+    "Fetch": (200, lambda topic: rows(topic.fetch(*((index, 0) for index in range(SAMPLE))))),
+    "ListOffsets": (1000, lambda topic: topic.reader.ask(offsets_at(-1, SAMPLE))),
+    "Metadata": (1000, lambda topic: topic.reader.ask(MetadataRequest(topics=None))),
+    "CreateTopics and DeleteTopics": (
+        200,
+        lambda topic: (
+            topic.world.create("u", SAMPLE),
+            topic.writer.ask(DeleteTopicsRequest(topic_names=["u"], timeout_ms=1000), 5),
+        ),
+    ),
+}
+
+
+@pytest.mark.parametrize("name", UNDIVIDED)
+def test_a_request_for_the_documented_number_of_partitions(name):
+    partitions, action = UNDIVIDED[name]
+    topic = Topic(SAMPLE, record_validation="header")
+    produce_to(topic, SAMPLE)
+    assert_short_turns(cost_of(lambda: action(topic)), partitions / SAMPLE)
+
+
+def test_a_follower_that_appends_the_documented_number_of_batches():
+    cluster = Cluster(2)
+    cluster.topic("t", (1, 2))
+    client = cluster[1].connect()
+    for _ in range(201):
+        client.ask(producing("t", batch(b"v"), acks=1), 8)
+    with counted() as costs:
+        cluster.run()
+    assert cluster[2].ends()[2] == 201
+    assert_short_turns(costs, 600 / 200)
+
+
+# ---- relative costs --------------------------------------------------------------------------------
+
+
+def test_waiting_consumers_add_nothing_to_a_produce_elsewhere():
+    topic = Topic(2, record_validation="header")
+    topic.write(b"first")
+    totals = []
+    for count in (1, 100):
+        for n in range(count):
+            topic.world.connect().send(topic.want((1, 0), max_wait_ms=100 + n))
+        totals.append(cost_of(lambda: topic.write(b"v")).total)
+    assert len(topic.world.node.purgatory) == 101
+    assert totals[0] == totals[1]
+
+
+def test_the_general_path_of_produce_costs_at_most_twice_the_fast_one():
+    topic = Topic(8, record_validation="header", flush="os")
+    produce_to(topic, 8)
+    request = producing("t", batch(b"v"))
+    plain = cost_of(lambda: topic.writer.ask(request, 7)).total
+    assert plain < cost_of(lambda: topic.writer.ask(request, 6)).total <= 2 * plain
+    assert cost_of(lambda: produce_to(topic, 8)).total <= 8 * plain
