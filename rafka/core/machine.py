@@ -276,7 +276,7 @@ class Timeouts:
             queue.popleft()
         if not queue:
             del self._queues[timeout_ms]
-        if was_earliest:
+        if was_earliest and not (queue and queue[0][0] == self.earliest):
             self._find_earliest()
 
 

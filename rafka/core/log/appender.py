@@ -97,6 +97,7 @@ def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now) -> Non
         segment = roll.segment_for(log, header, offset, now.wall)
         if offset > end:
             log.tail.truncate(0)
+            segment.dense = None  # both assume that a batch begins at the offset after the previous one
         _enqueue(log, segment, view, offset, header.last_offset, header.max_timestamp)
         log.producers.update(header, offset, now.wall)
         if header.attributes & TRANSACTIONAL:
@@ -115,7 +116,10 @@ def _enqueue(
         queue.append(chunk)
     size_bytes = len(view)
     interval = log.config.index_interval_bytes
-    log.tail.add(offset, segment.add(last_offset, size_bytes, max_timestamp, interval))
+    position = segment.add(last_offset, size_bytes, max_timestamp, interval)
+    log.tail.add(offset, position)
+    if size_bytes > interval and segment.positions and segment.positions[-1] == position:
+        segment.mark_dense(position)
     chunk.chain = segment.chain = summed(view[:PREFIX_BYTES], segment.chain)
     if segment.size_bytes >= segment.link_at:
         segment.link(last_offset + 1)

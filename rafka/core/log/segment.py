@@ -25,6 +25,8 @@ LINK_BYTES_APART = 1 << 20
 RELATIVE_OFFSET_MAX = (1 << 31) - 1
 """Kafka's indexes hold offsets relative to their segment in 32 bits."""
 UNBOUNDED = 1 << 62
+DENSE_BYTES_MIN = 256 << 10
+"""A shorter range of indexed batches is forgotten when the next one begins."""
 
 
 @value
@@ -60,6 +62,7 @@ class Segment:
         "begun_ms",
         "chain",
         "checked",
+        "dense",
         "file",
         "first_entry",
         "first_link",
@@ -124,6 +127,8 @@ class Segment:
         self.checked = 0
         """One bit per link: the batches since the previous link were checked against it."""
         self._indexed_bytes = 0
+        self.dense: array[int] | None = None
+        """The start and end positions, in turn, of ranges in which every batch has an index entry."""
         self.is_probed = False
         """Whether a lookup has compared batch headers with the timestamps of their records."""
         self.spans: list[tuple[int, int, int]] | None = None
@@ -175,6 +180,18 @@ class Segment:
             self.mark_time()
         self.size_bytes = position + size_bytes
         return position
+
+    def mark_dense(self, position: int) -> None:
+        """Note that the last batch, at `position`, has an index entry."""
+        dense = self.dense
+        if dense is None:
+            self.dense = array("I", (position, self.size_bytes))
+        elif dense[-1] == position:
+            dense[-1] = self.size_bytes
+        else:
+            if dense[-1] - dense[-2] < DENSE_BYTES_MIN:
+                del dense[-2:]
+            dense.extend((position, self.size_bytes))
 
     def add_stored(self, header: Header, batch: Buffer, interval_bytes: int) -> int:
         """Index and chain a batch that was read from disk, and return its position."""
@@ -228,6 +245,7 @@ class Segment:
         del self.link_positions[keep:], self.link_offsets[keep:], self.link_chains[keep:]
         self.checked &= (1 << (self.first_link + keep)) - 1
         self.size_bytes = position
+        self.dense = None
         if self.spans:
             self.spans = [span for span in self.spans if span[1] <= position]
         if position == 0:
@@ -306,6 +324,20 @@ class Segment:
     def knows(self, offset: int) -> bool:
         """Return whether `near` can do better than the beginning of the file."""
         return self.is_restored or bool(self.offsets and self.offsets[0] <= offset - self.base_offset)
+
+    def locate(self, offset: int, generation: int) -> BatchLocation | None:
+        """Return the location of the batch that holds `offset`, if the index has that batch and both its neighbours."""
+        dense, positions = self.dense, self.positions
+        index = bisect_left(self.offsets, offset - self.base_offset)
+        if dense is None or not 0 < index < len(positions) - 1:
+            return None
+        at = bisect_right(dense, positions[index - 1])
+        start, end = positions[index], positions[index + 1]
+        if at % 2 == 0 or end > dense[at]:
+            return None
+        return BatchLocation(
+            self.file, start, end - start, self.base_offset + self.offsets[index - 1] + 1, generation
+        )
 
     def near(self, offset: int) -> int:
         """Return the position of a batch at or before the one that holds `offset`."""

@@ -276,9 +276,9 @@ class KafkaSession:
         self.has_answers = False
         order = self._order
         left = self._protocol.left
-        if len(order) == 1 and (only := order[0].pieces) is not None and len(only) == 1:
+        if len(order) == 1 and (only := order[0].pieces) is not None:
             left.append(order.popleft())
-            return only  # one request, one buffer: there is nothing to join
+            return only  # one response: there is nothing to join
         pieces: list[Piece] = []
         small = 0
         while order and (answer := order[0].pieces) is not None:

@@ -56,7 +56,7 @@ ADDED: AddedFields = {
         "deletions": FileDeletions(),
     },
     StartedScript: lambda: {"on_done": None},  # it was delivered or cancelled
-    Segment: lambda: {"is_probed": False, "spans": None},
+    Segment: lambda: {"dense": None, "is_probed": False, "spans": None},
     _PlainSlot: lambda: {"base_offset": -1, "log_start_offset": -1},  # not new, but unset until the append
 }
 

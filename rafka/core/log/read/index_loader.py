@@ -121,6 +121,7 @@ def _rebuild(log: LogState, segment: Segment) -> Script[None]:
     if segment.saved is not link:
         return
     segment.forget_saved()  # entries that were already loaded are replaced too
+    segment.dense = None  # the new index may have other entries
     made.mark_time()
     made.link(link.end_offset)
     segment.checked = (1 << len(made.link_positions)) - 1

@@ -1,7 +1,8 @@
 """Reads by offset: the location of a batch, and the file slices that a fetch gets.
 
-The newest batches are found in memory. Older ones are found through the segment's sparse index and then header by
-header. Slices must be sent in the turn in which they were cut.
+The newest batches are found in memory, and so are those that this process appended and that are large enough to
+have an index entry each. Others are found through the segment's sparse index and then header by header.
+Slices must be sent in the turn in which they were cut.
 """
 
 from bisect import bisect_left
@@ -16,11 +17,13 @@ from rafka.core.types import FileSlice
 
 
 def find(log: LogState, offset: int) -> BatchLocation | None:
-    """Locate the batch that holds `offset` if it is in the tail; None: use `lookup`."""
+    """Locate the batch that holds `offset` without a read; None: use `lookup`."""
+    if not log.log_start_offset <= offset < log.written_offset:
+        return None
     tail = log.tail
     index = tail.find(offset)
-    if index < 0 or not log.log_start_offset <= offset < log.written_offset:
-        return None
+    if index < 0:
+        return log.segment_of(offset).locate(offset, log.generation)
     base = tail.offsets[index]
     position = tail.positions[index]
     segment = log.segment_of(base)

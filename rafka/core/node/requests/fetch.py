@@ -289,7 +289,7 @@ class FetchHandler:
     ) -> PartitionData:
         """Return the records below `end`; -1 stands for the end at the isolation level."""
         log = partition.log
-        refusal = _refusal(partition, wanted)
+        refusal = _refusal(partition, wanted) if end < 0 else None  # `_copy` has checked a follower's fetch
         if refusal is None and partition.following is not None and not _may_read(fetch, partition):
             refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
         if refusal is not None:
@@ -299,7 +299,7 @@ class FetchHandler:
         data = _answer_for(partition, wanted)
         if fetch.request.isolation_level == READ_COMMITTED:
             data.aborted_transactions = []
-        if wanted.last_fetched_epoch >= 0:
+        if end < 0 and wanted.last_fetched_epoch >= 0:
             diverging_epoch = partition.diverging_epoch(wanted.last_fetched_epoch, wanted.fetch_offset)
             if diverging_epoch is not None:
                 return _diverged(data, diverging_epoch)
@@ -325,7 +325,8 @@ class FetchHandler:
                 data.records = pieces or b""
                 if log.transactions is not None and pieces and data.aborted_transactions is not None:
                     data.aborted_transactions = _aborted(log, wanted.fetch_offset, pieces[0], end)
-                if pieces and pieces[0].length < bytes_max and not log.reaches(pieces[0], end):
+                enough = min(bytes_max, fetch.request.min_bytes)
+                if pieces and pieces[0].length < enough and not log.reaches(pieces[0], end):
                     taken.is_urgent = True  # the remaining records need another fetch
             else:
                 taken.is_urgent = True  # the batch will never fit into this response
