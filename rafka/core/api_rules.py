@@ -81,6 +81,11 @@ _TABLE: Final = {
         "DescribeGroups": CONCURRENT,
         "DeleteGroups": EXCLUSIVE,
         "OffsetDelete": EXCLUSIVE,
+        "ShareGroupHeartbeat": EXCLUSIVE,
+        "ShareGroupDescribe": CONCURRENT,
+        "DescribeShareGroupOffsets": CONCURRENT,
+        "AlterShareGroupOffsets": EXCLUSIVE,
+        "DeleteShareGroupOffsets": EXCLUSIVE,
     },
     Family.ALL_GROUPS: {
         "ListGroups": CONCURRENT,
@@ -103,6 +108,17 @@ _TABLE: Final = {
     Family.TELEMETRY: {
         "GetTelemetrySubscriptions": CONCURRENT,
         "PushTelemetry": CONCURRENT,
+    },
+    Family.SHARE_FETCH: {
+        "ShareFetch": CONCURRENT,
+        "ShareAcknowledge": CONCURRENT,
+    },
+    Family.SHARE_STATE: {
+        "InitializeShareGroupState": CONCURRENT,
+        "ReadShareGroupState": CONCURRENT,
+        "WriteShareGroupState": CONCURRENT,
+        "DeleteShareGroupState": CONCURRENT,
+        "ReadShareGroupStateSummary": CONCURRENT,
     },
     Family.CONTROLLER: {
         "Metadata": EXCLUSIVE | DISCOVERY,

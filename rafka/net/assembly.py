@@ -1,12 +1,13 @@
 """Builds a broker's wire protocol, limits and peer connections, for production and simulation alike."""
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
+from rafka.core.api_rules import API_KEYS
 from rafka.core.config.settings import Settings
 from rafka.core.machine import Entropy
 from rafka.core.plain_produce import PRODUCE
-from rafka.net.kafka import fetch, produce
+from rafka.net.kafka import fetch, produce, share_fetch
 from rafka.net.kafka.session import FETCH, KafkaProtocol
 from rafka.net.server import Limits, PeersFactory
 
@@ -16,10 +17,15 @@ if TYPE_CHECKING:
 
 def protocol_of(served: Mapping[int, tuple[int, int]], *, has_plain: bool = True) -> KafkaProtocol:
     """Return the protocol for a node's APIs. has_plain: enables the fast path of `core/plain_produce.py`."""
+    encoders: dict[int, Any] = {
+        PRODUCE: produce.encode_response,
+        FETCH: fetch.encode_response,
+        API_KEYS["ShareFetch"]: share_fetch.encode_response,
+    }
     return KafkaProtocol(
         served,
         decoders={PRODUCE: produce.decode_request, FETCH: fetch.decode_request},
-        encoders={PRODUCE: produce.encode_response, FETCH: fetch.encode_response},  # type: ignore[dict-item]
+        encoders=encoders,
         has_plain=has_plain,
     )
 

@@ -235,6 +235,9 @@ class GroupShard:
     def _modern_type_of(self, event: Requested) -> str | None:
         """Return the type whose manager takes a request. A consumer group serves classic members too."""
         body = event.body
+        if isinstance(body, DeleteGroupsRequest) and body.groups_names:  # `split` has left one group
+            group = self._modern(body.groups_names[0])
+            return "share" if group is not None and group.group_type == "share" else None
         if not isinstance(body, MembershipRequest):
             return TYPE_BY_API.get(event.api_key)
         group = self._modern(body.group_id)
@@ -376,9 +379,10 @@ class GroupShard:
         return update.decision()
 
     def ended(self) -> list[Reply]:
-        """Fail every parked join and sync, so that the members look up their new coordinator."""
+        """Fail every parked request, so that the clients look up their new coordinator."""
         code = ErrorCode.NOT_COORDINATOR
-        return [reply for group in self.groups.values() for reply in _fail_parked(group, code)]
+        replies = [] if self.modern is None else self.modern.fail_parked(code)
+        return replies + [reply for group in self.groups.values() for reply in _fail_parked(group, code)]
 
     # ---- the fold ------------------------------------------------------------------------------
 

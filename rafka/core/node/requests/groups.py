@@ -13,6 +13,7 @@ from rafka.core.api.offset_fetch_request import OffsetFetchRequest
 from rafka.core.api.sync_group_response import SyncGroupResponse
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.group.fan_out import cut, groups_of, is_txn_commit, merged, unavailable
+from rafka.core.coordinator.group.modern.fan_out import single_group_parts
 from rafka.core.coordinator.group.modern.types import is_modern
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
 from rafka.core.coordinator.group.settings import GroupSettings
@@ -50,8 +51,12 @@ class GroupCoordinatorService:
         """Create a shard without groups."""
         return GroupShard(self._settings, self._topics, self._entropy)
 
-    def split(self, event: Requested, partition_count: int) -> Mapping[int, object]:
+    def split(
+        self, event: Requested, partition_count: int
+    ) -> Mapping[int, object] | list[tuple[int, object]]:
         """Split a request by the partitions of its group ids."""
+        if (parts := single_group_parts(event.body)) is not None:
+            return [(partition_for(group_id, partition_count), part) for group_id, part in parts]
         by_index: dict[int, list[str]] = {}
         for group_id in groups_of(event.body, event.api_version):
             by_index.setdefault(partition_for(group_id, partition_count), []).append(group_id)

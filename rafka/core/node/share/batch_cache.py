@@ -9,11 +9,12 @@ from typing import Final
 
 import attrs
 
+from rafka.core.coordinator.share.messages import grouped
 from rafka.core.errors import ErrorCode
 from rafka.core.log.read.batch_scan import BatchScan, ScannedBatch, scan_batches
 from rafka.core.machine import Alarm, Outbox
 from rafka.core.replication.partition import Partition
-from rafka.core.script import Script, StartedScript, run
+from rafka.core.script import StartedScript, run
 from rafka.core.share.partition import LAST_OFFSET
 from rafka.core.types import FileSlice, Now
 
@@ -62,7 +63,7 @@ class BatchCache:
         """Start a scan if readable batches before an offset are missing."""
         if self._scan is None and self.end_offset < min(offset, self.readable_end):
             end = min(max(offset, self.end_offset + SCAN_OFFSETS), self.readable_end)
-            self._scan = run(self._deliverable(self.end_offset, end), self.out, self._scanned)
+            self._scan = run(scan_batches(self.partition.log, self.end_offset, end), self.out, self._scanned)
 
     def size_from(self, offset: int) -> int:
         """Return the bytes of the known batches from an offset on."""
@@ -76,16 +77,25 @@ class BatchCache:
             self._scan.on_done = None  # it may be loading an index that other readers wait for
             self._scan = None
 
-    def _deliverable(self, offset: int, end: int) -> Script[BatchScan | ErrorCode]:
-        scan = yield from scan_batches(self.partition.log, offset, end)
-        return scan
+    def _visible(self, scan: BatchScan) -> list[ScannedBatch]:
+        """Leave out the batches of aborted transactions, if the group reads only committed ones."""
+        transactions = self.partition.log.transactions
+        if transactions is None or not self._is_read_committed or not scan.batches:
+            return scan.batches
+        found = transactions.aborted.overlapping(scan.batches[0].first_offset, scan.end_offset)
+        aborted = grouped((producer_id, range(first, marker)) for producer_id, first, marker in found)
+        return [
+            one
+            for one in scan.batches
+            if not any(one.first_offset in span for span in aborted.get(one.transaction_owner, ()))
+        ]
 
     def _scanned(self, scan: BatchScan | ErrorCode, now: Now) -> None:
         self._scan = None
         if isinstance(scan, ErrorCode):
             self.error = self.partition.read_refusal(scan)
         elif scan.generation == self._generation:
-            self.batches += scan.batches
+            self.batches += self._visible(scan)
             self.end_offset = max(self.end_offset, scan.end_offset)
         self.on_scanned(now)
 

@@ -41,6 +41,8 @@ from rafka.core.types import ConnId, MonoNs, Now, Ticket
 
 STORE_TIMEOUT_NS: Final = 10_000_000_000
 """How long a request waits for the share coordinator or the disk; well below a client's request timeout."""
+LOAD_WAIT_NS: Final = 500_000_000
+"""The least that a fetch without records waits for a share partition to load."""
 SESSION_PARTITIONS_MAX: Final = 20_000
 MEMBER_ID_MAX: Final = 36
 RECORD_LIMIT: Final = 1
@@ -217,12 +219,15 @@ class ShareFetchHandler:
         sizes = self._prepare(delayed, fetch, now)
         sources = delayed.sources or {}
         until = delayed.arrived_ns + max(fetch.max_wait_ms, 0) * 1_000_000
+        if any(leader.share is None for leader in sources.values()):
+            until = max(until, delayed.arrived_ns + LOAD_WAIT_NS)
         scans_until = until + STORE_TIMEOUT_NS
         if any(leader.cache.is_scanning for leader in sources.values()) and now.mono < scans_until:
             # One wait gives every partition its turn. More could starve the fetch while producers append.
             must_wait, delayed.has_awaited_scans = not (sizes and delayed.has_awaited_scans), True
             if must_wait:
                 return scans_until
+        delayed.has_awaited_scans = False
         has_moved = any(outcome.fetched == NOT_LEADER for outcome in delayed.outcomes.values())
         is_over = now.mono >= until or not sources or has_moved
         if not is_over and sum(sizes.values()) < fetch.min_bytes:

@@ -62,7 +62,7 @@ class SharePartitionManager:
         self._by_partition.setdefault(partition, {})[group_id] = leader
         self._by_group.setdefault(group_id, {})[leader] = None
         leader.advance(now)
-        return leader
+        return leader.persister.error or leader
 
     def end_session(self, session: ShareSession, now: Now) -> None:
         """Close a session, and release its member's records."""

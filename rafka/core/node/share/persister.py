@@ -37,6 +37,9 @@ from rafka.core.types import Now
 _DEAD_LETTERS_FROM: Final = 2
 """The share.version."""
 _TIMESTAMPS: Final = {"latest": -1, "earliest": -2}
+_UNINITIALIZED: Final = ShareError(
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "The group has not been assigned this partition."
+)
 _FENCED: Final = (ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.FENCED_STATE_EPOCH)
 
 
@@ -79,7 +82,9 @@ class StatePersister:
         """Send the next request, if one is needed and none is in flight."""
         if self._is_waiting or self.error is not None:
             return
-        if self.share is not None:
+        if SHARE_GROUP_STATE not in self.context.image.topics:
+            self.error = _UNINITIALIZED
+        elif self.share is not None:
             if (write := self.share.pending_write()) is not None:
                 self._write(write)
         elif self.state_epoch < 0:
@@ -126,7 +131,7 @@ class StatePersister:
         if result.error_code in _FENCED:
             self.error = ShareError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         elif result.error_code:
-            self.error = ShareError(ErrorCode.UNKNOWN_SERVER_ERROR, result.error_message)
+            self.error = _UNINITIALIZED
         elif isinstance(result, PartitionResult):
             self.state_epoch = result.state_epoch
             if result.start_offset >= 0:

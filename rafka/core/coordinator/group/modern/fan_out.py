@@ -1,7 +1,7 @@
 """Splitting, merging and error responses for the APIs of modern groups.
 
 They have two shapes. A request with `group_id` has a response with a top-level error. One with `group_ids` has a
-response with `groups`, each with its own error.
+response with `groups`, each with its own error. DescribeShareGroupOffsets has `groups` in place of `group_ids`.
 """
 
 from collections.abc import Iterable
@@ -9,6 +9,8 @@ from copy import copy
 from typing import Any, Final
 
 from rafka.core.api import APIS
+from rafka.core.api.delete_groups_request import DeleteGroupsRequest
+from rafka.core.coordinator.group.modern.types import is_modern
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 
@@ -18,7 +20,20 @@ MESSAGE_MAX: Final = 2_000
 
 def groups_of(request: Any) -> list[str]:
     """Return the distinct group ids that a request names."""
+    if hasattr(request, "groups"):
+        return [one.group_id for one in request.groups]
     return [request.group_id] if hasattr(request, "group_id") else list(dict.fromkeys(request.group_ids))
+
+
+def single_group_parts(request: Any) -> list[tuple[str, Message]] | None:
+    """Return a part for each group, if a share group may park the request; None for any other request."""
+    if isinstance(request, DeleteGroupsRequest):
+        return [
+            (name, DeleteGroupsRequest(groups_names=[name])) for name in dict.fromkeys(request.groups_names)
+        ]
+    if is_modern(request) and hasattr(request, "groups"):
+        return [(one.group_id, type(request)(groups=[one])) for one in request.groups]
+    return None
 
 
 def cut(request: Any, names: list[str]) -> Message:

@@ -5,7 +5,7 @@ committed. The store keeps each key's committed value and the pending ones after
 previous value of each of its keys rolls it back.
 """
 
-from collections.abc import Hashable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from hashlib import blake2b
 from importlib import import_module
 from typing import Any, Protocol
@@ -14,12 +14,14 @@ import attrs
 
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.coordinator.group.classic import Group, GroupState
+from rafka.core.coordinator.group.fan_out import unavailable
 from rafka.core.coordinator.group.modern.fan_out import error_response
 from rafka.core.coordinator.group.modern.group import GroupError, GroupManager, ModernGroup
 from rafka.core.coordinator.group.modern.types import TIMER, TYPE_BY_RECORD
 from rafka.core.coordinator.group.rebalance import GroupUpdate, Rebalancer
 from rafka.core.coordinator.group.records import framed
 from rafka.core.coordinator.shard import MetadataChange, ShardRecord
+from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode, RemoteProtocolError
 from rafka.core.events import Requested
 from rafka.core.message import Message, decode
@@ -56,6 +58,7 @@ class GroupStore:
     _keys: dict[tuple[str, str], dict[bytes, Message]] = attrs.field(factory=dict)
     """The keys that have a value, by group type and id."""
     _hashes: dict[str, bytes] = attrs.field(factory=dict)
+    _parked: dict[tuple[int, int], Requested] = attrs.field(factory=dict)
 
     def __iter__(self) -> Iterator[ModernGroup]:
         return (group for manager in self._managers.values() for group in manager.groups.values())
@@ -87,6 +90,22 @@ class GroupStore:
         if group_type not in group_config(self.image, "").coordinator_rebalance_protocols:
             message = f"group.coordinator.rebalance.protocols lacks {group_type}."
             raise GroupError(ErrorCode.UNSUPPORTED_VERSION, message)
+
+    def park(self, event: Requested) -> None:
+        """Keep a request until `answer`, so that it fails if the shard ends first."""
+        self._parked[event.conn, event.correlation] = event
+
+    def answer(self, event: Requested, response: Message, update: GroupUpdate) -> None:
+        """Respond to a parked request."""
+        del self._parked[event.conn, event.correlation]
+        update.replies.append(Reply(event.conn, event.correlation, response))
+
+    def fail_parked(self, code: ErrorCode) -> list[Reply]:
+        """Return error replies to all parked requests."""
+        return [
+            Reply(one.conn, one.correlation, unavailable(one.body, one.api_version, code))
+            for one in self._parked.values()
+        ]
 
     def not_found(self, group_id: str, group_type: str) -> GroupError:
         """Return the error for an id that names no group of this type."""
@@ -183,6 +202,14 @@ class GroupStore:
         """Cancel a timer, if it is set."""
         self.classic.rebalancer.alarms.clear(_alarm(group, timer))
 
+    def schedule(self, method: Callable[[GroupUpdate], None], ms: int, update: GroupUpdate) -> None:
+        """Set or move a timer that belongs to no group, and calls a method."""
+        self.classic.rebalancer.alarms.set((TIMER, None, method), update.after(ms))
+
+    def unschedule(self, method: Callable[[GroupUpdate], None]) -> None:
+        """Cancel the timer of a method."""
+        self.classic.rebalancer.alarms.clear((TIMER, None, method))
+
     def started(self, now: Now) -> None:
         """Let every group resume at the next tick."""
         for group in self:
@@ -190,6 +217,9 @@ class GroupStore:
 
     def on_alarm(self, key: tuple[Any, ...], update: GroupUpdate) -> None:
         """Pass a due timer to its manager. The one without a name resumes its group."""
+        if key[1] is None:
+            key[2](update)
+            return
         manager = self.manager(key[1])
         group = manager.groups.get(key[2])
         if group is not None and key[3:]:

@@ -5,10 +5,18 @@ from typing import Final
 from rafka.core.api_rules import API_KEYS
 
 _APIS: Final[dict[str, tuple[str, ...]]] = {
+    "share": (
+        "ShareGroupHeartbeat",
+        "ShareGroupDescribe",
+        "DescribeShareGroupOffsets",
+        "AlterShareGroupOffsets",
+        "DeleteShareGroupOffsets",
+    ),
     "consumer": ("ConsumerGroupHeartbeat", "ConsumerGroupDescribe"),
     "streams": ("StreamsGroupHeartbeat", "StreamsGroupDescribe", "StreamsGroupTopologyDescriptionUpdate"),
 }
 _RECORDS: Final[dict[str, tuple[int, ...]]] = {
+    "share": (10, 11, 12, 13, 14, 15),
     "consumer": (3, 4, 5, 6, 7, 8, 16),
     "streams": (17, 19, 20, 21, 22, 23),
 }

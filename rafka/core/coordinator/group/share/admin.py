@@ -1,0 +1,129 @@
+"""AlterShareGroupOffsets, DeleteShareGroupOffsets and DeleteGroups, for empty groups.
+
+Each is parked until the share coordinator has made the change. After an error it can be repeated.
+"""
+
+import attrs
+
+from rafka.core.api import alter_share_group_offsets_response as altered
+from rafka.core.api import delete_share_group_offsets_response as deleted
+from rafka.core.api.alter_share_group_offsets_request import AlterShareGroupOffsetsRequest
+from rafka.core.api.delete_groups_response import DeletableGroupResult, DeleteGroupsResponse
+from rafka.core.api.delete_share_group_offsets_request import DeleteShareGroupOffsetsRequest
+from rafka.core.coordinator.group.modern.group import GroupError
+from rafka.core.coordinator.group.rebalance import GroupUpdate
+from rafka.core.coordinator.group.share.group import ShareGroup
+from rafka.core.coordinator.group.share.membership import find_group, raise_epoch
+from rafka.core.coordinator.group.share.operation import ShareOperation
+from rafka.core.coordinator.group.share.state_partitions import StatePartitions
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
+from rafka.core.share.state import NO_START_OFFSET
+from rafka.core.types import ZERO_UUID, Uuid
+
+
+@attrs.define(eq=False, repr=False)
+class ShareGroupAdmin:
+    """The admin requests of one shard. Each method parks its request, or raises GroupError."""
+
+    states: StatePartitions
+
+    def alter_offsets(
+        self, event: Requested, request: AlterShareGroupOffsetsRequest, update: GroupUpdate
+    ) -> None:
+        """Set start offsets, and discard all delivery state after them. A missing group is created."""
+        group = self._begin(event, request.group_id, update, may_create=True)
+        offsets = {
+            (topic.topic_id, one.partition_index): max(one.start_offset, NO_START_OFFSET)
+            for named in request.topics
+            if (topic := self.states.store.image.topic(named.topic_name)) is not None
+            for one in named.partitions
+            if 0 <= one.partition_index < len(topic.partitions)
+        }
+        raise_epoch(self.states.store, group, update)  # fences an earlier reset that is still under way
+        self.states.initialize(group, offsets, event, self._altered, update)
+
+    def delete_offsets(
+        self, event: Requested, request: DeleteShareGroupOffsetsRequest, update: GroupUpdate
+    ) -> None:
+        """Delete the state of topics."""
+        group = self._begin(event, request.group_id, update)
+        named = {self._id_of(topic.topic_name) for topic in request.topics}
+        self.states.delete(
+            group, named.intersection(group.topics_with_state()), event, self._offsets_deleted, update
+        )
+
+    def delete_group(self, event: Requested, group_id: str, update: GroupUpdate) -> None:
+        """Delete all state of a group, and then the group."""
+        group = self._begin(event, group_id, update)
+        self.states.delete(group, group.topics_with_state(), event, self._group_deleted, update)
+
+    def _begin(
+        self, event: Requested, group_id: str, update: GroupUpdate, *, may_create: bool = False
+    ) -> ShareGroup:
+        if not group_id:
+            raise GroupError(ErrorCode.INVALID_GROUP_ID)
+        group = find_group(self.states, group_id, update, may_create=may_create)
+        if not group.is_empty:
+            raise GroupError(ErrorCode.NON_EMPTY_GROUP, "Stop the group's consumers first.")
+        if group_id in self.states.in_progress:
+            raise GroupError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "The group's offsets are being changed.")
+        self.states.store.park(event)
+        return group
+
+    def _id_of(self, name: str) -> Uuid:
+        topic = self.states.store.image.topic(name)
+        return ZERO_UUID if topic is None else topic.topic_id
+
+    def _altered(self, operation: ShareOperation, update: GroupUpdate) -> None:
+        event, response = operation.event, altered.AlterShareGroupOffsetsResponse()
+        assert event is not None
+        assert isinstance(event.body, AlterShareGroupOffsetsRequest)
+        for topic in event.body.topics:
+            result = altered.AlterShareGroupOffsetsResponseTopic(
+                topic_name=topic.topic_name, topic_id=self._id_of(topic.topic_name)
+            )
+            result.partitions = [
+                altered.AlterShareGroupOffsetsResponsePartition(
+                    partition_index=one.partition_index,
+                    error_code=operation.calls.code((result.topic_id, one.partition_index)),
+                )
+                for one in topic.partitions
+            ]
+            response.responses.append(result)
+        self.states.store.answer(event, response, update)
+
+    def _offsets_deleted(self, operation: ShareOperation, update: GroupUpdate) -> None:
+        event, response = operation.event, deleted.DeleteShareGroupOffsetsResponse()
+        assert event is not None
+        assert isinstance(event.body, DeleteShareGroupOffsetsRequest)
+        codes: dict[Uuid, ErrorCode] = {}
+        for key in operation.calls.entries:
+            codes[key[0]] = codes.get(key[0]) or operation.calls.code(key)
+        for topic in event.body.topics:
+            result = deleted.DeleteShareGroupOffsetsResponseTopic(topic_name=topic.topic_name)
+            if (topic_id := self._id_of(topic.topic_name)) in codes:
+                result.topic_id, result.error_code = topic_id, codes[topic_id]
+            else:
+                result.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+                result.error_message = "The group has no offsets in this topic."
+            response.responses.append(result)
+        self.states.store.answer(event, response, update)
+
+    def _group_deleted(self, operation: ShareOperation, update: GroupUpdate) -> None:
+        store, group_id = self.states.store, operation.calls.group_id
+        group, code = self.states.groups.get(group_id), ErrorCode.COORDINATOR_NOT_AVAILABLE
+        if (
+            group is not None
+            and group.is_empty
+            and not any(map(store.image.topic_by_id, group.topics_with_state()))
+        ):
+            store.remove(group, update)
+            code = ErrorCode.NONE
+        assert operation.event is not None
+        store.answer(operation.event, group_deletion_response(group_id, code), update)
+
+
+def group_deletion_response(group_id: str, code: ErrorCode) -> DeleteGroupsResponse:
+    """Return the response to a DeleteGroups for one group."""
+    return DeleteGroupsResponse(results=[DeletableGroupResult(group_id=group_id, error_code=code)])

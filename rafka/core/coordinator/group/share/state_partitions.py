@@ -1,0 +1,157 @@
+"""Creates, resets and deletes the state of a group's partitions at the share coordinator.
+
+Each change is recorded in the group before it is sent and again after it has succeeded, so no state is ever left
+without a group that knows of it. A group has one change in progress at a time.
+Source: Kafka's `ShareGroupStatePartitionMetadata`.
+"""
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+
+import attrs
+
+from rafka.core.api.delete_share_group_state_request import PartitionData as DeleteData
+from rafka.core.api.initialize_share_group_state_request import PartitionData as InitializeData
+from rafka.core.coordinator.group.modern.store import GroupStore
+from rafka.core.coordinator.group.rebalance import GroupUpdate
+from rafka.core.coordinator.group.share.calls import PartitionCalls
+from rafka.core.coordinator.group.share.group import ShareGroup
+from rafka.core.coordinator.group.share.operation import ShareOperation
+from rafka.core.coordinator.share.messages import DELETE_STATE, INITIALIZE_STATE, grouped
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
+from rafka.core.machine import bind
+from rafka.core.share.state import NO_START_OFFSET, TopicIdPartition
+from rafka.core.stored.share_group_state_partition_metadata_key import ShareGroupStatePartitionMetadataKey
+from rafka.core.stored.share_group_state_partition_metadata_value import (
+    ShareGroupStatePartitionMetadataValue,
+    TopicInfo,
+    TopicPartitionsInfo,
+)
+from rafka.core.types import Uuid
+
+_Continuation = Callable[[ShareOperation, GroupUpdate], None]
+
+
+@attrs.define(eq=False, repr=False)
+class StatePartitions:
+    """The changes of one shard's share groups."""
+
+    store: GroupStore
+    groups: Mapping[str, ShareGroup]
+    in_progress: dict[str, ShareOperation] = attrs.field(factory=dict)
+
+    def initialize_subscribed(self, group: ShareGroup, update: GroupUpdate) -> None:
+        """Begin to create the state that the group's topics lack. A partition added to a topic is read from 0."""
+        if group.group_id in self.in_progress:
+            return
+        offsets: dict[TopicIdPartition, int] = {}
+        for topic in filter(None, map(self.store.image.topic, group.subscribed_topics())):
+            known = group.initialized.get(topic.topic_id, ())
+            if len(known) < len(topic.partitions):
+                lacking = sorted(set(range(len(topic.partitions))).difference(known))
+                offsets |= {(topic.topic_id, index): 0 if known else NO_START_OFFSET for index in lacking}
+        if offsets:
+            self.initialize(group, offsets, None, None, update)
+
+    def initialize(
+        self,
+        group: ShareGroup,
+        offsets: Mapping[TopicIdPartition, int],
+        event: Requested | None,
+        then: _Continuation | None,
+        update: GroupUpdate,
+    ) -> None:
+        """Begin to give partitions a fresh state with these start offsets."""
+        deleting = set(group.deleting).difference(topic_id for topic_id, _ in offsets)
+        self._write(group, [*group.initializing, *offsets], group.initialized_partitions(), deleting, update)
+        entries = {
+            key: InitializeData(partition=key[1], state_epoch=group.epoch, start_offset=offset)
+            for key, offset in offsets.items()
+        }
+        self._start(
+            PartitionCalls(self.store.image, group.group_id, INITIALIZE_STATE, entries), event, then, update
+        )
+
+    def delete(
+        self,
+        group: ShareGroup,
+        topic_ids: Collection[Uuid],
+        event: Requested,
+        then: _Continuation,
+        update: GroupUpdate,
+    ) -> None:
+        """Begin to delete the state of topics."""
+        image, doomed = self.store.image, set(topic_ids)
+        initializing = [key for key in group.initializing if key[0] not in doomed]
+        initialized = [key for key in group.initialized_partitions() if key[0] not in doomed]
+        self._write(group, initializing, initialized, doomed.union(group.deleting), update)
+        entries = {
+            (topic.topic_id, one.index): DeleteData(partition=one.index)
+            for topic in filter(None, map(image.topic_by_id, sorted(doomed)))
+            for one in topic.partitions
+        }
+        self._start(PartitionCalls(image, group.group_id, DELETE_STATE, entries), event, then, update)
+
+    def forget_deleted_topics(self, group: ShareGroup, update: GroupUpdate) -> None:
+        """Drop the topics that no longer exist. The share coordinator does the same by itself."""
+        if not all(map(self.store.image.topic_by_id, group.topics_with_state())):
+            self._write(group, group.initializing, group.initialized_partitions(), group.deleting, update)
+
+    def _start(
+        self, calls: PartitionCalls, event: Requested | None, then: _Continuation | None, update: GroupUpdate
+    ) -> None:
+        assert calls.group_id not in self.in_progress
+        operation = self.in_progress[calls.group_id] = ShareOperation(
+            self.store, calls, bind(self._done, then), event
+        )
+        operation.start(update)
+
+    def _done(self, then: _Continuation | None, operation: ShareOperation, update: GroupUpdate) -> None:
+        calls = operation.calls
+        del self.in_progress[calls.group_id]
+        group = self.groups.get(calls.group_id)
+        if operation.event is None:
+            # A fenced partition has state already. The rest of a partly initialized topic would be read from 0.
+            failed = {
+                key[0]
+                for key in calls.entries
+                if calls.code(key) not in (ErrorCode.NONE, ErrorCode.FENCED_STATE_EPOCH)
+            }
+            done = {key for key in calls.entries if key[0] not in failed}
+        else:
+            failed = {key[0] for key in calls.entries if calls.code(key)}
+            done = {key for key in calls.entries if not calls.code(key)}
+        if group is not None and done:
+            initialized = group.initialized_partitions()
+            if calls.api is INITIALIZE_STATE:
+                self._write(
+                    group, set(group.initializing) - done, done.union(initialized), group.deleting, update
+                )
+            else:
+                deleted = {topic_id for topic_id, _ in done} - failed
+                self._write(group, group.initializing, initialized, set(group.deleting) - deleted, update)
+        if then is not None:
+            then(operation, update)
+
+    def _write(
+        self,
+        group: ShareGroup,
+        initializing: Iterable[TopicIdPartition],
+        initialized: Iterable[TopicIdPartition],
+        deleting: Iterable[Uuid],
+        update: GroupUpdate,
+    ) -> None:
+        topics = filter(None, map(self.store.image.topic_by_id, sorted(deleting)))
+        value = ShareGroupStatePartitionMetadataValue(
+            initializing_topics=self._existing(initializing),
+            initialized_topics=self._existing(initialized),
+            deleting_topics=[TopicInfo(topic_id=topic.topic_id, topic_name=topic.name) for topic in topics],
+        )
+        self.store.write(ShareGroupStatePartitionMetadataKey(group_id=group.group_id), value, update)
+
+    def _existing(self, keys: Iterable[TopicIdPartition]) -> list[TopicPartitionsInfo]:
+        return [
+            TopicPartitionsInfo(topic_id=topic_id, topic_name=topic.name, partitions=indexes)
+            for topic_id, indexes in grouped(sorted(set(keys))).items()
+            if (topic := self.store.image.topic_by_id(topic_id)) is not None
+        ]

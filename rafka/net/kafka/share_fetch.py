@@ -1,0 +1,54 @@
+"""The encoding of a ShareFetch response as pieces, so that its records stay slices of files. All versions agree."""
+
+from collections.abc import Sequence
+from struct import pack
+from typing import TYPE_CHECKING
+
+from rafka.core.message import Message, codec
+from rafka.core.message.wire import put_uvarint
+from rafka.core.types import Buffer, FileSlice, Piece
+
+if TYPE_CHECKING:
+    from rafka.core.api.share_fetch_response import ShareFetchResponse
+
+
+def encode_response(version: int, response: "ShareFetchResponse") -> list[Piece]:
+    """Encode a response, with the partitions' records uncopied among the pieces."""
+    pieces: list[Piece] = []
+    out = bytearray(pack(">i", response.throttle_time_ms))
+    _put_error(out, response.error_code, response.error_message)
+    out += pack(">i", response.acquisition_lock_timeout_ms)
+    put_uvarint(out, len(response.responses) + 1)
+    for topic in response.responses:
+        out += topic.topic_id
+        put_uvarint(out, len(topic.partitions) + 1)
+        for one in topic.partitions:
+            out += pack(">i", one.partition_index)
+            _put_error(out, one.error_code, one.error_message)
+            _put_error(out, one.acknowledge_error_code, one.acknowledge_error_message)
+            out += pack(">iix", one.current_leader.leader_id, one.current_leader.leader_epoch)
+            records = [one.records] if isinstance(one.records, Buffer) else one.records or ()
+            size = sum(piece.length if isinstance(piece, FileSlice) else len(piece) for piece in records)
+            put_uvarint(out, size + 1)
+            if size:
+                pieces += [out, *records]
+                out = bytearray()
+            _put_last_array(out, version, one.acquired_records)
+        out.append(0)
+    _put_last_array(out, version, response.node_endpoints)
+    return [*pieces, out]
+
+
+def _put_error(out: bytearray, code: int, message: str | None) -> None:
+    text = (message or "").encode()
+    out += pack(">h", code)
+    put_uvarint(out, 0 if message is None else len(text) + 1)
+    out += text
+
+
+def _put_last_array(out: bytearray, version: int, items: Sequence[Message]) -> None:
+    """Write an array of structs, and the empty tagged fields that end its parent."""
+    put_uvarint(out, len(items) + 1)
+    for item in items:
+        codec(type(item), version).encode(item, out)
+    out.append(0)

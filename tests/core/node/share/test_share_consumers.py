@@ -1,0 +1,287 @@
+"""Share groups on one broker, as a client sees them."""
+
+import pickle
+from random import Random
+
+import pytest
+
+from rafka.core.api.create_partitions_request import CreatePartitionsRequest, CreatePartitionsTopic
+from rafka.core.api.delete_groups_request import DeleteGroupsRequest
+from rafka.core.api.delete_records_request import (
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsTopic,
+)
+from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
+from rafka.core.errors import ErrorCode
+from rafka.core.metadata.topics.names import SHARE_GROUP_STATE
+from rafka.core.record.batch import split
+from rafka.core.record.builder import Record, build_batch, records_of
+from rafka.core.share.acknowledgements import ACCEPT, REJECT, RELEASE, RENEW
+from tests.core.node.share.sharing import Worker, deliveries, results
+from tests.core.node.world import World
+
+
+class Queue(World):
+    """A broker with the topic and the share group "jobs"."""
+
+    def __init__(self, records=0, partitions=1, topic=None, reset="earliest", **settings):
+        super().__init__(share_coordinator_state_topic_num_partitions="1", **settings)
+        self.topic_id = self.create("jobs", partitions, **topic or {})
+        self.admin.client.ask(FindCoordinatorRequest(coordinator_keys=["jobs"]))
+        self.admin.configure(share_auto_offset_reset=reset)
+        if records:
+            self.add(records)
+
+    @property
+    def admin(self):
+        return Worker(self.connect(), "jobs", self.topic_id, "admin")
+
+    @property
+    def stored(self):
+        return self.node.coordinators.find(SHARE_GROUP_STATE).shards[0].states
+
+    def add(self, count, index=0, value=b"job"):
+        assert not self.admin.produce(
+            build_batch([Record(b"key", value)] * count, timestamp=self.now.wall), index
+        )
+
+    def join(self, member_id="a"):
+        worker = Worker(self.connect(), "jobs", self.topic_id, member_id)
+        worker.heartbeat()
+        self.wait(1000)
+        worker.heartbeat()
+        assert worker.assigned
+        return worker
+
+    def dead_letters(self):
+        topic = FetchTopic(topic="dlq.jobs", partitions=[FetchPartition(partition_max_bytes=1 << 20)])
+        (data,) = results(self.connect().ask(FetchRequest(topics=[topic]), 12))
+        batches = split(memoryview(data.records)) if data.records else []
+        return [record for batch, _ in batches for record in records_of(batch)]
+
+
+def test_an_acquired_record_has_one_holder_until_its_lock_expires():
+    queue = Queue(3)
+    a, b = queue.join("a"), queue.join("b")
+    assert a.fetch(max_records=2, share_acquire_mode=1) == {0: 1, 1: 1}
+    assert b.fetch() == {2: 1}
+    queue.wait(20_000)
+    assert a.acknowledge((1, 1, RENEW), is_renew_ack=True) == 0
+    assert b.fetch((2, 2, ACCEPT)) == {}
+    queue.wait(10_000)
+    assert b.fetch() == {0: 2}
+    assert a.acknowledge((0, 0, ACCEPT)) == ErrorCode.INVALID_RECORD_STATE
+    assert a.acknowledge((1, 1, ACCEPT)) == 0
+
+
+def test_a_partitions_acknowledgements_apply_all_or_none():
+    a = Queue(3).join()
+    a.fetch()
+    assert a.acknowledge((2, 2, ACCEPT)) == 0
+    assert a.acknowledge((0, 0, RELEASE), (2, 2, ACCEPT)) == ErrorCode.INVALID_RECORD_STATE
+    assert a.acknowledge((0, 2**63 - 1, RELEASE)) == ErrorCode.INVALID_REQUEST
+    assert a.fetch() == {}
+
+
+def test_confirmed_acknowledgements_survive_a_power_loss():
+    queue = Queue(5)
+    a = queue.join()
+    a.fetch()
+    assert a.acknowledge((1, 3, ACCEPT, RELEASE, REJECT)) == 0
+    queue.restart(Random(1))
+    assert queue.admin.offsets() == [(0, 3)]
+    assert queue.join().fetch() == {0: 1, 2: 2, 4: 1}
+
+
+@pytest.mark.parametrize(
+    ("reset", "first"), [("latest", 4), ("by_duration:PT30S", 2), ("by_duration:PT0S", 4)]
+)
+def test_the_first_fetch_fixes_the_start_offset(reset, first):
+    queue = Queue(2, reset=reset)
+    queue.wait(60_000)
+    queue.add(2)
+    queue.join().fetch()
+    queue.add(1)
+    queue.restart(Random(1))
+    assert list(queue.join().fetch()) == list(range(first, 5))
+
+
+@pytest.mark.parametrize("end", [Worker.close, lambda worker: worker.client.close()])
+def test_the_end_of_a_session_gives_its_records_to_a_waiting_fetch(end):
+    queue = Queue(1)
+    a, b = queue.join("a"), queue.join("b")
+    a.fetch()
+    sent = b.client.send(b.fetch_request(max_wait_ms=5000))
+    queue.wait(100)
+    assert pickle.dumps(queue.node)
+    end(a)
+    queue.wait(1)
+    assert deliveries(b.client.answers()[sent]) == {0: 2}
+
+
+def test_a_fetch_waits_for_min_bytes():
+    queue = Queue(1)
+    a = queue.join()
+    sent = a.client.send(a.fetch_request(max_wait_ms=5000, min_bytes=500))
+    queue.wait(100)
+    assert not a.client.answers()
+    queue.add(1, value=bytes(500))
+    queue.wait(1)
+    assert deliveries(a.client.answers()[sent]) == {0: 1, 1: 1}
+
+
+def test_partitions_take_turns():
+    queue = Queue(3, partitions=2)
+    queue.add(3, index=1)
+    a = queue.join()
+    firsts = [a.fetch(indexes=(0, 1), max_records=1, share_acquire_mode=1) for _ in range(4)]
+    assert sorted(offset for one in firsts for offset in one) == [0, 0, 1, 1]
+
+
+def test_deleted_records_are_skipped():
+    queue = Queue(5)
+    a = queue.join()
+    a.fetch()
+    a.client.ask(
+        DeleteRecordsRequest(
+            topics=[DeleteRecordsTopic(name="jobs", partitions=[DeleteRecordsPartition(offset=3)])]
+        )
+    )
+    assert a.fetch((0, 4, RELEASE)) == {3: 2, 4: 2}
+    assert a.offsets() == [(3, 2)]
+
+
+def test_compacted_batches_are_skipped():
+    queue = Queue(
+        1, topic={"cleanup_policy": "compact", "segment_ms": "1000", "min_cleanable_dirty_ratio": "0"}
+    )
+    a = queue.join()
+    assert a.fetch() == {0: 1}
+    for _ in range(3):
+        queue.wait(2000)
+        queue.add(1)
+    queue.wait(60_000)
+    acquired = a.fetch() | a.fetch()  # a scan ends with its segment
+    assert list(acquired) in ([2, 3], [3])
+    assert a.acknowledge((min(acquired), 3, ACCEPT)) == 0
+    assert a.offsets() == [(4, 0)]
+
+
+def test_rejected_and_exhausted_records_become_dead_letters():
+    queue = Queue(2, errors_deadletterqueue_auto_create_topics_enable="true")
+    a = queue.join()
+    a.configure(
+        errors_deadletterqueue_topic_name="dlq.jobs",
+        errors_deadletterqueue_copy_record_enable="true",
+        share_delivery_count_limit="2",
+    )
+    a.fetch()
+    assert a.fetch((0, 1, REJECT, RELEASE)) == {1: 2}
+    queue.wait(31_000)
+    letters = [(one.key, one.value, *dict(one.headers).values()) for one in queue.dead_letters()]
+    assert letters == [
+        (b"key", b"job", b"jobs", b"0", b"0", b"jobs", b"1", b"Offset rejected by client."),
+        (
+            b"key",
+            b"job",
+            b"jobs",
+            b"0",
+            b"1",
+            b"jobs",
+            b"2",
+            b"Offset delivery count exceeded the threshold.",
+        ),
+    ]
+    assert a.offsets() == [(2, 0)]
+
+
+def test_a_dead_letter_too_large_for_its_topic_keeps_its_headers():
+    queue = Queue(9)
+    queue.create("dlq.jobs", errors_deadletterqueue_group_enable="true", max_message_bytes="1000")
+    queue.add(1, value=bytes(2000))
+    a = queue.join()
+    a.configure(
+        errors_deadletterqueue_topic_name="dlq.jobs", errors_deadletterqueue_copy_record_enable="true"
+    )
+    a.fetch()
+    a.acknowledge((0, 9, REJECT))
+    assert [one.value for one in queue.dead_letters()] == [b"job"] * 9 + [None]
+
+
+def test_a_topic_that_has_not_opted_in_gets_no_dead_letters():
+    queue = Queue(1)
+    a = queue.join()
+    a.configure(errors_deadletterqueue_topic_name="dlq.jobs")
+    queue.create("dlq.jobs")
+    a.fetch()
+    a.acknowledge((0, 0, REJECT))
+    assert (queue.dead_letters(), a.offsets()) == ([], [(1, 0)])
+    assert ("warning", "dead letters dropped") in queue.notes
+
+
+def test_a_reset_takes_effect_although_an_expired_member_keeps_its_session():
+    queue = Queue(3)
+    a = queue.join()
+    a.fetch()
+    a.acknowledge((0, 2, ACCEPT))
+    assert a.reset(1) == ErrorCode.NON_EMPTY_GROUP
+    queue.wait(46_000)
+    assert a.reset(1) == 0
+    assert queue.join("b").fetch() == {1: 1, 2: 1}
+
+
+def test_an_added_partition_is_read_from_its_beginning():
+    queue = Queue(reset="latest")
+    queue.join().client.ask(
+        CreatePartitionsRequest(topics=[CreatePartitionsTopic(name="jobs", count=2, assignments=None)])
+    )
+    queue.add(1, index=1)
+    assert queue.join().fetch(indexes=[1]) == {0: 1}
+
+
+@pytest.mark.parametrize(
+    "delete",
+    [
+        Worker.delete_offsets,
+        lambda worker: worker.client.ask(DeleteGroupsRequest(groups_names=["other", "jobs", "third"])),
+        lambda worker: worker.client.ask(DeleteTopicsRequest(topics=[DeleteTopicState(name="jobs")])),
+    ],
+)
+def test_a_deletion_leaves_no_state(delete):
+    queue = Queue(1, partitions=2)
+    a = queue.join()
+    a.fetch()
+    a.close()
+    a.heartbeat(member_epoch=-1)
+    assert len(queue.stored) == 2
+    delete(a)
+    queue.wait(1)
+    assert (queue.stored, queue.node.events.shares.manager.leaders(), a.offsets()) == ({}, [], [])
+
+
+def test_the_state_topic_shrinks_to_one_snapshot_for_each_share_partition():
+    queue = Queue(20, partitions=2, share_coordinator_snapshot_update_records_per_snapshot="4")
+    a = queue.join()
+    a.fetch()
+    for offset in range(1, 19):
+        a.acknowledge((offset, offset, ACCEPT))
+    queue.wait(1_500_000)
+    log = queue.node.partitions.find(SHARE_GROUP_STATE, 0).log
+    assert log.log_end_offset - log.log_start_offset == 2
+    queue.restart(Random(1))
+    assert queue.join().fetch() == {0: 2, 19: 2}
+
+
+def test_members_and_sessions_are_limited():
+    queue = Queue(group_share_max_size="1", group_share_max_share_sessions="1")
+    a = queue.join()
+    a.fetch()
+    assert queue.admin.heartbeat().error_code == ErrorCode.GROUP_MAX_SIZE_REACHED
+    assert queue.admin.fetch() == ErrorCode.SHARE_SESSION_LIMIT_REACHED
+    assert a.fetch(share_session_epoch=7) == ErrorCode.INVALID_SHARE_SESSION_EPOCH
+    a.close()
+    assert a.fetch(share_session_epoch=1) == ErrorCode.SHARE_SESSION_NOT_FOUND
+    assert a.fetch(group_id="unknown") == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
