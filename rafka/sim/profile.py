@@ -9,6 +9,7 @@
     transactions   default, with transactional producers in place of most other clients: see transactions/oracle.py
     beyond-budget  everything, and disks that lie about syncs
     protocol       default, and every API in every version at every listener: see protocol/prober.py
+    share          default, with the consumers of a share group: see share/oracle.py
     exhaustive     every crash of a small run, with every resulting disk state: see runs/crash_enumeration.py
 
 A TOML file may start from one of these:
@@ -101,6 +102,12 @@ PROFILES: Mapping[str, Profile] = {
     "beyond-budget": Profile("beyond-budget", _swarm(*ALL), knobs={"is_beyond": True}),
     "protocol": Profile(
         "protocol", _swarm(*ALL, without=DAMAGING + LYING + REPLACING), time_ms=3000, knobs={"probes": True}
+    ),
+    "share": Profile(
+        "share",
+        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        flush_os=0.0,
+        knobs={"share_consumers": 3, "producers": 0, "readers": 0, "groups": 0, "compacts": False},
     ),
     "exhaustive": Profile("exhaustive", {EVERYWHERE: HEAVY}, time_ms=300, flush_os=0.0),
 }

@@ -151,6 +151,7 @@ def sim(  # noqa: PLR0913 – one parameter for each option
       beyond-budget  all faults, and disks that lie about syncs
       exhaustive     every crash point of a small run
       protocol       default, plus every API version with valid and invalid input
+      share          default, with the consumers of a share group
       FILE.toml      your own profile
 
     Exit codes: 0 every promise was kept, 1 one was broken, 2 usage error.

@@ -9,6 +9,7 @@ from rafka.sim.zoo import (
     raft,
     raft_logs,
     replication,
+    share_groups,
     storage,
     streams,
 )
@@ -20,6 +21,7 @@ FAMILIES: tuple[Bugs, ...] = (
     producers.BUGS,
     groups.BUGS,
     streams.BUGS,
+    share_groups.BUGS,
     protocol.BUGS,
     raft.BUGS,
     raft_logs.BUGS,

@@ -52,6 +52,7 @@ public final class Driver {
             case "consuming" -> new Consuming(driver).all();
             case "groups" -> new Groups(driver).all();
             case "transactions" -> new Transactions(driver).all();
+            case "sharing" -> new Sharing(driver).all();
             case "topics" -> new Topics(driver).all();
             case "surviving" -> new Surviving(driver).all();
             case "administering" -> new Administering(driver).all();

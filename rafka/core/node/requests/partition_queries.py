@@ -53,6 +53,7 @@ from rafka.core.message import Message
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.admin import repeated
 from rafka.core.metadata.topics.names import is_internal
+from rafka.core.node.broker_client import LOCAL_CONN
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.requests.leader_hints import LeaderHints
@@ -236,7 +237,7 @@ class PartitionQueries:
                 )
                 results.append(result)
                 partition, refusal = self._led(topic.name, wanted.partition_index)
-                if is_internal(topic.name):
+                if is_internal(topic.name) and event.conn != LOCAL_CONN:  # coordinators prune their own
                     result.error_code = ErrorCode.INVALID_TOPIC_EXCEPTION
                 elif partition is None or refusal is not None:
                     result.error_code = refusal or MISSING

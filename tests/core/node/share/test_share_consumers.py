@@ -1,6 +1,5 @@
 """Share groups on one broker, as a client sees them."""
 
-import pickle
 from random import Random
 
 import pytest
@@ -19,6 +18,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.metadata.topics.names import SHARE_GROUP_STATE
 from rafka.core.record.batch import split
 from rafka.core.record.builder import Record, build_batch, records_of
+from rafka.core.recording.frozen import freeze, thaw
 from rafka.core.share.acknowledgements import ACCEPT, REJECT, RELEASE, RENEW
 from tests.core.node.share.sharing import Worker, deliveries, results
 from tests.core.node.world import World
@@ -116,7 +116,7 @@ def test_the_end_of_a_session_gives_its_records_to_a_waiting_fetch(end):
     a.fetch()
     sent = b.client.send(b.fetch_request(max_wait_ms=5000))
     queue.wait(100)
-    assert pickle.dumps(queue.node)
+    assert thaw(freeze(queue.node, queue.chance), queue.chance).events.shares.manager.sessions.count == 2
     end(a)
     queue.wait(1)
     assert deliveries(b.client.answers()[sent]) == {0: 2}

@@ -1,0 +1,146 @@
+"""Bugs of share partitions, the share coordinator and the dead-letter queue."""
+
+from typing import Any
+
+from rafka.core.coordinator.share import shard
+from rafka.core.coordinator.share.shard import ShareShard
+from rafka.core.node.share.dead_letters import DeadLetterWriter
+from rafka.core.node.share.leader import SharePartitionLeader
+from rafka.core.node.share.persister import StatePersister
+from rafka.core.share.in_flight import InFlightRange
+from rafka.core.share.partition import SharePartition
+from rafka.core.share.state import ACQUIRED, ARCHIVING
+from rafka.sim.zoo.registry import Plant, family
+
+BUGS, bug = family("share groups", "share")
+_KILLS = ("proc.kill",)
+
+
+@bug("Q01", "KIP-932", "a member can acknowledge the records of another", "SH1")
+def _any_member(plant: Plant) -> None:
+    def refusal(original: Any, share: Any, member_id: str, acknowledged: Any) -> Any:
+        holder = share.in_flight.at(acknowledged.first_offset).member_id or member_id
+        if holder != member_id:
+            plant.hit()
+        return original(share, holder, acknowledged)
+
+    plant.patch(SharePartition, "_refusal", refusal)
+
+
+@bug("Q02", "KIP-932", "the end of one share session releases the records of all members", "SH1")
+def _releases_all(plant: Plant) -> None:
+    def release(original: Any, share: Any, member_id: str) -> None:
+        for holder in [one.member_id for one in share.in_flight.ranges if one.state == ACQUIRED]:
+            if holder != member_id:
+                plant.hit()
+            original(share, holder)
+
+    plant.patch(SharePartition, "release_member", release)
+
+
+@bug("Q03", "KIP-932", "an acknowledgement is confirmed before it is stored", "SH2", "SH3", faults=_KILLS)
+def _confirms_early(plant: Plant) -> None:
+    def acknowledge(original: Any, *args: Any) -> Any:
+        result = original(*args)
+        plant.hit()
+        return 0 if isinstance(result, int) else result
+
+    plant.patch(SharePartitionLeader, "acknowledge", acknowledge)
+
+
+@bug(
+    "Q04",
+    "KIP-932",
+    "a completed write also counts for the changes made since it was sent",
+    "SH2",
+    "SH3",
+    "LV",
+)
+def _stores_too_much(plant: Plant) -> None:
+    def stored(original: Any, share: Any, version: int) -> None:
+        if version < share.version:
+            plant.hit()
+        original(share, share.version)
+
+    plant.patch(SharePartition, "stored", stored)
+
+
+@bug("Q05", "KIP-932", "a new leader forgets the delivery counts", "SH1", "SH2", faults=_KILLS)
+def _forgets_counts(plant: Plant) -> None:
+    def load(original: Any, share: Any, start_offset: int, stored: Any, rules: Any) -> None:
+        kept = [one for one in stored if one.delivery_state]
+        if kept != stored:
+            plant.hit()
+        original(share, start_offset, kept, rules)
+
+    plant.patch(SharePartition, "__init__", load)
+
+
+@bug("Q06", "KIP-932", "a snapshot has only the start offset", "SH2", "SH3", faults=_KILLS)
+def _empty_snapshot(plant: Plant) -> None:
+    def record(original: Any, key: Any, state: Any, wall_ms: int) -> Any:
+        if state and state.ranges:
+            plant.hit()
+        return original(key, state and state._replace(ranges=[]), wall_ms)
+
+    plant.patch(shard, "snapshot_record", record)
+
+
+@bug(
+    "Q07",
+    "KIP-932",
+    "the state topic is pruned up to its newest snapshot instead of its oldest",
+    "LV",
+    faults=_KILLS,
+)
+def _prunes_too_much(plant: Plant) -> None:
+    def needed(original: Any, one: Any) -> Any:
+        newest = max([original(one), *one._snapshot_offsets.values()])
+        if newest > original(one):
+            plant.hit()
+        return newest
+
+    plant.patch(ShareShard, "_first_needed_offset", needed)
+
+
+@bug("Q08", "KIP-1191", "the start offset passes records that wait for the dead-letter queue", "SH4")
+def _passes_archiving(plant: Plant) -> None:
+    def is_complete(original: Any, one: Any) -> Any:
+        if one.state == ARCHIVING:
+            plant.hit()
+        return original(one) or one.state == ARCHIVING
+
+    plant.patch_property(InFlightRange, "is_complete", is_complete)
+
+
+@bug("Q09", "KIP-1191", "a dead letter is given up after one failed write", "SH4", nodes=3, faults=_KILLS)
+def _drops_letters(plant: Plant) -> None:
+    def answered(original: Any, writer: Any, *args: Any) -> None:
+        failures = writer._failures
+        original(writer, *args)
+        if writer._failures > failures:
+            plant.hit()
+            for offset in writer._offsets:
+                writer.share.archive(offset, offset)
+
+    plant.patch(DeadLetterWriter, "answered", answered)
+
+
+@bug(
+    "Q10",
+    "KIP-932",
+    "a write counts as stored although the coordinator has moved",
+    "SH2",
+    "SH3",
+    "LV",
+    nodes=3,
+    faults=_KILLS,
+)
+def _ignores_errors(plant: Plant) -> None:
+    def answered(original: Any, persister: Any, *args: Any) -> None:
+        original(persister, *args)
+        if persister._failures and persister.share is not None:
+            plant.hit()
+            persister.share.stored(persister._sent_version)
+
+    plant.patch(StatePersister, "answered", answered)
