@@ -1,0 +1,188 @@
+"""Members of the consumer protocol against a whole broker: hand-over, timers, restarts, lost writes, bad input."""
+
+import errno
+from random import Random
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from rafka.core.api.consumer_group_describe_request import ConsumerGroupDescribeRequest
+from rafka.core.api.consumer_group_heartbeat_request import ConsumerGroupHeartbeatRequest, TopicPartitions
+from rafka.core.api.delete_groups_request import DeleteGroupsRequest
+from rafka.core.api.delete_topics_request import DeleteTopicsRequest
+from rafka.core.api.list_groups_request import ListGroupsRequest
+from rafka.core.coordinator.group.consumer.reconciliation import by_topic, flattened
+from rafka.core.errors import ErrorCode
+from tests.core.node.requests.test_groups import Groups
+
+
+def broker(**more):
+    return Groups(group_consumer_assignment_interval_ms="0", **more)
+
+
+class Consumer:
+    """A member that takes every assignment at once, and reports it in its next heartbeat."""
+
+    def __init__(self, world, name, **fields):
+        self.world, self.name, self.epoch, self.owned = world, name, 0, []
+        self.fields = {
+            "group_id": "g",
+            "rebalance_timeout_ms": 20_000,
+            "subscribed_topic_names": ["t"],
+        } | fields
+
+    def beat(self, **fields):
+        rows = [
+            TopicPartitions(topic_id=topic, partitions=indexes) for topic, indexes in by_topic(self.owned)
+        ]
+        own = {"member_id": self.name, "member_epoch": self.epoch, "topic_partitions": rows}
+        response = self.world.connect().ask(ConsumerGroupHeartbeatRequest(**own | self.fields | fields))
+        if not response.error_code:
+            self.epoch = max(response.member_epoch, 0)
+            self.owned = flattened(response.assignment.topic_partitions) if self.epoch else []
+        return response.error_code
+
+
+def described(world):
+    (group,) = world.connect().ask(ConsumerGroupDescribeRequest(group_ids=["g"])).groups
+    group.members.sort(key=lambda member: member.member_id)
+    return group
+
+
+def settled(*members):
+    for member in members * 4:
+        assert member.beat() == 0
+    assert described(members[0].world).group_state == "Stable"
+    return members
+
+
+def test_a_partition_is_handed_over_only_after_its_owner_has_given_it_up():
+    world = broker()
+    a, b = Consumer(world, "a"), Consumer(world, "b")
+    seen = []
+    for member in (a, b, a, b, a, b):
+        assert member.beat() == 0
+        seen.append((member.epoch, len(member.owned)))
+    assert seen == [(2, 2), (3, 0), (2, 1), (3, 0), (3, 1), (3, 1)]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(("is_told", "timeout_ms"), [(True, 20_000), (False, 45_000)])
+def test_a_member_that_does_not_revoke_or_falls_silent_is_removed(is_told, timeout_ms, restarts):
+    world = broker()
+    a, b = Consumer(world, "a"), Consumer(world, "b")
+    for member in (a, b, a) if is_told else (a, b):
+        member.beat()
+    if restarts:
+        world.restart(Random(1))
+    world.wait(timeout_ms - 100)
+    assert (b.beat(), len(b.owned)) == (0, 0)
+    world.wait(200)
+    assert (b.beat(), len(b.owned)) == (0, 2)
+    assert a.beat() == ErrorCode.UNKNOWN_MEMBER_ID
+
+
+def test_a_static_member_gets_its_partitions_back_without_a_rebalance():
+    world = broker()
+    old, other = settled(Consumer(world, "old", instance_id="i"), Consumer(world, "other"))
+    before = old.epoch, old.owned
+    new = Consumer(world, "new", instance_id="i")
+    assert new.beat() == ErrorCode.UNRELEASED_INSTANCE_ID
+    assert (old.beat(member_epoch=-2), other.beat(), new.beat()) == (0, 0, 0)
+    assert (new.epoch, new.owned) == before
+    assert old.beat(member_epoch=before[0]) == ErrorCode.FENCED_INSTANCE_ID
+
+
+def test_an_older_epoch_commits_only_what_the_member_has_had_since():
+    world = broker()
+    a, _ = settled(Consumer(world, "a"), Consumer(world, "b"))
+    ((_, kept),) = a.owned
+    assert world.commit("g", 1, kept, ("a", 2)) == 0
+    assert world.commit("g", 1, 1 - kept, ("a", 2)) == ErrorCode.STALE_MEMBER_EPOCH
+    assert world.commit("g", 1, kept, ("a", 4)) == ErrorCode.STALE_MEMBER_EPOCH
+    assert world.commit("g", 1) == ErrorCode.UNKNOWN_MEMBER_ID
+
+
+def test_a_pattern_follows_topics_and_is_matched_in_steps():
+    world = broker()
+    (a,) = settled(Consumer(world, "a", subscribed_topic_names=[], subscribed_topic_regex=r"t|x{1,900}\d"))
+    assert len(a.owned) == 2
+    for digit in range(4):
+        world.create(f"{'x' * 200}{digit}")
+    assert (a.beat(), len(a.owned)) == (0, 2), "one long name is all that a step can afford"
+    world.wait(10)
+    assert (a.beat(), len(a.owned)) == (0, 6)
+    world.connect().ask(DeleteTopicsRequest(topic_names=["t"], timeout_ms=1000), 5)
+    assert (a.beat(), len(a.owned)) == (0, 4)
+
+
+def test_joins_within_the_assignment_interval_share_one_assignment():
+    world = Groups()
+    a, b, c = (Consumer(world, name) for name in "abc")
+    assert (a.beat(), b.beat(), c.beat()) == (0, 0, 0)
+    assert (described(world).group_state, described(world).assignment_epoch) == ("Assigning", 2)
+    world.wait(1000)
+    settled(a, b, c)
+
+
+@pytest.mark.parametrize(
+    ("fields", "code"),
+    [
+        ({"member_id": ""}, ErrorCode.INVALID_REQUEST),
+        ({"member_epoch": -3}, ErrorCode.INVALID_REQUEST),
+        ({"member_epoch": 9}, ErrorCode.FENCED_MEMBER_EPOCH),
+        ({"group_id": "x" * 32_000}, ErrorCode.GROUP_ID_NOT_FOUND),
+        ({"server_assignor": "x" * 32_760}, ErrorCode.UNSUPPORTED_ASSIGNOR),
+        ({"subscribed_topic_regex": "(t"}, ErrorCode.INVALID_REGULAR_EXPRESSION),
+        ({"member_id": "b", "member_epoch": 0, "topic_partitions": []}, ErrorCode.GROUP_MAX_SIZE_REACHED),
+    ],
+)
+def test_a_refused_heartbeat_changes_nothing(fields, code):
+    world = broker(group_consumer_max_size="1")
+    (a,) = settled(Consumer(world, "a"))
+    before = described(world)
+    assert a.beat(**fields) == code
+    assert described(world) == before
+
+
+def test_an_empty_group_is_deleted_with_its_offsets():
+    world = broker()
+    (a,) = settled(Consumer(world, "a"))
+    assert world.commit("g", 1, 0, ("a", a.epoch)) == 0
+    delete = DeleteGroupsRequest(groups_names=["g"])
+    assert world.connect().ask(delete).results[0].error_code == ErrorCode.NON_EMPTY_GROUP
+    a.beat(member_epoch=-1)
+    assert world.connect().ask(delete).results[0].error_code == 0
+    for _ in range(2):
+        assert world.connect().ask(ListGroupsRequest()).groups == []
+        world.restart()
+
+
+@settings(max_examples=30)
+@given(st.integers())
+def test_no_partition_has_two_owners_and_memory_equals_the_log_through_lost_writes(seed):
+    random, world = Random(seed), broker()
+    world.create("u", partitions=5)
+    members = [Consumer(world, name, instance_id=name if name < "c" else None) for name in "abcd"]
+    for _ in range(25):
+        member, before = random.choice(members), described(world)
+        if random.random() < 0.3:
+            member.fields["subscribed_topic_names"] = random.sample("tu", random.randint(0, 2))
+            member.fields["subscribed_topic_regex"] = random.choice(["", "u.*"])
+        if random.random() < 0.15:
+            world.disk.fail("write", errno.ENOSPC)
+        leaves = member.epoch and random.random() < 0.2
+        code = member.beat(**{"member_epoch": -2 if member.name == "a" else -1} if leaves else {})
+        world.disk.failures.clear()
+        if code:
+            assert (code, described(world)) == (ErrorCode.NOT_COORDINATOR, before)
+        if code and random.random() < 0.5:
+            world.restart(random)
+            assert described(world) == before
+        owned = [partition for one in members for partition in one.owned]
+        assert len(owned) == len(set(owned))
+    world.restart(random)
+    for member in members:
+        member.fields["subscribed_topic_names"] = ["t", "u"]
+    assert sorted(len(member.owned) for member in settled(*members)) == [1, 2, 2, 2]
