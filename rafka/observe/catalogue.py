@@ -101,7 +101,10 @@ CODEC_PACKED = Metric(
     ("topic", "codec", "operation"),
 )  # fmt: skip
 
-GROUPS = Metric("rafka_groups", GAUGE, "Consumer groups by state.", ("state",))
+GROUPS = Metric("rafka_groups", GAUGE, "Classic groups by state.", ("state",))
+TYPED_GROUPS = Metric(
+    "rafka_coordinator_groups", GAUGE, "Groups of all four types by state.", ("type", "state")
+)
 LAG = Metric(
     "rafka_group_lag_records", GAUGE, "High watermark minus committed offset, excluding deleted records.",
     ("group", "topic"),

@@ -4,6 +4,7 @@ A scrape runs inside the broker's event loop and formats one line per sample. `t
 topics and groups. Each partition costs one addition.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Any
 
@@ -160,6 +161,13 @@ def put_groups(page: Page, node: Node, pairs_max: int) -> None:
     page.begin(of.GROUPS)
     for state, count in states.items():
         page.sample(count, state.value)
+    typed = Counter({("classic", state.value): count for state, count in states.items()})
+    typed.update(
+        (one.group_type, one.state) for shard in node.groups.shards.values() for one in shard.modern or ()
+    )
+    page.begin(of.TYPED_GROUPS)
+    for labels, count in typed.items():
+        page.sample(count, *labels)
     lags: dict[tuple[str, str], int] = {}
     for pair, lag in _lags(node):
         named = pair if pair in lags or len(lags) < pairs_max else (OTHER, OTHER)

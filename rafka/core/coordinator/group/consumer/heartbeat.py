@@ -35,6 +35,7 @@ JOIN: Final = 0
 LEAVE: Final = -1
 LEAVE_FOR_NOW: Final = -2
 """The epoch of a static member that will come back. Its partitions wait for it until its session ends."""
+REBALANCE_INTERVAL_MS: Final = 500
 
 
 def answer_heartbeat(
@@ -70,7 +71,7 @@ def answer_heartbeat(
     response = ConsumerGroupHeartbeatResponse(
         member_id=member_id,
         member_epoch=after.epoch,
-        heartbeat_interval_ms=change.config.consumer_heartbeat_interval_ms,
+        heartbeat_interval_ms=_interval_ms(change, member_id),
     )
     # A client sends all fields after any error, since it may have missed a response.
     is_full = request.rebalance_timeout_ms != -1 and _has_subscription(request) and owned is not None
@@ -91,6 +92,15 @@ def check_room(group: ConsumerGroup | Group, member_id: str, instance_id: str | 
     ):
         message = f"The group is full: group.consumer.max.size is {size_max}."
         raise GroupError(ErrorCode.GROUP_MAX_SIZE_REACHED, message)
+
+
+def _interval_ms(change: GroupTransition, member_id: str) -> int:
+    """Shorten the interval during a rebalance, and just after one, since members often join together."""
+    group, interval_ms = change.group, change.config.consumer_heartbeat_interval_ms
+    is_recent = 0 <= change.update.now.wall - group.target_timestamp < 2 * REBALANCE_INTERVAL_MS
+    if is_recent or group.epoch > group.target_epoch or not group.is_reconciled(member_id):
+        return min(interval_ms, REBALANCE_INTERVAL_MS)
+    return interval_ms
 
 
 def _check_fields(request: ConsumerGroupHeartbeatRequest, version: int, assignors: Sequence[str]) -> None:

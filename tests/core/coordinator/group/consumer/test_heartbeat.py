@@ -39,6 +39,7 @@ class Consumer:
         own = {"member_id": self.name, "member_epoch": self.epoch, "topic_partitions": rows}
         response = self.world.connect().ask(ConsumerGroupHeartbeatRequest(**own | self.fields | fields))
         if not response.error_code:
+            self.interval_ms = response.heartbeat_interval_ms
             self.epoch = max(response.member_epoch, 0)
             self.owned = flattened(response.assignment.topic_partitions) if self.epoch else []
         return response.error_code
@@ -124,6 +125,9 @@ def test_joins_within_the_assignment_interval_share_one_assignment():
     assert (described(world).group_state, described(world).assignment_epoch) == ("Assigning", 2)
     world.wait(1000)
     settled(a, b, c)
+    assert a.interval_ms == 500
+    world.wait(1000)
+    assert (a.beat(), a.interval_ms) == (0, 5000)
 
 
 @pytest.mark.parametrize(
