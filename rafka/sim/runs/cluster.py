@@ -468,7 +468,14 @@ class ReplicatedRun(MultiHostRun):
             self._compare(state)
 
     def _check_strays(self) -> None:
-        """Check that no node keeps a moved or deleted replica across a restart."""
+        """Check that no node keeps a moved or deleted replica across a restart. A removal may be under way."""
+        until = self.world.time_ns + SETTLE_MS * MS
+        while stray := next(self._strays(), None):
+            if self.world.time_ns > until:
+                raise Violation("LV", f"LV10: {stray}")
+            self.world.pass_time(STEP_MS)
+
+    def _strays(self) -> Iterator[str]:
         for host in self.world.hosts:
             node = self._node(host)
             assert node is not None
@@ -480,7 +487,7 @@ class ReplicatedRun(MultiHostRun):
                 found = node.image.topic(topic) if index.isdecimal() else None
                 places = () if found is None else found.partitions[int(index)].replicas
                 if index.isdecimal() and host.number not in places and not _has_damaged(host, directory):
-                    raise Violation("LV", f"LV10: {host.name} keeps the stray replica {directory}")
+                    yield f"{host.name} keeps the stray replica {directory}"
 
     def _compare(self, state: PartitionView) -> None:
         """Compare the replicas of a partition with each other and with the ledger."""
