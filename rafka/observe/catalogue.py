@@ -119,6 +119,22 @@ OPEN_TRANSACTIONS = Metric(
 TRANSACTIONS = Metric("rafka_transactions_total", COUNTER, "Transactions committed or aborted.", ("state",))
 TIMED_OUT = Metric("rafka_transaction_timeouts_total", COUNTER, "Transactions aborted at their timeout.")
 
+SHARE_SESSIONS = Metric("rafka_share_sessions", GAUGE, "Open share sessions.")
+SHARE_PARTITIONS = Metric("rafka_share_partitions", GAUGE, "Loaded share partitions that this broker leads.")
+SHARE_RECORDS = Metric(
+    "rafka_share_records", GAUGE, "Records that are acquired, or wait for a dead-letter topic.", ("state",)
+)
+SHARE_DELIVERIES = Metric("rafka_share_deliveries_total", COUNTER, "Records acquired by share consumers.")
+SHARE_ACKNOWLEDGEMENTS = Metric(
+    "rafka_share_acknowledgements_total", COUNTER, "Records acknowledged by share consumers.", ("type",)
+)
+SHARE_LOCKS_EXPIRED = Metric(
+    "rafka_share_locks_expired_total", COUNTER, "Records whose acquisition lock expired."
+)
+DEAD_LETTERS = Metric(
+    "rafka_share_dead_letters_total", COUNTER, "Dead letters written or dropped.", ("result",)
+)
+
 _OF_CLIENTS = ("metric", "attributes", "client_id", "client_instance_id")
 CLIENT_GAUGES = Metric(
     "rafka_client_values", GAUGE, "The latest value of a gauge that a client pushed.", _OF_CLIENTS

@@ -22,6 +22,7 @@ from rafka.observe.node import (
 )
 from rafka.observe.page import Page, wants_openmetrics
 from rafka.observe.readiness import unready
+from rafka.observe.share_groups import put_share_groups
 from rafka.observe.tally import CodecCounters, Tally
 from rafka.observe.topic_labels import TopicLabels
 
@@ -85,6 +86,7 @@ class Pages:
         put_codecs(page, self._work)
         put_groups(page, self._node, self._pairs_max)
         put_transactions(page, self._node)
+        put_share_groups(page, self._node)
         put_clients(page, self._node, now)
         for metric, number in process:
             page.one(metric, number)

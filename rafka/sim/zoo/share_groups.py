@@ -90,6 +90,9 @@ def _empty_snapshot(plant: Plant) -> None:
     "Q07",
     "KIP-932",
     "the state topic is pruned up to its newest snapshot instead of its oldest",
+    "SH2",
+    "SH3",
+    "SH4",
     "LV",
     faults=_KILLS,
 )
@@ -141,6 +144,6 @@ def _ignores_errors(plant: Plant) -> None:
         original(persister, *args)
         if persister._failures and persister.share is not None:
             plant.hit()
-            persister.share.stored(persister._sent_version)
+            persister.share.stored(persister.share.version)
 
     plant.patch(StatePersister, "answered", answered)

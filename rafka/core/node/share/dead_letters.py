@@ -109,7 +109,8 @@ class DeadLetterWriter:
         """Write the letters for the offsets of one source batch."""
         if self._is_stopped:
             return
-        if batch is ErrorCode.KAFKA_STORAGE_ERROR or _misconfiguration(self.context.image, self.group_id):
+        is_unreadable = batch is ErrorCode.KAFKA_STORAGE_ERROR or self.source.log.is_offline
+        if is_unreadable or _misconfiguration(self.context.image, self.group_id):
             self._back_off(now)
         elif isinstance(batch, memoryview):
             try:

@@ -173,9 +173,8 @@ class ShareFetchHandler:
                 and leader.share is not None
                 and key not in delayed.outcomes
             ):
-                # The group may have been empty, and its offsets reset. Then this write is fenced.
-                leader.share.require_write()
-                delayed.writes[key] = leader, leader.share.version
+                # The group may have been empty, and its offsets reset.
+                delayed.writes[key] = leader, leader.persister.verify()
                 leader.advance(now)
         for forgotten in request.forgotten_topics_data:
             for index in forgotten.partitions:

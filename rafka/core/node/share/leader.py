@@ -76,6 +76,8 @@ class SharePartitionLeader:
         if cache.error is not None:
             code, cache.error = cache.error, None
             return ShareError(code)
+        if self.partition.log.is_offline:
+            return ShareError(ErrorCode.KAFKA_STORAGE_ERROR)
         if share is None:
             return 0
         level = group_config(self._context.image, self.key.group_id).share_isolation_level

@@ -71,10 +71,11 @@ class StatePersister:
     """Set once the persister has stopped."""
     state_epoch: int = -1
     _start_offset: int = -1
-    """Chosen here, for a share partition that has none."""
+    """The stored start offset, or the one chosen here for a share partition that has none."""
+    _must_verify: bool = False
     _is_past_end: bool = False
     """Whether all records are older than by_duration asks for."""
-    _sent_version: int = 0
+    _sent: StateWrite = attrs.field(init=False)
     _is_waiting: bool = False
     _failures: int = 0
 
@@ -84,10 +85,10 @@ class StatePersister:
             return
         if SHARE_GROUP_STATE not in self.context.image.topics:
             self.error = _UNINITIALIZED
-        elif self.share is not None:
+        elif self.share is not None and not self._must_verify:
             if (write := self.share.pending_write()) is not None:
                 self._write(write)
-        elif self.state_epoch < 0:
+        elif self.state_epoch < 0 or self._must_verify:
             data = read_share_group_state_request.PartitionData(
                 partition=self.key.partition, leader_epoch=self.leader_epoch
             )
@@ -96,6 +97,13 @@ class StatePersister:
             self._look_up_start(now)
         else:
             self._write(StateWrite(0, self._start_offset, 0, []))
+
+    def verify(self) -> int:
+        """Check that the loaded state was not reset or deleted; return a version that is stored only after that."""
+        assert self.share is not None
+        self._must_verify = True
+        self.share.require_write()
+        return self.share.version
 
     def stop(self, error: ShareError) -> None:
         """Send nothing more."""
@@ -132,8 +140,13 @@ class StatePersister:
             self.error = ShareError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         elif result.error_code:
             self.error = _UNINITIALIZED
+        elif isinstance(result, PartitionResult) and self.share is not None:
+            self._must_verify = False
+            # A new group with the name of a deleted one may have the same state epoch.
+            if result.state_epoch != self.state_epoch or result.start_offset < self._start_offset:
+                self.error = ShareError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         elif isinstance(result, PartitionResult):
-            self.state_epoch = result.state_epoch
+            self.state_epoch, self._start_offset = result.state_epoch, result.start_offset
             if result.start_offset >= 0:
                 self.share = SharePartition(
                     result.start_offset, state_ranges(result.state_batches), self._rules()
@@ -141,7 +154,8 @@ class StatePersister:
         elif self.share is None:
             self.share = SharePartition(self._start_offset, [], self._rules())
         else:
-            self.share.stored(self._sent_version)
+            self._start_offset = self._sent.start_offset
+            self.share.stored(self._sent.version)
         return True
 
     def _rules(self) -> DeliveryRules:
@@ -162,7 +176,7 @@ class StatePersister:
         self.context.brokers.send(self, self.context.image.node_id, request)
 
     def _write(self, write: StateWrite) -> None:
-        self._sent_version = write.version
+        self._sent = write
         data = write_share_group_state_request.PartitionData(
             partition=self.key.partition,
             state_epoch=self.state_epoch,

@@ -11,9 +11,13 @@ from rafka.core.api.delete_records_request import (
     DeleteRecordsRequest,
     DeleteRecordsTopic,
 )
+from rafka.core.api.delete_share_group_state_request import PartitionData
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
+from rafka.core.api.initialize_share_group_state_request import PartitionData as InitializeData
+from rafka.core.api.read_share_group_state_request import PartitionData as ReadData
+from rafka.core.coordinator.share.messages import DELETE_STATE, INITIALIZE_STATE, READ_STATE
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.topics.names import SHARE_GROUP_STATE
 from rafka.core.record.batch import split
@@ -231,6 +235,37 @@ def test_a_reset_takes_effect_although_an_expired_member_keeps_its_session():
     queue.wait(46_000)
     assert a.reset(1) == 0
     assert queue.join("b").fetch() == {1: 1, 2: 1}
+
+
+def test_a_new_group_inherits_nothing_through_a_session_of_its_deleted_namesake():
+    queue = Queue(1)
+    a = queue.join()
+    a.fetch()
+    a.acknowledge((0, 0, ACCEPT))
+    a.heartbeat(member_epoch=-1)
+    a.client.ask(DeleteGroupsRequest(groups_names=["jobs"]))
+    assert queue.join("b").fetch() == {0: 1}
+
+
+def test_lost_state_is_replaced_after_a_restart():
+    queue = Queue(1)
+    queue.join().client.ask(DELETE_STATE.request("jobs", [(queue.topic_id, PartitionData())]))
+    assert not queue.stored
+    queue.restart(Random(1))
+    assert queue.join().fetch() == {0: 1}
+
+
+def test_the_coordinator_fences_old_leaders_and_ignores_a_repeated_initialization():
+    queue = Queue(3)
+    a = queue.join()
+    a.fetch()
+    a.acknowledge((0, 0, ACCEPT))
+    (state,) = queue.stored.values()
+    again = InitializeData(state_epoch=state.state_epoch, start_offset=-1)
+    a.client.ask(INITIALIZE_STATE.request("jobs", [(queue.topic_id, again)]))
+    a.client.ask(READ_STATE.request("jobs", [(queue.topic_id, ReadData(leader_epoch=9))]))
+    assert a.acknowledge((1, 1, ACCEPT)) == ErrorCode.NOT_LEADER_OR_FOLLOWER
+    assert a.offsets() == [(1, 2)]
 
 
 def test_an_added_partition_is_read_from_its_beginning():

@@ -45,6 +45,8 @@ class ShareGroup:
     """Partitions that have state, and so can be assigned."""
     deleting: list[Uuid] = attrs.field(factory=list)
     """Topics that may still have state."""
+    is_state_checked: bool = False
+    """Whether this coordinator has seen to it that all of `initialized` has state. Not stored."""
     _subscribers: Counter[str] = attrs.field(factory=Counter)
 
     @property

@@ -44,6 +44,10 @@ class StatePartitions:
         """Begin to create the state that the group's topics lack. A partition added to a topic is read from 0."""
         if group.group_id in self.in_progress:
             return
+        if group.initialized and not group.is_state_checked:
+            self._replace_lost_state(group, update)
+            return
+        group.is_state_checked = True
         offsets: dict[TopicIdPartition, int] = {}
         for topic in filter(None, map(self.store.image.topic, group.subscribed_topics())):
             known = group.initialized.get(topic.topic_id, ())
@@ -96,6 +100,18 @@ class StatePartitions:
         """Drop the topics that no longer exist. The share coordinator does the same by itself."""
         if not all(map(self.store.image.topic_by_id, group.topics_with_state())):
             self._write(group, group.initializing, group.initialized_partitions(), group.deleting, update)
+
+    def _replace_lost_state(self, group: ShareGroup, update: GroupUpdate) -> None:
+        """Recreate state that was lost, as with flush=os in a power failure. Existing state fences epoch 0."""
+        entries = {
+            key: InitializeData(partition=key[1], start_offset=NO_START_OFFSET)
+            for key in group.initialized_partitions()
+        }
+        calls = PartitionCalls(self.store.image, group.group_id, INITIALIZE_STATE, entries)
+        self._start(calls, None, bind(self._checked, group), update)
+
+    def _checked(self, group: ShareGroup, operation: ShareOperation, _update: GroupUpdate) -> None:
+        group.is_state_checked = not operation.calls.missing()
 
     def _start(
         self, calls: PartitionCalls, event: Requested | None, then: _Continuation | None, update: GroupUpdate
