@@ -20,12 +20,11 @@ from rafka.core.client_identity import ClientIdentity
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.machine import Entropy
 from rafka.core.metadata.image import Image
-from rafka.core.raft.storage.quorum_state import uuid_text
 from rafka.core.record.compression import GZIP, LZ4, NONE, SNAPPY, ZSTD, Codecs, TooLarge
 from rafka.core.record.crc32c import crc32c
 from rafka.core.telemetry.otlp import DataPoint, data_points
 from rafka.core.telemetry.subscriptions import SELECTORS, RequestedMetrics, requested_metrics
-from rafka.core.types import ZERO_UUID, Buffer, Now, Uuid
+from rafka.core.types import ZERO_UUID, Buffer, Now, Uuid, uuid_text
 
 INSTANCES_MAX: Final = 16_384
 SERIES_PER_CLIENT_MAX: Final = 1000
