@@ -220,7 +220,10 @@ class Group:
 
 
 def restored(group_id: str, stored: GroupMetadataValue) -> Group:
-    """Build a group from its record: stable with the members that it names, or empty."""
+    """Build a group from its record: stable with the members that it names, or empty.
+
+    Members without a leader are those of a downgraded consumer group, whose rebalance is still due.
+    """
     group = Group(
         group_id=group_id,
         state=GroupState.STABLE if stored.members else GroupState.EMPTY,
@@ -233,6 +236,8 @@ def restored(group_id: str, stored: GroupMetadataValue) -> Group:
         group.add(_restored_member(row, stored.protocol or ""))
     if stored.leader in group.members:
         group.leader = stored.leader
+    elif stored.leader is None and group.members:
+        group.state = GroupState.PREPARING
     return group
 
 

@@ -103,6 +103,8 @@ class GroupShard:
         update = GroupUpdate(now)
         if is_txn_commit(event.body):
             return self._on_txn_commit(event, update)
+        if not isinstance(event.body, OffsetFetchRequest):  # a stable read may come between two failures
+            self._finish_rollbacks(update)
         address = ReplyAddress(event.conn, event.correlation, event.api_version)
         match event.body:
             case _ if group_type := self._modern_type_of(event):
@@ -270,8 +272,8 @@ class GroupShard:
         if self._modern(group_id) is None:
             if known is None and self.offsets.partitions_of(group_id):
                 self.groups[group_id] = Group(group_id)
-        elif known is not None and not known.members:
-            del self.groups[group_id]
+        elif known is not None and (known.is_restored or not known.members):
+            self.rebalancer.stop_timers(self.groups.pop(group_id))
 
     # ---- time ----------------------------------------------------------------------------------
 
@@ -286,6 +288,7 @@ class GroupShard:
         if now.mono < self._grace_until:
             return ShardDecision()
         update = GroupUpdate(now)
+        self._finish_rollbacks(update)
         alarms = self.rebalancer.alarms
         # Group alarms go first: completing a phase admits members whose own timers expire at the same time.
         for key in sorted(alarms.pop_due(now.mono), key=_is_of_member):
@@ -307,8 +310,6 @@ class GroupShard:
             self._forget_expired(update)
             return
         if key[0] == TIMER:
-            if key[2] in self.groups and self._modern(key[2]) is not None:  # a downgrade was rolled back
-                self._evict(self.groups[key[2]], update)
             self._store().on_alarm(key, update)
             return
         kind, group_id = key[0], key[1]
@@ -356,7 +357,7 @@ class GroupShard:
                 self.rebalancer.begin(
                     group, GroupUpdate(now)
                 )  # no member has joined yet: no records, no replies
-            elif group.state is GroupState.PREPARING:  # begun by an earlier call, before the node served
+            elif group.state is GroupState.PREPARING:  # stored so, or begun by an earlier call
                 until = GroupUpdate(now).after(group.rebalance_timeout_ms())
                 self.rebalancer.alarms.set(("rebalance", group.group_id), until)
         if self.modern is not None:
@@ -459,7 +460,7 @@ class GroupShard:
         for record in reversed(decision.records):
             key, value = record
             if key[:2] in TYPE_BY_RECORD:
-                self._adopt_offsets(self._store().roll_back(record, now))
+                self._store().roll_back(record, now)
             elif isinstance(named := key_of(key), GroupMetadataKey):
                 self._group_write_failed(named.group, record, GroupUpdate(now))
             elif value is not None:
@@ -475,11 +476,20 @@ class GroupShard:
         if group is not None and group.state is GroupState.STABLE:
             self.rebalancer.begin(group, update)
 
+    def _finish_rollbacks(self, update: GroupUpdate) -> None:
+        """Leave each id to one group. Writes fail oldest first, so its type is known only after the last."""
+        while self.modern is not None and self.modern.rolled_back:
+            group_id, _ = self.modern.rolled_back.popitem()
+            if group_id in self.groups and self._modern(group_id) is not None:
+                self._evict(self.groups[group_id], update)
+            self._adopt_offsets(group_id)
+
     def check(self) -> None:
         """Assert all invariants."""
         for group in self.groups.values():
             group.check()
-        if self.modern is None or not self.modern.has_pending:
+        if self.modern is None or not (self.modern.has_pending or self.modern.rolled_back):
+            assert not any(group.group_id in self.groups for group in self.modern or ())
             assert all(group_id in self.groups or self._modern(group_id) for group_id in self.offsets.of)
 
 

@@ -41,7 +41,7 @@ def answer_classic(change: GroupTransition, event: Requested, client: ClientIden
             case JoinGroupRequest():
                 return _join(change, event.body, event.api_version, client)
             case SyncGroupRequest():
-                return _sync(change, event.body)
+                return _sync(change, event.body, event.api_version)
             case HeartbeatRequest():
                 return _heartbeat(change, event.body)
             case _:
@@ -81,6 +81,10 @@ def _join(
         raise GroupError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL) from None
     if not request.member_id and instance_id is not None and instance_id in group.instances:
         change.take_over(group.instances[instance_id], member_id)
+    if (known := group.members.get(member_id)) is not None:
+        metadata.instance_id = known.instance_id
+        metadata.rack_id = metadata.rack_id or known.rack_id
+        metadata.server_assignor = known.server_assignor
     change.stop_timers(member_id)
     change.subscribe(member_id, metadata, owned_by(member, change.store.image))
     change.expect("sync", member_id)
@@ -96,8 +100,10 @@ def _join(
     return response
 
 
-def _sync(change: GroupTransition, request: SyncGroupRequest) -> Message:
+def _sync(change: GroupTransition, request: SyncGroupRequest, version: int) -> Message:
     group, member_id = change.group, request.member_id
+    if version >= 5 and None in (request.protocol_type, request.protocol_name):
+        raise GroupError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
     classic = _validated(group, request)
     if request.protocol_type not in (None, CONSUMER_PROTOCOL):
         raise GroupError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
@@ -129,6 +135,7 @@ def _heartbeat(change: GroupTransition, request: HeartbeatRequest) -> Message:
     if current.epoch < group.target_epoch or not (current.state == STABLE or is_waiting):
         change.expect("join", member_id)
         return HeartbeatResponse(error_code=ErrorCode.REBALANCE_IN_PROGRESS)
+    change.store.clear_timer(group, ("join", member_id))  # the reason to rejoin may have been rolled back
     return HeartbeatResponse()
 
 

@@ -60,6 +60,8 @@ class ConsumerGroup:
 
     # Indexes, so that a heartbeat costs the same in a group of any size. The counters count members.
     instances: dict[str, str] = attrs.field(factory=dict)
+    _claimants: dict[str, Counter[str]] = attrs.field(factory=dict)
+    """The members with each instance id. There are several only in the middle of a load or a rollback."""
     held: Counter[TopicIdPartition] = attrs.field(factory=Counter)
     names: Counter[str] = attrs.field(factory=Counter)
     regexes: Counter[str] = attrs.field(factory=Counter)
@@ -163,10 +165,11 @@ class ConsumerGroup:
             _count(
                 self.classic_protocols, dict.fromkeys(one.name for one in classic.supported_protocols), change
             )
-        if member.instance_id is not None and change > 0:
-            self.instances[member.instance_id] = member_id
-        elif member.instance_id is not None and self.instances.get(member.instance_id) == member_id:
-            del self.instances[member.instance_id]
+        if member.instance_id is not None:
+            claimants = self._claimants.get(member.instance_id, Counter())
+            _count(claimants, [member_id], change)
+            _put(self._claimants, member.instance_id, claimants or None)
+            _put(self.instances, member.instance_id, next(reversed(claimants), None))
 
 
 def _put(entries: dict[str, K], key: str, value: K | None) -> None:

@@ -11,6 +11,7 @@ from rafka.core.coordinator.group.classic import CONSUMER_PROTOCOL, Group, Group
 from rafka.core.coordinator.group.consumer.group import FIRST_EPOCH
 from rafka.core.coordinator.group.consumer.reconciliation import (
     STABLE,
+    UNREVOKED,
     CurrentAssignment,
     TopicIdPartition,
     by_topic,
@@ -44,23 +45,23 @@ def upgrade(store: GroupStore, classic: Group, update: GroupUpdate) -> GroupTran
         raise _not_upgraded(classic, "its members are not consumers")
     if len(classic.members) > config.consumer_max_size:
         raise _not_upgraded(classic, "it is larger than group.consumer.max.size")
+    epoch = max(classic.generation, FIRST_EPOCH)
     try:
-        members = [
-            (one, classic_metadata(one), _assigned(classic, one, store.image))
-            for one in classic.members.values()
-        ]
+        members = {member_id: classic_metadata(one) for member_id, one in classic.members.items()}
+        assignments = _current_assignments(classic, epoch, store.image)
     except RemoteProtocolError:
         raise _not_upgraded(classic, "a subscription or an assignment is malformed") from None
     store.classic.replace_classic(classic, update)
-    epoch = max(classic.generation, FIRST_EPOCH)
     change = create_group(store, classic.group_id, epoch, update)
-    for member, metadata, assigned in members:
-        held = {one: epoch for one in assigned if one not in change.group.held}
-        change.write_member(member.member_id, metadata)
-        change.write_target(member.member_id, held)
-        change.write_assignment(member.member_id, CurrentAssignment(epoch, epoch, STABLE, held, {}))
-        change.start_session(member.member_id)
+    for member_id, metadata in members.items():
+        change.write_member(member_id, metadata)
+        change.write_target(member_id, assignments[member_id].assigned)
+        change.write_assignment(member_id, assignments[member_id])
+        change.stop_timers(member_id)  # those of an upgrade that was rolled back
+        change.start_session(member_id)
     change.write_target_epoch(0)
+    if classic.state is GroupState.STABLE and _is_fully_assigned(change):
+        change.write_epoch(epoch, store.metadata_hash(change.group.names))  # without a hash it is reassigned
     return change
 
 
@@ -86,7 +87,10 @@ def downgrade_if_classic(change: GroupTransition, generation: int) -> None:
         change.stop_timers(member_id)
     store.remove(group, update)
     store.classic.groups[group.group_id] = classic
-    update.rows.append(group_row(group.group_id, classic.stored()))
+    stored = classic.stored()
+    if not is_stable:
+        stored.leader = None  # so that the next coordinator rebalances too: see `classic.restored`
+    update.rows.append(group_row(group.group_id, stored))
     rebalancer.restart_timers(classic, update)
     if not is_stable:
         rebalancer.begin(classic, update)
@@ -101,7 +105,7 @@ def fence(change: GroupTransition, member_ids: Iterable[str]) -> None:
 
 def classic_metadata(member: Member) -> ConsumerGroupMemberMetadataValue:
     """Return a classic member as a consumer group stores it. Raises: RemoteProtocolError."""
-    subscription = _embedded(ConsumerProtocolSubscription, member.protocols[0][1])
+    subscription = _subscription(member)
     protocols = [ClassicProtocol(name=name, metadata=data) for name, data in member.protocols]
     return ConsumerGroupMemberMetadataValue(
         instance_id=member.instance_id,
@@ -120,7 +124,7 @@ def classic_metadata(member: Member) -> ConsumerGroupMemberMetadataValue:
 
 def owned_by(member: Member, image: Image) -> list[TopicIdPartition]:
     """Return the partitions that a classic member reported as its own when it joined."""
-    return _with_ids(_embedded(ConsumerProtocolSubscription, member.protocols[0][1]).owned_partitions, image)
+    return _with_ids(_subscription(member).owned_partitions, image)
 
 
 def embedded_assignment(change: GroupTransition, member_id: str, classic: ClassicMemberMetadata) -> bytes:
@@ -152,15 +156,50 @@ def _classic_member(change: GroupTransition, member_id: str) -> Member:
     )
 
 
+def _current_assignments(classic: Group, epoch: int, image: Image) -> dict[str, CurrentAssignment]:
+    """Give each partition to its assignee, or else to the member that has reported it in the latest generation.
+
+    A cooperative member consumes what it has reported until it has revoked it, also while a rebalance that was
+    interrupted has left it without an assignment.
+    """
+    members = sorted(classic.members.values(), key=lambda one: -_subscription(one).generation_id)
+    assigned: dict[str, dict[TopicIdPartition, int]] = {one: {} for one in classic.members}
+    revoking: dict[str, dict[TopicIdPartition, int]] = {one: {} for one in classic.members}
+    claims = [(assigned, one, _assigned(classic, one, image)) for one in members if one.assignment]
+    claims += [(revoking if one.assignment else assigned, one, owned_by(one, image)) for one in members]
+    taken: set[TopicIdPartition] = set()
+    for holdings, member, partitions in claims:
+        holdings[member.member_id] = {one: epoch for one in partitions if one not in taken}
+        taken.update(partitions)
+    return {
+        one: CurrentAssignment(
+            epoch, epoch, UNREVOKED if revoking[one] else STABLE, assigned[one], revoking[one]
+        )
+        for one in classic.members
+    }
+
+
+def _is_fully_assigned(change: GroupTransition) -> bool:
+    """Whether each subscribed partition, and no other, is in the target of one of its subscribers."""
+    group, wanted, targeted = change.group, set(), set()
+    for topic in filter(None, map(change.store.image.topic, group.names)):
+        wanted |= {(topic.topic_id, index) for index in range(len(topic.partitions))}
+    for member_id, target in group.targets.items():
+        if not {topic_id for topic_id, _ in target}.issubset(change.topic_ids(member_id)):
+            return False
+        targeted |= set(target)
+    return targeted == wanted
+
+
 def _assigned(classic: Group, member: Member, image: Image) -> list[TopicIdPartition]:
-    if (
-        not member.assignment
-    ):  # an interrupted rebalance has cleared it, but a cooperative member still consumes
-        return owned_by(member, image)
     assignment = _embedded(ConsumerProtocolAssignment, member.assignment)
     if assignment.user_data:
         raise _not_upgraded(classic, "the user data of its custom assignor would be lost")
     return _with_ids(assignment.assigned_partitions, image)
+
+
+def _subscription(member: Member) -> ConsumerProtocolSubscription:
+    return _embedded(ConsumerProtocolSubscription, member.protocols[0][1])
 
 
 def _with_ids(rows: Iterable[Any], image: Image) -> list[TopicIdPartition]:

@@ -113,7 +113,7 @@ class GroupTransition:
     ) -> None:
         group = self.group
         after = before = group.assignment(member_id)
-        topic_ids = set(self._topic_ids(member_id))
+        topic_ids = set(self.topic_ids(member_id))
         if not group.is_reconciled(member_id):
             target = [one for one in group.targets.get(member_id, ()) if one[0] in topic_ids]
             after = reconciled(before, target, group.target_epoch, owned, group.held)
@@ -134,8 +134,7 @@ class GroupTransition:
         has_other_matches = self._resolve_patterns()
         metadata_hash = store.metadata_hash(group.subscribed_topics())
         if must_bump or has_other_matches or metadata_hash != group.metadata_hash:
-            value = ConsumerGroupMetadataValue(epoch=group.epoch + 1, metadata_hash=metadata_hash)
-            store.write(ConsumerGroupMetadataKey(group_id=group.group_id), value, self.update)
+            self.write_epoch(group.epoch + 1, metadata_hash)
         if any(pattern.untried for pattern in group.patterns.values()):
             store.set_timer(group, ("patterns",), 1, self.update)
         else:
@@ -180,7 +179,7 @@ class GroupTransition:
         topic_ids: dict[Hashable, tuple[Uuid, ...]] = {}
         for member_id, member in group.members.items():
             if (key := _subscription(member)) not in topic_ids:
-                topic_ids[key] = self._topic_ids(member_id)
+                topic_ids[key] = self.topic_ids(member_id)
             previous = group.targets.get(member_id, ())
             members[member_id] = MemberSubscription(
                 topic_ids[key], previous, member.instance_id, member.rack_id
@@ -195,7 +194,8 @@ class GroupTransition:
                 self.write_target(member_id, target)
         self.write_target_epoch(now.wall)
 
-    def _topic_ids(self, member_id: str) -> tuple[Uuid, ...]:
+    def topic_ids(self, member_id: str) -> tuple[Uuid, ...]:
+        """Return the ids of the existing topics that a member subscribes to."""
         topics = map(self.store.image.topic, self.group.topics_of(member_id))
         return tuple(topic.topic_id for topic in topics if topic is not None)
 
@@ -246,6 +246,11 @@ class GroupTransition:
         ]
         value = None if target is None else ConsumerGroupTargetAssignmentMemberValue(topic_partitions=rows)
         self.store.write(key, value, self.update)
+
+    def write_epoch(self, epoch: int, metadata_hash: int) -> None:
+        """Store the group's epoch, and the hash of its topics in that epoch."""
+        value = ConsumerGroupMetadataValue(epoch=epoch, metadata_hash=metadata_hash)
+        self.store.write(ConsumerGroupMetadataKey(group_id=self.group.group_id), value, self.update)
 
     def write_target_epoch(self, timestamp: int) -> None:
         """Store that the targets are those of the group's epoch. timestamp: when the assignor ran, or 0."""

@@ -52,6 +52,8 @@ class GroupStore:
     classic: ClassicGroups
     metadata_epoch: int = 0
     """Grows with every change of topics or brokers, so that a group can cache what it derives from them."""
+    rolled_back: dict[str, None] = attrs.field(factory=dict)
+    """The ids of groups with undone records, until the shard has compared them with its classic groups."""
     _managers: dict[str, GroupManager[Any]] = attrs.field(factory=dict)
     _committed: dict[bytes, bytes] = attrs.field(factory=dict)
     _pending: dict[bytes, list[ShardRecord]] = attrs.field(factory=dict)
@@ -155,15 +157,15 @@ class GroupStore:
             self._committed[key] = value
         return str(named.group_id)
 
-    def roll_back(self, record: ShardRecord, now: Now) -> str:
-        """Undo a record that will not be committed. Return its group id."""
+    def roll_back(self, record: ShardRecord, now: Now) -> None:
+        """Undo a record that will not be committed."""
         key = record[0]
         self._end_pending(record)
         named = _decode_key(key)
         value = self._pending[key][-1][1] if key in self._pending else self._committed.get(key)
         self._fold(key, named, _decode_value(key, value))
         self.classic.rebalancer.alarms.set((TIMER, TYPE_BY_RECORD[key[:2]], named.group_id), now.mono)
-        return str(named.group_id)
+        self.rolled_back[named.group_id] = None
 
     def _end_pending(self, record: ShardRecord) -> bool:
         pending = self._pending.pop(record[0], [])
