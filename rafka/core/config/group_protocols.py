@@ -101,7 +101,9 @@ _VALUES: Final = table(
     _integer("share.max.size", 200, "The most members a share group may have.", 1, 1000),
     _integer("share.max.share.sessions", 2000, "How many share sessions a broker keeps."),
     _integer(
-        "share.initialize.retry.interval.ms", 30_000, "When a share partition's initialization is repeated."
+        "share.initialize.retry.interval.ms",
+        30_000,
+        "No effect: the next heartbeat repeats a failed initialization.",
     ),
     _integer(
         "share.delivery.count.limit", 5, "How often a record is delivered before it is archived.", 2, 10

@@ -91,9 +91,10 @@ class ShareWorkload:
             yield Wait(RETRY_MS)
         own = {"retention.ms": "-1", "retention.bytes": "-1", TOPIC_ENABLED: "true"}
         kept = [CreatableTopicConfig(name=name, value=text) for name, text in own.items()]
+        roomy = CreatableTopicConfig(name="segment.bytes", value=str(1 << 20))  # drawn sizes hold no letter
         topics = [
-            CreatableTopic(name=name, num_partitions=count, replication_factor=-1, configs=kept)
-            for name, count in ((DEAD_LETTERS, 1), (QUEUE, queue.partitions))
+            CreatableTopic(name=name, num_partitions=count, replication_factor=-1, configs=kept + more)
+            for name, count, more in ((DEAD_LETTERS, 1, [roomy]), (QUEUE, queue.partitions, []))
         ]
         while (found := (yield from route.to_leader(QUEUE, 0))) is None:
             yield from route.ask(CreateTopicsRequest(topics=topics, timeout_ms=_TIMEOUT_MS))

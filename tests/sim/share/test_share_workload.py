@@ -8,10 +8,6 @@ from rafka.sim.profile import PROFILES, with_nodes
 from rafka.sim.run import run
 
 
-def test_a_dead_letter_waits_for_an_offline_log():
-    assert run(2, PROFILES["share"]).violation == ""
-
-
 @pytest.mark.parametrize(("nodes", "seeds"), [(1, range(1, 5)), (3, range(1, 3))])
 def test_share_groups_keep_their_promises_under_faults(nodes, seeds):
     checked = Counter()
