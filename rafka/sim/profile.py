@@ -89,7 +89,8 @@ PROFILES: Mapping[str, Profile] = {
         _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
         flush_os=0.0,
         knobs={
-            "transactors": 2,
+            "transactors": 3,
+            "respite_ms": 700,
             "producers": 1,
             "readers": 0,
             "groups": 0,

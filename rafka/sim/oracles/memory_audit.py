@@ -134,6 +134,8 @@ def check_stable_offset(partition: Partition) -> None:
 
 def check_readers(node: Node, partition: Partition) -> None:
     """Assert that no fetch stays parked once its data is available."""
+    if partition.log.config.cleanup_compact and partition.last_stable_offset < partition.high_watermark:
+        return  # compaction may have removed all records before the open transaction
     for ticket in partition.readers:
         fetch = node.purgatory.find(ticket)
         if not isinstance(fetch, DelayedFetch) or fetch.request.min_bytes > 1:

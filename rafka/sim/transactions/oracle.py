@@ -133,7 +133,7 @@ class TransactionOracle:
 
     def judge_history(self) -> None:
         """Run the offline checker."""
-        for finding in judge(taken(self.history)).found:
+        for finding in judge(taken(self.history)).found if self.history else ():
             if not finding.allowed:
                 raise Violation("history", f"{finding.name}: {finding.cases[0].words}")
         self.ledger.count("transactional histories")

@@ -124,7 +124,7 @@ class ScriptedTransactor:
         oracle.note(process, "ok" if transaction.may_commit else "fail", "txn", sends)
         if self._late and (self.protocol == 1 or self.chance.happens(0.2)):
             yield from self._send(self._late.pop())
-        yield Wait(self.chance.one_of(0, 0, 150) + self.shared.rest_ms)
+        yield Wait(self.chance.one_of(0, 0, 0, 150) + self.shared.rest_ms)
 
     def _write(self, transaction: SimulatedTransaction, plan: dict[str, tuple[str, int]]) -> WorkloadScript:
         for content, partition in plan.items():
@@ -140,7 +140,9 @@ class ScriptedTransactor:
             self._sequences[partition] = self._sequences.get(partition, 0) + 1
             if self._late and self.chance.happens(0.5):
                 yield from self._send(self._late.pop())
-            yield Wait(2 * TRANSACTION_TIMEOUT_MS if self.chance.happens(0.01) else self.chance.below(40))
+            yield Wait(
+                2 * TRANSACTION_TIMEOUT_MS if self.chance.happens(0.01) else self.chance.one_of(0, 0, 30)
+            )
         if self.chance.happens(0.5):
             if self.protocol == 1:
                 yield from self._call(

@@ -47,7 +47,7 @@ class TransactionWorkload:
             f"transactor-{number}": partial(self._transact, key) for number, key in enumerate(self._ids)
         }
         named = {**scripts, "txn-reader": self._read}
-        return {name: partial(self._clients.start, name, script) for name, script in named.items()}
+        return {name: partial(self._clients.start, name, script, 700) for name, script in named.items()}
 
     def drain(self) -> None:
         """Start the client that waits for all transactions to end, and checks their outcomes."""
@@ -73,6 +73,9 @@ class TransactionWorkload:
         ]
         while not (yield from route.to_leader(JOURNAL, 0)):
             yield from route.ask(CreateTopicsRequest(topics=topics, timeout_ms=1000))
+        for key_type in (0, 1):
+            while not (yield from route.to_coordinator(JOURNAL, key_type)):
+                yield Wait(RETRY_MS)
 
     def _transact(self, key: str, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         protocol = chance.one_of(1, 2, 2)
@@ -103,17 +106,20 @@ class TransactionWorkload:
         for partition, content in contents.items():
             position, high_watermark = 0, -1
             while position != high_watermark or position <= self._last_acknowledged(partition):
+                start = position
                 found, position, high_watermark = yield from self._fetch(
                     name, route, partition, position, 1 << 20
                 )
                 content.update(found)
+                if position == start:
+                    yield Wait(1000)
                 if self._world.time_ns > until:
                     raise Violation(
                         "LV", f"read_committed consumers of {partition} stay at offset {position}"
                     )
         for group in self._ids:
             while not (yield from self._check_offset(route, group, is_current=True)):
-                yield Wait(200)
+                yield Wait(1000)
                 if self._world.time_ns > until:
                     raise Violation("LV", f"{group} gets no stable offset")
         for (topic, index), content in contents.items():

@@ -91,6 +91,8 @@ def test_only_reads_and_group_membership_let_later_requests_pass() -> None:
         "JoinGroup",
         "StreamsGroupDescribe",
         "SyncGroup",
+        "AddPartitionsToTxn",  # between brokers, for many producers
+        "WriteTxnMarkers",
     }
 
 

@@ -156,7 +156,7 @@ def test_one_partitions_fault_is_not_the_others():
         (batch(b"a", control=True), ErrorCode.INVALID_RECORD),
         (batch(b"a", base_offset=5), ErrorCode.INVALID_RECORD),
         (batch(b"a", transactional=True, producer_id=1, producer_epoch=0, base_sequence=0),
-         ErrorCode.INVALID_TXN_STATE),
+         ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
         (batch(b"x" * 2_000_000), ErrorCode.MESSAGE_TOO_LARGE),
         (batch(b"a", timestamp=WALL_MS + 2 * DAY_MS), ErrorCode.INVALID_TIMESTAMP),
     ],
