@@ -39,7 +39,7 @@ class PartitionEvents:
         """Fail the requests that wait on a partition of a deleted topic."""
         for waiter in partition.abandon():
             waiter.lost(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, now)
-        self._fetches.moved(partition)
+        self._fetches.wake(partition)
         self._queries.moved(partition, is_gone=True)
         if self.shares is not None:
             self.shares.manager.moved(partition)

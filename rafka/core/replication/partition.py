@@ -73,8 +73,9 @@ class Partition:
         self.acks: OffsetWaiters[CommitWaiter] = OffsetWaiters()
         self.kept = self.acks
         self.lines = (self.acks, self.kept, self.acks)
-        self.readers: dict[Ticket, None] = {}
-        self.copiers: dict[Ticket, None] = {}
+        self.readers: dict[Ticket, tuple[int, ...] | None] = {}
+        """Parked fetches of consumers, each with the `visible_offsets` that it saw; `copiers` has the followers'."""
+        self.copiers: dict[Ticket, tuple[int, ...] | None] = {}
         self.purges: list[object] = []
         self.doubts: OffsetWaiters[CommitWaiter] = OffsetWaiters()
         """Rejections that wait for proof that this node still led at a time (ns): a newer leader might accept."""
@@ -203,6 +204,12 @@ class Partition:
         """Return the error for a failed read. Corruption is retriable if another replica may have the records."""
         is_damage = found is ErrorCode.CORRUPT_MESSAGE
         return ErrorCode.KAFKA_STORAGE_ERROR if is_damage and self.replicas != 1 else found
+
+    def visible_offsets(self, *, to_follower: bool) -> tuple[int, ...]:
+        """Return the offsets that bound a fetch. While they stay the same, a healthy leader has nothing new for it."""
+        if to_follower:
+            return self.log.log_start_offset, self.log.written_offset
+        return self.log.log_start_offset, self.last_stable_offset, self.high_watermark
 
     def diverging_epoch(self, last_epoch: int, offset: int) -> tuple[int, int] | ErrorCode | None:
         """Find where a fetcher's log, which ends at `offset` in `last_epoch`, diverges from this log.

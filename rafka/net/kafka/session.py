@@ -276,9 +276,10 @@ class KafkaSession:
         self.has_answers = False
         order = self._order
         left = self._protocol.left
-        if len(order) == 1 and (only := order[0].pieces) is not None:
+        only = order[0].pieces if len(order) == 1 else None
+        if only is not None and (len(only) == 1 or (len(only) == 3 and isinstance(only[1], FileSlice))):
             left.append(order.popleft())
-            return only  # one response: there is nothing to join
+            return only  # one buffer, or two around a slice: there is nothing to join
         pieces: list[Piece] = []
         small = 0
         while order and (answer := order[0].pieces) is not None:

@@ -3,9 +3,11 @@
 import pytest
 
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.api.produce_request import PartitionProduceData
+from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import ZSTD
 from rafka.net.compression import Compression
@@ -143,3 +145,21 @@ def test_the_general_path_of_produce_costs_at_most_twice_the_fast_one():
     plain = cost_of(lambda: topic.writer.ask(request, 7)).total
     assert plain < cost_of(lambda: topic.writer.ask(request, 6)).total <= 2 * plain
     assert cost_of(lambda: produce_to(topic, 8)).total <= 8 * plain
+
+
+def test_a_replicated_batch_retries_each_parked_fetch_once(monkeypatch):
+    cluster = Cluster()
+    cluster.topic("t", (1, 2, 3))
+    producer, consumer = cluster[1].connect(), cluster[1].connect()
+    producer.send(producing("t", batch(b"first")), 8)
+    cluster.run()
+    wanted = FetchTopic(topic="t", partitions=[FetchPartition(fetch_offset=1, partition_max_bytes=1000)])
+    consumer.send(FetchRequest(topics=[wanted], min_bytes=1, max_wait_ms=500), 11)
+    retried, unpark = [], FetchHandler._unpark
+    monkeypatch.setattr(
+        FetchHandler, "_unpark", lambda self, fetch: (retried.append(fetch.replica_id), unpark(self, fetch))
+    )
+    producer.send(producing("t", batch(b"second")), 8)
+    cluster.run()
+    assert sorted(retried) == [-1, 2, 3]
+    assert [values(rows(one)[0]) for one in consumer.answers().values()] == [[b"second"]]

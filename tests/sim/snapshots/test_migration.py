@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from rafka.core.effects import Send, Write
+from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.recording.digest import digests
 from rafka.core.recording.format import RecordingError
 from rafka.core.recording.frozen import SnapshotUnpickler, freeze
@@ -104,6 +105,8 @@ def test_a_replay_continues_with_the_recorded_effects_but_for_deliberate_changes
             return effect.file.endswith(".chain")  # links have a new flag
         return isinstance(effect, Send) and (effect.conn in changed_connections or registers(effect))
 
+    # The release retried a parked fetch at every change, and each retry rounded its timeout up to a millisecond.
+    monkeypatch.setattr(FetchHandler, "moved", FetchHandler.wake)
     monkeypatch.setattr(Server, "_answer", watch_answer)
     monkeypatch.setattr(Replay, "_compare", lambda *_: None)
     identical = Counter()

@@ -162,13 +162,22 @@ class FetchHandler:
         self._try_complete(fetch, now)
 
     def moved(self, partition: Partition) -> None:
-        """Mark the fetches that wait in a partition: there may be enough to give now."""
-        self._marked.update(partition.readers)
-        self._marked.update(partition.copiers)
+        """Mark the fetches that wait in a partition, except those for which a leader has nothing new."""
+        if partition.leading is None or partition.log.failed is not None or self.nearest is not None:
+            self.wake(partition)
+            return
+        for waiting in (partition.readers, partition.copiers):
+            if waiting:
+                visible = partition.visible_offsets(to_follower=waiting is partition.copiers)
+                self._marked.update({ticket: None for ticket, seen in waiting.items() if seen != visible})
+
+    def wake(self, partition: Partition) -> None:
+        """Mark all fetches that wait in a partition."""
+        self._marked.update(dict.fromkeys(partition.readers | partition.copiers))
 
     def leadership_changed(self, partition: Partition, now: Now) -> None:
         """Wake a partition's fetches and, on a new leader, all parked fetches of its followers."""
-        self.moved(partition)
+        self.wake(partition)
         until = now.mono + AWAITED_NS
         new = {} if partition.leading is None else dict.fromkeys(partition.leading.copies, until)
         if all(self._awaited.get(node) == until for node in new):
@@ -472,7 +481,9 @@ class FetchHandler:
             partition = self._partition(key) if rest is None else rest.partition
             if isinstance(partition, Partition):
                 fetch.waits_in.append(partition)
-                (partition.readers if fetch.replica_id < 0 else partition.copiers)[ticket] = None
+                # An idle partition wakes the fetch at any change: a session may have thousands of them.
+                seen = None if rest else partition.visible_offsets(to_follower=fetch.replica_id >= 0)
+                (partition.readers if fetch.replica_id < 0 else partition.copiers)[ticket] = seen
 
     def _unpark(self, fetch: DelayedFetch) -> None:
         self.purgatory.finish(fetch.ticket)
