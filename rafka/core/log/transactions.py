@@ -39,11 +39,9 @@ class LogTransactions:
             self.open.setdefault(producer_id, offset)
         elif (marker := _marker_in(batch, header)) is not None:
             self.coordinator_epochs[producer_id] = marker.coordinator_epoch
-            first = self.open.pop(producer_id, None)
-            if first is None:
-                return
+            first = self.open.pop(producer_id, offset)
             self.ended.append((offset, producer_id, first))
-            if not marker.is_commit:
+            if not marker.is_commit and first < offset:
                 self.aborted.add(producer_id, first, offset, next(iter(self.open.values()), offset + 1))
 
     def stable_offset(self, high_watermark: int) -> int:

@@ -16,10 +16,11 @@ from rafka.core.log.directory import ensure, make
 from rafka.core.log.formats.chain import NO_PRODUCERS, UNKNOWN
 from rafka.core.log.formats.checkpoint import CLEANED_UP_TO, LOG_START, log_start_text, replace
 from rafka.core.log.formats.txn_index import TXN_INDEX
-from rafka.core.log.producers import Producers
+from rafka.core.log.producers import ProducerStateEntry
 from rafka.core.log.read import index_loader, offsets, search
 from rafka.core.log.read.segment_reader import Moved
 from rafka.core.log.recovery import recovery_point
+from rafka.core.log.recovery.producer_search import search_producers
 from rafka.core.log.segment import DERIVED_SUFFIXES, BatchLocation, file_name
 from rafka.core.log.state import NEVER, LogState
 from rafka.core.record.batch import Header
@@ -101,6 +102,7 @@ def _truncate(log: LogState, location: BatchLocation, offset: int) -> Script[Non
         end = max(min(before, offset), log.log_start_offset)
     if log.first_dirty_offset > end:
         yield from _reset_cleaner_offset(log)
+    idle = _idle_producers(log, end)
     yield from _reopen_transactions(log, end)
     if kept:
         yield from index_loader.load(log, log.segments[kept - 1], with_times=True)
@@ -123,7 +125,7 @@ def _truncate(log: LogState, location: BatchLocation, offset: int) -> Script[Non
         ensure((yield SyncDir(log.directory)))
         ensure((yield Truncate(log.active.file, position)))
         ensure((yield Sync(log.active.file, NO_ANSWER)))
-    yield from _read_producers(log, end)
+    yield from _read_producers(log, end, idle)
     if log.active is not None:
         yield from recovery_point.save_now(log, log.active, end, is_end=False)
     else:
@@ -157,25 +159,27 @@ def _restart(log: LogState, offset: int) -> Script[None]:
         yield from file_deletion.remove_segments(log, gone)
 
 
-def _read_producers(log: LogState, end: int) -> Script[None]:
+def _read_producers(log: LogState, end: int, idle: dict[int, ProducerStateEntry]) -> Script[None]:
     """Rebuild the producer state at `end` from memory or, where that has no batch left, from batch headers."""
-    unknown = log.producers.truncate(end)
-    found = Producers()
+    unknown = {key: at for key, at in log.producers.truncate(end).items() if key not in idle}
+    if log.transactions is not None and log.active is not None:
+        for producer in log.transactions.open:
+            if (
+                log.producers.epoch_of(producer) < 0
+            ):  # a snapshot has the transactions of known producers only
+                unknown.setdefault(producer, log.active.modified_ms)
+    found = yield from search_producers(log, unknown)
+    log.producers.load(log.producers.states() | idle | found)
+    log.producers.is_changed = True
 
-    def take(header: Header) -> bool:
-        if header.producer_id in unknown:
-            found.update(header, header.base_offset, unknown[header.producer_id])
-        return False
 
-    for segment in reversed(log.segments):
-        if not unknown:
-            break
-        yield from search.find_header(log, segment, 0, take)
-        states = found.states()
-        found.load({})
-        unknown = {producer: at for producer, at in unknown.items() if producer not in states}
-        log.producers.load(log.producers.states() | states)
-        log.producers.is_changed = True
+def _idle_producers(log: LogState, end: int) -> dict[int, ProducerStateEntry]:
+    """Return the producers whose state is just a marker that is known to lie below `end`."""
+    known = log.transactions
+    if known is None or end < known.settled_offset:
+        return {}
+    marked = {producer for offset, producer, _ in known.ended if offset >= end}
+    return {key: one for key, one in log.producers.states().items() if not one[1] and key not in marked}
 
 
 def _reopen_transactions(log: LogState, end: int) -> Script[None]:

@@ -108,8 +108,9 @@ def _end_position(log: LogState, location: BatchLocation, end_offset: int) -> in
     if end_offset == log.written_offset:
         return log.written_position
     position = log.tail.position_of(end_offset)
-    if position is None and log.transactions is not None:
-        position = segment.near(end_offset)  # a long transaction holds the last stable offset below the tail
+    if not position and log.transactions is not None:
+        # A long transaction holds the last stable offset below the tail, or at the start of a segment.
+        position = segment.size_bytes if end_offset == log.end_of(segment) else segment.near(end_offset)
     return (
         position
         if position is not None and position > location.position

@@ -367,6 +367,10 @@ class _LogLoader:
             if states is None:
                 raise _Untrusted(f"{log.file(link.snapshot_offset, SNAPSHOT)} is not what it was")
             log.producers.load(states)
+        has_open = self._transactions is not None and bool(self._transactions.open)
+        is_compacted = log.config.cleanup_compact or log.first_dirty_offset > link.end_offset
+        if has_open and is_compacted and link is not found[-1].link:
+            raise _Untrusted("compaction may have removed the marker of a transaction in the last snapshot")
         bases = [one.base_offset for one in found]
         if not (yield from transaction_files.restore(log, self._transactions, bases, sizes)):
             raise _Untrusted(f"an index of aborted transactions in {log.directory} is not what it was")

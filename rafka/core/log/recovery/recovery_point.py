@@ -126,6 +126,8 @@ def save_all(log: LogState, *, durably: bool = True) -> Script[None]:
             if any(segment is point.segment for segment in log.segments):
                 # The file names of a removed segment may belong to another one.
                 yield from _save(log, point, durably=durably)
+            elif point.producers is not None:
+                _pass_on_snapshot(log, point)
             if point in log.points.to_save:  # unless it was abandoned meanwhile
                 log.points.to_save.remove(point)
     except StorageError as error:
@@ -146,6 +148,15 @@ def needs_epoch_file(log: LogState) -> bool:
     if len(entries) != 1 or not log.segments:  # all segments may be deleted during a save
         return bool(entries)
     return entries[0][1] > log.segments[0].base_offset
+
+
+def _pass_on_snapshot(log: LogState, skipped: RecoveryPoint) -> None:
+    """Give the first queued point's snapshot to the next point, whose link would name an outdated one."""
+    following = next((one for one in (*log.points.to_save[1:], *log.points.unsynced) if one.is_newest), None)
+    if following is None:
+        log.producers.is_changed = True
+    elif following.producers is None:
+        following.producers, following.transactions = skipped.producers, skipped.transactions
 
 
 def _save(log: LogState, point: RecoveryPoint, *, durably: bool) -> Script[None]:
