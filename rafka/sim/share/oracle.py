@@ -127,6 +127,6 @@ class ShareOracle:
         for (index, offset), record in sorted(self._records.items()):
             if record.deliveries or self.starts_earliest:
                 begun.add(index)
-            is_due = index in begun and offset >= self.deleted_before[index]
+            is_due = record.content is not None and index in begun and offset >= self.deleted_before[index]
             if is_due and ACCEPT not in record.sent_kinds and not record.is_dead_letter:
                 raise Violation("SH4", f"{(index, offset)} is neither accepted nor a dead letter")

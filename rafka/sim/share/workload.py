@@ -22,6 +22,7 @@ from rafka.core.api.incremental_alter_configs_request import (
     IncrementalAlterConfigsRequest,
 )
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.api.share_group_heartbeat_request import ShareGroupHeartbeatRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.node.share.dead_letters import TOPIC_ENABLED
 from rafka.core.record.builder import build_batch
@@ -70,7 +71,7 @@ class ShareWorkload:
             f"share-fetcher-{tag}": partial(fetches, self._queue, assigned),
         }
 
-    def _set_up(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+    def _set_up(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         queue = self._queue
         settings = {
             "share.auto.offset.reset": "earliest" if queue.oracle.starts_earliest else "latest",
@@ -99,6 +100,23 @@ class ShareWorkload:
         while (found := (yield from route.to_leader(QUEUE, 0))) is None:
             yield from route.ask(CreateTopicsRequest(topics=topics, timeout_ms=_TIMEOUT_MS))
         queue.topic_id = found.topic_id
+        if chance.happens(
+            0.8
+        ):  # otherwise the internal topics are created under faults, which takes most of a run
+            yield from self._initialize_group(route)
+
+    def _initialize_group(self, route: BrokerRoute) -> WorkloadScript:
+        request = ShareGroupHeartbeatRequest(
+            group_id=SHARE_GROUP, member_id="first", subscribed_topic_names=[QUEUE]
+        )
+        response = None
+        while not (response and response.assignment and response.assignment.topic_partitions):
+            yield Wait(RETRY_MS)
+            yield from route.to_coordinator(SHARE_GROUP)
+            response = yield from route.ask(request)
+        yield from route.ask(
+            ShareGroupHeartbeatRequest(group_id=SHARE_GROUP, member_id="first", member_epoch=-1)
+        )
 
     def _produce(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         queue = self._queue

@@ -116,7 +116,13 @@ def _passes_archiving(plant: Plant) -> None:
     plant.patch_property(InFlightRange, "is_complete", is_complete)
 
 
-@bug("Q09", "KIP-1191", "a dead letter is given up after one failed write", "SH4", nodes=3, faults=_KILLS)
+@bug(
+    "Q09",
+    "KIP-1191",
+    "a dead letter is given up after one failed write",
+    "SH4",
+    faults=("disk.full", "disk.eio-write"),
+)
 def _drops_letters(plant: Plant) -> None:
     def answered(original: Any, writer: Any, *args: Any) -> None:
         failures = writer._failures
