@@ -29,6 +29,7 @@ GROUPS = (
     {
         "topic": "rafka.cli.topic.commands:topic",
         "group": "rafka.cli.group.commands:group",
+        "txn": "rafka.cli.txn.commands:txn",
         "broker": "rafka.cli.broker.commands:broker",
         "profile": "rafka.cli.profile.commands:profile",
     },

@@ -38,6 +38,14 @@ def topic_settings(ctx: click.Context, param: click.Parameter, incomplete: str) 
     return _settings(TOPIC_SETTINGS.values(), incomplete, "" if param.name == "keys" else "=")
 
 
+def group_settings(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
+    """Suggest the settings of a group: NAME= where a value is to follow."""
+    from rafka.core.config.group import GROUP_SETTINGS
+
+    del ctx
+    return _settings(GROUP_SETTINGS.values(), incomplete, "" if param.name == "keys" else "=")
+
+
 def topics(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
     """Suggest topics; internal ones only after a prefix was typed."""
     del param

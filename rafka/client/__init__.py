@@ -9,24 +9,28 @@ from typing import TYPE_CHECKING
 from rafka.client.exports import lazy_exports
 
 if TYPE_CHECKING:
-    from rafka.client.blocking import Admin, Consumer, Producer
+    from rafka.client.admin import BROKER, GROUP
+    from rafka.client.blocking import Admin, Consumer, Producer, ShareConsumer
     from rafka.client.consumer.callbacks import Assigned, Lost, Revoked
     from rafka.client.consumer.partition import ConsumerRecord
-    from rafka.client.drivers.factory import make_admin, make_consumer, make_producer
+    from rafka.client.drivers.factory import make_admin, make_consumer, make_producer, make_share_consumer
     from rafka.client.errors import (
         BrokerError,
         ClientError,
         Closed,
         CommitFailed,
+        CommitUnknown,
         Fenced,
         LogTruncated,
         NoOffset,
         TimedOut,
+        TransactionAborted,
         Unanswered,
         Unsupported,
     )
     from rafka.client.offsets import OffsetAndTimestamp, TopicPartition
     from rafka.client.producer.batches import Delivery
+    from rafka.client.producer.transaction import ProducerTransaction
     from rafka.client.reports.brokers import BrokerStatus
     from rafka.client.reports.descriptions import (
         BrokerAddress,
@@ -43,22 +47,28 @@ if TYPE_CHECKING:
     from rafka.client.reports.quorum import QuorumReplica, QuorumStatus
     from rafka.client.reports.replication import UnhealthyPartition
     from rafka.client.reports.topic import TopicStatus
+    from rafka.client.reports.transactions import ActiveProducer, TransactionDescription
     from rafka.client.reports.usage import PartitionUsage, TopicUsage
     from rafka.client.settings import EARLIEST, LATEST
+    from rafka.client.share.records import ShareRecord
 else:
     __getattr__ = lazy_exports(
         __name__,
         {
-            "blocking": "Admin Consumer Producer",
+            "blocking": "Admin Consumer Producer ShareConsumer",
             "consumer.callbacks": "Assigned Lost Revoked",
             "consumer.partition": "ConsumerRecord",
-            "drivers.factory": "make_admin make_consumer make_producer",
+            "drivers.factory": "make_admin make_consumer make_producer make_share_consumer",
             "errors": "BrokerError ClientError Closed CommitFailed Fenced LogTruncated NoOffset "
-            "TimedOut Unanswered Unsupported",
+            "CommitUnknown TransactionAborted TimedOut Unanswered Unsupported",
             "offsets": "OffsetAndTimestamp TopicPartition",
             "producer.batches": "Delivery",
             "reports.descriptions": "BrokerAddress ClusterDescription ConfigEntry GroupDescription GroupListing "
             "MemberDescription PartitionDescription TopicDescription",
+            "producer.transaction": "ProducerTransaction",
+            "share.records": "ShareRecord",
+            "reports.transactions": "ActiveProducer TransactionDescription",
+            "admin": "BROKER GROUP",
             "settings": "EARLIEST LATEST",
             "reports.brokers": "BrokerStatus",
             "reports.health": "ClusterHealth",
@@ -71,8 +81,11 @@ else:
     )
 
 __all__ = [
+    "BROKER",
     "EARLIEST",
+    "GROUP",
     "LATEST",
+    "ActiveProducer",
     "Admin",
     "Assigned",
     "BrokerAddress",
@@ -83,6 +96,7 @@ __all__ = [
     "ClusterDescription",
     "ClusterHealth",
     "CommitFailed",
+    "CommitUnknown",
     "ConfigEntry",
     "Consumer",
     "ConsumerRecord",
@@ -100,18 +114,24 @@ __all__ = [
     "PartitionLag",
     "PartitionUsage",
     "Producer",
+    "ProducerTransaction",
     "QuorumReplica",
     "QuorumStatus",
     "Revoked",
+    "ShareConsumer",
+    "ShareRecord",
     "TimedOut",
     "TopicDescription",
     "TopicPartition",
     "TopicStatus",
     "TopicUsage",
+    "TransactionAborted",
+    "TransactionDescription",
     "Unanswered",
     "UnhealthyPartition",
     "Unsupported",
     "make_admin",
     "make_consumer",
     "make_producer",
+    "make_share_consumer",
 ]

@@ -9,8 +9,6 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from rafka.client.errors import BrokerError, ClientError, Unanswered, check, check_exists
 from rafka.client.group.coordinator import CoordinatorClient
-from rafka.client.group.protocol import PROTOCOL_TYPE
-from rafka.client.group.requests import DEAD
 from rafka.client.machine import ClientMachine
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.network_client import NetworkClient
@@ -24,9 +22,9 @@ from rafka.client.reports.descriptions import (
     GroupDescription,
     GroupListing,
     TopicDescription,
-    describe_group,
     describe_topic,
 )
+from rafka.client.reports.groups import describe_any_group, is_share_group
 from rafka.client.script import RequestStep, Steps, call, persist
 from rafka.core.api.create_partitions_request import CreatePartitionsRequest, CreatePartitionsTopic
 from rafka.core.api.create_partitions_response import CreatePartitionsResponse
@@ -44,8 +42,6 @@ from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopi
 from rafka.core.api.delete_topics_response import DeleteTopicsResponse
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
-from rafka.core.api.describe_groups_request import DescribeGroupsRequest
-from rafka.core.api.describe_groups_response import DescribeGroupsResponse
 from rafka.core.api.incremental_alter_configs_request import (
     AlterableConfig,
     AlterConfigsResource,
@@ -64,12 +60,14 @@ if TYPE_CHECKING:
     from rafka.client.reports.lag import GroupLag
     from rafka.client.reports.quorum import QuorumStatus
     from rafka.client.reports.topic import TopicStatus
+    from rafka.client.reports.transactions import ActiveProducer, TransactionDescription
 
 R = TypeVar("R", bound=Message)
 T = TypeVar("T")
 TOPIC: Final = 2
-"""Kafka's resource type for topics; 4 is that for brokers."""
+"""Kafka's resource type for topics; the next are those for brokers and groups."""
 BROKER: Final = 4
+GROUP: Final = 32
 SET, DELETE = 0, 1
 REQUEST_MS: Final = 30_000
 """The value of the `timeout_ms` field of requests."""
@@ -152,7 +150,7 @@ class AdminMachine(ClientMachine):
     # ---- configs -------------------------------------------------------------------------------------
 
     def describe_configs(self, name: str, now: Now, *, kind: int = TOPIC) -> Pending[dict[str, ConfigEntry]]:
-        """Return the configs of a topic, or (kind=BROKER) of the broker with this id."""
+        """Return the configs of a topic, (kind=GROUP) of a group, or (kind=BROKER) of the broker with this id."""
 
         def once() -> Steps[dict[str, ConfigEntry]]:
             resource = DescribeConfigsResource(
@@ -295,14 +293,10 @@ class AdminMachine(ClientMachine):
 
         def once() -> Steps[GroupDescription]:
             node = yield from group.coordinator()
-            answer = yield from call(
-                DescribeGroupsRequest(groups=[group_id]), DescribeGroupsResponse, node=node
-            )
-            (reported,) = answer.groups
-            check(reported.error_code, f"group {group_id}", reported.error_message)
-            if reported.group_state == DEAD:
+            found = yield from describe_any_group(node, group_id)
+            if found is None:
                 raise BrokerError(ErrorCode.GROUP_ID_NOT_FOUND, f"group {group_id}")
-            return describe_group(reported, is_consumers=reported.protocol_type == PROTOCOL_TYPE)
+            return found
 
         return self.run(group.persist(once), now, f"describing group {group_id}")
 
@@ -320,27 +314,41 @@ class AdminMachine(ClientMachine):
         return self.run(group.persist(_deleted(once)), now, f"deleting group {group_id}")
 
     def group_offsets(self, group_id: str, now: Now) -> Pending[dict[TopicPartition, int]]:
-        """Return all committed offsets of a group."""
+        """Return all committed offsets of a group; of a share group, its start offsets."""
         group = CoordinatorClient(self.cluster, group_id)
 
         def once() -> Steps[dict[TopicPartition, int]]:
+            node = yield from group.coordinator()
+            if (yield from is_share_group(node, group_id)):
+                from rafka.client.share.offsets import start_offsets
+
+                return {
+                    place: start for place, (start, _) in (yield from start_offsets(node, group_id)).items()
+                }
             yield from fetch_metadata(None, self.cluster.topology)  # newer versions name topics by id
             committed = yield from group.committed(None)
             return {place: position.offset for place, position in committed.items()}
 
-        return self.run(persist(once), now, f"the offsets of group {group_id}")
+        return self.run(group.persist(once), now, f"the offsets of group {group_id}")
 
     def alter_group_offsets(
         self, group_id: str, offsets: Mapping[TopicPartition, int], now: Now
     ) -> Pending[None]:
         """Commit offsets for a group without members."""
         wanted = {TopicPartition(*place): Position(offset) for place, offset in offsets.items()}
+        group = CoordinatorClient(self.cluster, group_id)
 
         def once() -> Steps[None]:
             yield from self._must_exist([place.topic for place in wanted])
-            yield from CoordinatorClient(self.cluster, group_id).commit(wanted)
+            node = yield from group.coordinator()
+            if (yield from is_share_group(node, group_id)):
+                from rafka.client.share.offsets import alter_start_offsets
 
-        return self.run(persist(once), now, f"the offsets of group {group_id}")
+                yield from alter_start_offsets(node, group_id, offsets.items())
+            else:
+                yield from group.commit(wanted)
+
+        return self.run(group.persist(once), now, f"the offsets of group {group_id}")
 
     # ---- the cluster ---------------------------------------------------------------------------------
 
@@ -408,6 +416,64 @@ class AdminMachine(ClientMachine):
             return lag
 
         return self.run(persist(once), now, f"the lag of group {group_id}")
+
+    # ---- transactions, imported on first use ---------------------------------------------------------
+
+    def list_transactions(self, now: Now) -> "Pending[list[TransactionDescription]]":
+        """Return all transactional ids, each with its current or last transaction."""
+        from rafka.client.reports.transactions import list_transactions
+
+        return self.perform(lambda cluster: list_transactions(cluster.topology), now, "listing transactions")
+
+    def describe_transaction(self, transactional_id: str, now: Now) -> "Pending[TransactionDescription]":
+        """Return the current or last transaction of an id."""
+        from rafka.client.reports.transactions import describe_transaction
+
+        return self.perform(
+            lambda cluster: describe_transaction(cluster.topology, transactional_id),
+            now,
+            "describing a transaction",
+        )
+
+    def abort_transaction(self, transactional_id: str, now: Now) -> Pending[None]:
+        """Abort the open transaction of an id, if any, and fence its producer."""
+        from rafka.client.reports.transactions import abort_transaction
+
+        return self.perform(
+            lambda cluster: abort_transaction(cluster.topology, transactional_id),
+            now,
+            "aborting a transaction",
+        )
+
+    def describe_producers(
+        self, partitions: Iterable[TopicPartition], now: Now
+    ) -> "Pending[list[ActiveProducer]]":
+        """Return the idempotent and transactional producers that the partitions' leaders know."""
+        from rafka.client.reports.transactions import describe_producers
+
+        places = [TopicPartition(*place) for place in partitions]
+        return self.perform(
+            lambda cluster: describe_producers(cluster.topology, places), now, "describing producers"
+        )
+
+    def hanging_transactions(self, topics: Iterable[str] | None, now: Now) -> "Pending[list[ActiveProducer]]":
+        """Return the transactions that are open in a partition although no coordinator will end them."""
+        from rafka.client.reports.transactions import hanging_transactions
+
+        names = None if topics is None else list(topics)
+        return self.perform(
+            lambda cluster: hanging_transactions(cluster.topology, names), now, "finding hanging transactions"
+        )
+
+    def abort_hanging_transaction(self, producer: "ActiveProducer", now: Now) -> Pending[None]:
+        """Write an abort marker for a result of `hanging_transactions`."""
+        from rafka.client.reports.transactions import abort_hanging_transaction
+
+        return self.perform(
+            lambda cluster: abort_hanging_transaction(cluster.topology, producer),
+            now,
+            "aborting a transaction",
+        )
 
 
 def _deleted(once: Callable[[], Steps[None]]) -> Callable[[], Steps[None]]:

@@ -1,9 +1,10 @@
-"""Producer, Consumer and Admin as asynchronous context managers, the same over asyncio and over trio.
+"""The clients as asynchronous context managers, the same over asyncio and over trio.
 
 All waiting happens in a driver, which `rafka.client.aio` and `rafka.client.on_trio` supply.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from contextlib import asynccontextmanager
 from inspect import isawaitable
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, TypeVar
@@ -27,13 +28,17 @@ from rafka.client.reports.descriptions import (
     TopicDescription,
 )
 from rafka.client.settings import EARLIEST, LATEST
+from rafka.client.share.records import AcknowledgeKind, ShareRecord
 
 if TYPE_CHECKING:
+    from rafka.client.producer.transaction import ProducerTransaction
     from rafka.client.reports.brokers import BrokerStatus
     from rafka.client.reports.health import ClusterHealth
     from rafka.client.reports.lag import GroupLag
     from rafka.client.reports.quorum import QuorumStatus
     from rafka.client.reports.topic import TopicStatus
+    from rafka.client.reports.transactions import ActiveProducer, TransactionDescription
+    from rafka.client.share.machine import ShareConsumerMachine  # noqa: F401 – a base class names it
 
 T = TypeVar("T")
 M = TypeVar("M", bound=ClientMachine)
@@ -74,6 +79,7 @@ class AsyncClient(Generic[M]):
 
     async def __aenter__(self) -> Self:
         await self._driver.start()
+        self._driver.schedule_turn()
         return self
 
     async def __aexit__(
@@ -95,6 +101,13 @@ class AsyncClient(Generic[M]):
 
     def _start_close(self, *, is_clean: bool) -> Pending[object]:
         raise NotImplementedError
+
+    def _do(self, operation: Callable[[], T]) -> T:
+        """Call the machine, and schedule a turn."""
+        try:
+            return operation()
+        finally:
+            self._driver.schedule_turn()
 
     async def _result(self, pending: Pending[T]) -> T:
         await self._driver.wait(pending)  # type: ignore[arg-type]  # the result is unused
@@ -155,6 +168,36 @@ class Producer(AsyncClient[ProducerMachine]):
     async def flush(self) -> None:
         """Send all buffered records, and wait until each is acknowledged or has failed."""
         await self._result(self.machine.flush())
+
+    @asynccontextmanager
+    async def transaction(self, consumer: "Consumer | None" = None) -> "AsyncIterator[ProducerTransaction]":
+        """Commit the records sent within the block, or abort them if it raises. Needs a `transactional_id`.
+
+        consumer: its positions are committed too. Without a commit it goes back to read the same records again.
+        Raises: TransactionAborted (try again), CommitUnknown, Fenced (close the producer), TimedOut (nothing began).
+        """
+        manager, transaction = self.machine.transactions, None
+        if consumer is not None:
+            consumer.machine.check_transactional()
+        try:
+            await self._result(manager.ready(now()))
+            transaction = self._do(manager.begin)
+            yield transaction
+            await self._driver.checkpoint()  # a cancellation that is pending must abort
+            consumed = None if consumer is None else consumer._do(consumer.machine.consumed)  # noqa: SLF001
+            await self._result(manager.commit(transaction, consumed))
+        except BaseException as error:
+            if transaction is not None:
+                outcome = self._do(lambda: manager.abort(transaction))
+                if isinstance(error, Exception):  # after a cancellation it ends in the background
+                    await self._driver.wait(outcome)  # type: ignore[arg-type]
+                if error is transaction.failure:
+                    outcome.result()  # the abort may have shown that the producer is fenced
+            raise
+        finally:
+            if consumer is not None:
+                state = "aborted" if transaction is None else transaction.state
+                consumer._do(lambda: consumer.machine.end_transaction(state))  # noqa: SLF001
 
     def _start_close(self, *, is_clean: bool) -> Pending[object]:  # noqa: ARG002 – buffered records are sent anyway
         return self.machine.close()  # type: ignore[return-value]  # the result is unused
@@ -282,7 +325,7 @@ class Consumer(AsyncClient[ConsumerMachine]):
         return await self._bounds(partitions, EARLIEST)
 
     async def end_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
-        """Return the end offset of each partition: its high watermark."""
+        """Return the end offset of each partition: its high watermark, or with read_committed its stable offset."""
         return await self._bounds(partitions, LATEST)
 
     async def partitions_for(self, topic: str) -> list[TopicPartition]:
@@ -328,6 +371,60 @@ class Consumer(AsyncClient[ConsumerMachine]):
         return self.machine.close(now(), is_processed=is_clean)  # type: ignore[return-value]
 
 
+class ShareConsumer(AsyncClient["ShareConsumerMachine"]):
+    """Takes records from the queue of a share group: `async for record in consumer`, or `poll`."""
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> ShareRecord:
+        while True:
+            if records := await self.poll(None, max_records=1):
+                return records[0]
+
+    async def poll(self, timeout_s: float | None = None, max_records: int | None = None) -> list[ShareRecord]:
+        """Return records, waiting up to timeout_s for the first. In implicit mode, accept those of the last poll."""
+        if records := self._do(lambda: self.machine.poll(now(), max_records)):
+            return records
+        readable = self._do(self.machine.readable)
+        try:
+            await self._driver.wait(readable, timeout_s)  # type: ignore[arg-type]
+        finally:
+            self._do(lambda: self.machine.stop_waiting(readable))
+        return self._do(lambda: self.machine.poll(now(), max_records))
+
+    def subscribe(self, topics: Iterable[str]) -> None:
+        """Replace the subscription. An empty list leaves the group."""
+        self._do(lambda: self.machine.subscribe(topics, now()))
+
+    def assignment(self) -> list[TopicPartition]:
+        """Return the partitions that this member fetches from. Other members may have them too."""
+        return self._do(self.machine.assignment)
+
+    def accept(self, record: ShareRecord) -> None:
+        """Mark a record as processed, in the explicit acknowledgement mode."""
+        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.ACCEPT, now()))
+
+    def release(self, record: ShareRecord) -> None:
+        """Give a record back for another delivery, to this or another member."""
+        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.RELEASE, now()))
+
+    def reject(self, record: ShareRecord) -> None:
+        """Mark a record as unprocessable. It is not delivered again."""
+        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.REJECT, now()))
+
+    async def renew(self, record: ShareRecord) -> None:
+        """Restart the time of a record's lock. Raises CommitFailed if the lock is lost."""
+        await self._result(self.machine.acknowledge(record, AcknowledgeKind.RENEW, now()))
+
+    async def commit(self) -> None:
+        """Wait for all acknowledgements; in implicit mode, accept the last poll first. Raises CommitFailed."""
+        await self._result(self.machine.commit(now()))
+
+    def _start_close(self, *, is_clean: bool) -> Pending[object]:
+        return self.machine.close(now(), is_processed=is_clean)  # type: ignore[return-value]
+
+
 class Admin(AsyncClient[admin.AdminMachine]):
     """Manages topics, groups and configs. A failed operation raises ClientError."""
 
@@ -361,7 +458,7 @@ class Admin(AsyncClient[admin.AdminMachine]):
         return await self._result(self.machine.describe_topic(name, now()))
 
     async def describe_configs(self, name: str, kind: int = admin.TOPIC) -> dict[str, ConfigEntry]:
-        """Return the configs of a topic, or (kind=BROKER) of the broker with this id."""
+        """Return the configs of a topic, (kind=GROUP) of a group, or (kind=BROKER) of the broker with this id."""
         return await self._result(self.machine.describe_configs(name, now(), kind=kind))
 
     async def alter_configs(
@@ -399,6 +496,30 @@ class Admin(AsyncClient[admin.AdminMachine]):
     async def alter_group_offsets(self, group_id: str, offsets: Mapping[TopicPartition, int]) -> None:
         """Commit offsets for a group without members."""
         await self._result(self.machine.alter_group_offsets(group_id, offsets, now()))
+
+    async def list_transactions(self) -> "list[TransactionDescription]":
+        """Return all transactional ids, each with its current or last transaction."""
+        return await self._result(self.machine.list_transactions(now()))
+
+    async def describe_transaction(self, transactional_id: str) -> "TransactionDescription":
+        """Return the current or last transaction of an id."""
+        return await self._result(self.machine.describe_transaction(transactional_id, now()))
+
+    async def abort_transaction(self, transactional_id: str) -> None:
+        """Abort the open transaction of an id, if any, and fence its producer."""
+        await self._result(self.machine.abort_transaction(transactional_id, now()))
+
+    async def describe_producers(self, partitions: Iterable[TopicPartition]) -> "list[ActiveProducer]":
+        """Return the idempotent and transactional producers that the partitions' leaders know."""
+        return await self._result(self.machine.describe_producers(partitions, now()))
+
+    async def hanging_transactions(self, topics: Iterable[str] | None = None) -> "list[ActiveProducer]":
+        """Return the transactions that are open in a partition although no coordinator will end them."""
+        return await self._result(self.machine.hanging_transactions(topics, now()))
+
+    async def abort_hanging_transaction(self, producer: "ActiveProducer") -> None:
+        """Write an abort marker for a result of `hanging_transactions`."""
+        await self._result(self.machine.abort_hanging_transaction(producer, now()))
 
     async def describe_cluster(self) -> ClusterDescription:
         """Return the cluster's id and brokers."""

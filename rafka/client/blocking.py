@@ -9,7 +9,8 @@
 Each client has one thread, in `drivers/thread.py`, which owns its connections. A lock guards its machine.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import partial
 from inspect import iscoroutinefunction
 from types import TracebackType
@@ -19,7 +20,7 @@ from rafka.client import admin
 from rafka.client.consumer.callbacks import Callback, Notice, callbacks_of
 from rafka.client.consumer.machine import ConsumerMachine
 from rafka.client.consumer.partition import ConsumerRecord
-from rafka.client.drivers.factory import make_admin, make_consumer, make_producer
+from rafka.client.drivers.factory import make_admin, make_consumer, make_producer, make_share_consumer
 from rafka.client.drivers.system import now, seconds_left
 from rafka.client.drivers.thread import ThreadDriver
 from rafka.client.errors import BufferFull
@@ -37,14 +38,25 @@ from rafka.client.reports.descriptions import (
     TopicDescription,
 )
 from rafka.client.script import Steps
-from rafka.client.settings import EARLIEST, LATEST, ClientOptions, ConsumerOptions, ProducerOptions
+from rafka.client.settings import (
+    EARLIEST,
+    LATEST,
+    ClientOptions,
+    ConsumerOptions,
+    ProducerOptions,
+    ShareConsumerOptions,
+)
+from rafka.client.share.records import AcknowledgeKind, ShareRecord
 
 if TYPE_CHECKING:
+    from rafka.client.producer.transaction import ProducerTransaction
     from rafka.client.reports.brokers import BrokerStatus
     from rafka.client.reports.health import ClusterHealth
     from rafka.client.reports.lag import GroupLag
     from rafka.client.reports.quorum import QuorumStatus
     from rafka.client.reports.topic import TopicStatus
+    from rafka.client.reports.transactions import ActiveProducer, TransactionDescription
+    from rafka.client.share.machine import ShareConsumerMachine  # noqa: F401 – a base class names it
 
 T = TypeVar("T")
 M = TypeVar("M", bound=ClientMachine)
@@ -53,7 +65,7 @@ CLOSE_S = 30.0
 
 
 class BlockingClient(Generic[M]):
-    """The base of Producer, Consumer and Admin. machine: the state machine, guarded by the driver's lock."""
+    """The base of all clients. machine: the state machine, guarded by the driver's lock."""
 
     def __init__(self, machine: M) -> None:
         self.machine = machine
@@ -160,6 +172,35 @@ class Producer(BlockingClient[ProducerMachine]):
     def flush(self) -> None:
         """Send all buffered records, and wait until each is acknowledged or has failed."""
         self._wait(self.machine.flush)
+
+    @contextmanager
+    def transaction(self, consumer: "Consumer | None" = None) -> "Iterator[ProducerTransaction]":
+        """Commit the records sent within the block, or abort them if it raises. Needs a `transactional_id`.
+
+        consumer: its positions are committed too. Without a commit it goes back to read the same records again.
+        Raises: TransactionAborted (try again), CommitUnknown, Fenced (close the producer), TimedOut (nothing began).
+        """
+        manager, transaction = self.machine.transactions, None
+        if consumer is not None:
+            consumer.machine.check_transactional()
+        try:
+            self._wait(lambda: manager.ready(now()))
+            transaction = self._do(manager.begin)
+            yield transaction
+            consumed = None if consumer is None else consumer._do(consumer.machine.consumed)  # noqa: SLF001
+            self._wait(lambda: manager.commit(transaction, consumed))
+        except BaseException as error:
+            if transaction is not None:
+                outcome = self._do(lambda: manager.abort(transaction))
+                if isinstance(error, Exception):  # after an interrupt it ends in the background
+                    self._driver.wait(outcome)
+                if error is transaction.failure:
+                    outcome.result()  # the abort may have shown that the producer is fenced
+            raise
+        finally:
+            if consumer is not None:
+                state = "aborted" if transaction is None else transaction.state
+                consumer._do(lambda: consumer.machine.end_transaction(state))  # noqa: SLF001
 
     def _start_close(self, *, is_clean: bool) -> Pending[None]:  # noqa: ARG002 – buffered records are sent anyway
         return self.machine.close()
@@ -281,7 +322,7 @@ class Consumer(BlockingClient[ConsumerMachine]):
         return self._bounds(partitions, EARLIEST)
 
     def end_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
-        """Return the end offset of each partition: its high watermark."""
+        """Return the end offset of each partition: its high watermark, or with read_committed its stable offset."""
         return self._bounds(partitions, LATEST)
 
     def partitions_for(self, topic: str) -> list[TopicPartition]:
@@ -324,6 +365,67 @@ class Consumer(BlockingClient[ConsumerMachine]):
         return self.machine.close(now(), is_processed=is_clean)
 
 
+class ShareConsumer(BlockingClient["ShareConsumerMachine"]):
+    """Takes records from the queue of a share group: `for record in consumer`, or `poll`."""
+
+    def __init__(
+        self, bootstrap: str | Sequence[str], *topics: str, **options: Unpack[ShareConsumerOptions]
+    ) -> None:
+        machine = make_share_consumer(bootstrap, options)
+        machine.subscribe(topics, now())
+        super().__init__(machine)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> ShareRecord:
+        while True:
+            if records := self.poll(None, max_records=1):
+                return records[0]
+
+    def poll(self, timeout_s: float | None = None, max_records: int | None = None) -> list[ShareRecord]:
+        """Return records, waiting up to timeout_s for the first. In implicit mode, accept those of the last poll."""
+        if records := self._do(lambda: self.machine.poll(now(), max_records)):
+            return records
+        readable = self._do(self.machine.readable)
+        try:
+            self._driver.wait(readable, timeout_s)
+        finally:
+            self._do(lambda: self.machine.stop_waiting(readable))
+        return self._do(lambda: self.machine.poll(now(), max_records))
+
+    def subscribe(self, topics: Iterable[str]) -> None:
+        """Replace the subscription. An empty list leaves the group."""
+        self._do(lambda: self.machine.subscribe(topics, now()))
+
+    def assignment(self) -> list[TopicPartition]:
+        """Return the partitions that this member fetches from. Other members may have them too."""
+        return self._do(self.machine.assignment)
+
+    def accept(self, record: ShareRecord) -> None:
+        """Mark a record as processed, in the explicit acknowledgement mode."""
+        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.ACCEPT, now()))
+
+    def release(self, record: ShareRecord) -> None:
+        """Give a record back for another delivery, to this or another member."""
+        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.RELEASE, now()))
+
+    def reject(self, record: ShareRecord) -> None:
+        """Mark a record as unprocessable. It is not delivered again."""
+        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.REJECT, now()))
+
+    def renew(self, record: ShareRecord) -> None:
+        """Restart the time of a record's lock. Raises CommitFailed if the lock is lost."""
+        self._wait(lambda: self.machine.acknowledge(record, AcknowledgeKind.RENEW, now()))
+
+    def commit(self) -> None:
+        """Wait for all acknowledgements; in implicit mode, accept the last poll first. Raises CommitFailed."""
+        self._wait(lambda: self.machine.commit(now()))
+
+    def _start_close(self, *, is_clean: bool) -> Pending[None]:
+        return self.machine.close(now(), is_processed=is_clean)
+
+
 class Admin(BlockingClient[admin.AdminMachine]):
     """Manages topics, groups and configs. A failed operation raises ClientError. options: see `settings`."""
 
@@ -361,7 +463,7 @@ class Admin(BlockingClient[admin.AdminMachine]):
         return self._wait(lambda: self.machine.describe_topic(name, now()))
 
     def describe_configs(self, name: str, kind: int = admin.TOPIC) -> dict[str, ConfigEntry]:
-        """Return the configs of a topic, or (kind=BROKER) of the broker with this id."""
+        """Return the configs of a topic, (kind=GROUP) of a group, or (kind=BROKER) of the broker with this id."""
         return self._wait(lambda: self.machine.describe_configs(name, now(), kind=kind))
 
     def alter_configs(self, name: str, changes: Mapping[str, str | None], kind: int = admin.TOPIC) -> None:
@@ -395,6 +497,30 @@ class Admin(BlockingClient[admin.AdminMachine]):
     def alter_group_offsets(self, group_id: str, offsets: Mapping[TopicPartition, int]) -> None:
         """Commit offsets for a group without members."""
         self._wait(lambda: self.machine.alter_group_offsets(group_id, offsets, now()))
+
+    def list_transactions(self) -> "list[TransactionDescription]":
+        """Return all transactional ids, each with its current or last transaction."""
+        return self._wait(lambda: self.machine.list_transactions(now()))
+
+    def describe_transaction(self, transactional_id: str) -> "TransactionDescription":
+        """Return the current or last transaction of an id."""
+        return self._wait(lambda: self.machine.describe_transaction(transactional_id, now()))
+
+    def abort_transaction(self, transactional_id: str) -> None:
+        """Abort the open transaction of an id, if any, and fence its producer."""
+        self._wait(lambda: self.machine.abort_transaction(transactional_id, now()))
+
+    def describe_producers(self, partitions: Iterable[TopicPartition]) -> "list[ActiveProducer]":
+        """Return the idempotent and transactional producers that the partitions' leaders know."""
+        return self._wait(lambda: self.machine.describe_producers(partitions, now()))
+
+    def hanging_transactions(self, topics: Iterable[str] | None = None) -> "list[ActiveProducer]":
+        """Return the transactions that are open in a partition although no coordinator will end them."""
+        return self._wait(lambda: self.machine.hanging_transactions(topics, now()))
+
+    def abort_hanging_transaction(self, producer: "ActiveProducer") -> None:
+        """Write an abort marker for a result of `hanging_transactions`."""
+        self._wait(lambda: self.machine.abort_hanging_transaction(producer, now()))
 
     def describe_cluster(self) -> ClusterDescription:
         """Return the cluster's id and brokers."""

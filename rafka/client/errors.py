@@ -33,6 +33,9 @@ RETRIABLE: Final = frozenset(
         ErrorCode.THROTTLING_QUOTA_EXCEEDED,
         ErrorCode.UNKNOWN_TOPIC_ID,
         ErrorCode.INCONSISTENT_TOPIC_ID,
+        ErrorCode.SHARE_SESSION_NOT_FOUND,
+        ErrorCode.INVALID_SHARE_SESSION_EPOCH,
+        ErrorCode.SHARE_SESSION_LIMIT_REACHED,
     )
 )
 """The codes whose exceptions Kafka's own client derives from RetriableException."""
@@ -106,7 +109,23 @@ class LogTruncated(NoOffset):
 
 
 class CommitFailed(ClientError):
-    """The consumer is not in the group's current generation. Uncommitted records will be read again."""
+    """The consumer has lost its place in the group, or a record's lock. Uncommitted records will be read again."""
+
+
+class TransactionAborted(ClientError):
+    """The transaction has no effect, and the producer can begin another. cause: the first error in it."""
+
+    def __init__(self, cause: ClientError) -> None:
+        super().__init__(f"the transaction was aborted: {cause}")
+        self.cause = cause
+
+
+class CommitUnknown(ClientError):
+    """The transaction may or may not be committed, as a whole. cause: the reason that the outcome is unknown."""
+
+    def __init__(self, cause: ClientError) -> None:
+        super().__init__(f"the transaction may or may not be committed: {cause}")
+        self.cause = cause
 
 
 class BrokerError(ClientError):
@@ -131,7 +150,7 @@ class NotThere(BrokerError):
 
 
 class Fenced(BrokerError):
-    """Another client has taken over this producer id or `group_instance_id`. Close this one."""
+    """Another client has taken over this producer id, `transactional_id` or `group_instance_id`. Close this one."""
 
 
 def known(code: int) -> ErrorCode:

@@ -1,7 +1,7 @@
 """The values for partitions and offsets, and the script that sends ListOffsets to leaders."""
 
-from collections.abc import Mapping
-from typing import Final, NamedTuple
+from collections.abc import Iterable, Mapping
+from typing import Final, NamedTuple, TypeVar
 
 from rafka.client.errors import BrokerError, ClientError
 from rafka.client.network.topology import Topology
@@ -15,6 +15,9 @@ EARLIEST: Final = -2
 LATEST: Final = -1
 CONSUMER: Final = -1
 """The replica id that clients send."""
+ISOLATION_LEVELS: Final = ("read_uncommitted", "read_committed")
+"""The names of the isolation levels, by number."""
+K = TypeVar("K")
 
 
 class TopicPartition(NamedTuple):
@@ -34,6 +37,16 @@ class Position(NamedTuple):
     leader_epoch: int = -1
 
 
+class ConsumedOffsets(NamedTuple):
+    """Offsets for a transaction to commit, and the group member that has read up to them, if any."""
+
+    group_id: str
+    offsets: dict[TopicPartition, Position]
+    generation: int = -1
+    member_id: str = ""
+    instance_id: str | None = None
+
+
 @value
 class OffsetAndTimestamp:
     """A record's offset and time, ms; -1 where there is none, as for the end of a partition."""
@@ -42,8 +55,16 @@ class OffsetAndTimestamp:
     timestamp: int
 
 
+def by_topic(places: Iterable[tuple[K, int]]) -> dict[K, list[int]]:
+    """Group partition numbers by the name or id of their topic."""
+    topics: dict[K, list[int]] = {}
+    for topic, partition in places:
+        topics.setdefault(topic, []).append(partition)
+    return topics
+
+
 def ask_leaders(
-    topology: Topology, wanted: Mapping[TopicPartition, int]
+    topology: Topology, wanted: Mapping[TopicPartition, int], isolation: int = 0
 ) -> Steps[tuple[dict[TopicPartition, OffsetAndTimestamp], list[ClientError]]]:
     """Send one request to each leader; return the offsets and the errors. The topology must know the topics."""
     found: dict[TopicPartition, OffsetAndTimestamp] = {}
@@ -55,7 +76,7 @@ def ask_leaders(
             errors.append(leader)
             continue
         by_node.setdefault(leader, {})[place] = timestamp
-    asks = [RequestStep(offsets_request(times), node) for node, times in by_node.items()]
+    asks = [RequestStep(offsets_request(times, isolation), node) for node, times in by_node.items()]
     for reply in (yield asks) if asks else ():
         if isinstance(reply, ClientError):
             errors.append(reply)
@@ -79,10 +100,10 @@ def _leader(topology: Topology, place: TopicPartition) -> int | BrokerError:
     return leader if leader >= 0 else BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, str(place))
 
 
-def offsets_request(times: Mapping[TopicPartition, int]) -> ListOffsetsRequest:
+def offsets_request(times: Mapping[TopicPartition, int], isolation: int = 0) -> ListOffsetsRequest:
     """Return the request for the offsets at these timestamps: ms, EARLIEST or LATEST."""
     topics: dict[str, ListOffsetsTopic] = {}
     for (name, index), timestamp in times.items():
         topic = topics.setdefault(name, ListOffsetsTopic(name=name))
         topic.partitions.append(ListOffsetsPartition(partition_index=index, timestamp=timestamp))
-    return ListOffsetsRequest(replica_id=CONSUMER, topics=list(topics.values()))
+    return ListOffsetsRequest(replica_id=CONSUMER, isolation_level=isolation, topics=list(topics.values()))

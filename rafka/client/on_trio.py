@@ -20,11 +20,11 @@ import trio
 from rafka.client import asynchronous
 from rafka.client.consumer.callbacks import Callback, callbacks_of
 from rafka.client.drivers.base import NEVER, ClientDriver
-from rafka.client.drivers.factory import make_admin, make_consumer, make_producer
+from rafka.client.drivers.factory import make_admin, make_consumer, make_producer, make_share_consumer
 from rafka.client.drivers.system import now
 from rafka.client.machine import ClientMachine
 from rafka.client.outputs import Pending
-from rafka.client.settings import ClientOptions, ConsumerOptions, ProducerOptions
+from rafka.client.settings import ClientOptions, ConsumerOptions, ProducerOptions, ShareConsumerOptions
 from rafka.core.types import Buffer
 
 RECEIVE_BYTES = 256 << 10
@@ -58,6 +58,17 @@ class Consumer(asynchronous.Consumer):
         machine = make_consumer(bootstrap, options)
         callbacks = callbacks_of(on_assign, on_revoke, on_lost, machine.consuming.group_id)
         super().__init__(machine, TrioDriver(machine), topics, callbacks)
+
+
+class ShareConsumer(asynchronous.ShareConsumer):
+    """Takes records from the queue that the share group `group_id` makes of the topics."""
+
+    def __init__(
+        self, bootstrap: str | Sequence[str], *topics: str, **options: Unpack[ShareConsumerOptions]
+    ) -> None:
+        machine = make_share_consumer(bootstrap, options)
+        machine.subscribe(topics, now())
+        super().__init__(machine, TrioDriver(machine))
 
 
 class Admin(asynchronous.Admin):

@@ -33,6 +33,7 @@ class RequestStep:
     node: int | None = None
     lane: str = GENERAL
     timeout_ms: int | None = None
+    version_max: int | None = None
 
 
 @value
@@ -67,9 +68,10 @@ def call(
     node: int | None = None,
     lane: str = GENERAL,
     timeout_ms: int | None = None,
+    version_max: int | None = None,
 ) -> Steps[R]:
     """Send one request and return its response. Raises ClientError if there is none."""
-    reply = yield RequestStep(request, node, lane, timeout_ms)
+    reply = yield RequestStep(request, node, lane, timeout_ms, version_max)
     assert isinstance(reply, answer), "the request decides the class of its answer"
     return reply
 

@@ -14,6 +14,8 @@ LATEST: Final = offsets.LATEST
 RESETS: Final = {"earliest": EARLIEST, "latest": LATEST, "none": None}
 ACKS: Final = {"all": -1, "-1": -1, "0": 0, "1": 1}
 CODECS: Final = {"none": 0, **{name: number for number, name in enumerate(CODEC_NAMES) if number}}
+ACQUIRE_MODES: Final = ("batch_optimized", "record_limit")
+"""The values of `share_acquire_mode`, by number."""
 LEVELS: Final = {"gzip": (-1, 9), "lz4": (1, 17), "zstd": (-(1 << 17), 22)}
 """The lowest and highest level of the codecs that have some."""
 
@@ -56,6 +58,11 @@ class ProducerSettings:
     """How long a record waits for a topic that is not there."""
     buffer_memory: int = 32 << 20
     allow_auto_create_topics: bool = True
+    transactional_id: str | None = None
+    """Makes the producer transactional, and fences every earlier producer with this id."""
+    transaction_timeout_ms: int = 60_000
+    transaction_version_max: int = 2
+    """1 keeps the protocol before KIP-890 even where the cluster's `transaction.version` is 2."""
 
 
 @value
@@ -78,6 +85,31 @@ class ConsumerSettings:
     max_partition_fetch_bytes: int = 1 << 20
     allow_auto_create_topics: bool = False
     """Kafka's default is true, which lets a misspelt name create a topic."""
+    isolation_level: str = "read_uncommitted"
+    group_protocol: str = "classic"
+    """With "consumer" (KIP-848) the broker assigns partitions, and sets session timeout and heartbeat interval."""
+    group_remote_assignor: str | None = None
+
+    @property
+    def isolation(self) -> int:
+        """The number of `isolation_level`."""
+        return offsets.ISOLATION_LEVELS.index(self.isolation_level)
+
+
+@value
+class ShareConsumerSettings:
+    """Settings of share consumers. The start offset, isolation level and lock time are settings of the group."""
+
+    group_id: str = ""
+    share_acknowledgement_mode: str = "implicit"
+    """With "implicit" a poll accepts the rest of the one before. With "explicit" only `accept` does."""
+    share_acquire_mode: str = "record_limit"
+    """With "batch_optimized", Kafka's default, a broker locks whole batches even if a poll wants fewer records."""
+    max_poll_interval_ms: int = 300_000
+    max_poll_records: int = 500
+    fetch_min_bytes: int = 1
+    fetch_max_wait_ms: int = 500
+    fetch_max_bytes: int = 50 << 20
 
 
 def addresses_of(bootstrap: str | Sequence[str]) -> list[tuple[str, int]]:
@@ -128,10 +160,49 @@ def check_producer(settings: ProducerSettings) -> None:
         raise ConfigError("compression_level", str(level), "no such level", wanted)
     if not 1 <= settings.max_in_flight <= 5:
         raise ConfigError("max_in_flight", str(settings.max_in_flight), "out of range", "1 to 5")
+    _check_choice("transaction_version_max", settings.transaction_version_max, (1, 2))
+    if not 0 < settings.transaction_timeout_ms < 1 << 31:
+        raise ConfigError("transaction_timeout_ms", str(settings.transaction_timeout_ms), "out of range")
+    if settings.transactional_id is not None:
+        _check_name("transactional_id", settings.transactional_id)
+        if not settings.enable_idempotence:
+            raise ConfigError("enable_idempotence", "False", "transactions need idempotence")
+
+
+def _check_choice(name: str, given: object, choices: Sequence[object]) -> None:
+    if given not in choices:
+        raise ConfigError(name, str(given), "invalid value", " or ".join(map(str, choices)))
+
+
+def _check_name(name: str, given: object) -> None:
+    if not isinstance(given, str) or not 0 < len(given.encode(errors="replace")) < 1 << 15:
+        raise ConfigError(name, f"{given!s:.80}", "a name is required", "text of 1 to 32767 bytes")
+
+
+def check_share_consumer(settings: ShareConsumerSettings) -> None:
+    """Raise ConfigError for invalid settings."""
+    _check_name("group_id", settings.group_id)
+    _check_choice("share_acknowledgement_mode", settings.share_acknowledgement_mode, ("implicit", "explicit"))
+    _check_choice("share_acquire_mode", settings.share_acquire_mode, ACQUIRE_MODES)
+    if settings.max_poll_records < 1:
+        raise ConfigError("max_poll_records", str(settings.max_poll_records), "out of range", "1 or more")
 
 
 def check_consumer(settings: ConsumerSettings) -> None:
     """Raise ConfigError for invalid or conflicting settings."""
+    _check_choice("isolation_level", settings.isolation_level, offsets.ISOLATION_LEVELS)
+    _check_choice("group_protocol", settings.group_protocol, ("classic", "consumer"))
+    if settings.group_protocol == "consumer":
+        for name in ("session_timeout_ms", "heartbeat_interval_ms"):
+            if (given := getattr(settings, name)) != getattr(ConsumerSettings(), name):
+                hint = f"set consumer.{name.replace('_', '.')} with `rafka group config`"
+                raise ConfigError(
+                    name, str(given), 'the broker decides this with group_protocol="consumer"', hint
+                )
+    elif settings.group_remote_assignor is not None:
+        raise ConfigError(
+            "group_remote_assignor", settings.group_remote_assignor, 'needs group_protocol="consumer"'
+        )
     if settings.auto_offset_reset not in RESETS:
         raise ConfigError(
             "auto_offset_reset", settings.auto_offset_reset, "no such reset policy", ", ".join(RESETS)
@@ -177,6 +248,9 @@ class ProducerOptions(ClientOptions, total=False):
     topic_timeout_ms: int
     buffer_memory: int
     allow_auto_create_topics: bool
+    transactional_id: str | None
+    transaction_timeout_ms: int
+    transaction_version_max: int
 
 
 class ConsumerOptions(ClientOptions, total=False):
@@ -196,6 +270,22 @@ class ConsumerOptions(ClientOptions, total=False):
     fetch_max_bytes: int
     max_partition_fetch_bytes: int
     allow_auto_create_topics: bool
+    isolation_level: str
+    group_protocol: str
+    group_remote_assignor: str | None
+
+
+class ShareConsumerOptions(ClientOptions, total=False):
+    """The fields of ShareConsumerSettings and ClientSettings, as keywords."""
+
+    group_id: str
+    share_acknowledgement_mode: str
+    share_acquire_mode: str
+    max_poll_interval_ms: int
+    max_poll_records: int
+    fetch_min_bytes: int
+    fetch_max_wait_ms: int
+    fetch_max_bytes: int
 
 
 NUMBERS: Final = {

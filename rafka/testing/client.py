@@ -76,28 +76,37 @@ def describe(port: int, topic: str) -> MetadataResponseTopic:
     return result
 
 
-def list_offset(leader: LeaderEndpoint, timestamp: int) -> int:
+def list_offset(leader: LeaderEndpoint, timestamp: int, isolation: int = 0) -> int:
     """Return the offset for a timestamp, EARLIEST or LATEST."""
     wanted = ListOffsetsPartition(partition_index=leader.partition, timestamp=timestamp)
     request = ListOffsetsRequest(
-        replica_id=-1, topics=[ListOffsetsTopic(name=leader.topic, partitions=[wanted])]
+        replica_id=-1,
+        isolation_level=isolation,
+        topics=[ListOffsetsTopic(name=leader.topic, partitions=[wanted])],
     )
     (result,) = _call(leader.port, request, ListOffsetsResponse).topics[0].partitions
     check(result.error_code, str(leader))
     return result.offset
 
 
-def read(leader: LeaderEndpoint, offset: int, end: int) -> list[Record]:
-    """Return the records from `offset` on, at least up to `end`."""
+def read(
+    leader: LeaderEndpoint, offset: int, end: int, isolation: int = 0, *, first_only: bool = False
+) -> list[Record]:
+    """Return the records from `offset` on, at least up to `end`. first_only: stop at the first fetch with any."""
     codecs = Compression()
     records: list[Record] = []
-    while offset < end:
+    while offset < end and not (first_only and records):
         wanted = FetchPartition(
             partition=leader.partition, fetch_offset=offset, partition_max_bytes=FETCH_BYTES
         )
         topic = FetchTopic(topic=leader.topic, topic_id=leader.topic_id, partitions=[wanted])
         request = FetchRequest(
-            max_wait_ms=0, min_bytes=0, max_bytes=FETCH_BYTES, session_epoch=-1, topics=[topic]
+            max_wait_ms=0,
+            min_bytes=0,
+            max_bytes=FETCH_BYTES,
+            isolation_level=isolation,
+            session_epoch=-1,
+            topics=[topic],
         )
         (data,) = _call(leader.port, request, FetchResponse).responses[0].partitions
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and offset < (
@@ -109,7 +118,7 @@ def read(leader: LeaderEndpoint, offset: int, end: int) -> list[Record]:
         batches = bytes(data.records or b"")  # type: ignore[arg-type]  # received records are one buffer
         if not batches:
             break
-        found, offset = records_from(memoryview(batches), offset, codecs)
+        found, offset = records_from(memoryview(batches), offset, codecs, data.aborted_transactions)
         records += found
     return records
 
@@ -145,10 +154,8 @@ def find_coordinator(port: int, group: str) -> int:
 
 
 def committed(port: int, group: str) -> dict[tuple[str, int], int]:
-    """Return a group's committed offsets, from its coordinator."""
-    request = OffsetFetchRequest(
-        groups=[OffsetFetchRequestGroup(group_id=group, topics=None)], require_stable=True
-    )
+    """Return a group's committed offsets, from its coordinator. Those of open transactions do not count."""
+    request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=group, topics=None)])
     (result,) = _call(port, request, OffsetFetchResponse).groups
     check(result.error_code, f"group {group}")
     names = {bytes(topic.topic_id): topic.name for topic in topics(port)}  # newer versions give only the id
@@ -157,6 +164,7 @@ def committed(port: int, group: str) -> dict[tuple[str, int], int]:
         for topic in result.topics
         if (name := topic.name or names.get(bytes(topic.topic_id)))
         for one in topic.partitions
+        if one.committed_offset >= 0
     }
     return dict(sorted(offsets.items()))
 

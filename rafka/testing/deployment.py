@@ -39,6 +39,8 @@ DEFAULTS = {
     "flush": "os",
     "group.initial.rebalance.delay.ms": "0",
     "offsets.topic.num.partitions": "1",
+    "transaction.state.log.num.partitions": "1",
+    "share.coordinator.state.topic.num.partitions": "1",
 }
 """Settings that suit tests better than the broker's defaults. The test's own settings win."""
 
@@ -171,20 +173,36 @@ class Deployment(FaultTarget, ABC):
 
     @overload
     def records(
-        self, topic: str, partition: int | None = None, *, details: Literal[False] = False
+        self,
+        topic: str,
+        partition: int | None = None,
+        *,
+        isolation_level: str = "read_committed",
+        details: Literal[False] = False,
     ) -> list[Pair]: ...
     @overload
     def records(
-        self, topic: str, partition: int | None = None, *, details: Literal[True]
+        self,
+        topic: str,
+        partition: int | None = None,
+        *,
+        isolation_level: str = "read_committed",
+        details: Literal[True],
     ) -> list[ConsumerRecord]: ...
     def records(
-        self, topic: str, partition: int | None = None, *, details: bool = False
+        self,
+        topic: str,
+        partition: int | None = None,
+        *,
+        isolation_level: str = "read_committed",
+        details: bool = False,
     ) -> list[Pair] | list[ConsumerRecord]:
         """Return the records of a topic, or of one partition, ordered by partition and offset.
 
         A record is a (key, value) pair. With `details` it also has topic, partition, offset, timestamp and headers.
+        With "read_uncommitted", the records of open and aborted transactions are returned too.
         """
-        return _shaped(topic, self._routes().read(topic, partition), details)
+        return _shaped(topic, self._routes().read(topic, partition, _isolation(isolation_level)), details)
 
     @overload
     def wait_for(
@@ -194,6 +212,7 @@ class Deployment(FaultTarget, ABC):
         *,
         partition: int | None = None,
         timeout_s: float = WAIT_S,
+        isolation_level: str = "read_committed",
         details: Literal[False] = False,
     ) -> list[Pair]: ...
     @overload
@@ -204,6 +223,7 @@ class Deployment(FaultTarget, ABC):
         *,
         partition: int | None = None,
         timeout_s: float = WAIT_S,
+        isolation_level: str = "read_committed",
         details: Literal[True],
     ) -> list[ConsumerRecord]: ...
     def wait_for(
@@ -213,6 +233,7 @@ class Deployment(FaultTarget, ABC):
         *,
         partition: int | None = None,
         timeout_s: float = WAIT_S,
+        isolation_level: str = "read_committed",
         details: bool = False,
     ) -> list[Pair] | list[ConsumerRecord]:
         """Wait until a topic exists and has at least `count` records; return all of them, as `records` does.
@@ -221,7 +242,9 @@ class Deployment(FaultTarget, ABC):
         """
         __tracebackhide__ = True
         need_count("count", count, 1)
-        found, problem = self._routes().wait_for_records(topic, partition, count, timeout_s)
+        found, problem = self._routes().wait_for_records(
+            topic, partition, _isolation(isolation_level), count, timeout_s
+        )
         if problem:
             where = topic if partition is None else f"{topic}-{partition}"
             raise WaitTimeout(f"waited {timeout_s:g} s for records in {where}: {problem}")
@@ -271,6 +294,14 @@ class Deployment(FaultTarget, ABC):
             runner.call(partial(skip_time, elapsed_ms))
         for runner in runners:
             runner.wait_until(has_caught_up, "catch up with the clock")
+
+
+def _isolation(level: str) -> int:
+    from rafka.client.offsets import ISOLATION_LEVELS
+
+    if level not in ISOLATION_LEVELS:
+        raise ConfigError("isolation_level", level, "no such level", " or ".join(ISOLATION_LEVELS))
+    return ISOLATION_LEVELS.index(level)
 
 
 def _shaped(

@@ -5,6 +5,7 @@ point at a proxy or at a name that only a container resolves.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import cycle
 from typing import TypeVar
@@ -23,6 +24,7 @@ from rafka.testing.waits import attempts
 T = TypeVar("T")
 BATCH_BYTES = 256 << 10
 RETRY_S = 10.0
+READ_COMMITTED = 1
 UNKNOWN = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
@@ -121,21 +123,21 @@ class Routes:
 
     # ---- reading -----------------------------------------------------------------------------------
 
-    def read(self, topic: str, partition: int | None) -> dict[int, list[Record]]:
+    def read(self, topic: str, partition: int | None, isolation: int) -> dict[int, list[Record]]:
         """Return the records of a topic by partition."""
         found: dict[int, list[Record]] = {}
-        _retried(lambda: self._read_once(topic, partition, found))
+        _retried(lambda: self._read_once(topic, partition, isolation, found))
         return found
 
     def wait_for_records(
-        self, topic: str, partition: int | None, count: int, timeout_s: float
+        self, topic: str, partition: int | None, isolation: int, count: int, timeout_s: float
     ) -> tuple[dict[int, list[Record]], str]:
         """Read until there are `count` records. Return them and, after a timeout, a description of the shortfall."""
         found: dict[int, list[Record]] = {}
         problem = ""
         for _ in attempts(timeout_s):
             try:
-                self._read_once(topic, partition, found)
+                self._read_once(topic, partition, isolation, found)
             except ClientError as error:
                 problem = str(error)
                 continue
@@ -143,14 +145,22 @@ class Routes:
             if total >= count:
                 return found, ""
             problem = f"found {total} of {count}"
+        with suppress(ClientError):
+            for leader in self._leaders(topic, partition) if isolation else ():
+                if client.list_offset(leader, LATEST) > (
+                    stable := client.list_offset(leader, LATEST, isolation)
+                ):
+                    problem += f"; an open transaction hides {leader} from offset {stable} on"
         return found, problem
 
-    def _read_once(self, topic: str, partition: int | None, found: dict[int, list[Record]]) -> None:
+    def _read_once(
+        self, topic: str, partition: int | None, isolation: int, found: dict[int, list[Record]]
+    ) -> None:
         for leader in self._leaders(topic, partition):
             records = found.setdefault(leader.partition, [])
             # A new leader refuses ListOffsets until its high watermark has caught up; a fetch would just end early.
             end = client.list_offset(leader, LATEST)
-            records += client.read(leader, records[-1].offset + 1 if records else 0, end)
+            records += client.read(leader, records[-1].offset + 1 if records else 0, end, isolation)
 
     # ---- groups ------------------------------------------------------------------------------------
 
@@ -179,11 +189,24 @@ class Routes:
             behind = [
                 f"{topic}-{index} ends at {end}, committed: {offsets.get((topic, index), 'nothing')}"
                 for index, start, end in bounds
-                if max(start, offsets.get((topic, index), 0)) < end
+                if _retried(
+                    partial(self._has_records, topic, index, max(start, offsets.get((topic, index), 0)), end)
+                )
             ]
             if not behind:
                 break
         return "; ".join(behind)
+
+    def _has_records(self, topic: str, index: int, start: int, end: int) -> bool:
+        """Return whether a range of offsets holds more than markers and aborted records, which no consumer commits."""
+        if start >= end:
+            return False
+        (leader,) = self._leaders(topic, index)
+        if client.list_offset(leader, LATEST, READ_COMMITTED) < end:
+            return True
+        return any(
+            one.offset < end for one in client.read(leader, start, end, READ_COMMITTED, first_only=True)
+        )
 
 
 def _batches(records: Sequence[Record]) -> Iterator[list[Record]]:

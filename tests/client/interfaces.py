@@ -1,10 +1,12 @@
 """The blocking, asyncio and trio clients behind one asynchronous interface, so that a test runs against each."""
 
 import asyncio
+from contextlib import asynccontextmanager
 
 import trio
 
 from rafka.client import aio, blocking, on_trio
+from rafka.testing.waits import attempts
 
 PLAIN = {
     "subscribe",
@@ -16,6 +18,9 @@ PLAIN = {
     "seek",
     "seek_to_beginning",
     "seek_to_end",
+    "accept",
+    "release",
+    "reject",
 }
 """The methods that do not wait in any interface."""
 
@@ -39,6 +44,11 @@ class Awaitable:
     async def __anext__(self):
         return next(self._client)
 
+    @asynccontextmanager
+    async def transaction(self, consumer=None):
+        with self._client.transaction(consumer and consumer._client) as transaction:
+            yield transaction
+
     def __getattr__(self, name):
         method = getattr(self._client, name)
         if name in PLAIN or not callable(method):
@@ -56,7 +66,7 @@ class Interface:
     def __init__(self, name):
         self.name = name
         module = {"asyncio": aio, "trio": on_trio, "blocking": blocking}[name]
-        for kind in ("Producer", "Consumer", "Admin"):
+        for kind in ("Producer", "Consumer", "ShareConsumer", "Admin"):
             made = getattr(module, kind)
             if name == "blocking":
                 made = self.wrapped(made)
@@ -76,3 +86,25 @@ class Interface:
         except StopIteration as end:
             return end.value
         raise AssertionError("a blocking client has nothing to await")
+
+
+QUICK_GROUPS = {
+    f"group.{protocol}.{name}": value
+    for protocol in ("consumer", "share")
+    for name, value in (
+        ("min.heartbeat.interval.ms", 30),
+        ("heartbeat.interval.ms", 30),
+        ("assignment.interval.ms", 0),
+    )
+} | {"group.share.min.record.lock.duration.ms": 1000}
+
+
+def until(condition):
+    assert any(condition() for _ in attempts())
+
+
+def take(consumer, count):
+    """Poll a blocking consumer for exactly this many records."""
+    records = []
+    until(lambda: records.extend(consumer.poll(0.1, count - len(records))) or len(records) == count)
+    return records

@@ -18,11 +18,6 @@ GROUP = {"heartbeat_interval_ms": 20, "fetch_max_wait_ms": 20, "auto_offset_rese
 PATIENCE = 10.0
 
 
-@pytest.fixture(params=["asyncio", "trio", "blocking"])
-def interface(request):
-    return Interface(request.param)
-
-
 @pytest.fixture
 def b():
     with rafka.testing.broker(topics={"orders": 2, "one": 1}) as running:

@@ -1,4 +1,4 @@
-"""The settings of a topic or a broker: DescribeConfigs and IncrementalAlterConfigs, for both `config` commands."""
+"""The settings of a topic, group or broker: DescribeConfigs and IncrementalAlterConfigs, for the `config` commands."""
 
 from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
@@ -9,7 +9,7 @@ from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.errors import check
 from rafka.cli.node.run import read_pairs
 from rafka.cli.options import F, suggested, with_settings
-from rafka.cli.terminal.output import show_table
+from rafka.cli.terminal.output import show_json, show_table
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResourceResult, DescribeConfigsResponse
 from rafka.core.api.incremental_alter_configs_request import (
@@ -20,17 +20,17 @@ from rafka.core.api.incremental_alter_configs_request import (
 from rafka.core.api.incremental_alter_configs_response import IncrementalAlterConfigsResponse
 from rafka.core.errors import RafkaError
 
-TOPIC, BROKER = 2, 4
+TOPIC, BROKER, GROUP = 2, 4, 32
 SET, DELETE = 0, 1
-OWN = 1
+OWN, GROUPS_OWN = 1, 8
 SOURCES = {
     OWN: "topic",
     2: "this broker, while running",
     3: "all brokers, while running",
     4: "broker's file or command line",
     5: "default",
-    7: "group",
-    8: "client metrics",
+    7: "client metrics",
+    GROUPS_OWN: "group",
 }
 DescribedConfig = DescribeConfigsResourceResult
 ConfigChanges = dict[str, str | None]
@@ -38,13 +38,13 @@ ConfigChanges = dict[str, str | None]
 
 
 class ConfigTarget(NamedTuple):
-    """A topic or a broker. The broker with an empty name stands for the defaults of all brokers."""
+    """A topic, a group or a broker. The broker with an empty name stands for the defaults of all brokers."""
 
     kind: int
     name: str
 
     def __str__(self) -> str:
-        if self.kind == TOPIC:
+        if self.kind != BROKER:
             return self.name
         return f"broker {self.name}" if self.name else "all brokers"
 
@@ -116,3 +116,24 @@ def as_data(entry: DescribedConfig) -> dict[str, object]:
 def show_settings(entries: Sequence[DescribedConfig]) -> None:
     """Print settings as a table."""
     show_table(["setting", "value", "from"], [list(as_data(one).values()) for one in entries])
+
+
+def show_or_change(
+    bootstrap: str, resource: ConfigTarget, pairs: Sequence[str], keys: Sequence[str], *, as_json: bool
+) -> None:
+    """Run the `config` command of a topic or a group. Raises RafkaError."""
+    changes = read_changes(pairs, keys)
+    name = resource.name
+    with BrokerConnection(bootstrap) as wire:
+        if changes:
+            check_names(wire, resource, keys)
+            alter(wire, resource, changes)
+            if not as_json:
+                click.echo(f"changed {', '.join(changes)} of {name}")
+                return
+        entries = describe(wire, resource)
+    entries.sort(key=lambda one: (one.config_source not in (OWN, GROUPS_OWN), one.name))
+    if as_json:
+        show_json({"name": name, "settings": [as_data(one) for one in entries]})
+    else:
+        show_settings(entries)

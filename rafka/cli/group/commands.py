@@ -1,4 +1,4 @@
-"""`rafka group`: the consumer groups of a running broker, their members, their offsets and how far they lag."""
+"""`rafka group`: the groups of all four types, their members, their offsets and how far they lag."""
 
 from collections.abc import Iterator
 
@@ -12,7 +12,9 @@ from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import run
 from rafka.cli.options import suggested, with_broker
 from rafka.cli.terminal.output import show_json, show_listing, show_table
+from rafka.client.offsets import by_topic
 from rafka.client.reports.descriptions import MemberDescription
+from rafka.client.reports.groups import GROUP_TYPES, SHARE
 from rafka.client.reports.lag import GroupLag, group_lag
 from rafka.core.api.delete_groups_request import DeleteGroupsRequest
 from rafka.core.api.delete_groups_response import DeletableGroupResult, DeleteGroupsResponse
@@ -20,7 +22,10 @@ from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.errors import ErrorCode, RafkaError
 
-ELSEWHERE = {"reset-offsets": "rafka.cli.group.reset_offsets:reset_offsets"}
+ELSEWHERE = {
+    "config": "rafka.cli.group.config:config",
+    "reset-offsets": "rafka.cli.group.reset_offsets:reset_offsets",
+}
 COLUMNS = ["topic", "partition", "committed", "end", "lag", "client_id", "host", "member_id"]
 
 LagRow = dict[str, str | int | None]
@@ -29,19 +34,30 @@ LagRow = dict[str, str | int | None]
 @click.group(
     cls=LazyGroup,
     elsewhere=ELSEWHERE,
-    short_help="Inspect and delete consumer groups, and reset offsets.",
+    short_help="Inspect, configure and delete groups, and reset offsets.",
     examples=["rafka group list", "rafka group describe billing"],
 )
 def group() -> None:
-    """List, describe and delete consumer groups, and reset their offsets."""
+    """Manage groups of all types: classic and KIP-848 consumer groups, share groups and streams groups."""
 
 
-@group.command(name="list", short_help="List consumer groups.", examples=["rafka group list"])
+@group.command(
+    name="list", short_help="List groups.", examples=["rafka group list", "rafka group list --type share"]
+)
+@click.option(
+    "--type",
+    "types",
+    type=click.Choice(GROUP_TYPES),
+    multiple=True,
+    metavar="TYPE",
+    help="List only classic, consumer, share or streams groups. Repeatable.",
+)
 @with_broker
-def list_groups(*, bootstrap: str, as_json: bool) -> None:
-    """List consumer groups with their states."""
+def list_groups(*, types: tuple[str, ...], bootstrap: str, as_json: bool) -> None:
+    """List groups with their states and types."""
     with ConnectionPool(bootstrap, []) as cluster:
         found = cluster.persist(lambda: sorted(listed(cluster)))
+    found = [row for row in found if not types or (row[2].lower() or "classic") in types]
     show_listing(["group", "state", "type", "protocol"], found, as_json=as_json)
 
 
@@ -75,6 +91,7 @@ def describe(*, name: str, bootstrap: str, as_json: bool) -> None:
         "assignor": described.assignor or None,
         "coordinator": f"{join_address(coordinator.host, coordinator.port)} (node {coordinator.node_id})",
         "members": len(described.members),
+        "type": described.type,
     }
     if as_json:
         members = [
@@ -83,7 +100,7 @@ def describe(*, name: str, bootstrap: str, as_json: bool) -> None:
                 "instance_id": member.instance_id,
                 "client_id": member.client_id,
                 "host": member.host.lstrip("/"),
-                "assignment": _assignment(member),
+                "assignment": by_topic(member.partitions),
             }
             for member in described.members
         ]
@@ -91,7 +108,9 @@ def describe(*, name: str, bootstrap: str, as_json: bool) -> None:
         return
     for fact, text in facts.items():
         click.echo(f"{fact:<12} {'-' if text is None else text}")
-    if rows:
+    if described.type == SHARE:
+        show_shared(found)
+    elif rows:
         click.echo()
         show_table(COLUMNS, [list(row.values()) for row in rows], keys=2, ids=["member_id"])
 
@@ -125,9 +144,8 @@ def lag_rows(found: GroupLag) -> Iterator[LagRow]:
         yield dict(
             zip(COLUMNS, (*place, one.committed, one.end, one.lag, *_member_cells(one.member)), strict=True)
         )
-    busy = {one.member.member_id for one in found.partitions.values() if one.member is not None}
     for member in found.group.members:
-        if member.member_id not in busy:
+        if not member.partitions:
             yield dict(zip(COLUMNS, (*[None] * 5, *_member_cells(member)), strict=True))
 
 
@@ -135,8 +153,15 @@ def _member_cells(member: MemberDescription | None) -> tuple[str | None, ...]:
     return (None,) * 3 if member is None else (member.client_id, member.host.lstrip("/"), member.member_id)
 
 
-def _assignment(member: MemberDescription) -> dict[str, list[int]]:
-    topics: dict[str, list[int]] = {}
-    for topic, partition in member.partitions:
-        topics.setdefault(topic, []).append(partition)
-    return topics
+def show_shared(found: GroupLag) -> None:
+    """Print a share group's partitions and its members apart, since a partition may have many members."""
+    if found.partitions:
+        click.echo()
+        rows = [(*place, one.committed, one.end, one.lag) for place, one in found.partitions.items()]
+        show_table(["topic", "partition", "start", "end", "lag"], rows, keys=2)
+    if found.group.members:
+        click.echo()
+        members = [
+            (*_member_cells(one), ",".join(map(str, one.partitions)) or None) for one in found.group.members
+        ]
+        show_table([*COLUMNS[5:], "partitions"], members, ids=["member_id"])

@@ -16,11 +16,10 @@ from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.options import suggested, with_broker
 from rafka.cli.terminal.output import show_json, show_table
 from rafka.cli.timestamps import read_moment
-from rafka.client.group.requests import DEAD
 from rafka.client.offsets import EARLIEST, LATEST
+from rafka.client.reports.groups import SHARE, describe_any_group
+from rafka.client.share.offsets import alter_start_offsets, start_offsets
 from rafka.core.errors import RafkaError
-
-RESETTABLE = ("Empty", DEAD)
 
 
 class Goal:
@@ -76,7 +75,8 @@ def reset_offsets(  # noqa: PLR0913 – one parameter for each option
 ) -> None:
     """Reset the committed offsets of the group NAME, which must have no active members.
 
-    Without --execute, the command only shows the new offsets.
+    Without --execute, the command only shows the new offsets. A share group gets new start offsets, and
+    forgets its acknowledgements and delivery counts in those partitions.
     """
     goals = [Goal("earliest")] * to_earliest + [Goal("latest")] * to_latest
     numbers = {"offset": to_offset, "shift": shift_by, "datetime": to_datetime}
@@ -88,11 +88,13 @@ def reset_offsets(  # noqa: PLR0913 – one parameter for each option
     wanted = [read_topic(text) for text in topics]
     with ConnectionPool(bootstrap) as cluster:
         coordinator = CoordinatorConnection(cluster, name)
-        check_inactive(coordinator, is_named=bool(wanted))
-        committed = coordinator.committed()
+        is_share = inactive_type(coordinator, is_named=bool(wanted)) == SHARE
+        committed = share_offsets(coordinator) if is_share else coordinator.committed()
         places = chosen(cluster, wanted) if wanted else sorted(committed)
         moved = targets(cluster, places, committed, goals[0])
-        if execute:
+        if execute and is_share:
+            coordinator.perform(lambda node: alter_start_offsets(node, name, moved.items()))
+        elif execute:
             check(coordinator.commit(moved), name, None)
     show(name, committed, moved, executed=execute, as_json=as_json)
 
@@ -106,16 +108,25 @@ def read_topic(text: str) -> tuple[str, list[int] | None]:
     return name, sorted({int(part) for part in parts}) if colon else None
 
 
-def check_inactive(coordinator: CoordinatorConnection, *, is_named: bool) -> None:
-    """Raise RafkaError if the group has members, or does not exist and no topic was named."""
-    described = coordinator.describe()
-    if described.group_state not in RESETTABLE:
+def inactive_type(coordinator: CoordinatorConnection, *, is_named: bool) -> str | None:
+    """Return the group's type. Raises RafkaError if it has members, or does not exist and no topic was named."""
+    described = coordinator.perform(lambda node: describe_any_group(node, coordinator.group))
+    if described is None:
+        if not is_named:
+            raise RafkaError(f"there is no group {coordinator.group}; add --topic to create it")
+        return None
+    if described.state != "Empty":
         raise RafkaError(
-            f"{coordinator.group} is {described.group_state} with {len(described.members)} active member(s): "
+            f"{coordinator.group} is {described.state} with {len(described.members)} active member(s): "
             "offsets are reset only while a group has none, so stop them first"
         )
-    if described.group_state == DEAD and not is_named:
-        raise RafkaError(f"there is no group {coordinator.group}; add --topic to create it")
+    return described.type
+
+
+def share_offsets(coordinator: CoordinatorConnection) -> dict[PartitionKey, int]:
+    """Return the start offsets of a share group. Raises RafkaError."""
+    starts = coordinator.perform(lambda node: start_offsets(node, coordinator.group))
+    return {place: start for place, (start, _) in starts.items()}
 
 
 def chosen(cluster: ConnectionPool, wanted: Iterable[tuple[str, list[int] | None]]) -> list[PartitionKey]:

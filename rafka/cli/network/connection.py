@@ -72,7 +72,14 @@ class BrokerConnection:
     ) -> None:
         self._direct.close()
 
-    def call(self, request: Message, answer: type[R], *, waits_for_others: bool = False) -> R:
+    def call(
+        self,
+        request: Message,
+        answer: type[R],
+        *,
+        waits_for_others: bool = False,
+        version_max: int | None = None,
+    ) -> R:
         """Send a request and return its response. Raises RafkaError: Unavailable if there is no response.
 
         waits_for_others: the response depends on other clients, so --retry-for does not shorten its timeout.
@@ -81,7 +88,7 @@ class BrokerConnection:
             ANSWER_S * ANSWER_TIMES if waits_for_others else self._answer_timeout_s
         )
         with self._exchange():
-            (response,) = self._direct.exchange(request)
+            (response,) = self._direct.exchange(request, version_max=version_max)
         assert isinstance(response, answer), "the request decides the class of its answer"
         return response
 

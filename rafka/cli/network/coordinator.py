@@ -1,4 +1,4 @@
-"""A command's requests to the coordinator of a consumer group, retried when the coordinator moves."""
+"""A command's requests to the coordinator of a group or transactional id, retried when the coordinator moves."""
 
 from collections.abc import Callable, Collection, Mapping
 from typing import TypeVar
@@ -7,24 +7,24 @@ from rafka.cli.network.errors import Unavailable, check_transient
 from rafka.cli.network.offsets import PartitionKey
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.retry import persist
-from rafka.cli.network.scripts import explain, explained_errors, run
+from rafka.cli.network.scripts import explain, run
 from rafka.client.errors import BrokerError
 from rafka.client.group.requests import (
+    GROUP_KEY,
     commit_request,
     find_coordinator,
     offset_fetch_request,
-    read_group,
     read_offsets,
 )
 from rafka.client.offsets import Position, TopicPartition
-from rafka.core.api.describe_groups_request import DescribeGroupsRequest
-from rafka.core.api.describe_groups_response import DescribedGroup, DescribeGroupsResponse
+from rafka.client.script import Steps
 from rafka.core.api.offset_commit_response import OffsetCommitResponse
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 
 R = TypeVar("R", bound=Message)
+T = TypeVar("T")
 
 NO_GENERATION = -1
 
@@ -36,16 +36,17 @@ class CommitPending(Unavailable):
 class CoordinatorConnection:
     """The connection to a group's current coordinator. node, address: its id and advertised address."""
 
-    def __init__(self, cluster: ConnectionPool, group: str) -> None:
+    def __init__(self, cluster: ConnectionPool, group: str, key_type: int = GROUP_KEY) -> None:
         """Find the coordinator. Raises RafkaError when there is none."""
         self.cluster = cluster
         self.group = group
+        self._key_type = key_type
         self.limit_s: float | None = None
         """The time to wait for an unavailable coordinator; None for that of --retry-for."""
         self.node, self.address = cluster.persist(self._find)
 
     def _find(self) -> tuple[int, str]:
-        node = run(self.cluster, lambda topology: find_coordinator(topology, self.group))
+        node = run(self.cluster, lambda topology: find_coordinator(topology, self.group, self._key_type))
         return node, self.cluster.addresses[node]
 
     def ask(
@@ -74,12 +75,15 @@ class CoordinatorConnection:
         self.cluster.learn()
         self.node, self.address = self._find()
 
-    def describe(self) -> DescribedGroup:
-        """Return the group's state and members; one that does not exist is Dead. Raises RafkaError."""
-        request = DescribeGroupsRequest(groups=[self.group])
-        response = self.ask(request, DescribeGroupsResponse, lambda told: told.groups[0].error_code)
-        with explained_errors():
-            return read_group(response, self.group)
+    def perform(self, script: Callable[[int], Steps[T]]) -> T:
+        """Run a script that takes the coordinator's node id, with the retries of `ask`. Raises RafkaError."""
+
+        def attempt() -> T:
+            if self.node not in self.cluster.topology.addresses:
+                raise Unavailable(f"node {self.node}, the coordinator of {self.group}, is gone")
+            return run(self.cluster, lambda _: script(self.node))
+
+        return persist(attempt, self._learn, self.limit_s)
 
     def committed(self) -> dict[PartitionKey, int]:
         """Return every offset that the group has committed, of topics that still exist. Raises RafkaError."""

@@ -20,6 +20,9 @@ PLAIN = {
     ErrorCode.INVALID_GROUP_ID: "the group id is invalid",
     ErrorCode.COORDINATOR_NOT_AVAILABLE: "the group coordinator is not available",
     ErrorCode.COORDINATOR_LOAD_IN_PROGRESS: "the group coordinator is still loading",
+    ErrorCode.CONCURRENT_TRANSACTIONS: "the previous transaction is still ending",
+    ErrorCode.TRANSACTIONAL_ID_NOT_FOUND: "there is no such transactional id: see `rafka txn list`",
+    ErrorCode.INVALID_PRODUCER_EPOCH: "another producer has taken over the id, or the transaction has timed out",
 }
 """The messages for common error codes, used when the broker sends none."""
 GENERIC_MESSAGE = "This server does not host this topic-partition."
@@ -38,6 +41,7 @@ TRANSIENT = frozenset(
         ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
         ErrorCode.COORDINATOR_NOT_AVAILABLE,
         ErrorCode.NOT_COORDINATOR,
+        ErrorCode.CONCURRENT_TRANSACTIONS,
         ErrorCode.NOT_CONTROLLER,
         ErrorCode.REQUEST_TIMED_OUT,
         ErrorCode.BROKER_NOT_AVAILABLE,

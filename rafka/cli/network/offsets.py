@@ -24,7 +24,7 @@ def list_offsets(cluster: ConnectionPool, asked: Mapping[PartitionKey, int]) -> 
 def _list_offsets(cluster: ConnectionPool, asked: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
     by_leader(cluster, asked)  # raises for a missing partition or leader
     times = {TopicPartition(*place): timestamp for place, timestamp in asked.items()}
-    found, errors = run(cluster, lambda topology: ask_leaders(topology, times))
+    found, errors = run(cluster, lambda topology: ask_leaders(topology, times, cluster.isolation))
     if errors:
         raise explain(errors[0])
     return {place: one.offset for place, one in found.items()}

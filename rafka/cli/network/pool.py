@@ -28,6 +28,8 @@ class ConnectionPool:
         """
         self._bootstrap = bootstrap
         self._names = names
+        self.isolation = 0
+        """The isolation level of all fetches and offset look-ups, so that both see the same end of a partition."""
         self._open = ExitStack()
         self._any: BrokerConnection | None = None
         self._wires: dict[int, BrokerConnection] = {}

@@ -7,7 +7,7 @@ in parallel. All other requests are sent one at a time on the connections that a
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import TypeVar
+from typing import Concatenate, ParamSpec, TypeVar
 
 from rafka.cli.address import join_address
 from rafka.cli.network.connection import BrokerConnection
@@ -21,6 +21,7 @@ from rafka.core.errors import LocalProtocolError, RafkaError
 from rafka.core.message import Message
 
 T = TypeVar("T")
+P = ParamSpec("P")
 
 THREADS_MAX = 16
 
@@ -51,6 +52,16 @@ def run(source: BrokerConnection | ConnectionPool, script: Callable[[Topology], 
                     reply = None if timer.wait(meaning(error.raw_code)) else error
                 case _:
                     raise AssertionError(f"only a client machine can run {step}")
+
+
+def perform(
+    cluster: ConnectionPool,
+    script: Callable[Concatenate[Topology, P], Steps[T]],
+    *args: P.args,
+    **named: P.kwargs,
+) -> T:
+    """Run a script, and again with fresh metadata while a broker is unavailable. Raises RafkaError."""
+    return cluster.persist(lambda: run(cluster, lambda topology: script(topology, *args, **named)))
 
 
 def explain(error: ClientError) -> RafkaError:
@@ -100,7 +111,7 @@ def _connection(source: BrokerConnection | ConnectionPool, node: int | None) -> 
 
 def _call(source: BrokerConnection | ConnectionPool, step: RequestStep) -> Message | ClientError:
     try:
-        return _connection(source, step.node).call(step.request, Message)
+        return _connection(source, step.node).call(step.request, Message, version_max=step.version_max)
     except RafkaError as error:
         return _for_script(error)
 

@@ -1,4 +1,4 @@
-"""`rafka consume`: print the records of topics, alone or as a member of a consumer group.
+"""`rafka consume`: print the records of topics, alone or as a member of a consumer group or share group.
 
 Without a group nothing is committed. In a group, offsets are committed after their records were printed.
 """
@@ -13,7 +13,7 @@ import click
 from rafka.cli.command import Command
 from rafka.cli.network.offsets import PartitionKey
 from rafka.cli.network.pool import ConnectionPool
-from rafka.cli.options import suggested, with_broker
+from rafka.cli.options import refuse_idle, suggested, with_broker
 from rafka.cli.records.bounds import Start, StopCondition, offsets_at
 from rafka.cli.records.consumer import ConsoleConsumer
 from rafka.cli.records.options import at_most_one
@@ -22,7 +22,7 @@ from rafka.cli.records.session import PollLoop
 from rafka.cli.records.subscription import Subscription, compile_regex
 from rafka.cli.records.tail import last_records
 from rafka.cli.timestamps import read_moment
-from rafka.client.offsets import EARLIEST, LATEST, Position
+from rafka.client.offsets import EARLIEST, ISOLATION_LEVELS, LATEST, Position
 
 PARTITIONS = re.compile(r"(\d{1,10})(?:-(\d{1,10}))?", re.ASCII)
 EXAMPLES = (
@@ -31,6 +31,7 @@ EXAMPLES = (
     "rafka consume 'orders-*' --since 2h --until 1h --grep alice",
     r"rafka consume orders -p 0 -o 12 -n 5 -f '%o %T{iso} %k %s\n'",
     "rafka consume orders payments --group billing --json",
+    "rafka consume jobs --share workers -n 1",
 )
 
 
@@ -113,6 +114,27 @@ class Window(NamedTuple):
     help="Join this consumer group, resume at its offsets, and commit.",
     shell_complete=suggested("groups"),
 )
+@click.option(
+    "--share",
+    metavar="GROUP",
+    help="Join this share group, and take records from it as from a queue.",
+    shell_complete=suggested("groups"),
+)
+@click.option(
+    "--ack",
+    type=click.Choice(["accept", "release", "reject"]),
+    default="accept",
+    show_default=True,
+    help="What --share does with each printed record.",
+)
+@click.option(
+    "--isolation",
+    type=click.Choice(ISOLATION_LEVELS),
+    default=ISOLATION_LEVELS[0],
+    metavar="LEVEL",
+    show_default=True,
+    help="With read_committed, skip aborted records and wait for open transactions.",
+)
 @click.option("--from-beginning", is_flag=True, help="Start at the oldest record.")
 @click.option(
     "--since",
@@ -159,6 +181,9 @@ def consume(  # noqa: PLR0913 – one parameter for each option
     regex: bool,
     partitions: list[range],
     group: str | None,
+    share: str | None,
+    ack: str,
+    isolation: str,
     limit: int | None,
     timeout: float | None,
     grep: str | None,
@@ -172,6 +197,7 @@ def consume(  # noqa: PLR0913 – one parameter for each option
     beginning.
     """
     window = Window(*map(options.pop, Window._fields))
+    check_share_options(share)
     window.check(partitions, group)
     if ignore_case and grep is None:
         raise click.UsageError("--ignore-case goes with --grep")
@@ -181,6 +207,12 @@ def consume(  # noqa: PLR0913 – one parameter for each option
     output = RecordPrinter(OutputFormat(**options), pattern, limit, names_topic=names_topic)
     with subscription.connect(bootstrap) as cluster, output.progress:
         subscription.check(cluster)
+        if share is not None:
+            from rafka.cli.records.share import read_shared
+
+            read_shared(bootstrap, subscription.topics(cluster), share, output, ack, timeout)
+            return
+        cluster.isolation = ISOLATION_LEVELS.index(isolation)
         places = subscription.places(cluster)
         ends = None
         if window.tail is not None:
@@ -197,6 +229,23 @@ def consume(  # noqa: PLR0913 – one parameter for each option
             from rafka.cli.records.member import read_in_group
 
             read_in_group(session, group)
+
+
+def check_share_options(share: str | None) -> None:
+    """Raise a usage error for options that need a share group, or that a share group decides for all its members."""
+    ctx = click.get_current_context()
+    if share is None:
+        refuse_idle(ctx, ("ack",), "--share")
+        return
+    if not share:
+        raise click.BadParameter("it must not be empty", param_hint="--share")
+    setting = "no --share: use `rafka group config GROUP --set share.{}`".format
+    refuse_idle(ctx, ("from_beginning",), setting("auto.offset.reset=earliest"))
+    refuse_idle(ctx, ("isolation",), setting("isolation.level=read_committed"))
+    refuse_idle(ctx, ("to_end", "until"), "no --share: stop with --max or --timeout")
+    refuse_idle(
+        ctx, (*Window._fields, "partitions", "group", "grep"), "no --share: the group chooses the records"
+    )
 
 
 def print_tail(

@@ -16,6 +16,7 @@ from rafka.cli.network.errors import Unavailable, check
 from rafka.cli.network.offsets import NO_EPOCH, PartitionKey, by_leader
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.records.bounds import StopCondition, offsets_at
+from rafka.client.consumer.isolation import BatchFilter
 from rafka.client.offsets import CONSUMER, LATEST, Position
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.fetch_response import FetchResponse, PartitionData
@@ -196,7 +197,11 @@ class ConsoleConsumer:
             FetchTopic(topic=name, topic_id=self._topic_ids[name], partitions=asked[name]) for name in asked
         ]
         request = FetchRequest(
-            max_wait_ms=round(wait_s * 1000), min_bytes=1, max_bytes=RESPONSE_BYTES, topics=topics
+            max_wait_ms=round(wait_s * 1000),
+            min_bytes=1,
+            max_bytes=RESPONSE_BYTES,
+            isolation_level=self.cluster.isolation,
+            topics=topics,
         )
         answer = self.cluster.node(node).call(request, FetchResponse)
         check(answer.error_code, ", ".join(asked), None)
@@ -214,13 +219,13 @@ class ConsoleConsumer:
             return True
         assert isinstance(data.records, bytes | bytearray | memoryview)
         self.positions[place] = self.positions.pop(place)
+        batches = BatchFilter(data.aborted_transactions)
         for view, header in whole_batches(memoryview(data.records)):
             start, end = self.positions[place].offset, min(header.last_offset + 1, self._end(place))
+            is_hidden = batches.skips(header)
             if start < end:
                 last = (
-                    None
-                    if header.is_control
-                    else self._sink(Fetched(place, view, header, start, end, self._codecs))
+                    None if is_hidden else self._sink(Fetched(place, view, header, start, end, self._codecs))
                 )
                 self.positions[place] = Position(end if last is None else last, header.leader_epoch)
                 if last is not None:

@@ -17,7 +17,7 @@ from rafka.core.record.builder import Record
 from rafka.core.record.reader import Headers, RecordRow
 
 VALUES = frozenset({"value", "value_base64", "payload"})
-IGNORED = frozenset({"topic", "offset", "tstype", "broker"})
+IGNORED = frozenset({"topic", "offset", "tstype", "broker", "delivery_count"})
 FIELDS = (
     VALUES
     | IGNORED
@@ -35,12 +35,15 @@ EXPECTED = (
 _encode = json.JSONEncoder(ensure_ascii=False).encode
 
 
-def write_envelopes(place: tuple[str, int], rows: list[RecordRow], *, is_base64: bool) -> bytes:
+def write_envelopes(
+    place: tuple[str, int], rows: list[RecordRow], *, is_base64: bool, delivery_count: int = 0
+) -> bytes:
     """Return one line of JSON for each record of a partition."""
     head = f'{{"topic": {_encode(place[0])}, "partition": {place[1]}, "offset": '
+    tail = f', "delivery_count": {delivery_count}' if delivery_count else ""
     contents = _all_base64 if is_base64 else _contents
     lines = [
-        f'{head}{offset}, "timestamp": {timestamp}, {contents(key, value, headers)}}}\n'
+        f'{head}{offset}, "timestamp": {timestamp}, {contents(key, value, headers)}{tail}}}\n'
         for key, value, headers, timestamp, offset in rows
     ]
     text = "".join(lines)

@@ -6,8 +6,6 @@ every few seconds and at the end, also at Ctrl-C and SIGTERM. Others never are, 
 Sources: KIP-62, KIP-394, Kafka's `AbstractCoordinator` and `ConsumerCoordinator`.
 """
 
-import signal
-import sys
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -19,6 +17,7 @@ from rafka.cli.network.offsets import PartitionKey
 from rafka.cli.records.bounds import offsets_at
 from rafka.cli.records.consumer import DELETED
 from rafka.cli.records.session import PollLoop
+from rafka.cli.terminal.signals import exit_on_sigterm
 from rafka.client.group.protocol import (
     PROTOCOL_TYPE,
     RANGE,
@@ -50,9 +49,9 @@ LOST = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, ErrorCode.REB
 """The errors after which a member joins again."""
 
 
+@exit_on_sigterm()
 def read_in_group(session: PollLoop, group: str) -> None:
     """Read as a member until the session ends. Raises RafkaError."""
-    previous = signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     consumer = session.consumer
     coordinator = CoordinatorConnection(consumer.cluster, group)
     member = ConsoleMember(coordinator)
@@ -69,8 +68,6 @@ def read_in_group(session: PollLoop, group: str) -> None:
         with suppress(RafkaError):
             member.leave()
         raise
-    finally:
-        signal.signal(signal.SIGTERM, previous)
 
 
 def read_generation(session: PollLoop, member: "ConsoleMember") -> bool:

@@ -3,7 +3,7 @@
 import re
 import sys
 from collections.abc import Callable
-from functools import partial
+from functools import cache, partial
 from typing import NamedTuple
 
 import click
@@ -27,7 +27,9 @@ class OutputFormat(NamedTuple):
     headers: bool = False
     keys: bool = False
 
-    def renderer(self, *, names_topic: bool) -> Callable[[PartitionKey, list[RecordRow]], bytes]:
+    def renderer(
+        self, delivery_count: int, *, names_topic: bool
+    ) -> Callable[[PartitionKey, list[RecordRow]], bytes]:
         """Return the function that formats records. names_topic: in places. Raises a usage error."""
         at_most_one({"--format": self.template, "--json": self.as_json})
         columns = {
@@ -41,7 +43,7 @@ class OutputFormat(NamedTuple):
         if self.as_json or self.template == "json":
             from rafka.cli.records.envelope import write_envelopes
 
-            return partial(write_envelopes, is_base64=self.base64)
+            return partial(write_envelopes, is_base64=self.base64, delivery_count=delivery_count)
         line = "".join(f"{token}\t" for name, token in columns.items() if getattr(self, name)) + "%s\n"
         try:
             return Template(line if self.template is None else self.template, is_base64=self.base64)
@@ -56,7 +58,8 @@ class RecordPrinter:
         self, form: OutputFormat, grep: re.Pattern[str] | None, limit: int | None, *, names_topic: bool
     ) -> None:
         self.progress = ProgressLine("read", wanted=limit is not None and not sys.stdout.isatty())
-        self._render = form.renderer(names_topic=names_topic)
+        self._renderer = cache(partial(form.renderer, names_topic=names_topic))
+        self._renderer(0)  # refuses a bad format before anything is read
         self._is_plain = form == OutputFormat() and grep is None
         self._grep = grep
         self._limit = limit
@@ -87,10 +90,10 @@ class RecordPrinter:
 
         return [row for row in batch.rows() if matches(row[1]) or matches(row[0])]
 
-    def show(self, place: PartitionKey, rows: list[RecordRow]) -> None:
-        """Print records of one partition."""
+    def show(self, place: PartitionKey, rows: list[RecordRow], delivery_count: int = 0) -> None:
+        """Print records of one partition. delivery_count: in a share group."""
         if rows:
-            self._write(self._render(place, rows), len(rows))
+            self._write(self._renderer(delivery_count)(place, rows), len(rows))
 
     def _write(self, data: bytes, count: int) -> None:
         sys.stdout.buffer.write(data)

@@ -1,13 +1,13 @@
 """`rafka produce`: send records from arguments, files or standard input.
 
 Queued records are sent whenever the input pauses, so a slow pipe is not delayed and a file goes in large batches.
-Bad input ends the command after all records before it were sent.
+Bad input ends the command after all records before it were sent; in a transaction, it aborts them.
 """
 
 import os
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
-from typing import Any, BinaryIO, NamedTuple
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple
 
 import click
 
@@ -24,6 +24,9 @@ from rafka.cli.timestamps import read_moment
 from rafka.core.record.builder import Record
 from rafka.core.record.compression import CODEC_NAMES
 from rafka.core.record.reader import Headers
+
+if TYPE_CHECKING:
+    from rafka.cli.txn.producer import ConsoleTransaction
 
 ACKS = {"1": 1, "all": ALL}
 COMPRESSIONS = ("none", *CODEC_NAMES[1:])
@@ -161,6 +164,17 @@ def read_encoding(_ctx: click.Context, _param: click.Parameter, name: str | None
     show_default=True,
     help="The codec for batches.",
 )
+@click.option(
+    "--transactional-id", metavar="ID", help="Send all input in one transaction, which any error aborts."
+)
+@click.option(
+    "--transaction-timeout",
+    type=click.IntRange(1, 2_000_000),
+    default=60,
+    metavar="SECONDS",
+    show_default=True,
+    help="The time after which the broker aborts the transaction.",
+)
 @with_broker
 @click.pass_context
 def produce(  # noqa: PLR0913 – one parameter for each option
@@ -178,6 +192,8 @@ def produce(  # noqa: PLR0913 – one parameter for each option
     no_create: bool,
     acks: str,
     compression: str,
+    transactional_id: str | None,
+    transaction_timeout: int,
     bootstrap: str,
     as_json: bool,
     **input_options: Any,
@@ -187,6 +203,10 @@ def produce(  # noqa: PLR0913 – one parameter for each option
     form.check()
     at_most_one({"--key": key, "--key-separator": form.key_separator, "--key-column": form.key_column})
     at_most_one({"--partition": partition, "--repartition": repartition})
+    if transactional_id is None:
+        refuse_idle(ctx, ("transaction_timeout",), "--transactional-id")
+    elif not transactional_id or ACKS[acks] != ALL:
+        raise click.UsageError("--transactional-id needs a name, and --acks all")
     if not form.json_lines:
         refuse_idle(ctx, ("repartition",), "--json-lines")
     if values:
@@ -199,22 +219,47 @@ def produce(  # noqa: PLR0913 – one parameter for each option
         None if key is None else os.fsencode(key), headers, timestamp, partition, repartition
     )
     is_new = not no_create and not exists(bootstrap, topic)
-    report = ProduceSummary(topic, as_json)
+    report = ProduceSummary(topic, as_json, is_atomic=transactional_id is not None)
     with report.running(), ConnectionPool(bootstrap, [topic], may_create=not no_create) as cluster:
         if is_new:
             report.notify(f"created topic {topic}")
         if partition is not None:
             cluster.persist(lambda: cluster.leader(topic, partition))
-        producer = ConsoleProducer(cluster, topic, ACKS[acks], COMPRESSIONS.index(compression), report.count)
-        if values:
-            with located("value", producer.flush):
-                overrides.send(form.of_arguments(values, report.notify), producer)
-        for file in () if values else files:
-            report.file = file
-            name = str(getattr(file, "name", "<stdin>"))
-            with located("line" if name == "<stdin>" else f"{name}, line", producer.flush):
-                overrides.send(form.of_stream(chunks_of(file, producer.flush), name, report.notify), producer)
-        producer.flush()
+        with transaction_of(cluster, transactional_id, transaction_timeout, report.notify) as transaction:
+            codec = COMPRESSIONS.index(compression)
+            producer = ConsoleProducer(cluster, topic, ACKS[acks], codec, report.count, transaction)
+            send_input(values, files, form, overrides, producer, report)
+
+
+def transaction_of(
+    cluster: ConnectionPool, name: str | None, timeout_s: int, notify: Callable[[str], None]
+) -> "AbstractContextManager[ConsoleTransaction | None]":
+    """Return the transaction for --transactional-id, if that was given. Raises RafkaError."""
+    if name is None:
+        return nullcontext()
+    from rafka.cli.txn.producer import ConsoleTransaction
+
+    return ConsoleTransaction(cluster, name, timeout_s * 1000).running(notify)
+
+
+def send_input(
+    values: tuple[str, ...],
+    files: Iterable[BinaryIO],
+    form: InputFormat,
+    overrides: "Overrides",
+    producer: ConsoleProducer,
+    report: "ProduceSummary",
+) -> None:
+    """Send the values, or else the files. Raises BadInput, RafkaError."""
+    if values:
+        with located("value", producer.flush):
+            overrides.send(form.of_arguments(values, report.notify), producer)
+    for file in () if values else files:
+        report.file = file
+        name = str(getattr(file, "name", "<stdin>"))
+        with located("line" if name == "<stdin>" else f"{name}, line", producer.flush):
+            overrides.send(form.of_stream(chunks_of(file, producer.flush), name, report.notify), producer)
+    producer.flush()
 
 
 def exists(bootstrap: str, topic: str) -> bool:
@@ -272,9 +317,10 @@ class Overrides(NamedTuple):
 
 
 class ProduceSummary:
-    """Progress, notices and the final count. file: the one that is being read."""
+    """Progress, notices and the final count. file: the one being read; is_atomic: all records count, or none."""
 
-    def __init__(self, topic: str, as_json: bool) -> None:
+    def __init__(self, topic: str, as_json: bool, *, is_atomic: bool) -> None:
+        self._is_atomic = is_atomic
         self.file: BinaryIO | None = None
         self._topic = topic
         self._as_json = as_json
@@ -299,7 +345,7 @@ class ProduceSummary:
             with self._progress:
                 yield
         except BaseException as error:
-            if self._progress.records:
+            if self._progress.records and not self._is_atomic:
                 self.notify(
                     f"{self._sent()} before {'this:' if isinstance(error, Exception) else 'the interrupt'}"
                 )
@@ -311,4 +357,4 @@ class ProduceSummary:
             click.echo(self._sent())
 
     def _sent(self) -> str:
-        return f"sent {self._progress.records} record(s) to {self._topic}"
+        return f"{'committed' if self._is_atomic else 'sent'} {self._progress.records} record(s) to {self._topic}"

@@ -9,6 +9,7 @@ import os
 import time
 from collections import defaultdict
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 from rafka.cli.network.errors import CONTROLLER_HINT, check
 from rafka.cli.network.pool import ConnectionPool
@@ -21,6 +22,9 @@ from rafka.core.api.produce_response import PartitionProduceResponse, ProduceRes
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import NONE, Codecs
+
+if TYPE_CHECKING:
+    from rafka.cli.txn.producer import ConsoleTransaction
 
 BATCH_BYTES = 900 << 10
 """A little below the default `max.message.bytes`, before compression. A batch that a topic refuses is split."""
@@ -41,7 +45,13 @@ class ConsoleProducer:
     """Sends to one topic. All methods raise RafkaError. acknowledged: called with the size of each stored batch."""
 
     def __init__(
-        self, cluster: ConnectionPool, topic: str, acks: int, codec: int, acknowledged: Callable[[int], None]
+        self,
+        cluster: ConnectionPool,
+        topic: str,
+        acks: int,
+        codec: int,
+        acknowledged: Callable[[int], None],
+        transaction: "ConsoleTransaction | None" = None,
     ) -> None:
         self.topic = topic
         self.partitions = len(cluster.topics[topic].leaders)
@@ -55,7 +65,11 @@ class ConsoleProducer:
 
             self._codecs = Compression()
         self._acknowledged = acknowledged
-        self._id, self._epoch = cluster.persist(self._identify) if acks == ALL else (-1, -1)
+        self._transaction = transaction
+        if transaction is not None:
+            self._id, self._epoch = transaction.requests.producer_id, transaction.requests.epoch
+        else:
+            self._id, self._epoch = cluster.persist(self._identify) if acks == ALL else (-1, -1)
         self._sequences: dict[int, int] = defaultdict(int)
         self._sticky = int.from_bytes(os.urandom(4)) % self.partitions
         self._pending: dict[int, list[Record]] = defaultdict(list)
@@ -99,6 +113,8 @@ class ConsoleProducer:
             self._sticky = (self._sticky + 1) % self.partitions
 
     def _send(self, batches: dict[int, BatchContent]) -> None:
+        if self._transaction is not None:
+            self._transaction.add((self.topic, partition) for partition in batches)
         unsent = {partition: self._build(partition, records) for partition, records in batches.items()}
         oversized: list[int] = []
 
@@ -138,13 +154,18 @@ class ConsoleProducer:
             producer_id=self._id,
             producer_epoch=self._epoch,
             base_sequence=self._sequences[partition] if self._id >= 0 else -1,
+            transactional=self._transaction is not None,
         )
         return PartitionProduceData(index=partition, records=bytes(batch))
 
     def _request(self, node: int, parts: list[PartitionProduceData]) -> list[PartitionProduceResponse]:
         data = TopicProduceData(name=self.topic, topic_id=self._topic_id, partition_data=parts)
         request = ProduceRequest(acks=self._acks, timeout_ms=answer_ms(), topic_data=[data])
-        answer = self._cluster.node(node).call(request, ProduceResponse)
+        limit = None
+        if self._transaction is not None:
+            request.transactional_id = self._transaction.requests.transactional_id
+            limit = self._transaction.requests.produce_version_max
+        answer = self._cluster.node(node).call(request, ProduceResponse, version_max=limit)
         return [result for topic in answer.responses for result in topic.partition_responses]
 
     def _identify(self) -> tuple[int, int]:

@@ -4,9 +4,7 @@ import click
 
 from rafka.cli.broker import configs
 from rafka.cli.command import Command
-from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.options import suggested, with_broker
-from rafka.cli.terminal.output import show_json
 
 
 @click.command(
@@ -27,18 +25,4 @@ def config(
 
     All changes of one command are applied together or not at all.
     """
-    changes = configs.read_changes(pairs, keys)
-    resource = configs.ConfigTarget(configs.TOPIC, name)
-    with BrokerConnection(bootstrap) as wire:
-        if changes:
-            configs.check_names(wire, resource, keys)
-            configs.alter(wire, resource, changes)
-            if not as_json:
-                click.echo(f"changed {', '.join(changes)} of {name}")
-                return
-        entries = configs.describe(wire, resource)
-    entries.sort(key=lambda one: (one.config_source != configs.OWN, one.name))
-    if as_json:
-        show_json({"name": name, "settings": [configs.as_data(one) for one in entries]})
-    else:
-        configs.show_settings(entries)
+    configs.show_or_change(bootstrap, configs.ConfigTarget(configs.TOPIC, name), pairs, keys, as_json=as_json)

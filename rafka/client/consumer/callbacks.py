@@ -17,7 +17,10 @@ from rafka.core.shape import value
 
 @value
 class Assigned:
-    """The group assigned partitions to this member: its whole assignment in a generation, counted from 1."""
+    """The group assigned partitions to this member, in addition to those that it has kept.
+
+    In the classic protocol it keeps none. generation: counted from 1; with KIP-848, the member epoch.
+    """
 
     partitions: list[TopicPartition]
     generation: int
@@ -76,8 +79,8 @@ class CallbackQueue:
     kinds: tuple[type[Notice], ...] = ()
     is_running: bool = False
     _due: Notice | None = None
-    _is_revoked: bool = False
-    """Whether the revocation of the current assignment was announced."""
+    _revoked: set[TopicPartition] = attrs.field(factory=set)
+    """The partitions that need no further revocation callback."""
 
     @property
     def is_busy(self) -> bool:
@@ -85,11 +88,15 @@ class CallbackQueue:
         return self.is_running or self._due is not None
 
     def announce(self, notice: Notice) -> None:
-        """Queue a callback. An assignment is revoked once, and one that ends before its callback has run is skipped."""
-        if isinstance(notice, Revoked) and self._is_revoked:
-            return
-        self._is_revoked = not isinstance(notice, Assigned)
-        is_wanted = isinstance(notice, self.kinds) and not isinstance(self._due, Assigned)
+        """Queue a callback. A partition is revoked once, and not at all if its assignment was still to be told."""
+        if isinstance(notice, Assigned):
+            self._revoked.clear()
+        else:
+            untold = set(self._due.partitions) if isinstance(self._due, Assigned) else set()
+            self._revoked |= untold
+            skipped = self._revoked if isinstance(notice, Revoked) else untold
+            notice = type(notice)([place for place in notice.partitions if place not in skipped])
+        is_wanted = isinstance(notice, self.kinds) and (isinstance(notice, Assigned) or notice.partitions)
         self._due = notice if is_wanted else None
 
     def withdraw(self) -> None:
@@ -102,6 +109,8 @@ class CallbackQueue:
             return None
         notice, self._due = self._due, None
         self.is_running = notice is not None
+        if isinstance(notice, Revoked):
+            self._revoked.update(notice.partitions)
         return notice
 
     def finish(self) -> None:

@@ -7,27 +7,32 @@ Sources: KIP-98, KIP-74, Kafka's `CompletedFetch`.
 
 from collections.abc import Iterator
 
+from rafka.client.consumer.isolation import BatchFilter
+from rafka.core.api.fetch_response import AbortedTransaction
 from rafka.core.errors import CorruptRecord
 from rafka.core.record.batch import LENGTH_OVERHEAD, Header, check, size_at
 from rafka.core.record.builder import Record, records_of
 from rafka.core.record.compression import Codecs
 
 
-def records_from(data: memoryview, offset: int, codecs: Codecs) -> tuple[list[Record], int]:
+def records_from(
+    data: memoryview, offset: int, codecs: Codecs, aborted: list[AbortedTransaction] | None = None
+) -> tuple[list[Record], int]:
     """Return the records from `offset` on, and the next fetch offset, which is `offset` without a whole batch.
 
     Raises CorruptRecord if the first batch is damaged. At a later damaged batch the earlier records are returned, so
-    the next fetch begins at the damage.
+    the next fetch begins at the damage. aborted: the transactions to leave out.
     """
     records: list[Record] = []
     position, asked = 0, offset
+    batches = BatchFilter(aborted)
     while len(data) - position >= LENGTH_OVERHEAD:
         try:
             end = position + size_at(data, position)[1]
             if end > len(data):
                 break
             header = check(data, position)
-            found = [] if header.is_control else records_of(data[position:end], codecs)
+            found = [] if batches.skips(header) else records_of(data[position:end], codecs)
         except CorruptRecord:
             if offset == asked:
                 raise

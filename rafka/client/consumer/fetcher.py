@@ -84,6 +84,7 @@ class ConsumerFetcher:
             max_wait_ms=consuming.fetch_max_wait_ms,
             min_bytes=consuming.fetch_min_bytes,
             max_bytes=consuming.fetch_max_bytes,
+            isolation_level=consuming.isolation,
             topics=list(topics.values()),
         )
         timeout_ms = max(
@@ -139,7 +140,9 @@ class ConsumerFetcher:
             return
         assert isinstance(content, bytes | bytearray | memoryview), "what is received is one buffer"
         try:
-            records, after = records_from(memoryview(content), offset, self._codecs)
+            records, after = records_from(
+                memoryview(content), offset, self._codecs, data.aborted_transactions
+            )
         except CorruptRecord as error:
             state.failed(self.cluster, now)
             self.error = ClientError(f"{state.place} at {offset}: {error}")

@@ -4,14 +4,15 @@ A record counts as processed when the application polls again. Only then may its
 (`safe`), or its partition be revoked. So a member joins a rebalance in a poll, as in Kafka. Rebalance callbacks
 (`callbacks.py`) delay the join further.
 
-The prefetch (`fetcher.py`) buffers at most one response plus `max_poll_records` records per partition. The isolation
-level is read_uncommitted: records of aborted transactions are returned.
+The prefetch (`fetcher.py`) buffers at most one response plus `max_poll_records` records per partition.
 """
 
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from typing import TYPE_CHECKING, TypeAlias
 
 from rafka.client.consumer.callbacks import Assigned, CallbackQueue, Lost, Notice, Revoked
+from rafka.client.consumer.checkpoint import ConsumerCheckpoint
 from rafka.client.consumer.fetcher import ConsumerFetcher
 from rafka.client.consumer.partition import AssignedPartition, ConsumerRecord
 from rafka.client.consumer.position_lookup import PositionLookup, Positions
@@ -29,7 +30,7 @@ from rafka.client.group.protocol import MemberAssignment
 from rafka.client.machine import ClientMachine
 from rafka.client.network.network_client import MS
 from rafka.client.network.offset_lookup import await_metadata, list_offsets
-from rafka.client.offsets import OffsetAndTimestamp, Position, TopicPartition
+from rafka.client.offsets import ConsumedOffsets, OffsetAndTimestamp, Position, TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.script import Steps, Until
 from rafka.client.settings import RESETS, ClientSettings, ConsumerSettings, check_consumer
@@ -37,7 +38,12 @@ from rafka.core.machine import Entropy
 from rafka.core.record.compression import Codecs
 from rafka.core.types import MonoNs, Now
 
+if TYPE_CHECKING:
+    from rafka.client.consumer.reconciler import AssignmentReconciler
+    from rafka.client.group.heartbeats import HeartbeatMembership
+
 CLOSE_MS = 10_000
+AnyMembership: TypeAlias = "ConsumerMembership | HeartbeatMembership"
 
 
 class ConsumerMachine(ClientMachine):
@@ -52,17 +58,18 @@ class ConsumerMachine(ClientMachine):
         self._assigned: dict[TopicPartition, AssignedPartition] = {}
         self._topics: list[str] = []
         """The subscribed topics; empty with manual assignment."""
-        group = consuming.group_id
-        self._member = None if group is None else ConsumerMembership(self.cluster, consuming, self.scripts)
+        self.listener = CallbackQueue()
+        self._checkpoint = ConsumerCheckpoint()
+        self._reconciler: AssignmentReconciler | None = None
+        self._member = None if consuming.group_id is None else self._new_member()
         self._joining: Pending[MemberAssignment] | None = None
         self._is_processing = False
         """Whether the application may still be processing records."""
         self._polled_at = MonoNs(0)
         self._fetcher = ConsumerFetcher(self.cluster, consuming, codecs)
         policy = RESETS[consuming.auto_offset_reset]
-        self._lookup = PositionLookup(self.cluster, self.scripts, self._member, policy)
+        self._lookup = PositionLookup(self.cluster, self.scripts, self._member, policy, consuming.isolation)
         self._validator = PositionValidator(self.cluster, may_rewind=policy is not None)
-        self.listener = CallbackQueue()
         self._fenced: Fenced | None = None
         """Raised by every poll until the user subscribes again: joining would fence the other consumer in turn."""
         self._refusals = 0
@@ -79,6 +86,16 @@ class ConsumerMachine(ClientMachine):
         self._closed = Pending[None]()
         self._ticked_at = MonoNs(0)
 
+    def _new_member(self) -> AnyMembership:
+        if self.consuming.group_protocol == "classic":
+            return ConsumerMembership(self.cluster, self.consuming, self.scripts)
+        from rafka.client.consumer.reconciler import AssignmentReconciler
+        from rafka.client.group.heartbeats import HeartbeatMembership
+
+        member = HeartbeatMembership(self.cluster, self.consuming, self.scripts)
+        self._reconciler = AssignmentReconciler(member, self.listener, self._revoke, self._add)
+        return member
+
     # ---- subscription and assignment -----------------------------------------------------------------
 
     def subscribe(self, topics: Iterable[str], now: Now) -> None:
@@ -94,7 +111,7 @@ class ConsumerMachine(ClientMachine):
         self._needs_tick = True
         if self._topics:
             self.cluster.track(self._topics)
-            self._member.must_rejoin = True
+            self._member.subscribe(self._topics)
         else:
             self._stop_joining()
             offsets = self._offsets_to_commit()
@@ -177,6 +194,7 @@ class ConsumerMachine(ClientMachine):
             if len(given) >= limit:
                 break
             if state.records and not state.is_paused:
+                self._checkpoint.note_reading(state)
                 given += state.take_records(limit - len(given))
                 self._assigned[place] = self._assigned.pop(place)  # rotate, for fairness
         self._is_processing = bool(given)
@@ -240,11 +258,42 @@ class ConsumerMachine(ClientMachine):
         self, times: Mapping[TopicPartition, int], now: Now
     ) -> Pending[dict[TopicPartition, OffsetAndTimestamp]]:
         """Return the first offset at or after each timestamp (ms, EARLIEST or LATEST); -1 if there is none."""
-        return self.run(list_offsets(self.cluster, _by_place(times)), now, "a look-up of offsets")
+        return self.run(
+            list_offsets(self.cluster, _by_place(times), self.consuming.isolation),
+            now,
+            "a look-up of offsets",
+        )
 
     def partitions_for(self, topic: str, now: Now) -> Pending[list[TopicPartition]]:
         """Return the partitions of a topic. Fails with BrokerError if there is no such topic."""
         return self.run(self._partitions(topic), now, f"the partitions of {topic}")
+
+    # ---- offsets in a transaction --------------------------------------------------------------------
+
+    def check_transactional(self) -> None:
+        """Raise ClientError unless the settings let transactions commit this consumer's offsets."""
+        if self._member is None or self.consuming.enable_auto_commit:
+            raise ClientError("the consumer of a transaction needs a group_id and enable_auto_commit=False")
+
+    def consumed(self) -> ConsumedOffsets | CommitFailed:
+        """Return the offsets for a transaction to commit, or the reason for it to abort."""
+        self._must_be_open()
+        if self._checkpoint.lost is not None:
+            return CommitFailed(f"the consumer gave up {self._checkpoint.lost} with uncommitted records")
+        member, offsets = self._with_group(), self._checkpoint.positions()
+        if not self._topics:
+            return ConsumedOffsets(member.group_id, offsets)
+        return ConsumedOffsets(
+            member.group_id, offsets, member.generation, member.member_id, member.instance_id
+        )
+
+    def end_transaction(self, state: str) -> None:
+        """Follow the `state` of a transaction that has ended: unless it is committed, read its records again."""
+        self._needs_tick = True
+        if state == "committed":
+            self._checkpoint.advance()
+        else:
+            self._checkpoint.rewind(is_in_doubt=state == "unknown")
 
     # ---- closing -------------------------------------------------------------------------------------
 
@@ -342,14 +391,16 @@ class ConsumerMachine(ClientMachine):
             self._refused(error, now)
         elif member.must_rejoin and (is_in_poll or self._may_rejoin_between_polls(member, now)):
             self._begin_rejoin(member, now)
+        elif self._reconciler is not None and not self._will_close:
+            self._reconciler.tick(now, may_revoke=is_in_poll or self._may_rejoin_between_polls(member, now))
 
-    def _may_rejoin_between_polls(self, member: ConsumerMembership, now: Now) -> bool:
+    def _may_rejoin_between_polls(self, member: AnyMembership, now: Now) -> bool:
         """Return whether the application holds no records that it may still commit."""
         if member.is_lost or self._refusals or self._is_processing or self._poll_deadline() <= now.mono:
             return False
         return not self._assigned or (self.consuming.enable_auto_commit and not self.listener.kinds)
 
-    def _begin_rejoin(self, member: ConsumerMembership, now: Now) -> None:
+    def _begin_rejoin(self, member: AnyMembership, now: Now) -> None:
         if self._fenced is not None or now.mono < self._rejoin_at:
             return
         if not self.listener.is_busy:
@@ -369,7 +420,7 @@ class ConsumerMachine(ClientMachine):
         else:
             self._error = error
 
-    def _rejoin(self, member: ConsumerMembership, offsets: Positions) -> Steps[MemberAssignment]:
+    def _rejoin(self, member: AnyMembership, offsets: Positions) -> Steps[MemberAssignment]:
         if member.generation >= 0:
             with suppress(ClientError):  # the generation has ended, or the join reports the error
                 yield from member.commit(offsets, is_final=True)
@@ -382,13 +433,27 @@ class ConsumerMachine(ClientMachine):
             self._refused(error, now)
             return
         self._refusals = 0
-        places = [TopicPartition(topic, n) for topic, indexes in assignment.items() for n in indexes]
-        self._set_assignment(places)
-        assert self._member is not None
-        self._member.begin(now)
+        member = self._with_group()
+        member.begin(now)
         self._commit_due = MonoNs(now.mono + self.consuming.auto_commit_interval_ms * MS)
-        self._notices.append(Assigned(places, self._member.generation))
-        self.listener.announce(self._notices[-1])
+        self._is_processing, self._needs_tick = False, True
+        if self._reconciler is None:
+            places = [TopicPartition(topic, n) for topic, indexes in assignment.items() for n in indexes]
+            self._add(Assigned(places, member.generation))
+        else:
+            self._reconciler.reset()
+
+    def _add(self, notice: Assigned) -> None:
+        self._set_assignment([*self._assigned, *notice.partitions])
+        self._notices.append(notice)
+        self.listener.announce(notice)
+
+    def _revoke(self, places: list[TopicPartition], now: Now) -> Pending[None]:
+        revoked = set(places)
+        offsets = {place: at for place, at in self._offsets_to_commit().items() if place in revoked}
+        self._notices.append(Revoked(places))
+        self._set_assignment([place for place in self._assigned if place not in revoked])
+        return self.run(self._with_group().commit(offsets), now, "a last commit", CLOSE_MS)
 
     def _give_up(self, kind: type[Revoked] | type[Lost]) -> None:
         if self._assigned:
@@ -406,7 +471,7 @@ class ConsumerMachine(ClientMachine):
     def _poll_interval_ns(self) -> int:
         return self.consuming.max_poll_interval_ms * MS
 
-    def _with_group(self) -> ConsumerMembership:
+    def _with_group(self) -> AnyMembership:
         if self._member is None:
             raise ClientError("offsets are committed to a group: set group_id")
         return self._member
@@ -425,7 +490,7 @@ class ConsumerMachine(ClientMachine):
             for place, offset in _by_place(offsets).items()
         }
 
-    def _commit_as_member(self, member: ConsumerMembership, offsets: Positions) -> Steps[None]:
+    def _commit_as_member(self, member: AnyMembership, offsets: Positions) -> Steps[None]:
         """Commit, but never for a subscriber without a generation: an empty group would accept that from anyone."""
         has_lost_records = member.is_lost and self._joining is None
         if self._topics and member.generation < 0 and (offsets or has_lost_records):
@@ -467,10 +532,11 @@ class ConsumerMachine(ClientMachine):
             place: self._assigned.get(place) or AssignedPartition(place)
             for place in (TopicPartition(*place) for place in places)
         }
-        self._is_processing = False
+        self._is_processing &= bool(self._topics and self._assigned)
         self._needs_tick = True
         for place, state in before.items():
             if place not in self._assigned:
+                self._checkpoint.note_removal(state)
                 state.clear_position(None, ignores_committed=False)  # invalidates requests in flight
         topics = {place.topic for place in self._assigned}
         for name in dict.fromkeys(place.topic for place in before):
@@ -500,7 +566,7 @@ class ConsumerMachine(ClientMachine):
         return [TopicPartition(topic, index) for index in sorted(self.cluster.topology.topics[topic].leaders)]
 
 
-def _committed(member: ConsumerMembership, places: list[TopicPartition]) -> Steps[dict[TopicPartition, int]]:
+def _committed(member: AnyMembership, places: list[TopicPartition]) -> Steps[dict[TopicPartition, int]]:
     committed = yield from member.committed(places)
     return {place: position.offset for place, position in committed.items()}
 

@@ -44,6 +44,8 @@ class AssignedPartition:
     reset: int | None = None
     ignores_committed: bool = False
     """Whether the look-up skips the committed offset, after a seek or an offset out of range."""
+    fallback: Position | None = None
+    """The position to take instead of `auto_offset_reset` if the group has no offset."""
     is_paused: bool = False
     retry_at: MonoNs = MonoNs(0)
     failures: int = 0
@@ -96,6 +98,7 @@ class AssignedPartition:
         self.position = self.safe = self.next_fetch = None
         self.epochs.clear()
         self.reset = reset
+        self.fallback = None
         self.ignores_committed = ignores_committed
 
     def failed(self, cluster: NetworkClient, now: Now) -> None:

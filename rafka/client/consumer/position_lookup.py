@@ -24,12 +24,14 @@ class PositionLookup:
         scripts: ScriptRunner,
         group: CoordinatorClient | None,
         policy: int | None,
+        isolation: int,
     ) -> None:
         self.error: ClientError | None = None
         self._cluster = cluster
         self._scripts = scripts
         self._group = group
         self._policy = policy
+        self._isolation = isolation
         self._pending: Pending[Positions] | None = None
         self._versions: dict[AssignedPartition, int] = {}
         """The partitions that are being looked up. A seek or a revocation changes their version."""
@@ -58,10 +60,10 @@ class PositionLookup:
     def _look_up(self, lost: list[AssignedPartition]) -> Steps[Positions]:
         """Return the starting offsets of the partitions whose leaders answer."""
         times = {state.place: state.reset for state in lost}
-        found: Positions = {}
+        found = {state.place: state.fallback for state in lost if state.fallback is not None}
         if self._group is not None:
             asked = [r.place for r in lost if not r.ignores_committed and r.reset is None]
-            found = yield from self._group.committed(asked, is_final=True)
+            found |= yield from self._group.committed(asked, is_final=True)
         wanted: dict[TopicPartition, int] = {}
         for place, time in times.items():
             if place not in found:
@@ -69,12 +71,12 @@ class PositionLookup:
                 if chosen is None:
                     raise NoOffset(f"{place}: no valid offset, and auto_offset_reset is none; seek to one")
                 wanted[place] = chosen
-        listed = yield from try_list_offsets(self._cluster, wanted)
+        listed = yield from try_list_offsets(self._cluster, wanted, self._isolation)
         found |= {
             place: Position(reported.offset) for place, reported in listed.items() if reported.offset >= 0
         }
         missing = [place for place in listed if place not in found]  # no record of that time or later
-        ends = yield from try_list_offsets(self._cluster, dict.fromkeys(missing, LATEST))
+        ends = yield from try_list_offsets(self._cluster, dict.fromkeys(missing, LATEST), self._isolation)
         return found | {place: Position(reported.offset) for place, reported in ends.items()}
 
     def _take(self, pending: Pending[Positions], now: Now) -> None:

@@ -24,9 +24,9 @@ class DirectConnection:
         while not self.session.is_ready:
             self._receive()
 
-    def exchange(self, *requests: Message) -> list[Message]:
+    def exchange(self, *requests: Message, version_max: int | None = None) -> list[Message]:
         """Send requests together, and wait for all their responses."""
-        self.socket.sendall(b"".join(map(self.session.send, requests)))
+        self.socket.sendall(b"".join(self.session.send(one, version_max=version_max) for one in requests))
         responses: list[Message] = []
         while len(responses) < len(requests):
             responses += self._receive()

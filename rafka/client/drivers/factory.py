@@ -1,6 +1,7 @@
 """Constructors of the state machines from keyword settings, with the system's randomness and codecs."""
 
 from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from rafka.client.admin import AdminMachine
 from rafka.client.consumer.machine import ConsumerMachine
@@ -12,9 +13,14 @@ from rafka.client.settings import (
     ConsumerSettings,
     ProducerOptions,
     ProducerSettings,
+    ShareConsumerOptions,
+    ShareConsumerSettings,
     settings_from,
 )
 from rafka.net.compression import Compression
+
+if TYPE_CHECKING:
+    from rafka.client.share.machine import ShareConsumerMachine
 
 
 def make_producer(bootstrap: str | Sequence[str], options: Mapping[str, object]) -> ProducerMachine:
@@ -29,6 +35,17 @@ def make_consumer(bootstrap: str | Sequence[str], options: Mapping[str, object])
     names = ConsumerOptions.__annotations__
     settings, consuming = settings_from(ConsumerSettings, names, bootstrap, options)
     return ConsumerMachine(settings, consuming, ClientEntropy(), Compression())
+
+
+def make_share_consumer(
+    bootstrap: str | Sequence[str], options: Mapping[str, object]
+) -> "ShareConsumerMachine":
+    """Make a share consumer's machine. Raises ConfigError."""
+    from rafka.client.share.machine import ShareConsumerMachine
+
+    names = ShareConsumerOptions.__annotations__
+    settings, sharing = settings_from(ShareConsumerSettings, names, bootstrap, options)
+    return ShareConsumerMachine(settings, sharing, ClientEntropy(), Compression())
 
 
 def make_admin(bootstrap: str | Sequence[str], options: Mapping[str, object]) -> AdminMachine:

@@ -11,6 +11,8 @@ from rafka.client.errors import (
     Unanswered,
 )
 from rafka.client.group.requests import (
+    GROUP_KEY,
+    STALE_MEMBER,
     commit_request,
     find_coordinator,
     offset_fetch_request,
@@ -27,16 +29,6 @@ from rafka.core.errors import ErrorCode
 T = TypeVar("T")
 GROUP_LANE = "group"
 """The lane for JoinGroup, SyncGroup and Heartbeat."""
-STALE_MEMBER = frozenset(
-    (
-        ErrorCode.UNKNOWN_MEMBER_ID,
-        ErrorCode.ILLEGAL_GENERATION,
-        ErrorCode.REBALANCE_IN_PROGRESS,
-        ErrorCode.FENCED_INSTANCE_ID,
-        ErrorCode.GROUP_ID_NOT_FOUND,
-    )
-)
-"""The errors for a commit from a member outside the current generation."""
 
 
 class CoordinatorClient:
@@ -45,7 +37,16 @@ class CoordinatorClient:
     requires_stable = False
     """Whether fetching offsets waits for commits in open transactions (KIP-447)."""
 
-    def __init__(self, cluster: NetworkClient, group_id: str, instance_id: str | None = None) -> None:
+    def __init__(
+        self,
+        cluster: NetworkClient,
+        group_id: str,
+        instance_id: str | None = None,
+        *,
+        key_type: int = GROUP_KEY,
+    ) -> None:
+        """With TRANSACTION_KEY, `group_id` is a transactional id, and the client only finds its coordinator."""
+        self._key_type = key_type
         self.cluster = cluster
         self.group_id = group_id
         self.instance_id = instance_id
@@ -56,7 +57,7 @@ class CoordinatorClient:
     def coordinator(self) -> Steps[int]:
         """Return the coordinator's node; ask for it if it is unknown. Raises ClientError."""
         if self.node is None or self.node not in self.cluster.topology.addresses:
-            self.node = yield from find_coordinator(self.cluster.topology, self.group_id)
+            self.node = yield from find_coordinator(self.cluster.topology, self.group_id, self._key_type)
         return self.node
 
     def note_error(self, error: ClientError) -> None:

@@ -73,6 +73,11 @@ class ConsumerMembership(CoordinatorClient):
 
     # ---- joining -------------------------------------------------------------------------------------
 
+    def subscribe(self, topics: Sequence[str]) -> None:
+        """Note a new subscription, which only a join can tell the group."""
+        del topics
+        self.must_rejoin = True
+
     def join(self, topics: Sequence[str]) -> Steps[MemberAssignment]:
         """Join and return the assignment, with unlimited retries. Raises ClientError for a permanent error."""
         self.is_stable = False

@@ -6,7 +6,6 @@ from rafka.client.errors import check
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import Position, TopicPartition
 from rafka.client.script import Steps, call
-from rafka.core.api.describe_groups_response import DescribedGroup, DescribeGroupsResponse
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.find_coordinator_response import FindCoordinatorResponse
 from rafka.core.api.offset_commit_request import (
@@ -24,26 +23,28 @@ from rafka.core.errors import ErrorCode
 
 DEAD = "Dead"
 """The state of a group that does not exist."""
+GROUP_KEY, TRANSACTION_KEY = 0, 1
+"""The key types of FindCoordinator."""
+STALE_MEMBER = frozenset(
+    (
+        ErrorCode.UNKNOWN_MEMBER_ID,
+        ErrorCode.ILLEGAL_GENERATION,
+        ErrorCode.REBALANCE_IN_PROGRESS,
+        ErrorCode.FENCED_INSTANCE_ID,
+        ErrorCode.GROUP_ID_NOT_FOUND,
+    )
+)
+"""The errors for a commit from a member outside the current generation."""
 
 
-def find_coordinator(topology: Topology, group_id: str) -> Steps[int]:
-    """Return the node id of a group's coordinator, and note its address."""
-    request = FindCoordinatorRequest(key_type=0, coordinator_keys=[group_id])
+def find_coordinator(topology: Topology, key: str, key_type: int = GROUP_KEY) -> Steps[int]:
+    """Return the node id of the coordinator of a group or transactional id, and note its address."""
+    request = FindCoordinatorRequest(key_type=key_type, coordinator_keys=[key])
     (found,) = (yield from call(request, FindCoordinatorResponse)).coordinators
-    check(found.error_code, f"the coordinator of group {group_id}", found.error_message, group_id)
+    kind = "group" if key_type == GROUP_KEY else "transactional id"
+    check(found.error_code, f"the coordinator of {kind} {key}", found.error_message, key)
     topology.addresses[found.node_id] = found.host, found.port  # the address may have changed
     return found.node_id
-
-
-def read_group(response: DescribeGroupsResponse, group_id: str) -> DescribedGroup:
-    """Return the description of a classic group, in the state DEAD if there is none. Raises BrokerError."""
-    (found,) = response.groups
-    if found.error_code == ErrorCode.GROUP_ID_NOT_FOUND and "not a classic" not in (
-        found.error_message or ""
-    ):
-        return DescribedGroup(group_id=group_id, group_state=DEAD)
-    check(found.error_code, f"group {group_id}", found.error_message, group_id)
-    return found
 
 
 def commit_request(

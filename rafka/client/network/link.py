@@ -29,6 +29,7 @@ class InFlightRequest:
     lane: str
     due: MonoNs
     wants_answer: bool = True
+    version_max: int | None = None
     answer: Message | None = None
     error: ClientError | None = None
     is_cancelled: bool = False

@@ -79,13 +79,16 @@ class NetworkClient:
         lane: str = GENERAL,
         timeout_ms: int | None = None,
         wants_answer: bool = True,
+        version_max: int | None = None,
     ) -> InFlightRequest:
         """Send a request to a node, or to any node. Its owner is notified once of the outcome.
 
         timeout_ms: None for `request_timeout_ms`. wants_answer: False for a request that is complete once sent.
         """
         limit = self.settings.request_timeout_ms if timeout_ms is None else timeout_ms
-        call = InFlightRequest(request, owner, node, lane, MonoNs(now.mono + limit * MS), wants_answer)
+        call = InFlightRequest(
+            request, owner, node, lane, MonoNs(now.mono + limit * MS), wants_answer, version_max
+        )
         if node is None:
             self._anywhere.append(call)
             self._serve_anywhere(now)
@@ -273,7 +276,11 @@ class NetworkClient:
             if call.is_cancelled:
                 continue
             try:
-                link.unsent.append(link.connection.send(call.request, wants_answer=call.wants_answer))
+                link.unsent.append(
+                    link.connection.send(
+                        call.request, wants_answer=call.wants_answer, version_max=call.version_max
+                    )
+                )
             except LocalProtocolError as error:
                 call.error = Unsupported(str(error))
                 self._failed.append(call)

@@ -38,14 +38,14 @@ def await_metadata(cluster: NetworkClient, names: Iterable[str]) -> Steps[None]:
 
 
 def list_offsets(
-    cluster: NetworkClient, wanted: Mapping[TopicPartition, int]
+    cluster: NetworkClient, wanted: Mapping[TopicPartition, int], isolation: int = 0
 ) -> Steps[dict[TopicPartition, OffsetAndTimestamp]]:
     """Look up offsets by time, ms, EARLIEST or LATEST; repeated until each partition's leader has answered."""
     found: dict[TopicPartition, OffsetAndTimestamp] = {}
 
     def ask_for_the_rest() -> Steps[None]:
         rest = {place: time for place, time in wanted.items() if place not in found}
-        reported, errors = yield from _ask_leaders(cluster, rest)
+        reported, errors = yield from _ask_leaders(cluster, rest, isolation)
         found.update(reported)
         if errors:
             raise errors[0]
@@ -55,10 +55,10 @@ def list_offsets(
 
 
 def try_list_offsets(
-    cluster: NetworkClient, wanted: Mapping[TopicPartition, int]
+    cluster: NetworkClient, wanted: Mapping[TopicPartition, int], isolation: int = 0
 ) -> Steps[dict[TopicPartition, OffsetAndTimestamp]]:
     """Look up offsets in one attempt. Partitions without an available leader are left out."""
-    reported, errors = yield from _ask_leaders(cluster, wanted)
+    reported, errors = yield from _ask_leaders(cluster, wanted, isolation)
     for error in errors:
         if not is_retriable(error):
             raise error
@@ -66,10 +66,10 @@ def try_list_offsets(
 
 
 def _ask_leaders(
-    cluster: NetworkClient, wanted: Mapping[TopicPartition, int]
+    cluster: NetworkClient, wanted: Mapping[TopicPartition, int], isolation: int = 0
 ) -> Steps[tuple[dict[TopicPartition, OffsetAndTimestamp], list[ClientError]]]:
     yield from await_metadata(cluster, [place.topic for place in wanted])
-    found, errors = yield from ask_leaders(cluster.topology, wanted)
+    found, errors = yield from ask_leaders(cluster.topology, wanted, isolation)
     if errors:
         cluster.refresh()
     return found, errors

@@ -141,7 +141,15 @@ class ScriptRunner:
         asks = step if isinstance(step, list) else [step]
         script.missing = len(asks)
         script.calls = [
-            self._cluster.ask(ask.request, self, now, node=ask.node, lane=ask.lane, timeout_ms=ask.timeout_ms)
+            self._cluster.ask(
+                ask.request,
+                self,
+                now,
+                node=ask.node,
+                lane=ask.lane,
+                timeout_ms=ask.timeout_ms,
+                version_max=ask.version_max,
+            )
             for ask in asks
         ]
         assert asks, "a script asks for something"

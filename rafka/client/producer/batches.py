@@ -251,6 +251,7 @@ class BatchQueue:
                 producer_id=producer_id,
                 producer_epoch=epoch,
                 base_sequence=batch.sequence,
+                transactional=settings.transactional_id is not None,
             )
         return batch.data
 

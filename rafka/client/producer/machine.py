@@ -12,9 +12,11 @@ With idempotence a batch has sequence numbers under a producer id (KIP-98), so r
   acknowledged records. The partition then settles all sequenced batches and restarts at 0 under a new producer id.
   Batches refused for the gap were not written, and are resent. Other partitions keep their id, since a batch may be in
   doubt for minutes.
-- PRODUCER_FENCED and INVALID_PRODUCER_EPOCH are fatal.
+- PRODUCER_FENCED and INVALID_PRODUCER_EPOCH are fatal. In a transaction, they and gaps abort it instead.
 Sources: KIP-98, KIP-360; franz-go, for the single first batch.
 """
+
+from typing import TYPE_CHECKING
 
 from rafka.client.errors import (
     FENCED,
@@ -45,7 +47,8 @@ from rafka.client.producer.batches import (
     record_of,
     size_of,
 )
-from rafka.client.producer.placement import Flush, StickyPartitioner, UnplacedRecord, divided
+from rafka.client.producer.buffer import ProducerBuffer
+from rafka.client.producer.placement import Flush, StickyPartitioner, UnplacedRecord, resolved
 from rafka.client.script import persist
 from rafka.client.settings import ClientSettings, ProducerSettings, acks_of, check_producer
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -56,6 +59,9 @@ from rafka.core.record.builder import Record
 from rafka.core.record.compression import Codecs
 from rafka.core.types import MonoNs, Now
 
+if TYPE_CHECKING:
+    from rafka.client.producer.transaction_manager import TransactionManager
+
 EXPIRY_STEP_NS = 100 * MS
 """The interval of checks for expired batches."""
 ROOM_STEP_NS = 10 * MS
@@ -65,7 +71,7 @@ LOOK_MS = 1_000
 
 
 class ProducerMachine(ClientMachine):
-    """A producer without I/O. held_bytes: the size of all unsettled records."""
+    """A producer without I/O."""
 
     def __init__(
         self, settings: ClientSettings, producing: ProducerSettings, entropy: Entropy, codecs: Codecs
@@ -73,7 +79,6 @@ class ProducerMachine(ClientMachine):
         check_producer(producing)
         super().__init__(settings, entropy, may_create=producing.allow_auto_create_topics)
         self.producing = producing
-        self.held_bytes = 0
         self.taken = 0
         """The number of records accepted."""
         self.fatal: ClientError | None = None
@@ -95,12 +100,28 @@ class ProducerMachine(ClientMachine):
         """The latest producer id and epoch."""
         self._id_request: Pending[ProducerIdentity] | None = None
         self._flushes: list[Flush] = []
-        self._space_waiters: list[tuple[Pending[None], int]] = []
-        """The callers that wait for buffer space, with the bytes that each needs."""
+        self._buffer = ProducerBuffer(self, producing.buffer_memory, counts_unsent=self._acks == 0)
         self._closing: Pending[None] | None = None
         self._close_deadline: MonoNs | None = None
         self._next_work = MonoNs(0)
         self._next_expiry = MonoNs(0)
+        self._transactions: TransactionManager | None = None
+        if producing.transactional_id is not None:
+            from rafka.client.producer import transaction_manager
+
+            self._transactions = transaction_manager.TransactionManager(self, producing)
+
+    @property
+    def held_bytes(self) -> int:
+        """The size of all unsettled records."""
+        return self._buffer.held_bytes
+
+    @property
+    def transactions(self) -> "TransactionManager":
+        """The operations on transactions. Raises ClientError without a `transactional_id`."""
+        if self._transactions is None:
+            raise ClientError("a transaction needs a producer with a transactional_id")
+        return self._transactions
 
     # ---- operations ----------------------------------------------------------------------------------
 
@@ -125,16 +146,18 @@ class ProducerMachine(ClientMachine):
             raise Closed("the producer is being closed")
         if self.fatal is not None:
             raise self.fatal
+        if self._transactions is not None:
+            self._transactions.check_open()
         stamp = now.wall if timestamp is None else timestamp
         record = record_of(topic, key, value, headers, stamp)
         size = size_of(record)
         if size > self.producing.max_request_size:
             why = f"a record of {size} bytes is larger than max_request_size"
             raise BrokerError(ErrorCode.MESSAGE_TOO_LARGE, topic, why)
-        if not self._has_room(size):
-            raise BufferFull(self.held_bytes, size)
+        if not self._buffer.has_room(size):
+            raise BufferFull(self._buffer.held_bytes, size)
         delivery = Delivery(topic, stamp)
-        self.held_bytes += size
+        self._buffer.held_bytes += size
         self.taken += 1
         found = self.cluster.topology.topics.get(topic)
         leaders = {} if found is None or found.error else found.leaders
@@ -151,11 +174,8 @@ class ProducerMachine(ClientMachine):
 
     def room(self, size_bytes: int) -> Pending[None]:
         """Wait until the buffer has space for a record of this size."""
-        pending = Pending[None]()
-        self._space_waiters.append((pending, size_bytes))
         self._next_work = MonoNs(0)
-        self._wake_space_waiters()
-        return pending
+        return self._buffer.room(size_bytes)
 
     def flush(self) -> Pending[None]:
         """Send lingering batches, and wait until all records accepted so far are acknowledged or have failed."""
@@ -170,7 +190,7 @@ class ProducerMachine(ClientMachine):
         return flush.pending
 
     def close(self) -> Pending[None]:
-        """Flush and close."""
+        """Flush and close. An open transaction is aborted."""
         if self._closing is None:
             self._closing = Pending[None]()
             if self.is_closed:
@@ -182,9 +202,11 @@ class ProducerMachine(ClientMachine):
         """Close at once. Unsettled records fail with Closed, and may have been written."""
         if self.is_closed:
             return
-        self._fail_all(Closed("the producer was closed"))
+        if self._transactions is not None:
+            self._transactions.stop(Closed("the producer was closed"))
+        self.fail_records(Closed("the producer was closed"))
         super().abandon()
-        self._wake_space_waiters()
+        self._buffer.wake()
         if self._closing is not None:
             self.out.settle(self._closing, None)
 
@@ -200,9 +222,8 @@ class ProducerMachine(ClientMachine):
             else:
                 partition = self._stickiness.choose(self.cluster.topology.topics[topic], size)
         elif partition not in leaders:
-            self.held_bytes -= size
             about = f"{topic}-{partition}"
-            self.out.fail(delivery, BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, about))
+            self._fail_unplaced(delivery, size, BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, about))
             return
         delivery.partition = partition
         queue = self._queues.get((topic, partition))
@@ -212,71 +233,50 @@ class ProducerMachine(ClientMachine):
         producing = self.producing
         batch = queue.tail(size, producing.batch_size, now, producing.delivery_timeout_ms * MS)
         if not batch.records:
-            self._opened(batch)
+            self._serial = self._open[batch] = self._serial + 1
         batch.add(record, delivery, size)
         is_full = batch.size_bytes >= producing.batch_size or len(queue.batches) > 1
         due = now.mono if is_full else batch.created + producing.linger_ms * MS
         self._next_work = MonoNs(min(self._next_work, due))
 
-    def _place_waiting(self, now: Now) -> None:
-        """Partition the records whose metadata has arrived, and fail those that have timed out."""
-        for topic, records in list(self._unplaced.items()):
-            found = self.cluster.topology.topics.get(topic)
-            if found is not None and not found.error:
-                del self._unplaced[topic]
-                ready, waiting = divided(records, found.leaders, now)
-                for one in ready:
-                    self._place(one.record, one.delivery, one.size_bytes, one.partition, now)
-                if waiting:
-                    self._unplaced[topic] = waiting
-                    self.cluster.refresh()
-                continue
-            if found is None:
-                why = self.cluster.failure or "no broker returned metadata within topic_timeout_ms"
-                error: ClientError = TimedOut(f"{topic}: {why}")
-            else:
-                error = BrokerError(found.error, topic)
-            is_final = found is not None and known(found.error) not in RETRIABLE
-            lost = [one for one in records if is_final or one.due <= now.mono]
-            for one in lost:
-                self.held_bytes -= one.size_bytes
-                self.out.fail(one.delivery, error)
-            self._unplaced[topic] = [one for one in records if not one.delivery.is_done]
-            if not self._unplaced[topic]:
-                del self._unplaced[topic]
-                self.cluster.untrack(topic)
-                self.cluster.topology.topics.pop(topic, None)  # the next record fetches fresh metadata
-
-    def _opened(self, batch: ProducerBatch) -> None:
-        self._serial += 1
-        self._open[batch] = self._serial
+    def _fail_unplaced(self, delivery: Delivery, size_bytes: int, error: ClientError) -> None:
+        self._buffer.held_bytes -= size_bytes
+        self.out.fail(delivery, error if self._transactions is None else self._transactions.fail(error))
 
     # ---- periodic work ---------------------------------------------------------------------------------
 
     def _tick(self, now: Now) -> None:
-        if self._unplaced:
-            self._place_waiting(now)
+        for one, error in resolved(self._unplaced, self.cluster, now):
+            if error is None:
+                self._place(one.record, one.delivery, one.size_bytes, one.partition, now)
+            else:
+                self._fail_unplaced(one.delivery, one.size_bytes, error)
         if now.mono >= self._next_expiry:
             self._next_expiry = MonoNs(now.mono + EXPIRY_STEP_NS)
             self._expire(now)
-        self._tick_producer_id(now)
+        if self._transactions is not None:
+            self._transactions.tick(now, is_closing=self._closing is not None)
+        elif self.producing.enable_idempotence:
+            self._tick_producer_id(now)
         if self.fatal is None:
             self._send_ready(now)
         self._settle_flushes()
-        self._wake_space_waiters()
-        if self._closing is not None and not self._open and not self._unplaced and self._is_transmitted(now):
+        self._buffer.wake()
+        is_busy = self._open or self._unplaced or (self._transactions and self._transactions.is_busy)
+        if self._closing is not None and not is_busy and self._is_transmitted(now):
             self.abandon()
             return
         self._next_work = self._next_deadline(now)
 
     def _due(self) -> MonoNs | None:
-        is_at_work = self._busy or self._unplaced or self._space_waiters or self._closing is not None
-        return self._next_work if is_at_work else None
+        is_at_work = self._busy or self._unplaced or self._buffer.waiters or self._closing is not None
+        due = self._next_work if is_at_work else None
+        return due if self._transactions is None else self._transactions.deadline(due)
 
     def _next_deadline(self, now: Now) -> MonoNs:
         """Return the next deadline that does not depend on a response."""
         due = min((one.due for records in self._unplaced.values() for one in records), default=1 << 62)
-        if (self._space_waiters or self._closing is not None) and self._acks == 0:
+        if (self._buffer.waiters or self._closing is not None) and self._acks == 0:
             due = min(due, now.mono + ROOM_STEP_NS)
         for queue in self._busy.values():
             due = min(due, max(queue.next_due(), self._next_expiry))
@@ -288,8 +288,6 @@ class ProducerMachine(ClientMachine):
 
     def _tick_producer_id(self, now: Now) -> None:
         """Request a producer id once a partition has settled all sequences under the latest one."""
-        if not self.producing.enable_idempotence:
-            return
         if self._id_request is None:
             is_first = self._identity == NO_IDENTITY and self._unplaced
             if is_first or any(queue.wants_identity(self._identity) for queue in self._busy.values()):
@@ -356,14 +354,14 @@ class ProducerMachine(ClientMachine):
         """Return the node that the queue's first batch may go to now; -1 if it must wait."""
         if not queue.batches or queue.retry_at > now.mono:
             return -1
-        if queue.is_recovering and queue.in_flight:
+        if self._transactions is not None and not self._transactions.admits((queue.topic, queue.partition)):
             return -1
-        if len(queue.in_flight) >= self.in_flight_max(queue):
+        if len(queue.in_flight) >= (1 if queue.is_recovering else self.in_flight_max(queue)):
             return -1
         head = queue.batches[0]
         if head.sequence < 0 and self.producing.enable_idempotence and not queue.may_sequence(self._identity):
             return -1
-        lingers = not (head.is_sealed or self._flushes or self._space_waiters or self._closing is not None)
+        lingers = not (head.is_sealed or self._flushes or self._buffer.waiters or self._closing is not None)
         lingers &= head.size_bytes < self.producing.batch_size and len(queue.batches) == 1
         if lingers and head.created + self.producing.linger_ms * MS > now.mono:
             return -1
@@ -395,7 +393,11 @@ class ProducerMachine(ClientMachine):
         request = ProduceRequest(
             acks=self._acks, timeout_ms=self.settings.request_timeout_ms, topic_data=list(topics.values())
         )
-        asked = self.cluster.ask(request, self, now, node=node, wants_answer=self._acks != 0)
+        request.transactional_id = self.producing.transactional_id
+        limit = None if self._transactions is None else self._transactions.requests.produce_version_max
+        asked = self.cluster.ask(
+            request, self, now, node=node, wants_answer=self._acks != 0, version_max=limit
+        )
         self._requests[asked] = pairs
         self._requests_of[node] = self._requests_of.get(node, 0) + 1
 
@@ -441,9 +443,11 @@ class ProducerMachine(ClientMachine):
             code in GAP and batch.number < queue.acknowledged and batch.is_in_doubt
         ):
             self._acknowledged(queue, batch, -1, -1)  # written, at an offset that the broker has forgotten
-        elif code in GAP and self.producing.enable_idempotence:
+        elif code in GAP and queue.has_earlier(batch):  # an earlier batch failed, or its response was lost
+            self._retry(queue, batch, code.name, now)
+        elif code in GAP and self.producing.enable_idempotence and self._transactions is None:
             self._found_gap(queue, batch, code, now)
-        elif code in FENCED:
+        elif code in FENCED and self._transactions is None:
             self._give_up(queue, batch, Fenced(code, about, result.error_message), is_refused=True)
             self._end(Fenced(code, "this producer", result.error_message))
         elif code == ErrorCode.MESSAGE_TOO_LARGE and len(batch.records) > 1:
@@ -482,9 +486,6 @@ class ProducerMachine(ClientMachine):
 
     def _found_gap(self, queue: BatchQueue, batch: ProducerBatch, code: ErrorCode, now: Now) -> None:
         """Handle the broker's report of a sequence gap."""
-        if queue.has_earlier(batch):  # expected: an earlier batch failed, or its response was lost
-            self._retry(queue, batch, code.name, now)
-            return
         queue.has_gap = queue.must_renew = True
         queue.failures = 0  # a new producer id resolves the error
         for later in [batch, *queue.batches]:
@@ -496,7 +497,7 @@ class ProducerMachine(ClientMachine):
         halves = batch.halves()
         if batch.sequence >= 0:
             queue.sequenced += 1
-        self.held_bytes += halves[0].size_bytes + halves[1].size_bytes - batch.size_bytes
+        self._buffer.held_bytes += halves[0].size_bytes + halves[1].size_bytes - batch.size_bytes
         serial = self._open.pop(batch)
         for half in halves:
             self._open[half] = serial
@@ -521,6 +522,8 @@ class ProducerMachine(ClientMachine):
         self, queue: BatchQueue, batch: ProducerBatch, error: ClientError, *, is_refused: bool = False
     ) -> None:
         """Fail a batch's deliveries. is_refused: whether the broker says that it has not written it."""
+        if self._transactions is not None:
+            error = self._transactions.fail(error)
         for delivery in batch.deliveries:
             self.out.fail(delivery, error)
         if batch.sequence >= 0:
@@ -534,7 +537,7 @@ class ProducerMachine(ClientMachine):
     def _release(self, batch: ProducerBatch) -> None:
         batch.is_settled = True
         batch.data = None
-        self.held_bytes -= batch.size_bytes
+        self._buffer.held_bytes -= batch.size_bytes
         del self._open[batch]
 
     def _settle_flushes(self) -> None:
@@ -546,11 +549,6 @@ class ProducerMachine(ClientMachine):
                 self._flushes.remove(flush)
                 self.out.settle(flush.pending, None)
 
-    def _has_room(self, size_bytes: int) -> bool:
-        """Return whether the buffer has space. With acks=0 the driver's unsent bytes count too."""
-        held = self.held_bytes + (self.unsent_bytes() if self._acks == 0 else 0)
-        return self.is_closed or not held or held + size_bytes <= self.producing.buffer_memory
-
     def _is_transmitted(self, now: Now) -> bool:
         """With acks=0, return whether the driver has sent all bytes or the delivery timeout has passed."""
         if self._acks != 0 or not self.unsent_bytes():
@@ -560,23 +558,25 @@ class ProducerMachine(ClientMachine):
         )
         return self._close_deadline <= now.mono
 
-    def _wake_space_waiters(self) -> None:
-        for room in list(self._space_waiters):
-            pending, size_bytes = room
-            if self._has_room(size_bytes):
-                self._space_waiters.remove(room)
-                self.out.settle(pending, None)
-
     def _end(self, error: ClientError) -> None:
         """Fail all unsettled and all future records."""
         self.fatal = error
-        self._fail_all(error)
+        self.fail_records(error)
 
-    def _fail_all(self, error: ClientError) -> None:
+    def is_drained(self) -> bool:
+        """Return whether no record is unsettled and no request is in flight."""
+        return not (self._open or self._unplaced or self._requests)
+
+    def use_identity(self, identity: ProducerIdentity) -> None:
+        """Restart the sequences of a drained producer if the id or epoch is new."""
+        if identity != self._identity:
+            self._identity, self._queues, self._busy = identity, {}, {}
+
+    def fail_records(self, error: ClientError) -> None:
+        """Fail all unsettled records."""
         for records in self._unplaced.values():
             for one in records:
-                self.held_bytes -= one.size_bytes
-                self.out.fail(one.delivery, error)
+                self._fail_unplaced(one.delivery, one.size_bytes, error)
         self._unplaced.clear()
         for queue in self._busy.values():
             for batch in [*queue.in_flight, *queue.batches]:

@@ -1,9 +1,11 @@
 """The partitioning of records without a key, and records and flushes that wait for metadata."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 import attrs
 
+from rafka.client.errors import RETRIABLE, BrokerError, ClientError, TimedOut, known
+from rafka.client.network.network_client import NetworkClient
 from rafka.client.network.topology import TopicLeaders
 from rafka.client.outputs import Pending
 from rafka.client.producer.batches import Delivery
@@ -34,6 +36,34 @@ def divided(
         may_come = one.partition is not None and one.partition not in partitions and one.due > now.mono
         (waiting if may_come else ready).append(one)
     return ready, waiting
+
+
+def resolved(
+    unplaced: dict[str, list[UnplacedRecord]], cluster: NetworkClient, now: Now
+) -> Iterator[tuple[UnplacedRecord, ClientError | None]]:
+    """Remove and yield the records whose metadata has arrived and, with an error, those that have timed out."""
+    for topic, records in list(unplaced.items()):
+        found = cluster.topology.topics.get(topic)
+        if found is not None and not found.error:
+            del unplaced[topic]
+            ready, waiting = divided(records, found.leaders, now)
+            yield from ((one, None) for one in ready)
+            if waiting:
+                unplaced[topic] = waiting
+                cluster.refresh()
+            continue
+        if found is None:
+            why = cluster.failure or "no broker returned metadata within topic_timeout_ms"
+            error: ClientError = TimedOut(f"{topic}: {why}")
+        else:
+            error = BrokerError(found.error, topic)
+        is_final = found is not None and known(found.error) not in RETRIABLE
+        unplaced[topic] = [one for one in records if not is_final and one.due > now.mono]
+        yield from ((one, error) for one in records if is_final or one.due <= now.mono)
+        if not unplaced[topic]:
+            del unplaced[topic]
+            cluster.untrack(topic)
+            cluster.topology.topics.pop(topic, None)  # the next record fetches fresh metadata
 
 
 @attrs.define(eq=False)

@@ -64,11 +64,14 @@ class MemberDescription:
 
 @value
 class GroupDescription:
+    """type: classic, consumer (KIP-848), share or streams."""
+
     group_id: str
     state: str
     protocol_type: str
     assignor: str
     members: list[MemberDescription]
+    type: str = "classic"
 
 
 @value

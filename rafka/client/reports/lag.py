@@ -3,19 +3,16 @@
 from collections.abc import Sequence
 
 from rafka.client.errors import Unanswered
-from rafka.client.group.protocol import PROTOCOL_TYPE
-from rafka.client.group.requests import DEAD, find_coordinator, offset_fetch_request, read_group, read_offsets
+from rafka.client.group.requests import find_coordinator, offset_fetch_request, read_offsets
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import LATEST, TopicPartition, ask_leaders
 from rafka.client.reports.descriptions import (
     BrokerAddress,
     GroupDescription,
     MemberDescription,
-    describe_group,
 )
+from rafka.client.reports.groups import SHARE, describe_any_group
 from rafka.client.script import Steps, call
-from rafka.core.api.describe_groups_request import DescribeGroupsRequest
-from rafka.core.api.describe_groups_response import DescribeGroupsResponse
 from rafka.core.api.metadata_response import (
     MetadataResponse,
 )
@@ -30,10 +27,14 @@ class PartitionLag:
     committed: int | None
     end: int | None
     member: MemberDescription | None
+    unfinished: int | None = None
+    """In a share group, where `committed` is the start offset: the broker's count of the offsets still to be done."""
 
     @property
     def lag(self) -> int | None:
         """The number of offsets still to be consumed, if both offsets are known."""
+        if self.unfinished is not None:
+            return self.unfinished
         return None if self.committed is None or self.end is None else self.end - self.committed
 
 
@@ -56,18 +57,29 @@ def group_lag(topology: Topology, metadata: MetadataResponse, group_id: str) -> 
     node = yield from find_coordinator(topology, group_id)
     rack = next((one.rack for one in metadata.brokers if one.node_id == node), None)
     coordinator = BrokerAddress(node, *topology.addresses[node], rack)
-    response = yield from call(DescribeGroupsRequest(groups=[group_id]), DescribeGroupsResponse, node=node)
-    described = read_group(response, group_id)
-    if described.group_state == DEAD:
+    group = yield from describe_any_group(node, group_id)
+    if group is None:
         return None
-    group = describe_group(described, is_consumers=described.protocol_type == PROTOCOL_TYPE)
-    offsets = yield from call(offset_fetch_request(topology, group_id, None), OffsetFetchResponse, node=node)
-    committed = {place: at.offset for place, at in read_offsets(topology, offsets, group_id).items()}
+    unfinished: dict[TopicPartition, int] = {}
+    if group.type == SHARE:
+        from rafka.client.share.offsets import start_offsets
+
+        starts = yield from start_offsets(node, group_id)
+        committed = {place: start for place, (start, _) in starts.items()}
+        unfinished = {place: lag for place, (_, lag) in starts.items() if lag >= 0}
+    else:
+        offsets = yield from call(
+            offset_fetch_request(topology, group_id, None), OffsetFetchResponse, node=node
+        )
+        committed = {place: at.offset for place, at in read_offsets(topology, offsets, group_id).items()}
     owners = {place: member for member in group.members for place in member.partitions}
     places = sorted(committed.keys() | owners.keys())
     existing = {(topic.name, one.partition_index) for topic in metadata.topics for one in topic.partitions}
     ends = yield from _end_offsets(topology, [place for place in places if place in existing])
-    lags = {place: PartitionLag(committed.get(place), ends.get(place), owners.get(place)) for place in places}
+    lags = {
+        place: PartitionLag(committed.get(place), ends.get(place), owners.get(place), unfinished.get(place))
+        for place in places
+    }
     return GroupLag(group, coordinator, lags)
 
 

@@ -61,10 +61,18 @@ class ClientSession:
             raise LocalProtocolError(f"a client id of {len(self._client_id)} bytes")
         return self._request(ApiVersionsRequest(), _BY_REQUEST["ApiVersionsRequest"], GREETING_VERSION)
 
-    def send(self, request: Message, *, wants_answer: bool = True, version: int | None = None) -> bytes:
+    def send(
+        self,
+        request: Message,
+        *,
+        wants_answer: bool = True,
+        version: int | None = None,
+        version_max: int | None = None,
+    ) -> bytes:
         """Encode a request, in the given version or else the newest that both sides support.
 
         wants_answer: False for a produce with acks=0, the only request without a response.
+        version_max: for a request whose later versions mean something else.
         Raises: LocalProtocolError if the session is not ready, the message is no request, the broker serves no
         version of it, or the version cannot express its fields.
         """
@@ -72,6 +80,8 @@ class ClientSession:
         if api is None:
             raise LocalProtocolError(f"{type(request).__name__} is not a request")
         version = self._version(api) if version is None else version
+        if version_max is not None:
+            version = min(version, version_max)
         return self._request(request, api, version, wants_answer=wants_answer)
 
     def receive(self, data: memoryview) -> list[Message]:

@@ -1,0 +1,25 @@
+"""`rafka group config`: show or change the settings of a consumer, share or streams group."""
+
+import click
+
+from rafka.cli.broker import configs
+from rafka.cli.command import Command
+from rafka.cli.options import suggested, with_broker
+
+
+@click.command(
+    cls=Command,
+    short_help="Show or change a group's settings.",
+    examples=[
+        "rafka group config billing",
+        "rafka group config workers --set share.auto.offset.reset=earliest",
+    ],
+)
+@click.argument("name", shell_complete=suggested("groups"))
+@configs.with_changes("group_settings")
+@with_broker
+def config(
+    *, name: str, pairs: tuple[str, ...], keys: tuple[str, ...], bootstrap: str, as_json: bool
+) -> None:
+    """Show the settings of the group NAME, its overrides first, or change them. The group need not exist yet."""
+    configs.show_or_change(bootstrap, configs.ConfigTarget(configs.GROUP, name), pairs, keys, as_json=as_json)

@@ -1,0 +1,73 @@
+"""`rafka consume --share`: a member of a share group, which acknowledges each record after it was printed."""
+
+import sys
+import time
+from collections.abc import Sequence
+from itertools import groupby
+
+import click
+
+from rafka.cli.network import retry
+from rafka.cli.network.errors import Unavailable
+from rafka.cli.records.consumer import WAIT_S
+from rafka.cli.records.output import RecordPrinter
+from rafka.cli.records.session import HINT_AFTER_S
+from rafka.cli.terminal.signals import exit_on_sigterm
+from rafka.client.blocking import ShareConsumer
+from rafka.client.errors import CommitFailed
+from rafka.client.share.records import ShareRecord
+
+HINT = (
+    "waiting for records; a new share group starts at the end unless its share.auto.offset.reset is earliest"
+)
+JOIN_MIN_S = 15.0
+"""A new member gets its partitions with a later heartbeat, and this is the longest interval between two."""
+
+
+def read_shared(
+    bootstrap: str,
+    topics: Sequence[str],
+    group: str,
+    output: RecordPrinter,
+    ack: str,
+    timeout_s: float | None,
+) -> None:
+    """Read until the output is full, or idle for the timeout while it has partitions. Raises RafkaError."""
+    consumer = ShareConsumer(
+        bootstrap, *topics, group_id=group, client_id="rafka-cli", share_acknowledgement_mode="explicit"
+    )
+    with exit_on_sigterm(), consumer:
+        wants_hint = sys.stderr.isatty()
+        read_s = served_s = time.monotonic()
+        while output.room:
+            was_assigned = bool(consumer.assignment())
+            if records := consumer.poll(WAIT_S, output.room):
+                deliver(consumer, records, output, ack)
+            now_s, failure = time.monotonic(), consumer.machine.cluster.failure
+            if records or (was_assigned and not failure):
+                served_s = now_s
+            elif now_s - served_s > max(retry.OUTAGE_S, JOIN_MIN_S):
+                raise Unavailable(failure or f"group {group} assigns no partitions to this member")
+            if records or not was_assigned:
+                read_s = now_s
+            elif timeout_s is not None and now_s - read_s >= timeout_s:
+                return
+            elif wants_hint and not output.progress.records and now_s - read_s >= HINT_AFTER_S:
+                click.echo(HINT, err=True)
+                wants_hint = False
+
+
+def deliver(consumer: ShareConsumer, records: list[ShareRecord], output: RecordPrinter, ack: str) -> None:
+    """Print records, then accept, release or reject them."""
+    acknowledge = {"accept": consumer.accept, "release": consumer.release, "reject": consumer.reject}[ack]
+    for (topic, partition, count), run in groupby(
+        records, lambda r: (r.topic, r.partition, r.delivery_count)
+    ):
+        rows = [(r.key, r.value, r.headers, r.timestamp, r.offset) for r in run]
+        output.show((topic, partition), rows, count)
+    for record in records:
+        acknowledge(record)
+    try:
+        consumer.commit()
+    except CommitFailed as error:
+        click.echo(f"warning: {error}", err=True)

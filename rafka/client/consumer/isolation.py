@@ -1,0 +1,27 @@
+"""The batches that a consumer skips: transaction markers and, with read_committed, aborted records.
+
+A broker sends aborted records like any others, with the producer id and first offset of each aborted transaction.
+Source: KIP-98.
+"""
+
+from collections.abc import Iterable
+
+from rafka.core.api.fetch_response import AbortedTransaction
+from rafka.core.record.batch import Header
+
+
+class BatchFilter:
+    """Judges the batches of one partition in one fetch response. It must see all of them, in order."""
+
+    def __init__(self, aborted: Iterable[AbortedTransaction] | None) -> None:
+        self._ahead = sorted(((one.first_offset, one.producer_id) for one in aborted or ()), reverse=True)
+        self._aborting: set[int] = set()
+
+    def skips(self, header: Header) -> bool:
+        """Return whether the next batch is hidden from the application."""
+        while self._ahead and self._ahead[-1][0] <= header.last_offset:
+            self._aborting.add(self._ahead.pop()[1])
+        if header.is_control:
+            self._aborting.discard(header.producer_id)
+            return True
+        return header.producer_id in self._aborting and header.is_transactional

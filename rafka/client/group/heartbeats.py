@@ -1,0 +1,240 @@
+"""A member of a group whose coordinator assigns the partitions: a consumer group of KIP-848, or a share group.
+
+One request joins, stays and leaves. Its response may carry a new target assignment. The member reports a partition as
+owned from the moment it is in the target until the consumer has released it, so the coordinator never hands on a
+partition that the consumer is about to take.
+Sources: KIP-848, KIP-932, KIP-1082 (the member chooses its id).
+"""
+
+from base64 import urlsafe_b64encode
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from rafka.client.errors import (
+    BrokerError,
+    ClientError,
+    CommitFailed,
+    Fenced,
+    Unanswered,
+    check,
+    is_retriable,
+)
+from rafka.client.group.coordinator import GROUP_LANE, CoordinatorClient
+from rafka.client.group.protocol import MemberAssignment
+from rafka.client.network.network_client import MS, NetworkClient
+from rafka.client.network.script_runner import ScriptRunner
+from rafka.client.offsets import Position, TopicPartition, by_topic
+from rafka.client.outputs import Pending
+from rafka.client.script import GENERAL, RequestStep, Sleep, Steps, Until
+from rafka.client.settings import ConsumerSettings, ShareConsumerSettings
+from rafka.core.api.consumer_group_heartbeat_request import ConsumerGroupHeartbeatRequest, TopicPartitions
+from rafka.core.api.consumer_group_heartbeat_response import ConsumerGroupHeartbeatResponse
+from rafka.core.api.share_group_heartbeat_request import ShareGroupHeartbeatRequest
+from rafka.core.api.share_group_heartbeat_response import ShareGroupHeartbeatResponse
+from rafka.core.errors import ErrorCode
+from rafka.core.message import Message
+from rafka.core.types import MonoNs, Now, Uuid
+
+JOIN: Final = 0
+LEAVE: Final = -1
+LEAVE_STATIC: Final = -2
+REMOVED: Final = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.GROUP_ID_NOT_FOUND)
+STALE_COMMITS_MAX: Final = 6
+"""The attempts of a commit that has overtaken the heartbeat response with the new epoch."""
+
+
+class HeartbeatMembership(CoordinatorClient):
+    """One member, with the attributes of `ConsumerMembership`. generation: its member epoch."""
+
+    requires_stable = True
+
+    def __init__(
+        self,
+        cluster: NetworkClient,
+        consuming: ConsumerSettings | ShareConsumerSettings,
+        scripts: ScriptRunner,
+    ) -> None:
+        assert consuming.group_id is not None
+        instance_id = consuming.group_instance_id if isinstance(consuming, ConsumerSettings) else None
+        super().__init__(cluster, consuming.group_id, instance_id)
+        self.own_id = urlsafe_b64encode(cluster.entropy.bytes(16)).rstrip(b"=").decode()
+        """The member id for the client's lifetime. `member_id` is empty while it is outside the group."""
+        self.is_stable = self.must_rejoin = self.is_lost = False
+        self.error: ClientError | None = None
+        self.is_reconciled = True
+        """Whether the consumer has taken the target assignment."""
+        self.held: dict[tuple[Uuid, int], TopicPartition] = {}
+        self._target: dict[tuple[Uuid, int], None] = {}
+        self._consuming = consuming
+        self._scripts = scripts
+        self._topics: list[str] = []
+        self._has_news = False
+        """Whether the coordinator may lack the subscription or the owned partitions."""
+        self._heartbeat: Pending[None] | None = None
+        self._due = MonoNs(0)
+        self._interval_ms = self._failures = self._leaves = 0
+        self._changes = 0
+        """Counts the events after which an earlier commit must not be repeated."""
+
+    # ---- membership ----------------------------------------------------------------------------------
+
+    def subscribe(self, topics: Sequence[str]) -> None:
+        """Change the subscription. A member does so without joining again."""
+        self._topics = list(topics)
+        self._has_news = True
+        self.must_rejoin = not self.member_id
+
+    def join(self, topics: Sequence[str]) -> Steps[MemberAssignment]:
+        """Join with no partitions; `acquire` gives them. Raises ClientError for a permanent error."""
+        self._reset()
+        self._topics, self.member_id, self.must_rejoin = list(topics), self.own_id, False
+        if self._leaves:
+            yield Until(lambda: not self._leaves)
+        try:
+            yield from self.persist(lambda: self._beat(JOIN))
+        except ClientError:
+            self._reset()
+            raise
+        self.is_stable, self.is_lost, self.is_reconciled = True, False, False
+        return {}
+
+    def begin(self, now: Now) -> None:
+        """Schedule the next heartbeat after a successful one."""
+        self._due = MonoNs(now.mono + self._interval_ms * MS)
+        self._failures = 0
+
+    def tick(self, now: Now) -> None:
+        """Handle the last heartbeat's result, and send the next when it is due or there is something to report."""
+        if self._heartbeat is not None and self._heartbeat.is_done:
+            error, self._heartbeat = self._heartbeat.error, None
+            self._handle_heartbeat(error, now)
+        is_due = self._due <= now.mono or (self._has_news and not self._failures)
+        if self.is_stable and self._heartbeat is None and is_due:
+            self._heartbeat = self._scripts.run(
+                self.once(lambda: self._beat(self.generation)), now, "a heartbeat"
+            )
+
+    def deadline(self) -> MonoNs | None:
+        """Return the time of the next tick."""
+        return self._due if self.is_stable and self._heartbeat is None else None
+
+    def leave(self) -> Steps[None]:
+        """Leave. The coordinator keeps a static member's partitions for it until the session times out."""
+        was_member = bool(self.member_id)
+        self._reset()
+        if was_member:
+            request = self._request(LEAVE if self.instance_id is None else LEAVE_STATIC, is_full=False)
+            self._leaves += 1
+            try:
+                yield from self.persist(lambda: self._send(request, GENERAL))  # behind the last commit
+            finally:
+                self._leaves -= 1
+
+    def _handle_heartbeat(self, error: ClientError | None, now: Now) -> None:
+        if error is None:
+            self.begin(now)
+        elif is_retriable(error):
+            self._has_news = True
+            self._failures += 1
+            self._due = MonoNs(now.mono + self.cluster.backoff_ns(self._failures))
+        else:
+            self._reset()
+            self.must_rejoin = self.is_lost = True
+            if not (isinstance(error, BrokerError) and error.code in REMOVED):
+                self.error = error
+
+    def _reset(self) -> None:
+        if self._heartbeat is not None:
+            self._scripts.stop(self._heartbeat, Unanswered("not a member any more"))
+            self._heartbeat = None
+        self.is_stable, self.is_reconciled = False, True
+        self.member_id, self.generation = "", -1
+        self.held, self._target = {}, {}
+        self._changes += 1
+
+    def _beat(self, epoch: int) -> Steps[None]:
+        is_full, self._has_news = self._has_news or epoch == JOIN, False
+        answer = yield from self._send(self._request(epoch, is_full=is_full), GROUP_LANE)
+        self.generation, self._interval_ms = answer.member_epoch, max(answer.heartbeat_interval_ms, 1)
+        if answer.assignment is not None:
+            topics = answer.assignment.topic_partitions
+            target = dict.fromkeys((Uuid(bytes(one.topic_id)), n) for one in topics for n in one.partitions)
+            if target != self._target:
+                self._target, self.is_reconciled, self._has_news = target, False, True
+
+    def _send(
+        self, request: Message, lane: str
+    ) -> Steps[ConsumerGroupHeartbeatResponse | ShareGroupHeartbeatResponse]:
+        node = yield from self.coordinator()
+        answer = yield RequestStep(request, node, lane)
+        assert isinstance(answer, ConsumerGroupHeartbeatResponse | ShareGroupHeartbeatResponse)
+        if answer.error_code == ErrorCode.FENCED_INSTANCE_ID:
+            raise Fenced(answer.error_code, f"member {self.instance_id}", answer.error_message)
+        check(answer.error_code, f"group {self.group_id}", answer.error_message)
+        return answer
+
+    def _request(self, epoch: int, *, is_full: bool) -> Message:
+        consuming, topics = self._consuming, self._topics if is_full else None
+        if isinstance(consuming, ShareConsumerSettings):
+            return ShareGroupHeartbeatRequest(
+                group_id=self.group_id,
+                member_id=self.own_id,
+                member_epoch=epoch,
+                subscribed_topic_names=topics,
+            )
+        request = ConsumerGroupHeartbeatRequest(
+            group_id=self.group_id,
+            member_id=self.own_id,
+            member_epoch=epoch,
+            instance_id=self.instance_id,
+            subscribed_topic_names=topics,
+        )
+        if is_full:
+            owned = by_topic({**self.held, **self._target})
+            request.topic_partitions = [TopicPartitions(topic_id=key, partitions=owned[key]) for key in owned]
+            request.rebalance_timeout_ms = consuming.max_poll_interval_ms
+            request.server_assignor = consuming.group_remote_assignor
+        return request
+
+    # ---- partitions ----------------------------------------------------------------------------------
+
+    def surplus(self) -> list[TopicPartition]:
+        """Return the partitions that the consumer must give up."""
+        return [place for key, place in self.held.items() if key not in self._target]
+
+    def release(self, places: Iterable[TopicPartition]) -> None:
+        """Let the coordinator hand these partitions on."""
+        if released := set(places):
+            self.held = {key: place for key, place in self.held.items() if place not in released}
+            self._has_news = True
+            self._changes += 1
+
+    def acquire(self) -> list[TopicPartition]:
+        """Take the new partitions of the target, once there is no surplus. Those of unknown topics come later."""
+        names = self.cluster.topology.names
+        added = {
+            key: TopicPartition(names[key[0]], key[1])
+            for key in self._target
+            if key not in self.held and key[0] in names
+        }
+        self.held |= added
+        self.is_reconciled = len(self.held) == len(self._target)
+        if not self.is_reconciled:
+            self.cluster.refresh()
+        return sorted(added.values())
+
+    def commit(self, offsets: Mapping[TopicPartition, Position], *, is_final: bool = False) -> Steps[None]:
+        """Commit offsets. A new member epoch alone is no failure: it changes while the member keeps its partitions."""
+        changes = self._changes = self._changes + 1
+        for failures in range(1, STALE_COMMITS_MAX + 1):
+            try:
+                return (yield from super().commit(offsets, is_final=is_final))
+            except BrokerError as error:
+                if error.code != ErrorCode.STALE_MEMBER_EPOCH:
+                    raise
+                yield Sleep(None, failures, error)
+            if changes != self._changes:
+                break
+        raise CommitFailed(
+            f"group {self.group_id} refused the commit, its members have changed: STALE_MEMBER_EPOCH"
+        )

@@ -1,0 +1,37 @@
+"""One transaction, as the application sees it."""
+
+from collections.abc import Mapping
+from typing import Literal
+
+import attrs
+
+from rafka.client.errors import ClientError, TransactionAborted
+from rafka.client.offsets import ConsumedOffsets, Position, TopicPartition
+from rafka.client.outputs import Pending
+
+
+@attrs.define(eq=False)
+class ProducerTransaction:
+    """A transaction of a producer.
+
+    state: "unknown" from the request to commit until its answer, which may come after a timeout or a cancellation.
+    """
+
+    state: Literal["open", "unknown", "committed", "aborted"] = "open"
+    failure: TransactionAborted | None = None
+    """The first reason for which it cannot commit."""
+    offsets: list[ConsumedOffsets] = attrs.field(factory=list, repr=False)
+    is_ending: bool = attrs.field(default=False, repr=False)
+    """Whether the application has asked for a commit or an abort."""
+    outcome: Pending[None] = attrs.field(factory=Pending, repr=False)
+    """Succeeds only for a commit."""
+
+    def add_offsets(self, group_id: str, offsets: Mapping[TopicPartition, int]) -> None:
+        """Commit these offsets with the transaction, without a check of the group's membership."""
+        if self.is_ending:
+            raise ClientError("the transaction has ended")
+        for offset in offsets.values():
+            if type(offset) is not int or not 0 <= offset < 1 << 63:
+                raise ValueError(f"{offset!r} is not an offset")
+        positions = {TopicPartition(*place): Position(offset) for place, offset in offsets.items()}
+        self.offsets.append(ConsumedOffsets(group_id, positions))

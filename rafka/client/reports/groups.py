@@ -1,0 +1,117 @@
+"""The description of a group of any type. node: the group's coordinator.
+
+Each type has its own request, which does not find groups of the other types. So they are tried in turn, and the
+messages of the newer ones are imported only then.
+"""
+
+from typing import TYPE_CHECKING, Final
+
+from rafka.client.errors import BrokerError, Unsupported, check
+from rafka.client.group.protocol import PROTOCOL_TYPE
+from rafka.client.group.requests import DEAD
+from rafka.client.offsets import TopicPartition
+from rafka.client.reports.descriptions import GroupDescription, MemberDescription, describe_group
+from rafka.client.script import Steps, call
+from rafka.core.api.describe_groups_request import DescribeGroupsRequest
+from rafka.core.api.describe_groups_response import DescribeGroupsResponse
+from rafka.core.errors import ErrorCode
+
+if TYPE_CHECKING:
+    from rafka.core.api import consumer_group_describe_response, share_group_describe_response
+
+SHARE: Final = "share"
+GROUP_TYPES: Final = ("classic", "consumer", SHARE, "streams")
+
+
+def describe_any_group(node: int, group_id: str) -> Steps[GroupDescription | None]:
+    """Return a group's type, state and members; None if there is no such group."""
+    for describe in (_classic, _consumer, _share, _streams):
+        if found := (yield from _if_found(describe(node, group_id))):
+            return found
+    return None
+
+
+def is_share_group(node: int, group_id: str) -> Steps[bool]:
+    """Return whether there is a share group of this name."""
+    return (yield from _if_found(_share(node, group_id))) is not None
+
+
+def _if_found(steps: Steps[GroupDescription]) -> Steps[GroupDescription | None]:
+    try:
+        found = yield from steps
+    except Unsupported:
+        return None
+    except BrokerError as error:
+        if error.code not in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.UNSUPPORTED_VERSION):
+            raise
+        return None
+    return None if found.state == DEAD else found
+
+
+def _classic(node: int, group_id: str) -> Steps[GroupDescription]:
+    (group,) = (
+        yield from call(DescribeGroupsRequest(groups=[group_id]), DescribeGroupsResponse, node=node)
+    ).groups
+    check(group.error_code, f"group {group_id}", group.error_message, group_id)
+    return describe_group(group, is_consumers=group.protocol_type == PROTOCOL_TYPE)
+
+
+def _consumer(node: int, group_id: str) -> Steps[GroupDescription]:
+    from rafka.core.api.consumer_group_describe_request import ConsumerGroupDescribeRequest
+    from rafka.core.api.consumer_group_describe_response import ConsumerGroupDescribeResponse
+
+    request = ConsumerGroupDescribeRequest(group_ids=[group_id])
+    (group,) = (yield from call(request, ConsumerGroupDescribeResponse, node=node)).groups
+    return _with_assignments(group_id, group, "consumer")
+
+
+def _share(node: int, group_id: str) -> Steps[GroupDescription]:
+    from rafka.core.api.share_group_describe_request import ShareGroupDescribeRequest
+    from rafka.core.api.share_group_describe_response import ShareGroupDescribeResponse
+
+    request = ShareGroupDescribeRequest(group_ids=[group_id])
+    (group,) = (yield from call(request, ShareGroupDescribeResponse, node=node)).groups
+    return _with_assignments(group_id, group, SHARE)
+
+
+def _with_assignments(
+    group_id: str,
+    group: "consumer_group_describe_response.DescribedGroup | share_group_describe_response.DescribedGroup",
+    kind: str,
+) -> GroupDescription:
+    check(group.error_code, f"group {group_id}", group.error_message, group_id)
+    members = []
+    for one in group.members:
+        topics = one.assignment.topic_partitions
+        places = sorted(TopicPartition(topic.topic_name, n) for topic in topics for n in topic.partitions)
+        instance_id = getattr(one, "instance_id", None)  # share groups have no static members
+        members.append(MemberDescription(one.member_id, instance_id, one.client_id, one.client_host, places))
+    return GroupDescription(group_id, group.group_state, kind, group.assignor_name, members, kind)
+
+
+def _streams(node: int, group_id: str) -> Steps[GroupDescription]:
+    """Describe a streams group. A member's partitions are the inputs of its active tasks."""
+    from rafka.core.api.streams_group_describe_request import StreamsGroupDescribeRequest
+    from rafka.core.api.streams_group_describe_response import StreamsGroupDescribeResponse
+
+    request = StreamsGroupDescribeRequest(group_ids=[group_id])
+    (group,) = (yield from call(request, StreamsGroupDescribeResponse, node=node)).groups
+    check(group.error_code, f"group {group_id}", group.error_message, group_id)
+    inputs = {
+        part.subtopology_id: [*part.source_topics, *(topic.name for topic in part.repartition_source_topics)]
+        for part in (group.topology.subtopologies if group.topology else None) or ()
+    }
+    members = []
+    for one in group.members:
+        places = sorted(
+            TopicPartition(topic, n)
+            for tasks in one.assignment.active_tasks
+            for topic in inputs.get(tasks.subtopology_id, ())
+            for n in tasks.partitions
+        )
+        members.append(
+            MemberDescription(one.member_id, one.instance_id, one.client_id, one.client_host, places)
+        )
+    return GroupDescription(
+        group_id, group.group_state, "streams", group.assignor_name or "", members, "streams"
+    )

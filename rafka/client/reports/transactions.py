@@ -1,0 +1,225 @@
+"""The transactions of a cluster as coordinators and partitions see them, and the two ways to abort one.
+
+A transaction hangs if a partition holds it open and no coordinator will send it a marker. It stops read_committed
+consumers and compaction for good.
+Source: KIP-664.
+"""
+
+from collections.abc import Iterable, Sequence
+
+from rafka.client.errors import BrokerError, ClientError, NotThere, Unanswered, check, check_exists
+from rafka.client.group.requests import TRANSACTION_KEY, find_coordinator
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import TopicPartition, by_topic
+from rafka.client.producer.transaction_requests import TransactionRequests
+from rafka.client.script import Steps, call
+from rafka.core.api.describe_producers_request import DescribeProducersRequest, TopicRequest
+from rafka.core.api.describe_producers_response import DescribeProducersResponse
+from rafka.core.api.describe_transactions_request import DescribeTransactionsRequest
+from rafka.core.api.describe_transactions_response import DescribeTransactionsResponse
+from rafka.core.api.list_transactions_request import ListTransactionsRequest
+from rafka.core.api.list_transactions_response import ListTransactionsResponse
+from rafka.core.api.write_txn_markers_request import (
+    WritableTxnMarker,
+    WritableTxnMarkerTopic,
+    WriteTxnMarkersRequest,
+)
+from rafka.core.api.write_txn_markers_response import WriteTxnMarkersResponse
+from rafka.core.errors import ErrorCode
+from rafka.core.shape import value
+
+TRANSACTION_LOG = "__transaction_state"
+ENDING = ("PrepareCommit", "PrepareAbort", "PrepareEpochFence")
+IDS_PER_REQUEST = 1_000
+
+
+@value
+class TransactionDescription:
+    """state: Kafka's name, such as Ongoing or CompleteCommit; started_ms: None before the first transaction."""
+
+    transactional_id: str
+    state: str
+    producer_id: int
+    producer_epoch: int
+    coordinator: int
+    timeout_ms: int
+    started_ms: int | None
+    partitions: list[TopicPartition]
+
+    @property
+    def is_open(self) -> bool:
+        """Whether some of its partitions may still lack a marker."""
+        return self.state == "Ongoing" or self.state in ENDING
+
+
+@value
+class ActiveProducer:
+    """A producer in one partition. start_offset: of its open transaction, None without one; last_timestamp: ms."""
+
+    place: TopicPartition
+    producer_id: int
+    producer_epoch: int
+    last_sequence: int
+    last_timestamp: int
+    coordinator_epoch: int
+    start_offset: int | None
+
+
+def list_transactions(
+    topology: Topology, producer_ids: Sequence[int] = ()
+) -> Steps[list[TransactionDescription]]:
+    """Describe the transactional ids of all coordinators. producer_ids: only these, if any are given."""
+    found: dict[str, TransactionDescription] = {}
+    before = yield from _coordinators(topology)
+    for node in sorted({node for node, _ in before}):
+        request = ListTransactionsRequest(producer_id_filters=list(producer_ids))
+        answer = yield from call(request, ListTransactionsResponse, node=node)
+        check(answer.error_code, f"the transactions of node {node}")
+        names = [one.transactional_id for one in answer.transaction_states]
+        for start in range(0, len(names), IDS_PER_REQUEST):
+            found |= yield from _describe(node, names[start : start + IDS_PER_REQUEST])
+    if (yield from _coordinators(topology)) != before:
+        raise Unanswered("a transaction coordinator has moved")
+    return [found[name] for name in sorted(found)]
+
+
+def _coordinators(topology: Topology) -> Steps[list[tuple[int, int]]]:
+    """Return leader and epoch of each partition of the transaction log. Without one, a listing is incomplete."""
+    (topic,) = (yield from fetch_metadata([TRANSACTION_LOG], topology)).topics
+    if topic.error_code:  # it does not exist yet, or this client may not see it
+        return [(node, -1) for node in sorted(topology.addresses)]
+    places = sorted(TopicPartition(TRANSACTION_LOG, one.partition_index) for one in topic.partitions)
+    return [(_leader(topology, place), topology.epoch(*place)) for place in places]
+
+
+def describe_transaction(topology: Topology, transactional_id: str) -> Steps[TransactionDescription]:
+    """Describe one id. Raises BrokerError with TRANSACTIONAL_ID_NOT_FOUND if there is none."""
+    node = yield from find_coordinator(topology, transactional_id, TRANSACTION_KEY)
+    found = yield from _describe(node, [transactional_id])
+    if not found:
+        raise BrokerError(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, transactional_id)
+    return found[transactional_id]
+
+
+def _describe(node: int, names: list[str]) -> Steps[dict[str, TransactionDescription]]:
+    request = DescribeTransactionsRequest(transactional_ids=names)
+    found = {}
+    for one in (yield from call(request, DescribeTransactionsResponse, node=node)).transaction_states:
+        if one.error_code != ErrorCode.TRANSACTIONAL_ID_NOT_FOUND:
+            check(one.error_code, one.transactional_id)
+            found[one.transactional_id] = TransactionDescription(
+                one.transactional_id,
+                one.transaction_state,
+                one.producer_id,
+                one.producer_epoch,
+                node,
+                one.transaction_timeout_ms,
+                one.transaction_start_time_ms if one.transaction_start_time_ms >= 0 else None,
+                sorted(TopicPartition(topic.topic, n) for topic in one.topics for n in topic.partitions),
+            )
+    return found
+
+
+def abort_transaction(topology: Topology, transactional_id: str) -> Steps[None]:
+    """Take over an id as a new producer would. A commit that the coordinator has accepted still completes."""
+    found = yield from describe_transaction(topology, transactional_id)
+    yield from TransactionRequests(transactional_id, found.timeout_ms).initialize(found.coordinator)
+
+
+def describe_producers(topology: Topology, places: Sequence[TopicPartition]) -> Steps[list[ActiveProducer]]:
+    """Return the producers that the leaders of these partitions know."""
+    yield from _partitions(topology, by_topic(places))
+    by_node: dict[int, list[TopicPartition]] = {}
+    for place in places:
+        by_node.setdefault(_leader(topology, place), []).append(place)
+    found = []
+    for node, led in by_node.items():
+        topics = [TopicRequest(name=name, partition_indexes=some) for name, some in by_topic(led).items()]
+        answer = yield from call(
+            DescribeProducersRequest(topics=topics), DescribeProducersResponse, node=node
+        )
+        for name, part in ((topic.name, part) for topic in answer.topics for part in topic.partitions):
+            place = TopicPartition(name, part.partition_index)
+            check(part.error_code, str(place), part.error_message)
+            found += [
+                ActiveProducer(
+                    place,
+                    one.producer_id,
+                    one.producer_epoch,
+                    one.last_sequence,
+                    one.last_timestamp,
+                    one.coordinator_epoch,
+                    one.current_txn_start_offset if one.current_txn_start_offset >= 0 else None,
+                )
+                for one in part.active_producers
+            ]
+    return sorted(found, key=lambda one: (one.place, one.producer_id))
+
+
+def hanging_transactions(topology: Topology, topics: Iterable[str] | None) -> Steps[list[ActiveProducer]]:
+    """Return the hanging transactions in these topics; None: in all."""
+    places = yield from _partitions(topology, topics)
+    producers = yield from describe_producers(topology, places)
+    return (yield from _hanging(topology, [one for one in producers if one.start_offset is not None]))
+
+
+def _hanging(topology: Topology, suspects: list[ActiveProducer]) -> Steps[list[ActiveProducer]]:
+    """Keep the open transactions that no coordinator has, and that are still open after the coordinators were asked."""
+    if not suspects:
+        return []
+    known = yield from list_transactions(topology, sorted({one.producer_id for one in suspects}))
+    ending = {one.producer_id for one in known if one.state in ENDING}
+    covered = {(one.producer_id, place) for one in known for place in one.partitions}
+    orphans = {
+        (one.place, one.producer_id, one.start_offset)
+        for one in suspects
+        if one.producer_id not in ending and (one.producer_id, one.place) not in covered
+    }
+    again = yield from describe_producers(topology, sorted({place for place, _, _ in orphans}))
+    return [one for one in again if (one.place, one.producer_id, one.start_offset) in orphans]
+
+
+def abort_hanging_transaction(topology: Topology, producer: ActiveProducer) -> Steps[None]:
+    """Write an abort marker, unless the transaction has ended. Raises ClientError if a coordinator has it."""
+    place = producer.place
+    same = [
+        one
+        for one in (yield from describe_producers(topology, [place]))
+        if one.start_offset is not None
+        and (one.producer_id, one.start_offset) == (producer.producer_id, producer.start_offset)
+    ]
+    if not same:
+        return
+    if not (yield from _hanging(topology, same)):
+        raise ClientError(
+            f"{place}: the transaction at {producer.start_offset} does not hang; abort it by its id"
+        )
+    marker = WritableTxnMarker(
+        producer_id=producer.producer_id,
+        producer_epoch=same[0].producer_epoch,
+        transaction_result=False,
+        topics=[WritableTxnMarkerTopic(name=place.topic, partition_indexes=[place.partition])],
+        coordinator_epoch=max(same[0].coordinator_epoch, 0),
+    )
+    request = WriteTxnMarkersRequest(markers=[marker])
+    answer = yield from call(request, WriteTxnMarkersResponse, node=_leader(topology, place))
+    check(answer.markers[0].topics[0].partitions[0].error_code, str(place))
+
+
+def _partitions(topology: Topology, names: Iterable[str] | None) -> Steps[list[TopicPartition]]:
+    topics = (yield from fetch_metadata(names, topology)).topics
+    for topic in topics:
+        check_exists(topic.error_code, topic.name or "")
+    return [
+        TopicPartition(topic.name or "", one.partition_index) for topic in topics for one in topic.partitions
+    ]
+
+
+def _leader(topology: Topology, place: TopicPartition) -> int:
+    leader = topology.topics[place.topic].leaders.get(place.partition)
+    if leader is None:
+        raise NotThere(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, str(place))
+    if leader not in topology.addresses:
+        raise Unanswered(f"{place} has no leader now")
+    return leader

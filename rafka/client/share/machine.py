@@ -1,0 +1,275 @@
+"""The share consumer's state machine: it takes records from a queue that the members of a share group read together.
+
+A fetched record is locked for this member, and the lock's time runs from the fetch. So the machine does not prefetch:
+it fetches only after a poll has found the buffer empty.
+Source: KIP-932.
+"""
+
+from collections import OrderedDict
+from collections.abc import Iterable
+from contextlib import suppress
+
+from rafka.client.consumer.machine import CLOSE_MS
+from rafka.client.errors import ClientError, Closed
+from rafka.client.group.heartbeats import HeartbeatMembership
+from rafka.client.group.protocol import MemberAssignment
+from rafka.client.machine import ClientMachine
+from rafka.client.network.network_client import MS
+from rafka.client.offsets import TopicPartition
+from rafka.client.outputs import Pending
+from rafka.client.script import Steps, Until
+from rafka.client.settings import ClientSettings, ShareConsumerSettings, check_share_consumer
+from rafka.client.share.records import AcknowledgeKind, ShareRecord
+from rafka.client.share.session import LockedRecord, ShareInbox, ShareSessionClient
+from rafka.core.machine import Entropy
+from rafka.core.record.compression import Codecs
+from rafka.core.types import MonoNs, Now, Uuid
+
+NOT_LOCKED = "its lock has expired, the connection was lost, or it was acknowledged before"
+
+
+class ShareConsumerMachine(ClientMachine):
+    """A share consumer without I/O."""
+
+    def __init__(
+        self, settings: ClientSettings, sharing: ShareConsumerSettings, entropy: Entropy, codecs: Codecs
+    ) -> None:
+        check_share_consumer(sharing)
+        super().__init__(settings, entropy)
+        self.sharing = sharing
+        self._codecs = codecs
+        self._is_implicit = sharing.share_acknowledgement_mode == "implicit"
+        self._topics: list[str] = []
+        self._member = HeartbeatMembership(self.cluster, sharing, self.scripts)
+        self._joining: Pending[MemberAssignment] | None = None
+        self._refusals = 0
+        self._inbox = ShareInbox(self.out)
+        self._sessions: dict[int, ShareSessionClient] = {}
+        self._given: OrderedDict[tuple[str, int, int], LockedRecord] = OrderedDict()
+        """The records that the application has and has not acknowledged, roughly in the order of expiry."""
+        self._readers: list[Pending[None]] = []
+        self._demand = sharing.max_poll_records
+        """The number of records that the last poll asked for."""
+        self._was_empty = False
+        """Whether a poll since the last tick has found no records."""
+        self._rejoin_at = self._poll_deadline = self._ticked_at = MonoNs(0)
+        self._closing: Pending[None] | None = None
+        self._closed = Pending[None]()
+
+    def subscribe(self, topics: Iterable[str], now: Now) -> None:
+        """Replace the subscription. An empty list leaves the group."""
+        self._must_be_open()
+        if isinstance(topics, str):
+            raise ClientError("topics must be a list of names, not a string")
+        for name in self._topics:
+            self.cluster.untrack(name)
+        self._topics = list(dict.fromkeys(topics))
+        self.cluster.track(self._topics)
+        self._note_poll(now)
+        self._needs_tick = True
+        if self._topics:
+            self._member.subscribe(self._topics)
+        else:
+            self._leave(now)
+
+    def assignment(self) -> list[TopicPartition]:
+        """Return the partitions that this member fetches from. Other members may have them too."""
+        return sorted(self._member.held.values())
+
+    # ---- reading -------------------------------------------------------------------------------------
+
+    def poll(self, now: Now, max_records: int | None = None) -> list[ShareRecord]:
+        """Return buffered records. In implicit mode, first accept the rest of the last poll. Raises ClientError."""
+        self._must_be_open()
+        self._note_poll(now)
+        self._needs_tick = True
+        self._accept_implicitly(now)
+        while self._given and next(iter(self._given.values())).is_lost(now):
+            self._given.popitem(last=False)
+        if self._inbox.error is not None:
+            error, self._inbox.error = self._inbox.error, None
+            raise error
+        limit = self.sharing.max_poll_records if max_records is None else max_records
+        records: list[ShareRecord] = []
+        while len(records) < limit and self._has_records(now):
+            locked = self._inbox.records.popleft()
+            self._given[_key(locked.record)] = locked
+            records.append(locked.record)
+        self._demand, self._was_empty = min(max(limit, 1), self.sharing.max_poll_records), not records
+        return records
+
+    def readable(self) -> Pending[None]:
+        """Fetch until `poll` has something to return or to raise."""
+        self._must_be_open()
+        self._needs_tick = True
+        self._readers.append(Pending[None]())
+        return self._readers[-1]
+
+    def stop_waiting(self, pending: Pending[None]) -> None:
+        """Cancel a wait that `readable` started."""
+        if pending in self._readers:
+            self._readers.remove(pending)
+
+    def _has_records(self, now: Now) -> bool:
+        """Drop leading records that the application must not get; return whether any remain."""
+        records = self._inbox.records
+        while records and (records[0].is_lost(now) or records[0].record.topic not in self._topics):
+            locked = records.popleft()
+            if not locked.is_lost(now):
+                locked.session.acknowledge(locked, AcknowledgeKind.RELEASE)
+        return bool(records)
+
+    def _note_poll(self, now: Now) -> None:
+        self._poll_deadline = MonoNs(now.mono + self.sharing.max_poll_interval_ms * MS)
+
+    # ---- acknowledging -------------------------------------------------------------------------------
+
+    def acknowledge(self, record: ShareRecord, kind: AcknowledgeKind, now: Now) -> Pending[None]:
+        """Acknowledge a record in the background. The result fails with CommitFailed."""
+        self._must_be_open()
+        if kind is AcknowledgeKind.ACCEPT and self._is_implicit:
+            raise ClientError(
+                'accept needs share_acknowledgement_mode="explicit": without it, poll and commit accept all records'
+            )
+        return self._acknowledge(record, kind, now)
+
+    def commit(self, now: Now) -> Pending[None]:
+        """Wait for all acknowledgements. Fails with CommitFailed if one has failed since the last commit."""
+        self._must_be_open()
+        self._accept_implicitly(now)
+        return self.run(self._confirm(), now, "acknowledging records")
+
+    def _acknowledge(self, record: ShareRecord, kind: AcknowledgeKind, now: Now) -> Pending[None]:
+        self._needs_tick = True
+        key = _key(record)
+        locked = self._given.get(key)
+        if locked is not None and locked.record == record:
+            del self._given[key]
+            if not locked.is_lost(now):  # the broker would refuse the partition's other acknowledgements too
+                if kind is AcknowledgeKind.RENEW:
+                    self._given[key] = locked
+                return locked.session.acknowledge(locked, kind)
+        result = Pending[None]()
+        self._inbox.fail(result, record, kind, NOT_LOCKED)
+        return result
+
+    def _accept_implicitly(self, now: Now) -> None:
+        for locked in list(self._given.values()) if self._is_implicit else ():
+            self._acknowledge(locked.record, AcknowledgeKind.ACCEPT, now)
+
+    def _confirm(self) -> Steps[None]:
+        results = [result for session in self._sessions.values() if (result := session.last_result())]
+        if results:
+            yield Until(lambda: all(result.is_done for result in results))
+        failure, self._inbox.failure = self._inbox.failure, None
+        if failure is not None:
+            raise failure
+
+    # ---- closing -------------------------------------------------------------------------------------
+
+    def close(self, now: Now, *, is_processed: bool = True) -> Pending[None]:
+        """Send the acknowledgements, release all other records and leave. is_processed: accept as a poll would."""
+        if not self.is_closed and self._closing is None:
+            if is_processed:
+                self._accept_implicitly(now)
+            self._stop_joining()
+            self._needs_tick = True
+            self._closing = self.scripts.run(self._close(), now, "closing the consumer", CLOSE_MS)
+        return self._closed
+
+    def abandon(self) -> None:
+        """Close at once. Unsent acknowledgements are lost."""
+        super().abandon()
+        error = Closed("the consumer was closed")
+        for session in self._sessions.values():
+            session.end(error)
+        while self._readers:
+            self.out.fail(self._readers.pop(), error)
+        self.out.settle(self._closed, None)
+
+    def _must_be_open(self) -> None:
+        if self._closing is not None:
+            raise Closed("the consumer is closed")
+        super()._must_be_open()
+
+    def _close(self) -> Steps[None]:
+        yield Until(lambda: all(session.is_closed for session in self._sessions.values()))
+        with suppress(ClientError):  # the membership will time out
+            yield from self._member.leave()
+
+    # ---- periodic work -------------------------------------------------------------------------------
+
+    def _tick(self, now: Now) -> None:
+        self._ticked_at = now.mono
+        has_records = self._has_records(now)
+        for session in self._sessions.values():
+            session.send_acknowledgements(now)
+            if self._closing is not None:
+                session.close(now)
+        if self._closing is not None:
+            if self._closing.is_done:
+                self.abandon()
+            return
+        if self._readers:
+            self._note_poll(now)
+        if self._topics:
+            self._tick_group(now)
+        if has_records or self._inbox.error is not None:
+            while self._readers:
+                self.out.settle(self._readers.pop(), None)
+        elif self._readers or self._was_empty:
+            self._fetch(now)
+        self._was_empty = False
+
+    def _due(self) -> MonoNs | None:
+        dues = [self._member.deadline(), self._rejoin_at, self._poll_deadline]
+        dues += [session.retry_at for session in self._sessions.values()]
+        return min((due for due in dues if due is not None and due > self._ticked_at), default=None)
+
+    def _tick_group(self, now: Now) -> None:
+        member = self._member
+        if self._joining is not None:
+            if not self._joining.is_done:
+                return
+            member.error, self._joining = self._joining.error, None
+            self._refusals = 0 if member.error is None else self._refusals + 1
+            member.begin(now)
+        member.tick(now)
+        if member.error is not None:
+            self._inbox.error, member.error = member.error, None
+            self._rejoin_at = MonoNs(now.mono + self.cluster.backoff_ns(self._refusals))
+        if self._poll_deadline <= now.mono:
+            if member.is_stable:  # it may be the only member with some partitions
+                self._leave(now)
+        elif not member.is_stable and self._rejoin_at <= now.mono and self._inbox.error is None:
+            self._joining = self.scripts.run(member.join(self._topics), now, "joining the group")
+        elif not member.is_reconciled:
+            member.release(member.surplus())
+            member.acquire()
+
+    def _leave(self, now: Now) -> None:
+        self._stop_joining()
+        self.scripts.run(self._member.leave(), now, "leaving the group", CLOSE_MS)
+
+    def _stop_joining(self) -> None:
+        if self._joining is not None:
+            self.scripts.stop(self._joining, Closed("not joining any more"))
+            self._joining = None
+
+    def _fetch(self, now: Now) -> None:
+        by_node: dict[int, dict[tuple[Uuid, int], TopicPartition]] = {}
+        for key, place in self._member.held.items():
+            if place.topic in self._topics:
+                by_node.setdefault(self.cluster.topology.leader(*place), {})[key] = place
+        if by_node.pop(-1, None):
+            self.cluster.refresh()
+        for node, partitions in by_node.items():
+            if node not in self._sessions:
+                self._sessions[node] = ShareSessionClient(
+                    node, self._member.own_id, self.cluster, self.sharing, self._codecs, self._inbox
+                )
+            self._sessions[node].fetch(partitions, self._demand, now)
+
+
+def _key(record: ShareRecord) -> tuple[str, int, int]:
+    return record.topic, record.partition, record.offset

@@ -1,0 +1,53 @@
+"""Scripts that read and set the start offsets of a share group. node: the group's coordinator."""
+
+from collections.abc import Iterable
+
+from rafka.client.errors import check, check_exists
+from rafka.client.offsets import TopicPartition
+from rafka.client.script import Steps, call
+from rafka.core.api.alter_share_group_offsets_request import (
+    AlterShareGroupOffsetsRequest,
+    AlterShareGroupOffsetsRequestPartition,
+    AlterShareGroupOffsetsRequestTopic,
+)
+from rafka.core.api.alter_share_group_offsets_response import AlterShareGroupOffsetsResponse
+from rafka.core.api.describe_share_group_offsets_request import (
+    DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsRequestGroup,
+)
+from rafka.core.api.describe_share_group_offsets_response import DescribeShareGroupOffsetsResponse
+
+
+def start_offsets(node: int, group_id: str) -> Steps[dict[TopicPartition, tuple[int, int]]]:
+    """Return the start offset and the lag (-1 if unknown) of each partition that has a start offset."""
+    request = DescribeShareGroupOffsetsRequest(
+        groups=[DescribeShareGroupOffsetsRequestGroup(group_id=group_id, topics=None)]
+    )
+    (group,) = (yield from call(request, DescribeShareGroupOffsetsResponse, node=node)).groups
+    check(group.error_code, f"the offsets of group {group_id}", group.error_message, group_id)
+    found = {}
+    for topic in group.topics:
+        for one in topic.partitions:
+            place = TopicPartition(topic.topic_name, one.partition_index)
+            check(one.error_code, str(place), one.error_message)
+            if one.start_offset >= 0:
+                found[place] = one.start_offset, one.lag
+    return found
+
+
+def alter_start_offsets(
+    node: int, group_id: str, offsets: Iterable[tuple[tuple[str, int], int]]
+) -> Steps[None]:
+    """Restart partitions of a group without members at these offsets, with fresh delivery counts."""
+    topics: dict[str, AlterShareGroupOffsetsRequestTopic] = {}
+    for (name, index), offset in offsets:
+        topic = topics.setdefault(name, AlterShareGroupOffsetsRequestTopic(topic_name=name))
+        topic.partitions.append(
+            AlterShareGroupOffsetsRequestPartition(partition_index=index, start_offset=offset)
+        )
+    request = AlterShareGroupOffsetsRequest(group_id=group_id, topics=list(topics.values()))
+    answer = yield from call(request, AlterShareGroupOffsetsResponse, node=node)
+    check(answer.error_code, f"group {group_id}", answer.error_message, group_id)
+    for result in answer.responses:
+        for one in result.partitions:
+            check_exists(one.error_code, f"{result.topic_name}-{one.partition_index}", one.error_message)

@@ -1,0 +1,29 @@
+"""The records of a share group, and the ways to acknowledge them."""
+
+from enum import IntEnum
+
+from rafka.core.shape import value
+
+
+class AcknowledgeKind(IntEnum):
+    """Kafka's acknowledge types. GAP is for acquired offsets without a record, such as transaction markers."""
+
+    GAP = 0
+    ACCEPT = 1
+    RELEASE = 2
+    REJECT = 3
+    RENEW = 4
+
+
+@value
+class ShareRecord:
+    """A `ConsumerRecord` that is locked for one member. delivery_count: 1 at its first delivery."""
+
+    topic: str
+    partition: int
+    offset: int
+    timestamp: int
+    key: bytes | None
+    value: bytes | None
+    headers: tuple[tuple[str, bytes | None], ...]
+    delivery_count: int

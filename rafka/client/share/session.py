@@ -1,0 +1,317 @@
+"""A share consumer's session with one broker: its fetches and acknowledgements, one request at a time.
+
+Acknowledgements have requests of their own, so their results never wait for new records. They are not retried: a lost
+connection ends the session, and the broker releases its records.
+Sources: KIP-932, KIP-1206 (acquire modes), KIP-1222 (renewal).
+"""
+
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+import attrs
+
+from rafka.client.consumer.completed_fetch import records_from
+from rafka.client.consumer.fetcher import FETCH_LANE
+from rafka.client.errors import BrokerError, ClientError, CommitFailed, Unsupported, is_retriable
+from rafka.client.network.link import InFlightRequest
+from rafka.client.network.network_client import MS, NetworkClient
+from rafka.client.offsets import TopicPartition, by_topic
+from rafka.client.outputs import ClientOutbox, Pending
+from rafka.client.settings import ACQUIRE_MODES, ShareConsumerSettings
+from rafka.client.share.records import AcknowledgeKind, ShareRecord
+from rafka.core.api.share_acknowledge_request import (
+    AcknowledgementBatch,
+    AcknowledgePartition,
+    AcknowledgeTopic,
+    ShareAcknowledgeRequest,
+)
+from rafka.core.api.share_acknowledge_response import ShareAcknowledgeResponse
+from rafka.core.api.share_fetch_request import FetchPartition, FetchTopic, ForgottenTopic, ShareFetchRequest
+from rafka.core.api.share_fetch_response import PartitionData, ShareFetchResponse
+from rafka.core.errors import CorruptRecord
+from rafka.core.message import Message
+from rafka.core.record.compression import Codecs
+from rafka.core.types import MonoNs, Now, Uuid
+
+OPEN: Final = 0
+CLOSE: Final = -1
+EPOCH_MAX: Final = (1 << 31) - 1
+
+
+@attrs.define(eq=False)
+class LockedRecord:
+    """An acquired record. incarnation: of its session; expires: no earlier than its lock on the broker."""
+
+    record: ShareRecord
+    topic_id: Uuid
+    session: "ShareSessionClient"
+    incarnation: int
+    expires: MonoNs
+
+    def is_lost(self, now: Now) -> bool:
+        """Return whether the lock has expired or its session has ended."""
+        return self.expires <= now.mono or self.incarnation != self.session.incarnation
+
+
+@attrs.define(eq=False)
+class QueuedAcknowledgement:
+    """The acknowledgement of the offsets `first` to `last`. locked: None if the application never saw them."""
+
+    key: tuple[Uuid, int]
+    first: int
+    last: int
+    kind: AcknowledgeKind
+    locked: LockedRecord | None = None
+    result: Pending[None] = attrs.field(factory=Pending)
+
+
+@attrs.define(eq=False)
+class ShareInbox:
+    """The results of all sessions. error: for the next poll to raise; failure: for the next commit."""
+
+    out: ClientOutbox
+    records: deque[LockedRecord] = attrs.field(factory=deque)
+    error: ClientError | None = None
+    failure: CommitFailed | None = None
+
+    def fail(self, result: Pending[None], record: ShareRecord, kind: AcknowledgeKind, why: object) -> None:
+        """Fail an acknowledgement. The caller of a renewal waits for it, so no commit reports that again."""
+        place = f"{record.topic}-{record.partition} at {record.offset}"
+        failure = CommitFailed(f"cannot {kind.name.lower()} {place}, which may be delivered again: {why}")
+        self.out.fail(result, failure)
+        if kind is not AcknowledgeKind.RENEW:
+            self.failure = self.failure or failure
+
+
+@attrs.define(eq=False)
+class ShareSessionClient:
+    """The session with one node. incarnation: the number of sessions that have ended; retry_at: of the next fetch."""
+
+    node: int
+    member_id: str
+    cluster: NetworkClient
+    sharing: ShareConsumerSettings
+    codecs: Codecs
+    inbox: ShareInbox
+    incarnation: int = 0
+    retry_at: MonoNs = MonoNs(0)
+    is_busy: bool = False
+    _epoch: int = OPEN
+    _failures: int = 0
+    _partitions: dict[tuple[Uuid, int], TopicPartition] = attrs.field(factory=dict)
+    _queued: deque[QueuedAcknowledgement] = attrs.field(factory=deque)
+    _sent: list[QueuedAcknowledgement] = attrs.field(factory=list)
+
+    @property
+    def is_closed(self) -> bool:
+        """Whether the broker has no session that is known here."""
+        return self._epoch == OPEN and not self.is_busy
+
+    def last_result(self) -> Pending[None] | None:
+        """Return the result of the newest unanswered acknowledgement. All others are done before it."""
+        waiting = self._queued or self._sent
+        return waiting[-1].result if waiting else None
+
+    def acknowledge(self, locked: LockedRecord, kind: AcknowledgeKind) -> Pending[None]:
+        """Queue the acknowledgement of a record."""
+        key, offset = (locked.topic_id, locked.record.partition), locked.record.offset
+        self._queued.append(QueuedAcknowledgement(key, offset, offset, kind, locked))
+        return self._queued[-1].result
+
+    def send_acknowledgements(self, now: Now) -> None:
+        """Send the queued acknowledgements. Renewals go apart, since a group or broker may refuse them."""
+        if self._queued and not self.is_busy:
+            renews = self._queued[0].kind is AcknowledgeKind.RENEW
+            while self._queued and (self._queued[0].kind is AcknowledgeKind.RENEW) == renews:
+                self._sent.append(self._queued.popleft())
+            self._send(self._acknowledge_request(renews=renews), now)
+
+    def close(self, now: Now) -> None:
+        """End the session once it is idle. The broker releases the records that are still locked."""
+        if self._epoch != OPEN and not self.is_busy:
+            self._epoch = CLOSE
+            self._send(self._acknowledge_request(renews=False), now)
+
+    def fetch(self, partitions: Mapping[tuple[Uuid, int], TopicPartition], count: int, now: Now) -> None:
+        """Ask for about `count` records of these partitions, if the session is idle."""
+        if self.is_busy or now.mono < self.retry_at:
+            return
+        added = by_topic(key for key in partitions if key not in self._partitions)
+        removed = by_topic(key for key in self._partitions if key not in partitions)
+        self._partitions = dict(partitions)
+        request = ShareFetchRequest(
+            group_id=self.sharing.group_id,
+            member_id=self.member_id,
+            share_session_epoch=self._epoch,
+            max_wait_ms=self.sharing.fetch_max_wait_ms,
+            min_bytes=self.sharing.fetch_min_bytes,
+            max_bytes=self.sharing.fetch_max_bytes,
+            max_records=count,
+            batch_size=count,
+            share_acquire_mode=ACQUIRE_MODES.index(self.sharing.share_acquire_mode),
+            topics=[
+                FetchTopic(topic_id=key, partitions=[FetchPartition(partition_index=n) for n in indexes])
+                for key, indexes in added.items()
+            ],
+            forgotten_topics_data=[ForgottenTopic(topic_id=key, partitions=removed[key]) for key in removed],
+        )
+        self._send(request, now)
+
+    def end(self, why: object) -> None:
+        """Forget the session and its locks. The next fetch opens a new one."""
+        for one in (*self._sent, *self._queued):
+            self._settle(one, why)
+        self._sent, self._queued, self._partitions = [], deque(), {}
+        self._epoch = OPEN
+        self.incarnation += 1
+
+    def _acknowledge_request(self, *, renews: bool) -> ShareAcknowledgeRequest:
+        return ShareAcknowledgeRequest(
+            group_id=self.sharing.group_id,
+            member_id=self.member_id,
+            share_session_epoch=self._epoch,
+            is_renew_ack=renews,
+            topics=acknowledged_topics(self._sent),
+        )
+
+    def _send(self, request: Message, now: Now) -> None:
+        self.is_busy = True
+        timeout_ms = self.cluster.settings.request_timeout_ms + self.sharing.fetch_max_wait_ms
+        self.cluster.ask(request, self, now, node=self.node, lane=FETCH_LANE, timeout_ms=timeout_ms)
+
+    # ---- responses -----------------------------------------------------------------------------------
+
+    def answered(self, call: InFlightRequest, now: Now) -> None:
+        """Handle a response, or its loss."""
+        self.is_busy = False
+        answer = call.answer
+        if self._epoch == CLOSE:
+            self.end("the session was closed")
+        elif (
+            isinstance(call.error, Unsupported) and self._sent
+        ):  # a renewal before Kafka 4.2; nothing was sent
+            while self._sent:
+                self._settle(self._sent.pop(), call.error)
+        elif isinstance(answer, ShareFetchResponse | ShareAcknowledgeResponse):
+            self._epoch = self._epoch % EPOCH_MAX + 1
+            expires = MonoNs(now.mono + answer.acquisition_lock_timeout_ms * MS)
+            if answer.error_code:
+                error = BrokerError(answer.error_code, f"node {self.node}", answer.error_message)
+                self.end(error)
+                self._back_off([error], now)
+            elif isinstance(answer, ShareFetchResponse):
+                self._fetched(answer, expires, now)
+            else:
+                self._acknowledged(answer, expires)
+        else:
+            assert call.error is not None
+            self.end(call.error)
+            self._back_off([call.error], now)
+
+    def _back_off(self, errors: list[ClientError], now: Now) -> None:
+        self._failures += 1
+        self.retry_at = MonoNs(now.mono + self.cluster.backoff_ns(self._failures))
+        self.cluster.refresh()
+        self.inbox.error = next((error for error in errors if not is_retriable(error)), self.inbox.error)
+
+    def _acknowledged(self, answer: ShareAcknowledgeResponse, expires: MonoNs) -> None:
+        problems = {
+            (bytes(topic.topic_id), one.partition_index): (
+                BrokerError(one.error_code, f"node {self.node}", one.error_message)
+                if one.error_code
+                else None
+            )
+            for topic in answer.responses
+            for one in topic.partitions
+        }
+        sent, self._sent = self._sent, []
+        for one in sent:
+            problem = problems.get(one.key, "the response leaves out this partition")
+            if problem is None and one.kind is AcknowledgeKind.RENEW and one.locked is not None:
+                one.locked.expires = expires
+            self._settle(one, problem)
+
+    def _settle(self, one: QueuedAcknowledgement, problem: object) -> None:
+        if problem is None or one.locked is None:
+            self.inbox.out.settle(one.result, None)
+        else:
+            self.inbox.fail(one.result, one.locked.record, one.kind, problem)
+
+    def _fetched(self, answer: ShareFetchResponse, expires: MonoNs, now: Now) -> None:
+        errors: list[ClientError] = []
+        for topic in answer.responses:
+            for data in topic.partitions:
+                key = Uuid(bytes(topic.topic_id)), data.partition_index
+                if key not in self._partitions:
+                    continue
+                if data.error_code:
+                    errors.append(
+                        BrokerError(data.error_code, str(self._partitions[key]), data.error_message)
+                    )
+                elif data.acquired_records:
+                    self._failures = 0
+                    self._take(key, data, expires)
+        if errors:
+            self._back_off(errors, now)
+        else:
+            self._failures = 0
+
+    def _take(self, key: tuple[Uuid, int], data: PartitionData, expires: MonoNs) -> None:
+        """Buffer the acquired records. The batches also hold records that other members have."""
+        place, content = self._partitions[key], data.records or b""
+        assert isinstance(content, bytes | bytearray | memoryview), "what is received is one buffer"
+        start = min(acquired.first_offset for acquired in data.acquired_records)
+        try:
+            records, end = records_from(memoryview(content), start, self.codecs)
+        except CorruptRecord as error:
+            self.inbox.error = ClientError(f"{place} at {start}: {error}")
+            records, end = [], start
+        offsets = [record.offset for record in records]
+        for acquired in data.acquired_records:
+            first, last = acquired.first_offset, acquired.last_offset
+            for one in records[bisect_left(offsets, first) : bisect_left(offsets, last + 1)]:
+                self._skip(key, first, one.offset - 1, AcknowledgeKind.GAP)
+                first = one.offset + 1
+                record = ShareRecord(
+                    *place,
+                    one.offset,
+                    one.timestamp or 0,
+                    one.key,
+                    one.value,
+                    one.headers,
+                    acquired.delivery_count,
+                )
+                self.inbox.records.append(LockedRecord(record, key[0], self, self.incarnation, expires))
+            self._skip(key, first, min(last, end - 1), AcknowledgeKind.GAP)
+            self._skip(
+                key, max(first, end), last, AcknowledgeKind.RELEASE
+            )  # unreadable, so not known to be empty
+
+    def _skip(self, key: tuple[Uuid, int], first: int, last: int, kind: AcknowledgeKind) -> None:
+        if first <= last:
+            self._queued.append(QueuedAcknowledgement(key, first, last, kind))
+
+
+def acknowledged_topics(acknowledgements: Iterable[QueuedAcknowledgement]) -> list[AcknowledgeTopic]:
+    """Return acknowledgements as a broker requires them: ascending, with adjacent ones of a kind in one range."""
+    ranges: dict[tuple[Uuid, int], list[AcknowledgementBatch]] = {}
+    for one in sorted(acknowledgements, key=lambda one: one.first):
+        batches, kinds = ranges.setdefault(one.key, []), [int(one.kind)]
+        if batches and batches[-1].acknowledge_types == kinds and one.first <= batches[-1].last_offset + 1:
+            batches[-1].last_offset = max(one.last, batches[-1].last_offset)
+        else:
+            batches.append(
+                AcknowledgementBatch(first_offset=one.first, last_offset=one.last, acknowledge_types=kinds)
+            )
+    return [
+        AcknowledgeTopic(
+            topic_id=key,
+            partitions=[
+                AcknowledgePartition(partition_index=n, acknowledgement_batches=ranges[key, n])
+                for n in indexes
+            ],
+        )
+        for key, indexes in by_topic(ranges).items()
+    ]

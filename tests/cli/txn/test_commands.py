@@ -1,0 +1,131 @@
+"""The commands and the test helpers on topics with transactions."""
+
+import uuid
+from contextlib import suppress
+
+import pytest
+
+from rafka import testing
+from rafka.cli.network.pool import ConnectionPool
+from rafka.client import Fenced, Producer
+from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.api.produce_response import ProduceResponse
+from rafka.core.record.builder import build_batch
+from rafka.testing.waits import WaitTimeout
+from tests.cli.command import CommandLine
+from tests.client.interfaces import until
+
+COMMITTED = "--isolation read_committed"
+
+
+@pytest.fixture(scope="module")
+def broker():
+    with testing.broker(settings={"transaction.partition.verification.enable": False}) as running:
+        yield running
+
+
+@pytest.fixture
+def cli(broker):
+    yield CommandLine(broker.bootstrap)
+    broker.heal()
+
+
+@pytest.fixture
+def name(broker, cli):
+    """A topic and transactional id. Its offsets: a, b, commit, x, abort, c, commit, y, abort."""
+    name = f"client-{uuid.uuid4().hex[:12]}"
+    broker.create_topic(name)
+    for good, bad in (("a b", "eA== !"), ("c", "eQ== !")):
+        assert cli(f"produce {name} {good} --transactional-id {name}").stdout.startswith("committed")
+        assert (
+            "no record was committed"
+            in cli(f"produce {name} --base64 {bad} --transactional-id {name}", 2).stderr
+        )
+    until(lambda: cli.json(f"txn describe {name}")["state"] == "CompleteAbort")
+    return name
+
+
+def test_consume_skips_markers_and_on_request_aborted_records(cli, name):
+    for options, expected in {
+        "--to-end": "abxcy",
+        "--tail 2": "cy",
+        f"--to-end {COMMITTED}": "abc",
+        f"--tail 2 {COMMITTED}": "bc",
+        f"-p 0 -o 3 -e {COMMITTED}": "c",
+        f"-g {name} -e {COMMITTED}": "abc",
+    }.items():
+        assert cli(f"consume {name} {options}").stdout.split() == list(expected), options
+    assert cli.json(f"group describe {name}")["partitions"][0]["lag"] == 0
+
+
+def test_the_helpers_count_only_committed_records(broker, cli, name):
+    assert [value for _, value in broker.wait_for(name, 3)] == [b"a", b"b", b"c"]
+    assert len(broker.records(name, isolation_level="read_uncommitted")) == 5
+    cli(f"group reset-offsets {name} -t {name} --to-offset 2 --execute")
+    with pytest.raises(WaitTimeout):
+        broker.wait_for_commit(name, name, timeout_s=0)
+    cli(f"group reset-offsets {name} --to-offset 6 --execute")
+    broker.wait_for_commit(name, name)
+
+
+def test_an_open_transaction_is_shown_and_aborted(broker, cli, name):
+    assert "no transaction to abort" in cli(f"txn abort {name}", 1).stderr
+    with (
+        Producer(broker.bootstrap, transactional_id=name) as producer,
+        suppress(Fenced),
+        producer.transaction() as transaction,
+    ):
+        producer.send(name, b"open")
+        broker.produce(name, "d")
+        assert cli(f"consume {name} --tail 1 {COMMITTED}").stdout == "c\n"
+        with pytest.raises(WaitTimeout, match=r"open transaction hides \S+ from offset 9"):
+            broker.wait_for(name, 4, timeout_s=0)
+        assert [name, "Ongoing"] in [row[:2] for row in cli.rows("txn list --open")]
+        assert cli.rows(f"txn describe {name}")[-1] == [name, "0"]
+        assert cli.json(f"txn list --hanging -t {name}") == []
+        cli(f"txn abort {name}")
+    assert transaction.state == "aborted"
+    assert cli(f"consume {name} -e {COMMITTED}").stdout.split() == list("abcd")
+
+
+def test_a_hanging_transaction_is_found_and_aborted(broker, cli, name):
+    batch = build_batch(
+        [b"stray"],
+        timestamp=broker.now_ms(),
+        producer_id=10**9,
+        producer_epoch=0,
+        base_sequence=0,
+        transactional=True,
+    )
+    data = TopicProduceData(name=name, partition_data=[PartitionProduceData(index=0, records=batch)])
+    request = ProduceRequest(transactional_id="gone", acks=-1, timeout_ms=10_000, topic_data=[data])
+    with ConnectionPool(broker.bootstrap, []) as cluster:
+        cluster.any.call(request, ProduceResponse, version_max=11)
+    broker.produce(name, "d")
+    assert "--execute" in cli(f"txn abort --hanging -t {name}").stderr
+    assert [(one["topic"], one["start_offset"]) for one in cli.json("txn list --hanging")] == [(name, 9)]
+    cli(f"txn abort --hanging -t {name} --execute")
+    assert cli(f"consume {name} -e {COMMITTED}").stdout.split() == list("abcd")
+
+
+def test_produce_repeats_a_commit_and_says_when_its_outcome_is_unknown(broker, cli, name):
+    broker.drop_acks("EndTxn", times=1)
+    cli(f"produce {name} d --transactional-id {name}")
+    until(lambda: cli.json(f"txn describe {name}")["state"] == "CompleteCommit")
+    broker.drop_acks("EndTxn")
+    assert "may or may not" in cli(f"produce {name} e --transactional-id {name} --retry-for 0", 1).stderr
+    assert [value for _, value in broker.wait_for(name, 5)][3:] == [b"d", b"e"]
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "text"),
+    [
+        ("txn describe nobody", 1, "no such transactional id"),
+        ("txn abort", 2, "either"),
+        ("txn list -t a", 2, "--hanging"),
+        ("produce t a --transactional-id x --acks 1", 2, "--acks all"),
+        ("produce t a --transaction-timeout 5", 2, "--transactional-id"),
+    ],
+)
+def test_mistakes_are_explained(cli, line, code, text):
+    assert text in cli(line, code).stderr
