@@ -17,6 +17,7 @@ RANGES: Mapping[str, tuple[int, int]] = {
     "readers": (0, 64),
     "groups": (0, 20),
     "members": (1, 20),
+    "copiers": (0, 20),
     "transactors": (0, 20),
     "stream_threads": (0, 20),
     "share_consumers": (0, 20),

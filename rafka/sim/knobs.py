@@ -14,6 +14,15 @@ SEQUENCES = 1 << 31
 WEEK_MS = 604_800_000
 SOON_MINUTES = 60
 """With a shorter retention, offsets can expire even in a short run, because clocks are off by up to a day."""
+_PIPELINE_SETTINGS = {
+    "transaction.state.log.num.partitions": "2",
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": "300",
+    "group.consumer.heartbeat.interval.ms": "200",
+    "group.consumer.min.heartbeat.interval.ms": "200",
+    "group.consumer.session.timeout.ms": "1500",
+    "group.consumer.min.session.timeout.ms": "1500",
+    "group.share.max.delivery.count.limit": "25",
+}
 _TRANSACTION_SETTINGS = {
     "transaction.state.log.num.partitions": "2",
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": "300",
@@ -142,6 +151,8 @@ class Knobs:
     """A follower's backoff after an error; never drawn."""
     trims: bool = False
     """Whether an admin client deletes records up to the log end of an out-of-sync replica; never drawn."""
+    copiers: int = 0
+    """The exactly-once applications of the pipeline, which has topics and groups of its own; never drawn."""
     transactors: int = 0
     """The transactional ids, which have topics and a consumer of their own; never drawn."""
     share_consumers: int = 0
@@ -177,6 +188,7 @@ class Knobs:
             "log.cleaner.backoff.ms": str(self.cleaner_backoff_ms),
             "offsets.retention.minutes": str(self.offsets_retention_minutes),
             "offsets.retention.check.interval.ms": str(self.offsets_check_ms),
+            **(_SHARE_SETTINGS | _PIPELINE_SETTINGS if self.copiers else {}),
             **(_TRANSACTION_SETTINGS if self.transactors else {}),
             **(_STREAMS_SETTINGS if self.stream_threads else {}),
             **({"metrics.listen": "127.0.0.1:0"} if self.probes else {}),  # advertises telemetry

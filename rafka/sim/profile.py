@@ -9,6 +9,7 @@
     transactions   default, with transactional producers in place of most other clients: see transactions/oracle.py
     beyond-budget  everything, and disks that lie about syncs
     protocol       default, and every API in every version at every listener: see protocol/prober.py
+    pipeline       default, with rafka.client's transactions and new groups: see pipeline/oracle.py
     share          default, with the consumers of a share group: see share/oracle.py
     exhaustive     every crash of a small run, with every resulting disk state: see runs/crash_enumeration.py
 
@@ -103,6 +104,20 @@ PROFILES: Mapping[str, Profile] = {
     "beyond-budget": Profile("beyond-budget", _swarm(*ALL), knobs={"is_beyond": True}),
     "protocol": Profile(
         "protocol", _swarm(*ALL, without=DAMAGING + LYING + REPLACING), time_ms=3000, knobs={"probes": True}
+    ),
+    "pipeline": Profile(
+        "pipeline",
+        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        flush_os=0.0,
+        knobs={
+            "copiers": 2,
+            "producers": 0,
+            "readers": 0,
+            "groups": 0,
+            "has_admin": False,
+            "compacts": False,
+            "offsets_retention_minutes": 1_000_000,
+        },
     ),
     "share": Profile(
         "share",

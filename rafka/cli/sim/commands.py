@@ -147,6 +147,7 @@ def sim(  # noqa: PLR0913 – one parameter for each option
       network        connections and clients misbehave
       sound-disks    default, but disks are never full and never fail
       streams        default, with the members of a streams group
+      pipeline       default, with an exactly-once application
       storage        crashes, and disks that corrupt data
       beyond-budget  all faults, and disks that lie about syncs
       exhaustive     every crash point of a small run

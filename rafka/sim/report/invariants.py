@@ -24,6 +24,7 @@ PROMISES = {
     "IS12": "The leader epochs of a log begin at rising offsets that match its batches",
     "LB1": "Every record that is given to the producer is eventually acknowledged",
     "LB2": "A consumer receives every record of its partitions once and in order",
+    "LB3": "An exactly-once application copies each committed record once, in order",
     "LO1": "An acknowledged record is on disk and survives a crash",
     "LO2": "An offset holds one record, and a record keeps its offset",
     "LO3": "A consumer reads only records that were sent to that partition",

@@ -24,6 +24,7 @@ from rafka.sim.knobs import SOON_MINUTES, Knobs, as_dict
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.oracles.memory_audit import audit_start
 from rafka.sim.outcome import Outcome
+from rafka.sim.pipeline.workload import PipelineWorkload
 from rafka.sim.profile import DAMAGING, Profile, knobs_of, levels_of
 from rafka.sim.protocol.prober import SWEEP_MS, Prober, probers_of
 from rafka.sim.random_streams import RandomStream
@@ -81,12 +82,14 @@ class Run:
             self.world, self.ledger, self.knobs, chance.fork("scene"), history, self.PREFIX
         )
         self.keyed = keyed_of(self.shared, self.world, chance.fork("keyed"))
-        self.workloads: list[ShareWorkload | StreamsWorkload | TransactionWorkload] = []
+        self.workloads: list[PipelineWorkload | ShareWorkload | StreamsWorkload | TransactionWorkload] = []
         """The optional workloads, which have their own topics and oracles."""
         if self.knobs.share_consumers:
             self.workloads.append(ShareWorkload(self.world, self.shared, chance.fork("shares")))
         if self.knobs.stream_threads:
             self.workloads.append(StreamsWorkload(self.world, self.shared, chance.fork("streams")))
+        if self.knobs.copiers:
+            self.workloads.append(PipelineWorkload(self.world, self.shared, chance.fork("pipeline")))
         if self.knobs.transactors:
             self.workloads.append(TransactionWorkload(self.world, self.shared, chance.fork("transactions")))
         self.nemesis = Nemesis(

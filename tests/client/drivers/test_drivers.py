@@ -46,6 +46,8 @@ class Slow:
         self.address = self.sock.getsockname()
         self.refused = refused
         self.received = 0
+        self.may_read = threading.Event()
+        self.may_read.set()
         self.thread = threading.Thread(target=self.serve)
 
     def __enter__(self):
@@ -53,6 +55,7 @@ class Slow:
         return self
 
     def __exit__(self, *trouble):
+        self.may_read.set()
         self.thread.join()
         self.sock.close()
 
@@ -61,6 +64,7 @@ class Slow:
             self.sock.accept()[0].close()
         connection, _ = self.sock.accept()
         with connection:
+            self.may_read.wait()
             time.sleep(0.1)
             while data := connection.recv(1 << 20):
                 self.received += len(data)
@@ -104,8 +108,10 @@ def test_what_was_to_be_sent_is_sent_though_the_machine_hangs_up(run, breaths):
             await driver.checkpoint()
         assert len(MUCH) // 2 < machine.unsent_bytes() <= len(MUCH)
         await do(driver, HangUp(1))
+        server.may_read.set()
 
     with Slow() as server:
+        server.may_read.clear()
         run(steps)
     assert server.received == len(MUCH)
 

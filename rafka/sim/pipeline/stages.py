@@ -1,0 +1,204 @@
+"""The applications of the pipeline, each written as a user of rafka.client would."""
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+import attrs
+
+from rafka.client.consumer.callbacks import Assigned, Lost, Revoked
+from rafka.client.consumer.machine import ConsumerMachine
+from rafka.client.errors import CommitUnknown, Fenced, TimedOut, TransactionAborted
+from rafka.client.machine import ClientMachine
+from rafka.client.producer.machine import ProducerMachine
+from rafka.client.settings import ConsumerSettings, ProducerSettings, ShareConsumerSettings
+from rafka.client.share.machine import ShareConsumerMachine
+from rafka.client.share.records import AcknowledgeKind
+from rafka.sim.clients.library import settings_of
+from rafka.sim.clients.library_driver import LibraryClient, TimedWait, User
+from rafka.sim.clients.scripted_client import Wait
+from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.oracles.ledger import Violation
+from rafka.sim.pipeline.oracle import COPIES, ORIGINALS, PIPELINE_PARTITIONS, PipelineOracle
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.world.world import World
+
+WORKERS: Final = "pipeline-workers"
+
+
+@attrs.define(eq=False)
+class SimulatedPipeline:
+    """What the stages have in common. protocols: of the copiers' group, which migrates if there are two."""
+
+    world: World
+    shared: SharedState
+    oracle: PipelineOracle
+    protocols: Sequence[str]
+    is_draining: bool = False
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the stages go on."""
+        return self.is_draining or not self.shared.is_over
+
+    def client(
+        self, name: str, machine: ClientMachine, user: Callable[[], User], chance: RandomStream
+    ) -> LibraryClient:
+        """Return a client that shares the network faults of all incarnations of its name."""
+        client = LibraryClient(name, machine, user, self.world, chance)
+        client.entity = name.partition(".")[0]
+        return client
+
+
+class TransactionalStage:
+    """Writes new records in transactions or, as a copier, those that it reads. restart: starts its successor."""
+
+    def __init__(
+        self, name: str, pipeline: SimulatedPipeline, chance: RandomStream, restart: Callable[[], object]
+    ) -> None:
+        self._pipeline, self._chance, self._restart = pipeline, chance, restart
+        shared, is_patient = pipeline.shared, pipeline.is_draining or chance.happens(0.6)
+        producing = ProducerSettings(
+            transactional_id=name.partition(".")[0],
+            transaction_version_max=chance.one_of(1, 2),
+            transaction_timeout_ms=10_000 if is_patient else 1_000,
+            delivery_timeout_ms=10_000 if is_patient else 700,
+            batch_size=chance.one_of(1, 16_000) if not pipeline.is_draining else 16_000,
+            allow_auto_create_topics=False,
+        )
+        settings = attrs.evolve(settings_of(name, shared), operation_timeout_ms=10_000 if is_patient else 300)  # type: ignore[misc]
+        self._producer = ProducerMachine(settings, producing, chance.fork("producer"), shared.codecs)
+        self._consumer = self._new_consumer(name) if name.startswith("copier") else None
+        self.client = pipeline.client(name, self._producer, self._run, chance)
+
+    def _new_consumer(self, name: str) -> ConsumerMachine:
+        pipeline, chance = self._pipeline, self._chance
+        protocol, default = chance.one_of(*pipeline.protocols), ConsumerSettings()
+        session_ms = pipeline.shared.knobs.session_ms
+        consuming = ConsumerSettings(
+            group_id="copiers",
+            group_protocol=protocol,
+            isolation_level="read_committed",
+            auto_offset_reset="earliest",
+            enable_auto_commit=False,
+            session_timeout_ms=session_ms if protocol == "classic" else default.session_timeout_ms,
+            heartbeat_interval_ms=session_ms // 3 if protocol == "classic" else default.heartbeat_interval_ms,
+            max_poll_interval_ms=20_000 if pipeline.is_draining else 1_500,
+            max_poll_records=500 if pipeline.is_draining else chance.one_of(2, 20),
+            fetch_max_wait_ms=100,
+        )
+        machine = ConsumerMachine(
+            settings_of(name, pipeline.shared), consuming, chance.fork("consumer"), pipeline.shared.codecs
+        )
+        machine.listener.kinds = (Assigned, Revoked, Lost) if chance.happens(0.5) else ()
+        self._reader = pipeline.client(f"{name}.consumer", machine, self._accompany, chance.fork("reader"))
+        return machine
+
+    def _accompany(self) -> User:
+        """Drive the consumer, which pauses and dies with the producer's process."""
+        assert self._consumer is not None
+        while not self.client.is_done:
+            self._reader.sleeps_until = self.client.sleeps_until
+            yield Wait(20)
+        if self._producer.is_closed:
+            yield self._consumer.close(self._reader.now)
+        else:
+            self._reader.kill()
+
+    def _run(self) -> User:
+        pipeline, chance = self._pipeline, self._chance
+        if self._consumer is not None:
+            self._consumer.subscribe([ORIGINALS], self._reader.now)
+            pipeline.world.join(self._reader)
+        while pipeline.is_open and self._producer.fatal is None:
+            records = self._input()
+            if chance.happens(0.2):  # a rebalance may come between two polls
+                yield Wait(chance.below(200))
+                records += self._input()
+            if records and self._producer.fatal is None:
+                yield from self._transact(records)
+            yield Wait(10 + chance.below(100))
+        fatal = self._producer.fatal
+        if fatal is not None and not isinstance(fatal, Fenced):
+            raise Violation("LB1", f"{self.client.name} has stopped: {fatal}")
+        yield self._producer.close()
+        if pipeline.is_open:
+            self._restart()
+
+    def _input(self) -> list[tuple[int, bytes | None]]:
+        chance, consumer = self._chance, self._consumer
+        if consumer is None:
+            return [(chance.below(PIPELINE_PARTITIONS), None) for _ in range(1 + chance.below(4))]
+        records = consumer.poll(self._reader.now)
+        if consumer.listener.start() is not None:
+            consumer.listener.finish()
+        return [(one.partition, self._pipeline.oracle.shown(one.value)) for one in records]
+
+    def _transact(self, records: list[tuple[int, bytes | None]]) -> User:
+        pipeline, chance, consumer = self._pipeline, self._chance, self._consumer
+        manager, state = self._producer.transactions, "aborted"
+        result = manager.ready(self.client.now)
+        yield result
+        if result.error is None:
+            transaction = manager.begin()
+            topic = ORIGINALS if consumer is None else COPIES
+            for index, original in records:
+                content = pipeline.oracle.new_value(transaction, original)
+                self._producer.send(topic, content, self.client.now, partition=index)
+            whim = 0 if pipeline.is_draining else chance.below(10)
+            if whim >= 7:
+                yield Wait(1_800 if chance.happens(0.05) else chance.below(30))
+            if whim != 9:
+                result = manager.commit(transaction, consumer and consumer.consumed())
+                yield TimedWait(result, chance.below(20)) if whim == 1 else result
+            manager.abort(transaction)  # as after an exception or a cancellation; it cannot undo a commit
+            state = transaction.state
+        if not isinstance(result.error, TransactionAborted | CommitUnknown | Fenced | TimedOut | None):
+            raise Violation("LB1", f"{self.client.name}: {result.error}")
+        pipeline.shared.ledger.count(f"library: transactions {state}")
+        if consumer is not None:
+            consumer.end_transaction(state)
+
+
+class ShareStage:
+    """Takes the copies from a share group."""
+
+    def __init__(self, name: str, pipeline: SimulatedPipeline, chance: RandomStream) -> None:
+        self._pipeline, self._chance = pipeline, chance
+        sharing = ShareConsumerSettings(
+            group_id=WORKERS,
+            share_acknowledgement_mode="explicit",
+            share_acquire_mode=chance.one_of("record_limit", "batch_optimized"),
+            max_poll_records=500 if pipeline.is_draining else chance.one_of(1, 5, 500),
+            max_poll_interval_ms=2_000,
+            fetch_max_wait_ms=100,
+        )
+        shared = pipeline.shared
+        self._machine = ShareConsumerMachine(
+            settings_of(name, shared), sharing, chance.fork("ids"), shared.codecs
+        )
+        self.client = pipeline.client(name, self._machine, self._run, chance)
+
+    def _run(self) -> User:
+        pipeline, chance, machine, client = self._pipeline, self._chance, self._machine, self.client
+        machine.subscribe([COPIES], client.now)
+        while pipeline.is_open:
+            readable = machine.readable()
+            yield TimedWait(readable, 300)
+            machine.stop_waiting(readable)
+            results = []
+            for record in machine.poll(client.now):
+                pipeline.oracle.acquired(record, is_binding=pipeline.shared.knobs.nodes == 1)
+                if not pipeline.is_draining and chance.happens(0.1):
+                    yield Wait(1_200 if chance.happens(0.1) else 5)
+                    yield machine.acknowledge(record, AcknowledgeKind.RENEW, client.now)
+                kind = AcknowledgeKind[chance.one_of("ACCEPT", "ACCEPT", "RELEASE", "REJECT")]
+                results.append((record, kind, machine.acknowledge(record, kind, client.now)))
+            commit = machine.commit(client.now)
+            yield commit
+            for record, kind, result in results:
+                is_confirmed = result.is_done and result.error is None
+                if commit.error is None and not is_confirmed:
+                    raise Violation("SH3", f"{client.name}: a commit succeeds without {record}")
+                if is_confirmed and kind is not AcknowledgeKind.RELEASE:
+                    pipeline.oracle.completed[record.value] = record.delivery_count
+        yield machine.close(client.now)
