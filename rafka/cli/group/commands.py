@@ -106,6 +106,8 @@ def describe(*, name: str, bootstrap: str, as_json: bool) -> None:
         ]
         show_json(facts | {"members": members, "partitions": rows})
         return
+    if described.type == "classic":
+        del facts["type"]  # scripts count on the lines of version 0.1.0
     for fact, text in facts.items():
         click.echo(f"{fact:<12} {'-' if text is None else text}")
     if described.type == SHARE:

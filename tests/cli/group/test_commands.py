@@ -54,6 +54,7 @@ def billing(scripted):
     brokers = [MetadataResponseBroker(node_id=1, host=host, port=int(port))]
     coordinator = Coordinator(key="billing", node_id=1, host=host, port=int(port))
     scripted.state, scripted.members, scripted.code = "Empty", [], 0
+    scripted.lacking = (69, 77, 89)  # it describes no consumer, share or streams groups
     scripted.answers |= {
         "MetadataRequest": MetadataResponse(brokers=brokers, topics=[topic]),
         "FindCoordinatorRequest": FindCoordinatorResponse(coordinators=[coordinator]),

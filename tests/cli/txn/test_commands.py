@@ -6,11 +6,7 @@ from contextlib import suppress
 import pytest
 
 from rafka import testing
-from rafka.cli.network.pool import ConnectionPool
-from rafka.client import Fenced, Producer
-from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
-from rafka.core.api.produce_response import ProduceResponse
-from rafka.core.record.builder import build_batch
+from rafka.client import Closed, Fenced, Producer
 from rafka.testing.waits import WaitTimeout
 from tests.cli.command import CommandLine
 from tests.client.interfaces import until
@@ -20,7 +16,7 @@ COMMITTED = "--isolation read_committed"
 
 @pytest.fixture(scope="module")
 def broker():
-    with testing.broker(settings={"transaction.partition.verification.enable": False}) as running:
+    with testing.broker() as running:
         yield running
 
 
@@ -88,24 +84,22 @@ def test_an_open_transaction_is_shown_and_aborted(broker, cli, name):
     assert cli(f"consume {name} -e {COMMITTED}").stdout.split() == list("abcd")
 
 
-def test_a_hanging_transaction_is_found_and_aborted(broker, cli, name):
-    batch = build_batch(
-        [b"stray"],
-        timestamp=broker.now_ms(),
-        producer_id=10**9,
-        producer_epoch=0,
-        base_sequence=0,
-        transactional=True,
-    )
-    data = TopicProduceData(name=name, partition_data=[PartitionProduceData(index=0, records=batch)])
-    request = ProduceRequest(transactional_id="gone", acks=-1, timeout_ms=10_000, topic_data=[data])
-    with ConnectionPool(broker.bootstrap, []) as cluster:
-        cluster.any.call(request, ProduceResponse, version_max=11)
-    broker.produce(name, "d")
-    assert "--execute" in cli(f"txn abort --hanging -t {name}").stderr
-    assert [(one["topic"], one["start_offset"]) for one in cli.json("txn list --hanging")] == [(name, 9)]
-    cli(f"txn abort --hanging -t {name} --execute")
-    assert cli(f"consume {name} -e {COMMITTED}").stdout.split() == list("abcd")
+def test_a_transaction_that_has_lost_its_coordinator_is_found_and_aborted():
+    with testing.broker() as broker:
+        cli = CommandLine(broker.bootstrap)
+        with (
+            Producer(broker.bootstrap, transactional_id="gone") as producer,
+            suppress(Closed),
+            producer.transaction(),
+        ):
+            producer.send("t", b"stray")
+            producer._driver.stop()
+        broker.produce("t", "later")
+        cli("topic delete __transaction_state --force")
+        assert "--execute" in cli("txn abort --hanging -t t").stderr
+        assert [(one["topic"], one["start_offset"]) for one in cli.json("txn list --hanging")] == [("t", 0)]
+        cli("txn abort --hanging --execute")
+        assert cli(f"consume t -e {COMMITTED}").stdout == "later\n"
 
 
 def test_produce_repeats_a_commit_and_says_when_its_outcome_is_unknown(broker, cli, name):
