@@ -28,13 +28,11 @@ log.cleaner.enable=false
 
 
 @contextlib.contextmanager
-def kafka(
-    directory: Path, ports: Sequence[int] = (), features: Sequence[str] = (), settings: str = ""
-) -> Iterator[str]:
+def kafka(directory: Path, ports: Sequence[int] = (), settings: str = "") -> Iterator[str]:
     """Run Apache Kafka on directory/data until the block ends; its address. The data stays for the next run.
 
-    ports: the broker's and the controller's; unset: free ones. features: name=level of those that do not begin with
-    the newest. settings: further lines of its file, which win over those here.
+    ports: the broker's and the controller's; unset: free ones.
+    settings: further lines of its file, which win over those here.
     """
     port, controller = ports or free_ports(2)
     data = directory / "data"
@@ -43,7 +41,6 @@ def kafka(
     java = ["java", *FLAGS, LOGGING, "-cp", f"{jars('server')}/*"]
     if not data.exists():
         words = ["format", "-t", CLUSTER, "-c", str(properties), "--standalone"]
-        words += [word for feature in features for word in ("--feature", feature)]
         done = run([*java, "kafka.tools.StorageTool", *words])
         assert done.returncode == 0, done.stdout + done.stderr
     log_output = directory / "log_output"

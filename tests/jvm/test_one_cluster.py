@@ -1,21 +1,38 @@
 """Nodes of Apache Kafka and of Rafka are one cluster, and what begins as Apache Kafka's ends as Rafka's."""
 
 import json
+from contextlib import closing, suppress
 from pathlib import Path
 
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
+from rafka.core.errors import ErrorCode
 from rafka.testing.ports import steady_port
 from tests.cli.members import Member, Members
 from tests.cli.process import rafka
 from tests.clients.support import admin_of, consumer_of, offsets, only, producer_of, read, send, take, until
+from tests.core.coordinator.group.streams.thread import StreamThread, stateful
 from tests.jvm.apache import CLUSTER, kafka
+from tests.jvm.differential.harness import Wire
 from tests.jvm.support import MARKS
 
 pytestmark = MARKS
 
-SETTINGS = {"offsets.topic.replication.factor": "2", "group.initial.rebalance.delay.ms": "0"}
-NOT_OURS = [f"{name}.version=0" for name in ("group", "share", "streams", "transaction")]
+SETTINGS = {
+    "offsets.topic.num.partitions": "2",
+    "offsets.topic.replication.factor": "2",
+    "transaction.state.log.num.partitions": "2",
+    "transaction.state.log.replication.factor": "2",
+    "transaction.state.log.min.isr": "1",
+    "group.initial.rebalance.delay.ms": "0",
+    "group.streams.initial.rebalance.delay.ms": "0",
+    "group.streams.assignment.interval.ms": "0",
+    "group.streams.session.timeout.ms": "600000",
+    "group.streams.max.session.timeout.ms": "600000",
+}
+IDS = ("a", "b")
+"""Group and transactional ids that hash to different partitions, so each node coordinates one."""
 
 
 def parts(bootstrap: str) -> dict[int, str]:
@@ -55,6 +72,46 @@ def read_on(bootstrap: str, count: int) -> list[int]:
     return sorted(found)
 
 
+def transact(bootstrap: str) -> None:
+    """Abort and commit a transaction over both partitions with each id."""
+    for name in IDS:
+        producer = producer_of(bootstrap, transactional_id=name)
+        producer.init_transactions(120)
+        for value, end in ((b"aborted", producer.abort_transaction), (b"kept", producer.commit_transaction)):
+            producer.begin_transaction()
+            for partition in (0, 1):
+                offsets(send(producer, "atomic", [value], partition=partition))
+            end(120)
+
+
+class ToCoordinator:
+    """Sends a heartbeat to whichever node coordinates its group."""
+
+    def __init__(self, bootstrap: str) -> None:
+        self._bootstrap = bootstrap
+
+    def ask(self, request):
+        return until(lambda: self._try(request), "a coordinator answers")
+
+    def _try(self, request):
+        with closing(Wire(self._bootstrap)) as wire:
+            (found,) = wire.ask(FindCoordinatorRequest(coordinator_keys=[request.group_id])).coordinators
+        with (
+            suppress(OSError),
+            closing(Wire(self._bootstrap if found.error_code else f"{found.host}:{found.port}")) as wire,
+        ):
+            response = wire.ask(request)
+            return None if "COORDINATOR" in ErrorCode(response.error_code).name else response
+
+
+def keep_tasks(threads: list[StreamThread], bootstrap: str) -> None:
+    """Each streams group's only member gets or keeps both tasks, without an error."""
+    for thread in threads:
+        thread.client = ToCoordinator(bootstrap)
+        until(lambda thread=thread: thread.tasks or thread.beat().error_code, "tasks are assigned")
+        assert (thread.beat().error_code, len(thread.tasks)) == (0, 2)
+
+
 def test_a_cluster_moves_from_kafka_to_rafka_node_by_node(java: None, tmp_path: Path) -> None:
     ports = steady_port(), steady_port()
     second = Member(tmp_path, 2, "broker,controller", SETTINGS)
@@ -63,7 +120,7 @@ def test_a_cluster_moves_from_kafka_to_rafka_node_by_node(java: None, tmp_path: 
     directory = tmp_path / "kafka"
     directory.mkdir()
     with Members(tmp_path) as members:
-        with kafka(directory, ports, NOT_OURS, "".join(f"{k}={v}\n" for k, v in lines.items())) as theirs:
+        with kafka(directory, ports, settings="".join(f"{k}={v}\n" for k, v in lines.items())) as theirs:
             members.nodes[2] = second
             second.write(controller_quorum_bootstrap_servers=controllers)
             second.format("--cluster-id", CLUSTER, "--no-initial-controllers")
@@ -74,6 +131,21 @@ def test_a_cluster_moves_from_kafka_to_rafka_node_by_node(java: None, tmp_path: 
             create(admin, "old")
             count = write([theirs, ours], "old")
             assert read_on(theirs, 2 * count) == sorted([*range(count)] * 2)
+            create(admin, "atomic")
+            transact(ours)
+            threads = [StreamThread(None, name, "member", topology=stateful("old")) for name in IDS]
+            keep_tasks(threads, ours)
+            # Apache Kafka loads the records of Rafka's coordinators.
+            assert second.stop() == 0
+            keep_tasks(threads, theirs)
+            transact(theirs)
+            second.start()
+            members.serve()
+            for topic in ("old", "atomic", "__consumer_offsets", "__transaction_state"):
+                until(
+                    lambda topic=topic: [isr for _, isr in roles(admin, topic)] == [[1, 2]] * 2,
+                    "Rafka is back",
+                )
             # Both vote, then Rafka's controller alone.
             at = ["--bootstrap", ours]
             assert rafka("quorum", "add", "2", *at).returncode == 0
@@ -83,6 +155,10 @@ def test_a_cluster_moves_from_kafka_to_rafka_node_by_node(java: None, tmp_path: 
             create(admin, "new")
             write([theirs, ours], "new")
         assert roles(admin, "old") == roles(admin, "new") == [(2, [2])] * 2
+        keep_tasks(threads, ours)
+        transact(ours)
+        for partition in (0, 1):
+            assert [one.value() for one in read(ours, "atomic", 6, partition=partition)] == [b"kept"] * 6
         # Rafka takes over what Apache Kafka has left, under its name and address.
         first = members.nodes[1] = Member(tmp_path, 1, "broker", SETTINGS)
         first.data = directory / "data"

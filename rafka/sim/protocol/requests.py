@@ -44,6 +44,17 @@ _VALID: Final[dict[str, Any]] = {
     ),
     **dict.fromkeys(("num_partitions", "replication_factor"), 1),
     **dict.fromkeys(("replicas", "broker_ids"), (1,)),
+    **dict.fromkeys(("active_tasks", "standby_tasks", "warmup_tasks", "source_topic_regex"), ()),
+    **dict.fromkeys(("state_changelog_topics", "repartition_source_topics", "copartition_groups"), ()),
+    **{
+        f"StreamsGroup{api}.{field}": "streams"
+        for api in ("Heartbeat", "TopologyDescriptionUpdate")
+        for field in ("group_id", "member_id")
+    },
+    "StreamsGroupDescribe.group_ids": ("streams",),
+    "Subtopology.source_topics": (NAME,),
+    "PushTelemetry.client_instance_id": b"prober-instance!",
+    "AlterReplicaLogDir.path": "/sim",
     "topic_names": (SCRATCH,),
     "count": 2,
     "value": "86400000",

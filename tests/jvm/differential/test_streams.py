@@ -5,8 +5,9 @@ With two members and one stateful task, a sticky assignor has no choice.
 
 import pytest
 
+from rafka.core.api.delete_groups_request import DeleteGroupsRequest
 from rafka.core.api.streams_group_heartbeat_request import TaskIds
-from rafka.core.errors import ErrorCode
+from rafka.core.coordinator.group.streams.topology import StreamsStatus
 from tests.clients.support import create, until
 from tests.core.coordinator.group.streams.thread import StreamThread, describe, stateful
 from tests.core.metadata.test_configs import GROUP, SET, alter, step
@@ -37,16 +38,22 @@ def streams_group(wire, chance, name):
     for topic in (f"{name}-changelog", name):
         create(wire.address, topic)
     wire.find_coordinator(name)
-    until(
-        lambda: describe(wire, name).error_code == ErrorCode.GROUP_ID_NOT_FOUND, "the coordinator has loaded"
-    )
+    scout = StreamThread(wire, name, "scout")
+    until(lambda: scout.beat() and scout.tasks, "the coordinator has loaded, and knows the topics")
+    scout.beat(member_epoch=-1)
+    assert wire.ask(DeleteGroupsRequest(groups_names=[name])).results[0].error_code == 0
     threads = [StreamThread(wire, name, "a"), StreamThread(wire, name, "b", "static")]
     for thread in chance.choices(threads, k=150):
         fields = chance.choice(ODD) if chance.random() < 0.4 else {}
         if "shutdown_application" in fields and not describe(wire, name).members:
             continue  # Kafka would shut down the next application that joins
+        is_restart = not thread.epoch and [one.member_id for one in describe(wire, name).members] == [
+            thread.ids["member_id"]
+        ]
         response = (thread.send if fields.get("member_epoch") == 1000 else thread.beat)(**fields)
         statuses = [one.status_code for one in response.status or ()]
+        if is_restart:  # Kafka ends the shutdown only after this response
+            statuses = [one for one in statuses if one != StreamsStatus.SHUTDOWN_APPLICATION]
         yield thread.ids, fields, response.error_code, response.member_epoch, statuses, thread.tasks
         group = describe(wire, name)
         members = sorted(group.members, key=lambda one: one.member_id)

@@ -15,13 +15,22 @@ NEVER_GRANTED = {
     "DescribeAcls",
     "CreateAcls",
     "DeleteAcls",
+    "PushTelemetry",  # needs the id of a subscription
     "AddRaftVoter",
     "RemoveRaftVoter",
     "UnregisterBroker",
     "UnregisterController",
 }
 """There is no authorizer, and the prober names no node of the cluster."""
-ORDER_DEPENDENT = {"CreatePartitions", "DeleteGroups", "ElectLeaders", "OffsetDelete"}
+ORDER_DEPENDENT = {
+    "StreamsGroupHeartbeat",
+    "StreamsGroupDescribe",
+    "StreamsGroupTopologyDescriptionUpdate",
+    "CreatePartitions",
+    "DeleteGroups",
+    "ElectLeaders",
+    "OffsetDelete",
+}
 """Their success depends on the state that the shuffled requests before them have left."""
 
 

@@ -158,7 +158,7 @@ class StreamsHeartbeat:
             return "streams.assignment.interval.ms"
         candidates = {
             member_id: TaskCandidate(
-                member.process_id, group.target.get(member_id, {}), group.task_offsets.get(member_id, {})
+                member.process_id, group.tasks_of(member_id).assigned, group.task_offsets.get(member_id, {})
             )
             for member_id, member in group.members.items()
         }
