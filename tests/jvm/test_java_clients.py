@@ -136,7 +136,6 @@ def test_groups_of_java_consumers(bootstrap: str, name: str) -> None:
     assert seen["commits"] == {"before": None, "after": [42, "why", 0], "asynchronous": "null", "resumes": 43}
     assert seen["late"] == {"commit": "CommitFailedException", "lost or revoked": 1}
     assert seen["offsets of nobody"] == {"committed": 7, "position": 7}
-    assert seen["new protocol"] == {"error": "UnsupportedVersionException"}
 
 
 def test_topics_by_the_java_admin_client(bootstrap: str, name: str) -> None:

@@ -51,6 +51,7 @@ public final class Driver {
             case "producing" -> new Producing(driver).all();
             case "consuming" -> new Consuming(driver).all();
             case "groups" -> new Groups(driver).all();
+            case "consumer-protocol" -> new ConsumerProtocol(driver).all();
             case "transactions" -> new Transactions(driver).all();
             case "sharing" -> new Sharing(driver).all();
             case "topics" -> new Topics(driver).all();

@@ -102,7 +102,6 @@ final class Groups {
         driver.check("commits", this::commits);
         driver.check("late", this::late);
         driver.check("offsets of nobody", this::simple);
-        driver.check("new protocol", this::newProtocol);
     }
 
     private void eager(Map<String, Object> facts, String assignor) throws Exception {
@@ -230,16 +229,6 @@ final class Groups {
             consumer.commitSync(Map.of(one, new OffsetAndMetadata(7)));
             facts.put("committed", consumer.committed(Set.of(one)).get(one).offset());
             facts.put("position", consumer.position(one));
-        }
-    }
-
-    private void newProtocol(Map<String, Object> facts) {
-        try (KafkaConsumer<byte[], byte[]> consumer = driver.consumer("group.id", driver.prefix + "new", "group.protocol", "consumer")) {
-            consumer.subscribe(List.of(topic));
-            facts.put("error", Driver.thrown(() -> {
-                Driver.until("the protocol is refused", () -> consumer.poll(Duration.ofMillis(100)).count() > 0);
-                return null;
-            }));
         }
     }
 }
