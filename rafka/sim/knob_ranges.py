@@ -19,6 +19,7 @@ RANGES: Mapping[str, tuple[int, int]] = {
     "members": (1, 20),
     "copiers": (0, 20),
     "transactors": (0, 20),
+    "group_consumers": (0, 20),
     "stream_threads": (0, 20),
     "share_consumers": (0, 20),
     "in_flight": (1, 5),

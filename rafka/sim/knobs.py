@@ -29,6 +29,12 @@ _TRANSACTION_SETTINGS = {
     "transactional.id.expiration.ms": "900",
     "transaction.remove.expired.transaction.cleanup.interval.ms": "700",
 }
+CONSUMER_SESSION_MS = 1500
+_CONSUMER_SETTINGS = {
+    "group.consumer.session.timeout.ms": str(CONSUMER_SESSION_MS),
+    "group.consumer.heartbeat.interval.ms": "100",
+    "group.consumer.assignment.interval.ms": "100",
+}
 STREAMS_SESSION_MS = 1500
 _STREAMS_SETTINGS = {
     "group.streams.session.timeout.ms": str(STREAMS_SESSION_MS),
@@ -157,6 +163,8 @@ class Knobs:
     """The transactional ids, which have topics and a consumer of their own; never drawn."""
     share_consumers: int = 0
     """The members of a share group, which has a topic and a producer of its own; never drawn."""
+    group_consumers: int = 0
+    """The members of a group that mixes the consumer and the classic protocol, with topics of its own; never drawn."""
     stream_threads: int = 0
     """The members of a streams group, which has topics of its own; never drawn."""
     probes: bool = False
@@ -190,6 +198,7 @@ class Knobs:
             "offsets.retention.check.interval.ms": str(self.offsets_check_ms),
             **(_SHARE_SETTINGS | _PIPELINE_SETTINGS if self.copiers else {}),
             **(_TRANSACTION_SETTINGS if self.transactors else {}),
+            **(_CONSUMER_SETTINGS if self.group_consumers else {}),
             **(_STREAMS_SETTINGS if self.stream_threads else {}),
             **({"metrics.listen": "127.0.0.1:0"} if self.probes else {}),  # advertises telemetry
             **(_SHARE_SETTINGS if self.share_consumers else {}),

@@ -5,6 +5,7 @@
     network        only connections and clients misbehave
     sound-disks    default, but disks can only be slow
     storage        default's disk and power, and disks that damage bytes: loss is excused there, false data never is
+    consumer-groups  default, with a group of both protocols: see consumer_groups/oracle.py
     streams        default, with a streams group in place of most other clients: see streams/oracle.py
     transactions   default, with transactional producers in place of most other clients: see transactions/oracle.py
     beyond-budget  everything, and disks that lie about syncs
@@ -72,6 +73,20 @@ PROFILES: Mapping[str, Profile] = {
     "network": Profile("network", _swarm("net", "client", "part"), flush_os=0.0),
     "sound-disks": Profile("sound-disks", _swarm(*ALL, without=FAILING + DAMAGING + LYING + REPLACING)),
     "storage": Profile("storage", _swarm("proc", "loss", "disk", "node", without=LYING)),
+    "consumer-groups": Profile(
+        "consumer-groups",
+        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        flush_os=0.0,
+        knobs={
+            "group_consumers": 4,
+            "producers": 0,
+            "readers": 0,
+            "groups": 0,
+            "topics": 1,
+            "has_admin": False,
+            "compacts": False,
+        },
+    ),
     "streams": Profile(
         "streams",
         _swarm(*ALL, without=DAMAGING + LYING + REPLACING),

@@ -146,6 +146,7 @@ def sim(  # noqa: PLR0913 – one parameter for each option
       default        all faults that a broker must survive without loss
       network        connections and clients misbehave
       sound-disks    default, but disks are never full and never fail
+      consumer-groups  default, with a group that mixes both consumer protocols
       streams        default, with the members of a streams group
       pipeline       default, with an exactly-once application
       storage        crashes, and disks that corrupt data

@@ -3,6 +3,9 @@
 PROMISES = {
     "AP1": "No request, valid or not, fails with UNKNOWN_SERVER_ERROR",
     "AP2": "Every request gets a response once the faults are over",
+    "CG1": "No partition has two owners in a consumer group, whichever protocols its members speak",
+    "CG2": "A member of a consumer group is not forgotten before its time is up",
+    "CG3": "A member cannot commit with an old epoch for a partition that another has owned since",
     "CO1": "Compaction never moves a record to another offset",
     "CO2": "Compaction keeps the newest record of each key, except for expired tombstones",
     "CO3": "A key that a tombstone has deleted does not come back",

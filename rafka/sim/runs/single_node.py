@@ -20,6 +20,7 @@ from rafka.sim.clients.consumer import ReadPartition, ScriptedConsumer
 from rafka.sim.clients.scripted_client import ScriptDisconnected, Wait, WorkloadScript
 from rafka.sim.clients.shared_state import SharedState, ask_for, learn
 from rafka.sim.clients.workload import ClientFactory, ClientWorkload
+from rafka.sim.consumer_groups.workload import ConsumerGroupWorkload
 from rafka.sim.knobs import SOON_MINUTES, Knobs, as_dict
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.oracles.memory_audit import audit_start
@@ -46,6 +47,10 @@ FATAL_FAULTS = ("disk.full", "disk.eio-write", "disk.eio-sync", "disk.eio-read",
 
 
 Wrap = Callable[[Boot], Boot]
+OptionalWorkload = (
+    ConsumerGroupWorkload | PipelineWorkload | ShareWorkload | StreamsWorkload | TransactionWorkload
+)
+"""A workload with its own topics and oracle."""
 
 
 class Run:
@@ -82,10 +87,11 @@ class Run:
             self.world, self.ledger, self.knobs, chance.fork("scene"), history, self.PREFIX
         )
         self.keyed = keyed_of(self.shared, self.world, chance.fork("keyed"))
-        self.workloads: list[PipelineWorkload | ShareWorkload | StreamsWorkload | TransactionWorkload] = []
-        """The optional workloads, which have their own topics and oracles."""
+        self.workloads: list[OptionalWorkload] = []
         if self.knobs.share_consumers:
             self.workloads.append(ShareWorkload(self.world, self.shared, chance.fork("shares")))
+        if self.knobs.group_consumers:
+            self.workloads.append(ConsumerGroupWorkload(self.world, self.shared, chance.fork("consumers")))
         if self.knobs.stream_threads:
             self.workloads.append(StreamsWorkload(self.world, self.shared, chance.fork("streams")))
         if self.knobs.copiers:

@@ -1,6 +1,7 @@
 """Every bug of the zoo, by id, in the order of its families; and those that are not planted, with the reason."""
 
 from rafka.sim.zoo import (
+    consumer_groups,
     controllers,
     files,
     groups,
@@ -20,6 +21,7 @@ FAMILIES: tuple[Bugs, ...] = (
     files.BUGS,
     producers.BUGS,
     groups.BUGS,
+    consumer_groups.BUGS,
     streams.BUGS,
     share_groups.BUGS,
     protocol.BUGS,
@@ -40,7 +42,7 @@ ABSENT: dict[str, str] = {
     "T06–T25": "no transactions.",
     "G01": "a shard is unloaded in the turn in which its broker loses the leadership. G17 and G19 cover "
     "loading.",
-    "G04, G07": "the assignor is the client's, and its epochs (KIP-848) are not served.",
+    "G04": "the assignor of a classic group is the client's.",
     "V01": "network partitions are healed before progress is required, so no disruption lasts for ever.",
     "V03": "retries are up to the clients, and the simulated clients randomize their backoff.",
     "V04": "a follower behind the leader's log start offset restarts from that offset.",

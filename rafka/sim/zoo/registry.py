@@ -42,6 +42,18 @@ class Plant:
 
         self.put(owner, name, changed)
 
+    def replace_result(self, owner: Any, name: str, wrong: Callable[..., Any]) -> None:
+        """Let a function return `wrong(its result, *its arguments)`, and count when that differs."""
+
+        def change(original: Any, *args: Any, **options: Any) -> Any:
+            right = original(*args, **options)
+            result = wrong(right, *args)
+            if result != right:
+                self.hit()
+            return result
+
+        self.patch(owner, name, change)
+
     def patch_property(self, owner: Any, name: str, change: Mutation) -> None:
         """Replace a property of a class with `change`."""
         original = vars(owner)[name].fget

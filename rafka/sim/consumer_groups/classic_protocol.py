@@ -1,0 +1,113 @@
+"""A scripted classic member of a group that changes its protocol. It rebalances eagerly or cooperatively (KIP-429)."""
+
+import attrs
+
+from rafka.client.group.protocol import PROTOCOL_TYPE, RANGE, assign_by_range, assignment_of, read_assignment
+from rafka.core.api.heartbeat_request import HeartbeatRequest
+from rafka.core.api.join_group_request import JoinGroupRequest, JoinGroupRequestProtocol
+from rafka.core.api.join_group_response import JoinGroupResponse
+from rafka.core.api.leave_group_request import LeaveGroupRequest, MemberIdentity
+from rafka.core.api.sync_group_request import SyncGroupRequest, SyncGroupRequestAssignment
+from rafka.core.coordinator.group.records import framed
+from rafka.core.errors import ErrorCode
+from rafka.core.message import Message, decode
+from rafka.core.stored.consumer_protocol_subscription import ConsumerProtocolSubscription, TopicPartition
+from rafka.sim.clients.scripted_client import Wait, WorkloadScript, WorkloadSubscript
+from rafka.sim.consumer_groups.member import FIRST_PARTITIONS, FORGOTTEN, GROUP_ID, ORDERS, PartitionOwner
+from rafka.sim.knobs import CONSUMER_SESSION_MS
+
+
+@attrs.define(eq=False)
+class JoinScript:
+    """Keeps a member in its group."""
+
+    member: PartitionOwner
+    is_cooperative: bool
+    _must_join: bool = True
+
+    def step(self) -> WorkloadScript:
+        """Rejoin, or send one heartbeat."""
+        member = self.member
+        if self._must_join:
+            yield from self._join()
+            return
+        sent_ns = member.oracle.shared.clock.time_ns
+        request = HeartbeatRequest(
+            group_id=GROUP_ID,
+            generation_id=member.epoch,
+            member_id=member.member_id,
+            group_instance_id=member.instance_id,
+        )
+        if (yield from self._call(request)):
+            yield from member.consume(sent_ns)
+
+    def leave(self) -> WorkloadScript:
+        """Say once that the member leaves, unless it is static."""
+        if self.member.instance_id is None:
+            identity = MemberIdentity(member_id=self.member.member_id)
+            yield from self._call(LeaveGroupRequest(group_id=GROUP_ID, members=[identity]))
+
+    def _call(self, request: Message) -> WorkloadSubscript:
+        """Return the response to a request; None after any error."""
+        response = yield from self.member.call(request)
+        if response is None or not (code := response.error_code):
+            return response
+        self._must_join |= code != ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+        if code in (*FORGOTTEN, ErrorCode.ILLEGAL_GENERATION):
+            self.member.reset()
+        if code in (*FORGOTTEN, ErrorCode.MEMBER_ID_REQUIRED):
+            self.member.member_id = "" if code in FORGOTTEN else response.member_id
+        return None
+
+    def _join(self) -> WorkloadScript:
+        member = self.member
+        if not self.is_cooperative:
+            member.own(())
+        subscription = ConsumerProtocolSubscription(
+            topics=list(ORDERS[:2]),
+            owned_partitions=[TopicPartition(topic=name, partitions=[i]) for name, i in sorted(member.owned)],
+            generation_id=member.epoch,
+        )
+        join = JoinGroupRequest(
+            group_id=GROUP_ID,
+            member_id=member.member_id,
+            group_instance_id=member.instance_id,
+            session_timeout_ms=CONSUMER_SESSION_MS,
+            rebalance_timeout_ms=CONSUMER_SESSION_MS,
+            protocol_type=PROTOCOL_TYPE,
+            protocols=[JoinGroupRequestProtocol(name=RANGE, metadata=framed(2, subscription, 2))],
+        )
+        if not (joined := (yield from self._call(join))):
+            return
+        member.member_id, member.epoch = joined.member_id, joined.generation_id
+        yield Wait(member.chance.below(40))
+        sync = SyncGroupRequest(
+            group_id=GROUP_ID,
+            member_id=member.member_id,
+            group_instance_id=member.instance_id,
+            generation_id=member.epoch,
+            protocol_type=PROTOCOL_TYPE,
+            protocol_name=RANGE,
+            assignments=_assignments(joined),
+        )
+        if synced := (yield from self._call(sync)):
+            assigned = {(name, i) for name, some in read_assignment(synced.assignment).items() for i in some}
+            self._must_join = not member.owned <= assigned
+            if self._must_join:
+                yield Wait(member.chance.below(300))
+            member.own(assigned)
+
+
+def _assignments(joined: JoinGroupResponse) -> list[SyncGroupRequestAssignment]:
+    """Assign ranges as the leader, but withhold the partitions that another member still owns."""
+    subscriptions = {
+        one.member_id: decode(ConsumerProtocolSubscription, 2, one.metadata[2:]) for one in joined.members
+    }
+    topics = {member_id: one.topics for member_id, one in subscriptions.items()}
+    rows = []
+    for member_id, share in assign_by_range(topics, dict.fromkeys(ORDERS[:2], FIRST_PARTITIONS)).items():
+        others = (one for other_id, one in subscriptions.items() if other_id != member_id)
+        taken = {(row.topic, i) for one in others for row in one.owned_partitions for i in row.partitions}
+        free = {name: [i for i in some if (name, i) not in taken] for name, some in share.items()}
+        rows.append(SyncGroupRequestAssignment(member_id=member_id, assignment=assignment_of(free)))
+    return rows

@@ -1,0 +1,143 @@
+"""The consumer group of a run: members of both protocols come and go while its topics grow.
+
+After the faults the members carry on, and must share out all partitions: at once, after a topic has grown, and after
+a new topic has matched a pattern.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from itertools import count
+from typing import Final
+
+from rafka.core.api.create_partitions_request import CreatePartitionsRequest, CreatePartitionsTopic
+from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
+from rafka.sim.clients.broker_route import BrokerRoute, RoutedClients
+from rafka.sim.clients.scripted_client import MS, SimClient, Wait, WorkloadScript, WorkloadSubscript
+from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.consumer_groups.classic_protocol import JoinScript
+from rafka.sim.consumer_groups.consumer_protocol import HeartbeatScript
+from rafka.sim.consumer_groups.member import FIRST_PARTITIONS, ORDERS, PartitionOwner
+from rafka.sim.consumer_groups.oracle import OwnershipOracle, PartitionLease
+from rafka.sim.knobs import CONSUMER_SESSION_MS
+from rafka.sim.oracles.ledger import Violation
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.world.world import World
+
+_GROWTH: Final = (ORDERS[2], 1), (ORDERS[0], FIRST_PARTITIONS + 1), (ORDERS[3], 1)
+"""Topics with their new sizes. Only the first step is tried while faults strike."""
+_TIMEOUT_MS: Final = 2 * CONSUMER_SESSION_MS
+_PATIENCE_NS: Final = 30_000 * MS
+
+
+class ConsumerGroupWorkload:
+    """The clients of one consumer group."""
+
+    def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
+        self._shared = shared
+        self._oracle = OwnershipOracle(shared)
+        self._clients = RoutedClients(world, chance)
+        self._classic_share = chance.one_of(0.0, 0.4, 0.7, 0.8)
+        self._static_share = chance.one_of(0.0, 0.3, 0.9)
+        self._scripts: dict[str, HeartbeatScript | JoinScript] = {}
+        """The latest member of each client."""
+
+    def set_up(self) -> None:
+        """Start the client that creates the first topics."""
+        self._clients.start("orders-set-up", self._set_up, timeout_ms=0)
+
+    def factories(self) -> dict[str, Callable[[], SimClient]]:
+        """Return the function that starts the next incarnation of each client."""
+        names = [f"group-consumer-{number}" for number in range(self._shared.knobs.group_consumers)]
+        start = partial(self._clients.start, timeout_ms=_TIMEOUT_MS)
+        return {name: partial(start, name, partial(self._come_and_go, name)) for name in names}
+
+    def drain(self) -> None:
+        """Resume the members, add one that subscribes to everything, and start the client that waits for them."""
+        last = PartitionOwner(
+            self._oracle,
+            BrokerRoute(),
+            self._shared.chance.fork("last"),
+            PartitionLease("last"),
+            None,
+            "last",
+        )
+        self._scripts["last-consumer"] = HeartbeatScript(last)
+        for client, script in self._scripts.items():
+            self._clients.start(client, partial(self._carry_on, script), _TIMEOUT_MS)
+        self._clients.start("orders-audit", self._audit, _TIMEOUT_MS)
+
+    def _set_up(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        for topic in ORDERS[:2]:
+            while not (yield from _grow(route, topic, FIRST_PARTITIONS)):
+                pass
+
+    def _come_and_go(
+        self, client: str, name: str, route: BrokerRoute, chance: RandomStream
+    ) -> WorkloadScript:
+        for life in count():
+            script = self._scripts[client] = self._next_member(client, f"{name}.{life}", route, chance)
+            for _ in range(2 + chance.below(40)):
+                if self._shared.is_over:
+                    return
+                yield from script.step()
+                yield Wait(2 * CONSUMER_SESSION_MS if chance.happens(0.003) else 20 + chance.below(120))
+            self._shared.on_trigger_point("rebalance")
+            script.member.reset()
+            if chance.happens(0.9):
+                yield from script.leave()
+            if chance.happens(0.1):
+                yield from _grow(route, *_GROWTH[0])
+
+    def _next_member(
+        self, client: str, name: str, route: BrokerRoute, chance: RandomStream
+    ) -> HeartbeatScript | JoinScript:
+        """Restart a client's consumer, in either protocol. A static one mostly keeps its instance id."""
+        member = PartitionOwner(self._oracle, route, chance, PartitionLease(name))
+        before = self._scripts[client].member if client in self._scripts else None
+        if before and before.instance_id and chance.happens(0.3 if before.lease.unanswered else 0.9):
+            member.lease, member.instance_id = before.lease, before.instance_id
+            member.reset()
+        elif chance.happens(self._static_share):
+            member.instance_id = name
+        if chance.happens(self._classic_share):
+            return JoinScript(member, is_cooperative=chance.happens(0.7))
+        member.member_id = name
+        assignor = chance.one_of(None, None, "range", "uniform")
+        return HeartbeatScript(member, assignor=assignor, is_stuck=chance.happens(0.1))
+
+    def _carry_on(
+        self, script: HeartbeatScript | JoinScript, _name: str, route: BrokerRoute, chance: RandomStream
+    ) -> WorkloadScript:
+        script.member.route = route
+        while self._scripts:
+            yield from script.step()
+            yield Wait(50 + chance.below(200))
+
+    def _audit(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        sizes, clock = dict.fromkeys(ORDERS[:2], FIRST_PARTITIONS), self._shared.clock
+        members = [script.member for script in self._scripts.values()]
+        for topic, size in _GROWTH:
+            while not (yield from _grow(route, topic, size)):
+                pass
+            sizes[topic], until = size, clock.time_ns + _PATIENCE_NS
+            wanted = sorted((name, index) for name, total in sizes.items() for index in range(total))
+            while True:
+                owned = sorted(partition for member in members for partition in member.owned)
+                epochs = [member.epoch for member in members]
+                if owned == wanted and len(set(epochs)) == 1:
+                    break
+                if clock.time_ns > until:
+                    raise Violation("LV", f"the consumer group does not settle: epochs {epochs} own {owned}")
+                yield Wait(50)
+        self._scripts.clear()
+
+
+def _grow(route: BrokerRoute, topic: str, size: int) -> WorkloadSubscript:
+    """Return whether a topic has a size. If not, try once to create or extend it."""
+    if (yield from route.to_leader(topic, size - 1)):
+        return True
+    new = CreatableTopic(name=topic, num_partitions=size, replication_factor=-1)
+    larger = CreatePartitionsTopic(name=topic, count=size, assignments=None)
+    yield from route.ask(CreateTopicsRequest(topics=[new], timeout_ms=1000))
+    yield from route.ask(CreatePartitionsRequest(topics=[larger], timeout_ms=1000))
+    return False
