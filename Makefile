@@ -8,16 +8,18 @@ ARGS ?=
 # Tests start thousands of Python processes. Without bytecode, each would compile every file that was edited.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup run lint check test test-peers test-python bench sim sim-nodes
+.PHONY: help setup run fast lint check test test-fast test-peers test-python bench sim sim-nodes
 help:
 	@echo "make run     make .venv with what running needs, and start a broker with its data in ./data"
 	@echo "             ARGS='--listen 0.0.0.0:9092' and the like are passed on to 'rafka run'"
 	@echo "make setup   make .venv with Rafka and its development tools"
+	@echo "make fast    compile the hot modules of this checkout; needs a C compiler"
 	@echo "make bench   Rafka and Apache Kafka side by side, where the load generator is (PEERS=folder)"
 	@echo "make sim     simulate some hundred seeds that the newest commit chooses (SEEDS=300)"
 	@echo "make sim-nodes   the same with clusters of three nodes"
 	@echo "make check   lint, and the tests nearest to the files that differ from HEAD (or from SINCE=commit)"
 	@echo "make test    lint, types, import contracts, the tests that need only Python, and simulations"
+	@echo "make test-fast   make fast, then tests and simulations on the compiled modules"
 	@echo "make test-peers  tests with Java, Go, Node.js, Rust and kcat, and installations by pip, uv and pipx"
 	@echo "make test-python PYTHON=python3.15   a broker, a simulation and the core's tests on another Python"
 
@@ -54,6 +56,9 @@ setup: $(VENV)/.ready
 run: $(VENV)/.runs
 	@exec $(BIN)/rafka run --data-dir ./data $(ARGS)
 
+fast: setup
+	$(BIN)/python -m tools.native.build
+
 lint: setup
 	$(BIN)/ruff check
 	$(BIN)/ruff format --check
@@ -61,12 +66,20 @@ lint: setup
 	$(BIN)/lint-imports
 
 NEEDS_PEERS := jvm or matrix or install
+test check test-peers test-python: export RAFKA_PURE := 1
 # Three workers keep two cores busy, because many tests wait for processes.
 test: lint
 	$(BIN)/python -m pytest -n 3 --dist worksteal -m 'not ($(NEEDS_PEERS))'
 	@$(MAKE) --no-print-directory sim
 	$(BIN)/rafka sim --seeds 1..60 --nodes 3 --time 1000 --jobs 2
 	$(BIN)/rafka sim --seeds 1..4 --nodes 3 --profile protocol --time 1000 --jobs 2
+
+test-fast: export RAFKA_PURE := 0
+test-fast: fast
+	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m 'not (pure or $(NEEDS_PEERS))' \
+		tests/package/test_builds.py tests/core tests/net tests/io tests/clients
+	@$(MAKE) --no-print-directory sim SEEDS=200
+	@$(MAKE) --no-print-directory sim NODES=3 SEEDS=30
 
 SINCE ?= HEAD
 check: lint

@@ -1,13 +1,17 @@
-"""Hatchling's hooks: the README as a package index can show it, and an sdist of tracked files only.
+"""Hatchling's hooks: the README as a package index can show it, an sdist of tracked files, and compiled wheels.
 
 An index cannot follow relative links. A release is built with RAFKA_REPOSITORY set to the web address of the
 repository (GitHub's or GitLab's layout), which makes links absolute, at the tag of the version, and fills in
 the project's URLs. Without the variable a link becomes its text, and a picture is left out.
+
+A wheel is pure unless RAFKA_COMPILE=1. Then a failed compilation fails the build.
 """
 
 import os
 import re
 import subprocess
+import sys
+import tempfile
 from pathlib import Path
 from typing import Any
 
@@ -34,8 +38,36 @@ class IndexMetadata(MetadataHookInterface):
         metadata["urls"] = {name: repository + page for name, page in pages.items()} if repository else {}
 
 
-class TrackedFiles(BuildHookInterface):
-    def initialize(self, _version: str, build_data: dict[str, Any]) -> None:
+class PackageFiles(BuildHookInterface):
+    @property
+    def compiles(self) -> bool:
+        return self.target_name == "wheel" and os.environ.get("RAFKA_COMPILE", "") not in ("", "0")
+
+    def dependencies(self) -> list[str]:
+        # mypyc reads the types of the libraries that Rafka imports.
+        return (
+            [*self.config["compiler"], *self.metadata.config["project"]["dependencies"]]
+            if self.compiles
+            else []
+        )
+
+    def initialize(self, version: str, build_data: dict[str, Any]) -> None:
+        if self.target_name == "sdist":
+            self._add_tracked(build_data)
+        elif self.compiles:
+            self._add_compiled(build_data, is_editable=version == "editable")
+
+    def _add_compiled(self, build_data: dict[str, Any], *, is_editable: bool) -> None:
+        command = [sys.executable, "-m", "tools.native.build"]
+        if not is_editable:
+            self._folder = tempfile.TemporaryDirectory()  # it lasts as long as the hook
+            command.append(self._folder.name)
+            build_data["force_include"][self._folder.name] = "rafka/_native"
+            build_data.update(pure_python=False, infer_tag=True)
+        if subprocess.run(command, cwd=self.root, check=False).returncode:
+            sys.exit("The compilation failed. Without RAFKA_COMPILE the pure package is built.")
+
+    def _add_tracked(self, build_data: dict[str, Any]) -> None:
         root = Path(self.root)
         if not (root / ".git").exists():
             raise RuntimeError("an sdist is built from a git checkout; build only a wheel here (--wheel)")

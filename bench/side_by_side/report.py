@@ -25,8 +25,9 @@ UNITS = {
 
 def conditions(args) -> str:
     version = subprocess.check_output(
-        [sys.executable, "-m", "rafka", "--version"], cwd=ROOT, text=True
-    ).strip()
+        [sys.executable, "-m", "rafka", "--version"], cwd=ROOT, text=True, stderr=subprocess.STDOUT
+    )
+    version = ", ".join(version.splitlines())
     is_optimised = "--enable-optimizations" in (sysconfig.get_config_var("CONFIG_ARGS") or "")
     lines = Path("/proc/cpuinfo").read_text().splitlines()
     cpu = next(

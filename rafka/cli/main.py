@@ -13,6 +13,7 @@ from typing import Any
 import click
 
 from rafka.cli.lazy import LazyGroup
+from rafka.compiled import FINDER, PureBuildRequired
 from rafka.core.errors import RafkaError
 
 VERSION = "0.1.0"
@@ -122,6 +123,14 @@ class Root(LazyGroup):
             raise click.ClickException(f"{where}{error.strerror or error}") from error
 
 
+def show_version(ctx: click.Context, _param: click.Parameter, is_given: bool) -> None:
+    """Print the version, and the build on standard error: scripts parse standard output."""
+    if is_given and not ctx.resilient_parsing:
+        click.echo(f"rafka {VERSION}")
+        click.echo(f"build: {FINDER.build}" + (f" ({FINDER.reason})" if FINDER.reason else ""), err=True)
+        ctx.exit()
+
+
 @click.group(
     cls=Root,
     elsewhere=COMMANDS,
@@ -133,7 +142,14 @@ class Root(LazyGroup):
         "rafka consume orders --from-beginning",
     ],
 )
-@click.version_option(VERSION, message="rafka %(version)s")
+@click.option(
+    "--version",
+    is_flag=True,
+    is_eager=True,
+    expose_value=False,
+    callback=show_version,
+    help="Show the version and the build, and exit.",
+)
 def rafka() -> None:
     """Rafka, a Kafka-compatible streaming platform."""
 
@@ -153,11 +169,24 @@ def open_missing_streams() -> None:
             setattr(sys, name, os.fdopen(os.open(os.devnull, os.O_RDWR), mode))
 
 
+def rerun_pure() -> int:
+    """Run the same command without compiled modules, and return its exit code."""
+    os.environ["RAFKA_PURE"] = "1"
+    command = [sys.executable, *sys.orig_argv[1:]]
+    if os.name == "posix":
+        os.execv(sys.executable, command)  # noqa: S606 – this process's own command
+    import subprocess
+
+    return subprocess.call(command)  # noqa: S603 – Windows cannot replace a process
+
+
 def main() -> None:
     """Run the command line and leave the process with its exit code."""
     open_missing_streams()
     try:
         code = rafka.main(prog_name="rafka", standalone_mode=False)
+    except PureBuildRequired:
+        code = rerun_pure()
     except click.Abort:
         code = INTERRUPTED
     except click.ClickException as error:

@@ -7,7 +7,7 @@ step must not wait for the root, such as a log, uses `run_inline`.
 """
 
 from collections.abc import Callable, Generator
-from typing import Generic, TypeAlias, TypeVar, cast
+from typing import Any, Generic, TypeAlias, TypeVar, cast
 
 import attrs
 
@@ -66,11 +66,8 @@ class StartedScript(Generic[T]):
 def with_token(effect: DiskEffect, token: Token) -> DiskEffect:
     """Return a copy of an effect with a token. The script's own effect stays unchanged."""
     kind = type(effect)
-    asked = kind.__new__(kind)  # `copy` takes four times as long
-    for name in kind.__match_args__:
-        setattr(asked, name, getattr(effect, name))
-    asked.token = token  # type: ignore[misc]  # the copy is not shared yet
-    return asked
+    fields: list[Any] = [token if name == "token" else getattr(effect, name) for name in kind.__match_args__]
+    return kind(*fields)
 
 
 def run(script: Script[T], out: Outbox, on_done: Callable[[T, Now], None] | None = None) -> StartedScript[T]:

@@ -361,6 +361,7 @@ def test_a_close_lets_out_everything_sent_before_and_nothing_after(run, unread):
     run(script)
 
 
+@pytest.mark.pure
 def test_a_close_does_not_wait_for_ever_for_a_peer_that_takes_nothing(run, monkeypatch):
     monkeypatch.setattr(driver_module, "CLOSE_GRACE_NS", 1_000_000)
 

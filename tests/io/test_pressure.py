@@ -70,6 +70,7 @@ def test_a_peer_that_does_not_read_is_not_read_from_and_costs_bounded_memory(run
     run(script)
 
 
+@pytest.mark.pure
 def test_blocked_connections_share_the_limit_of_unsent_bytes(run, monkeypatch):
     monkeypatch.setattr(driver_module, "UNSENT_ALL_MAX", 1 * MIB)
     answer = bytes(64 * KIB)

@@ -1,5 +1,7 @@
 """Peers can be frozen with requests in every state and continue after thawing, as recordings require."""
 
+import pytest
+
 from rafka.core.api.list_groups_response import ListedGroup, ListGroupsResponse
 from rafka.core.effects import Dial, Fill, Send
 from rafka.core.events import Disconnected, Filled, Received
@@ -11,6 +13,7 @@ from tests.net.test_peers import Desk, answer, greeted, groups
 LARGE = ListGroupsResponse(groups=[ListedGroup(group_id="g" * 30_000) for _ in range(10)])
 
 
+@pytest.mark.pure
 def test_thawed_peers_behave_like_the_originals():
     desk = Desk(idle_ms_max=10_000)
     desk.ask("filling")

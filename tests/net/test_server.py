@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 import attrs
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -112,6 +113,7 @@ class LineSession:
         return lines
 
 
+@pytest.mark.pure
 def test_a_listener_selects_the_kind_of_session() -> None:
     s, node = server()
     s.listener_protocols["TEXT"] = SimpleNamespace(open=LineSession, tick=lambda _: None)

@@ -17,6 +17,7 @@ import click
 
 from rafka.cli.command import Command
 from rafka.cli.terminal.output import show_json, show_table
+from rafka.compiled import FINDER
 
 BLOCK = bytes(4096)
 SYNCS = 20
@@ -66,6 +67,7 @@ def examine(data_dir: Path) -> DoctorReport:
     return {
         "platform": f"{platform.system()} {platform.release()} {platform.machine()}",
         "python": platform.python_version(),
+        "build": FINDER.build,
         "cpus": os.cpu_count(),
         "driver": choice.name,
         "driver_reason": choice.reason,
@@ -82,6 +84,8 @@ def meaning(report: DoctorReport, name: str) -> str:
     """Return the consequence of a measurement for a broker; "" if it needs no explanation."""
     fact = report[name]
     match name, fact:
+        case "build", "pure":
+            return FINDER.reason or "the compiled build needs less CPU per request (docs/quickstart.md)"
         case "driver", "uring":
             return "io_uring works here: Rafka uses it"
         case "driver", _:

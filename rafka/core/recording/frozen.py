@@ -2,7 +2,7 @@
 
 A machine is plain data except for its scripts, which are generators and cannot be serialised. While a script runs,
 `freeze` fails, and the recorder tries again a few turns later. The source of randomness is left out and supplied
-again by `thaw`.
+again by `thaw`. A snapshot of compiled objects names only their classes and fields, and is thawed by the pure build.
 
 A recording is untrusted input. `thaw` builds only classes of `rafka.core` and `rafka.net` and the containers listed
 here, and calls only the listed functions, so a recording cannot run code of its own.
@@ -10,6 +10,7 @@ here, and calls only the listed functions, so a recording cannot run code of its
 
 import pickle
 from collections import Counter, deque
+from collections.abc import Generator
 from enum import Enum
 from struct import Struct
 from types import BuiltinMethodType, GeneratorType, MethodType
@@ -17,6 +18,7 @@ from typing import Any
 
 from rafka.core.machine import Entropy, Machine
 from rafka.core.recording.format import RecordingError
+from rafka.core.script import StartedScript
 
 RINGS = ("rafka.core.", "rafka.net.")
 CONTAINERS: dict[tuple[str, str], Any] = {
@@ -113,7 +115,7 @@ class _Pickler(pickle.Pickler):
         kind = type(obj)
         if kind is memoryview:
             return (view_of, (bytes(obj) if obj.readonly else bytearray(obj),))
-        if kind is MethodType:
+        if kind is MethodType or (kind is BuiltinMethodType and _is_part(type(obj.__self__))):
             return (method_of, (obj.__self__, obj.__name__))
         if isinstance(obj, Enum):
             return (kind, (obj.value,))
@@ -127,6 +129,13 @@ class _Pickler(pickle.Pickler):
             if obj.gi_frame is not None:
                 raise FreezeError("a script is under way")
             return (FinishedScript, ())
+        if hasattr(kind, "__mypyc_attrs__"):
+            fields = obj.__getstate__()
+            if kind is StartedScript and obj.finished:
+                fields["script"] = FinishedScript()
+            return (instance_of, (kind,), fields, None, None, set_fields)
+        if isinstance(obj, Generator):  # a compiled one, which does not tell whether it has ended
+            raise FreezeError("a script is under way")
         return NotImplemented
 
 
@@ -157,6 +166,23 @@ class SnapshotUnpickler(pickle.Unpickler):
             if isinstance(found, type) and found.__module__ == module:
                 return found
         raise RecordingError(f"forbidden class or function: {module}.{name}")
+
+
+def _is_part(kind: type) -> bool:
+    return kind.__module__.startswith(RINGS)
+
+
+def instance_of(kind: type) -> object:
+    """Rebuild an object that was compiled when it was frozen, without its fields."""
+    return object.__new__(kind)
+
+
+def set_fields(instance: object, fields: dict[str, object]) -> None:
+    """Fill the result of `instance_of`. It is a second step, because the fields may refer to the instance."""
+    if not _is_part(type(instance)):
+        raise RecordingError(f"forbidden change of a {type(instance).__name__}")
+    for name, content in fields.items():
+        setattr(instance, name, content)
 
 
 def view_of(data: bytes | bytearray) -> memoryview:
@@ -194,6 +220,8 @@ def array_of(typecode: str, data: bytes) -> Any:
 
 
 OURS: dict[str, Any] = {
+    "instance_of": instance_of,
+    "set_fields": set_fields,
     "view_of": view_of,
     "method_of": method_of,
     "struct_of": struct_of,

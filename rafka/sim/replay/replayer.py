@@ -19,6 +19,7 @@ from struct import pack
 
 import attrs
 
+from rafka.compiled import FINDER
 from rafka.core.config.broker import AUTO_UPGRADE
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Effect, Fill
@@ -315,6 +316,7 @@ class Replay:
         self.thawed = turn.number
 
     def _restore(self, snapshot: memoryview, source: str) -> None:
+        FINDER.require_pure("loading a snapshot")
         load = migrate if source == RELEASED_SOURCE else thaw
         server = load(snapshot, self.chance)
         if not isinstance(server, Server) or not isinstance(server.node, Node):

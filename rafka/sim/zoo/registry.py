@@ -16,6 +16,7 @@ from typing import Any
 
 import attrs
 
+from rafka.compiled import FINDER
 from rafka.core.shape import value
 
 Mutation = Callable[..., Any]
@@ -146,6 +147,7 @@ def family(
 @contextmanager
 def planted(bug: Bug) -> Iterator[Plant]:
     """Plant a bug for as long as the context lasts."""
+    FINDER.require_pure("planting a bug")
     plant = Plant()
     try:
         bug.plant(plant)

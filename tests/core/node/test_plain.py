@@ -243,6 +243,7 @@ def seen(world):
     return events
 
 
+@pytest.mark.pure
 @pytest.mark.parametrize("version", range(7, 14))
 def test_the_usual_produce_is_plain_from_the_first_on(version):
     world = World()
@@ -275,6 +276,7 @@ def test_produces_of_one_turn_wait_together_and_leave_in_one_write():
     assert offsets == [1, 2, 3, 4, 5]
 
 
+@pytest.mark.pure
 def test_a_prefix_that_is_known_does_not_hide_what_follows_it():
     world = World()
     world.create("t")

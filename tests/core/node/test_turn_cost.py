@@ -17,6 +17,8 @@ from tests.core.node.requests.test_fetch import Topic, rows, values
 from tests.core.node.requests.test_produce import batch, only, producing
 from tests.core.node.world import WALL_MS
 
+pytestmark = pytest.mark.pure
+
 TURN_BYTECODES = 500_000
 """Five milliseconds, at 10 ns a bytecode."""
 RECORDS = 10_000

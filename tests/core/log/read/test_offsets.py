@@ -2,6 +2,7 @@
 
 from unittest.mock import patch
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -42,6 +43,7 @@ ACTIONS = st.sampled_from(["", "", "gap", "truncate", "restart", "lose indexes",
 SIZES = st.lists(st.sampled_from([600, 400, 400, 400, 2]), min_size=4, max_size=12)
 
 
+@pytest.mark.pure
 @given(st.lists(st.tuples(ACTIONS, SIZES), min_size=1, max_size=6), st.sampled_from([0, 2000]))
 def test_the_index_locates_a_batch_exactly_or_not_at_all(steps, bytes_min):
     world = Keyed(config(200))

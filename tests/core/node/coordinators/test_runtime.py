@@ -18,6 +18,8 @@ from tests.core.node.brokers import Cluster
 from tests.core.node.coordinators.toy import PinCoordinator
 from tests.core.node.requests.test_groups import Groups
 
+pytestmark = pytest.mark.pure
+
 
 class NodeWithPins(Node):
     def __init__(self, *args):

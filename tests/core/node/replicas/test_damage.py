@@ -62,6 +62,7 @@ def test_damage_that_a_consumer_does_not_get_past_is_copied_over(node_id):
     assert cluster[1].values() == cluster[2].values() == cluster[3].values()
 
 
+@pytest.mark.pure
 @pytest.mark.parametrize(
     ("is_alone", "code"), [(False, ErrorCode.KAFKA_STORAGE_ERROR), (True, ErrorCode.CORRUPT_MESSAGE)]
 )

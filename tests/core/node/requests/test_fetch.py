@@ -331,6 +331,7 @@ def test_a_session_is_answered_with_what_changed():
     assert rows(moved) == []
 
 
+@pytest.mark.pure
 def test_what_stands_still_is_not_looked_at_again(monkeypatch):
     topic = Topic(partitions=50)
     opened = topic.fetch(*((index, 0) for index in range(50)), session_epoch=0)

@@ -113,6 +113,7 @@ def test_the_first_fetch_fixes_the_start_offset(reset, first):
     assert list(queue.join().fetch()) == list(range(first, 5))
 
 
+@pytest.mark.pure
 @pytest.mark.parametrize("end", [Worker.close, lambda worker: worker.client.close()])
 def test_the_end_of_a_session_gives_its_records_to_a_waiting_fetch(end):
     queue = Queue(1)

@@ -53,6 +53,7 @@ def test_a_closed_connection_keeps_only_batches_that_its_client_will_not_retry(a
     assert not topic.world.node.produces.backlog.queues
 
 
+@pytest.mark.pure
 def test_the_batches_of_closed_connections_are_bounded_in_bytes(monkeypatch):
     monkeypatch.setattr("rafka.core.node.validation.backlog.CLOSED_BYTES_MAX", 100)
     topic = Topic(cleanup_policy="compact")

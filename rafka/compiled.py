@@ -1,0 +1,87 @@
+"""Chooses between the compiled modules of a build and their sources; see docs/decisions/0038.
+
+Compiled modules call each other directly, so a process uses all of them or none. It uses none if RAFKA_PURE is set,
+or if a source has changed since the build.
+"""
+
+import os
+import sys
+from importlib.machinery import EXTENSION_SUFFIXES, ExtensionFileLoader, ModuleSpec
+
+ROOT = os.path.dirname(os.path.dirname(__file__))
+FOLDER = os.path.join(ROOT, "rafka", "_native")
+SUFFIX = EXTENSION_SUFFIXES[0]
+MANIFEST = f"manifest{SUFFIX.rpartition('.')[0]}.txt"
+"""The names of the compiled modules, then a line for each source: path, time of its last change, checksum."""
+
+
+class PureBuildRequired(RuntimeError):
+    """The work patches or unpickles classes, which compiled modules do not allow."""
+
+
+class CompiledFinder:
+    """The import hook. modules: the compiled ones in use; reason: why existing ones are not in use."""
+
+    def __init__(self) -> None:
+        self.modules: frozenset[str] = frozenset()
+        self.reason = ""
+
+    @property
+    def build(self) -> str:
+        """The name of the build that this process runs."""
+        return "compiled" if self.modules else "pure"
+
+    def install(self) -> None:
+        """Use the compiled modules, if this interpreter has current ones."""
+        try:
+            with open(os.path.join(FOLDER, MANIFEST), encoding="utf-8") as file:
+                modules, *sources = file.read().splitlines()
+            if os.environ.get("RAFKA_PURE", "") not in ("", "0"):
+                self.reason = "RAFKA_PURE is set"
+            elif changed := _first_changed(sources):
+                self.reason = f"{changed} has changed since the build"
+            else:
+                self.modules = frozenset(modules.split())
+                sys.meta_path.insert(0, self)
+        except (FileNotFoundError, NotADirectoryError):
+            return
+        except (OSError, ValueError) as error:
+            self.reason = f"{MANIFEST} is unreadable: {error}"
+
+    def find_spec(self, name: str, _path: object = None, _target: object = None, /) -> ModuleSpec | None:
+        """Locate a compiled module; None leaves any other to the usual finders."""
+        module = name.removesuffix("__mypyc")  # one file holds a module and mypyc's table of its C functions
+        if module not in self.modules:
+            return None
+        path = os.path.join(FOLDER, module + SUFFIX)
+        spec = ModuleSpec(name, ExtensionFileLoader(name, path), origin=path)
+        spec.has_location = True
+        return spec
+
+    def require_pure(self, purpose: str) -> None:
+        """Raise PureBuildRequired if compiled modules are in use. The command line then restarts without them."""
+        if self.modules:
+            raise PureBuildRequired(f"{purpose} does not work with compiled modules: set RAFKA_PURE=1")
+
+
+def checksum(content: bytes) -> str:
+    """Return the manifest's checksum of a source."""
+    from binascii import crc32
+
+    return f"{crc32(content):08x}"
+
+
+def _first_changed(sources: list[str]) -> str | None:
+    for line in sources:
+        name, changed_ns, expected = line.split()
+        try:
+            if os.stat(f"{ROOT}/{name}").st_mtime_ns != int(changed_ns):
+                with open(f"{ROOT}/{name}", "rb", buffering=0) as file:
+                    if checksum(file.read()) != expected:
+                        return name
+        except FileNotFoundError:
+            return name
+    return None
+
+
+FINDER = CompiledFinder()

@@ -1,0 +1,81 @@
+"""The compiled build beside the pure one. cibuildwheel runs this file alone, so it imports nothing from tests."""
+
+import json
+import os
+import subprocess
+import sys
+
+import pytest
+
+from rafka.compiled import FINDER
+
+pytestmark = [
+    pytest.mark.timeout(600),
+    pytest.mark.skipif(os.environ.get("RAFKA_PURE") != "0", reason="`make test-fast` compares the builds"),
+]
+RAFKA = [sys.executable, "-m", "rafka"]
+
+
+@pytest.fixture(autouse=True)
+def elsewhere(tmp_path, monkeypatch):
+    assert FINDER.build == "compiled", FINDER.reason
+    monkeypatch.chdir(tmp_path)
+
+
+def rafka(words, pure="0", lines=""):
+    environment = os.environ | {"RAFKA_PURE": pure}
+    done = subprocess.run(
+        [*RAFKA, *words.split()], env=environment, input=lines, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done
+
+
+def test_version_and_doctor_name_the_build():
+    compiled, pure = rafka("--version"), rafka("--version", pure="1")
+    assert compiled.stdout == pure.stdout
+    assert (compiled.stderr, pure.stderr) == ("build: compiled\n", "build: pure (RAFKA_PURE is set)\n")
+    assert [json.loads(rafka("doctor --json", pure).stdout)["build"] for pure in "01"] == ["compiled", "pure"]
+
+
+def test_every_compiled_module_can_be_the_first_import():
+    for name in sorted(FINDER.modules):
+        code = f"import {name} as module; assert not module.__file__.endswith('.py')"
+        subprocess.run([sys.executable, "-W", "error", "-c", code], check=True)
+
+
+@pytest.mark.parametrize(
+    ("profile", "nodes", "seeds"), [("default", 1, 8), ("default", 3, 3), ("protocol", 3, 1)]
+)
+def test_a_seed_has_the_same_trace_hash_on_both_builds(profile, nodes, seeds):
+    code = (
+        "from rafka.sim.profile import profile_of, with_nodes\n"
+        "from rafka.sim.run import run\n"
+        f"for seed in range(1, {seeds} + 1):\n"
+        f"    print(run(seed, with_nodes(profile_of({profile!r}), {nodes}), time_ms=700).trace_hash)"
+    )
+    compiled, pure = (
+        subprocess.check_output([sys.executable, "-c", code], env=os.environ | {"RAFKA_PURE": pure}).split()
+        for pure in "01"
+    )
+    assert compiled == pure
+    assert len(set(compiled)) == seeds
+
+
+def test_the_recording_of_a_compiled_broker_replays_from_a_snapshot():
+    words = "run --listen 127.0.0.1:0 --record flight --record-bytes 2000000 --set group.initial.rebalance.delay.ms=0"
+    lines = "".join(f"{number:01000}\n" for number in range(800))
+    with subprocess.Popen([*RAFKA, *words.split()], stdout=subprocess.PIPE, text=True) as broker:
+        try:
+            address = broker.stdout.readline().strip().partition("=")[2]
+            for _ in range(4):  # more than the recording keeps
+                rafka(f"produce t --compression none -b {address}", lines=lines)
+                assert rafka(f"consume t --group g --from-beginning --to-end -b {address}").stdout == lines
+        finally:
+            broker.terminate()
+    replayed = json.loads(rafka("replay flight --json").stdout)
+    assert replayed["first_turn"] > 1
+
+
+def test_the_zoo_finds_a_bug_that_is_planted_in_a_compiled_module():
+    assert "LO1" in rafka("sim zoo --only L21 --jobs 1").stdout

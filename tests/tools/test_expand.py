@@ -1,0 +1,71 @@
+"""The rewriting that precedes mypyc. It needs no compiler, so `make test` reports most code that `make fast` refuses."""
+
+import ast
+import sys
+
+import attrs
+import pytest
+
+import rafka
+from tools.native import support
+from tools.native.expand import UnsupportedSource, expand_all
+from tools.native.modules import PATHS
+from tools.source_tree import ROOT
+
+HEAD = "import attrs\n\n\n"
+QUEUE = """@attrs.define
+class Queue:
+    name: str
+    _limit: int = 3
+    items: list[int] = attrs.field(factory=list)
+    room: int = attrs.field(init=False)
+
+    @room.default
+    def _room(self) -> int:
+        return self._limit - len(self.items)
+
+    def __attrs_post_init__(self) -> None:
+        self.name = self.name.upper()
+"""
+
+
+def test_every_listed_module_expands_and_its_statements_keep_their_lines():
+    def returns(text):
+        return {node.lineno for node in ast.walk(ast.parse(text)) if isinstance(node, ast.Return)}
+
+    sources = {one.relative_to(ROOT).as_posix(): one.read_text("utf-8") for one in ROOT.glob("rafka/**/*.py")}
+    for path, text in expand_all(sources, PATHS).items():
+        assert returns(sources[path]) <= returns(text), path
+
+
+@pytest.mark.parametrize("is_expanded", [False, True])
+def test_an_expanded_class_behaves_as_attrs_makes_it(monkeypatch, is_expanded):
+    monkeypatch.setitem(sys.modules, "rafka._support", support)
+    monkeypatch.setattr(rafka, "_support", support, raising=False)
+    names = {}
+    exec(expand_all({"a.py": HEAD + QUEUE}, ["a.py"])["a.py"] if is_expanded else HEAD + QUEUE, names)
+    queue = names["Queue"]
+    assert attrs.astuple(queue("a")) == ("A", 3, [], 3)
+    assert attrs.astuple(attrs.evolve(queue("a", items=[1]), limit=9)) == ("A", 9, [1], 8)
+    assert queue("a") == queue("A") != queue("b")
+    assert queue("a").items is not queue("a").items
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "message"),
+    [
+        ("factory=list", "converter=list", "line 8: the option converter"),
+        ("attrs.field(factory=list)", "attrs.Factory(list)", "line 8: write attrs.field"),
+        ("Queue:", "Queue(Base):", "line 5: only @value"),
+        ("attrs.define", "attrs.frozen", "line 5: only @value"),
+    ],
+)
+def test_a_construct_whose_meaning_would_change_is_refused(old, new, message):
+    with pytest.raises(UnsupportedSource, match=f"a.py: {message}"):
+        expand_all({"a.py": HEAD + QUEUE.replace(old, new)}, ["a.py"])
+
+
+def test_an_interpreted_subclass_is_refused():
+    sources = {"a.py": HEAD + QUEUE, "b.py": "from a import Queue\nclass Stack(Queue): ..."}
+    with pytest.raises(UnsupportedSource, match="derives from the compiled class Queue"):
+        expand_all(sources, ["a.py"])

@@ -1,0 +1,171 @@
+"""Compiles the broker's hot modules with mypyc: `python -m tools.native.build [FOLDER]`.
+
+The result goes to rafka/_native, where `rafka/compiled.py` finds it, or to FOLDER for a wheel. The expanded sources
+and objects stay in build/, so that the next build compiles only what has changed. MYPYC_OPT_LEVEL=0 builds
+sooner and runs slower; MAX_JOBS sets the number of compilers.
+"""
+
+import os
+import re
+import shutil
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import chdir
+from hashlib import sha256
+from importlib.metadata import version
+from pathlib import Path
+
+from mypyc.build import mypycify
+from setuptools import Distribution, Extension
+from setuptools.command.build_ext import build_ext
+from setuptools.errors import CCompilerError, PlatformError
+
+from rafka.compiled import FOLDER, MANIFEST, SUFFIX, checksum
+from tools.native.expand import SUPPORT, UnsupportedSource, expand_all
+from tools.native.modules import PATHS
+
+ROOT = Path(__file__).resolve().parents[2]
+STAGE = ROOT / "build" / f"mypyc-{version('mypy')}{SUFFIX.rpartition('.')[0]}"
+TYPED_BY = ("rafka/core/", "rafka/net/", "rafka/observe/", "rafka/io/")
+"""The C code relies on the types and constants of interpreted modules in these packages."""
+MYPY_SETTINGS = b"[mypy]\nfollow_imports = silent\nignore_missing_imports = True\n"
+ADVICE = "CONTRIBUTING.md says what compiled modules must avoid; tools/native/modules.py lists them."
+
+
+class IncrementalBuild(build_ext):
+    """Compiles the C files in parallel. Objects are kept by the hash of their input, and shared by the extensions."""
+
+    def build_extensions(self) -> None:
+        users = {source: one for one in self.extensions for source in one.sources}
+        first, *rest = sorted(users, key=os.path.getsize)
+        try:
+            objects = {first: self._object(first, users[first])}
+        except (CCompilerError, PlatformError) as error:
+            sys.exit(
+                f"{error}\nThe build needs a C compiler and Python's headers (Debian: gcc, python3-dev)."
+            )
+        rest.reverse()
+        with ThreadPoolExecutor(int(os.environ.get("MAX_JOBS", "0")) or os.cpu_count()) as pool:
+            objects.update(zip(rest, pool.map(self._object, rest, map(users.get, rest)), strict=True))
+        for extension in self.extensions:
+            extension.depends = extension.extra_objects = [objects[source] for source in extension.sources]
+            extension.sources = []
+            self.build_extension(extension)
+
+    def _object(self, source: str, extension: Extension) -> str:
+        headers = sorted(extension.depends) if Path(source).name.startswith("__native") else []
+        options = [extension.extra_compile_args, os.environ.get("CC"), os.environ.get("CFLAGS")]
+        content = b"".join(Path(one).read_bytes() for one in [source, *headers])
+        digest = sha256(repr(options).encode() + content).hexdigest()
+        (target,) = self.compiler.object_filenames([source], output_dir=self.build_temp)
+        stamp = Path(f"{target}.sha256")
+        if not stamp.exists() or stamp.read_text() != digest:
+            stamp.unlink(missing_ok=True)
+            self.compiler.compile(
+                [source],
+                output_dir=self.build_temp,
+                include_dirs=extension.include_dirs,
+                extra_postargs=extension.extra_compile_args,
+            )
+            stamp.write_text(digest)
+        return target
+
+
+def stage(sources: dict[str, bytes]) -> None:
+    """Write the package to STAGE, with the modules to compile expanded. Unchanged files are not touched."""
+    texts = {path: content.decode().replace("\r\n", "\n") for path, content in sources.items()}
+    files = sources | {path: text.encode() for path, text in expand_all(texts, PATHS).items()}
+    files[f"rafka/{SUPPORT}.py"] = Path(__file__).with_name("support.py").read_bytes()
+    files["mypy.ini"] = MYPY_SETTINGS
+    for old in STAGE.glob("rafka/**/*.py"):
+        if old.relative_to(STAGE).as_posix() not in files:
+            old.unlink()
+    for name, content in files.items():
+        path = STAGE / name
+        if not path.exists() or path.read_bytes() != content:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(content)
+
+
+def with_exact_checks(source: str, finals: set[str]) -> str:
+    """Write a copy of a C file that recognises final classes by one comparison, and return its path.
+
+    mypyc does that only in a single library. Otherwise each `Event` argument costs a call for each kind of event.
+    """
+    copy = Path(source).with_suffix(".exact.c")
+    code = re.sub(
+        r"PyObject_TypeCheck(\(\w+, [*\w.]+___([A-Z][A-Za-z\d]*)\))",
+        lambda check: f"Py_IS_TYPE{check[1]}" if check[2] in finals else check[0],
+        Path(source).read_text("utf-8"),
+    )
+    copy.write_text(code, "utf-8")
+    return str(copy)
+
+
+def translate() -> list[Extension]:
+    """Generate the C code: one library for each module, which includes the loader that mypyc keeps apart."""
+    try:
+        parts = mypycify(
+            [*PATHS, f"rafka/{SUPPORT}.py"],
+            opt_level=os.environ.get("MYPYC_OPT_LEVEL", "2"),
+            debug_level="0",
+            separate=True,
+            include_runtime_files=False,
+        )
+    except SystemExit:
+        sys.exit(f"mypyc refused the lines above. Does `make lint` pass?\n{ADVICE}")
+    by_name = {one.name: one for one in parts}
+    libraries = [one for one in parts if one.name.endswith("__mypyc")]
+    expanded = "".join(Path(path).read_text("utf-8") for path in PATHS)
+    finals = set(re.findall(rf"@{SUPPORT}.final\nclass (\w+)\({SUPPORT}.NativeValue", expanded))
+    for library in libraries:
+        library.sources = [
+            with_exact_checks(one, finals) if "__native" in one else one for one in library.sources
+        ]
+        library.name = library.name.removesuffix("__mypyc")
+        library.sources += by_name[library.name].sources
+        # A newer compiler's warnings about generated code must not fail an installation.
+        library.extra_compile_args = [one for one in library.extra_compile_args if one != "-Werror"]
+        if sys.platform == "linux":  # each library keeps only the parts of mypyc's runtime that it uses
+            library.extra_compile_args += ["-ffunction-sections", "-fdata-sections", "-fno-plt"]
+            library.extra_link_args = ["-Wl,--gc-sections"]
+    return libraries
+
+
+def install(libraries: dict[str, Path], sources: list[str], folder: Path) -> None:
+    """Replace the build in `folder`. The manifest comes last, so an incomplete build is never used."""
+    folder.mkdir(parents=True, exist_ok=True)
+    for old in [*folder.glob(MANIFEST), *folder.glob(f"*{SUFFIX}")]:
+        old.unlink()  # overwriting a library would crash the processes that use it
+    for name, path in libraries.items():
+        shutil.copy(path, folder / f"{name}{SUFFIX}")
+    draft = folder / "manifest.tmp"
+    draft.write_text("\n".join([" ".join(libraries), *sources]), "utf-8")
+    draft.replace(folder / MANIFEST)
+
+
+def build(wheel_folder: Path | None) -> None:
+    times = {one.relative_to(ROOT).as_posix(): one.stat().st_mtime_ns for one in ROOT.glob("rafka/**/*.py")}
+    sources = {path: (ROOT / path).read_bytes() for path in sorted(times)}
+    stage(sources)
+    with chdir(STAGE):
+        extensions = translate()
+        command = IncrementalBuild(Distribution({"ext_modules": extensions}))
+        command.ensure_finalized()
+        command.run()
+    libraries = {one.name: STAGE / command.get_ext_fullpath(one.name) for one in extensions}
+    # Installers do not keep the times of files, so every start of a wheel reads the sources that it watches.
+    if wheel_folder:
+        watched = dict.fromkeys(PATHS, -1)
+    else:
+        watched = {path: times[path] for path in sources if path.startswith(TYPED_BY)}
+    lines = [f"{path} {changed_ns} {checksum(sources[path])}" for path, changed_ns in watched.items()]
+    install(libraries, lines, wheel_folder or Path(FOLDER))
+    print(f"compiled {len(PATHS)} modules")
+
+
+if __name__ == "__main__":
+    try:
+        build(Path(sys.argv[1]).resolve() if sys.argv[1:] else None)
+    except (UnsupportedSource, CCompilerError) as error:
+        sys.exit(f"{error}\n{ADVICE}")

@@ -1,0 +1,233 @@
+"""Rewrites a module so that mypyc makes native code of it. Every line keeps its number, for tracebacks.
+
+    @value, @attrs.define       a plain class with its `__init__` written out; its fields become C fields
+    name = module.function      in a class: a method that calls the function, since a C function does not bind
+    NAME = constant             Final, which makes it a C variable
+    class without subclasses    final, which makes its methods direct calls
+    x in (*a, *b)               the same with a call around the tuple, since mypyc crashes on it
+
+New code goes onto the lines of decorators and the blank lines around a class. An option of attrs that is not
+handled here fails the build.
+"""
+
+import ast
+import builtins
+import re
+from collections.abc import Callable
+
+from tools.native.modules import INTERPRETED_BASES
+
+SUPPORT = "_support"
+TYPE_FACTORIES = {"TypeVar", "NewType", "ParamSpec"}
+
+
+class UnsupportedSource(Exception):
+    """A module uses a construct whose meaning the expansion would change."""
+
+
+def expand_all(sources: dict[str, str], paths: list[str]) -> dict[str, str]:
+    """Return the rewritten modules at `paths`. sources: the whole package, by path."""
+    if missing := set(paths) - sources.keys():
+        raise UnsupportedSource(f"{min(missing)} is listed for compilation, but does not exist")
+    bases = {name for path in paths for name in _bases(sources[path])}
+    expanded = {}
+    for path in paths:
+        try:
+            expanded[path] = _expand(sources[path], bases, lambda name: sources[_path_of(name)])
+        except (UnsupportedSource, SyntaxError) as error:
+            raise UnsupportedSource(f"{path}: {error}") from None
+    for path in sorted(sources.keys() - expanded.keys()):
+        for base in _bases(sources[path]) - INTERPRETED_BASES:
+            found = re.search(rf"^from (\S+) import (?:\([^)]*|.*)\b{base}\b", sources[path], re.MULTILINE)
+            if found and re.search(rf"class {base}\b(?!.*Protocol)", expanded.get(_path_of(found[1]), "")):
+                raise UnsupportedSource(f"{path} derives from the compiled class {base}: compile it, too")
+    return expanded
+
+
+def _path_of(module: str) -> str:
+    return f"{module.replace('.', '/')}.py"
+
+
+def _bases(source: str) -> set[str]:
+    """Return the names of the classes that a module derives from."""
+    lists = re.findall(r"\n *class \w+\(([^)]*)", source)
+    return {name for one in lists for name in re.findall(r"\w+", re.sub(r"\[.*\]", "", one))}
+
+
+def _expand(source: str, bases: set[str], source_of: Callable[[str], str]) -> str:
+    tree = ast.parse(source)
+    lines = ["", *source.split("\n"), ""]  # indexed by line number
+    _wrap_starred(tree, lines)
+    rebound = set(re.findall(r"\w+", " ".join(re.findall(r"\n +global (.*)", source))))
+    for statement in tree.body:
+        if isinstance(statement, ast.ClassDef):
+            _mark_class(statement, bases, lines)
+            _expand_class(statement, lines)
+            _bind_functions(statement, tree, lines, source_of)
+        elif isinstance(statement, ast.Assign) and _is_constant(statement, rebound):
+            lines[statement.lineno] = lines[statement.lineno].replace(" =", f": {SUPPORT}.Final =", 1)
+    imports = [one for one in tree.body if isinstance(one, ast.Import | ast.ImportFrom)]
+    if imports:
+        lines[imports[-1].lineno] = f"import rafka.{SUPPORT} as {SUPPORT}; {lines[imports[-1].lineno]}"
+    else:
+        lines[tree.body[0].end_lineno] += f"; import rafka.{SUPPORT} as {SUPPORT}"
+    return "\n".join(lines[1:])
+
+
+def _wrap_starred(tree: ast.Module, lines: list[str]) -> None:
+    insertions = []
+    for node in ast.walk(tree):
+        match node:
+            case ast.Compare(_, [ast.In() | ast.NotIn()], [ast.Tuple(items) | ast.List(items) as one]):
+                if any(isinstance(item, ast.Starred) for item in items):
+                    insertions += [
+                        (one.lineno, one.col_offset, b"list("),
+                        (one.end_lineno, one.end_col_offset, b")"),
+                    ]
+    for number, column, text in sorted(insertions, reverse=True):
+        line = lines[number].encode()
+        lines[number] = (line[:column] + text + line[column:]).decode()
+
+
+def _is_constant(assign: ast.Assign, rebound: set[str]) -> bool:
+    """Whether a statement gives one name its only value, and that value is not a type."""
+    target, value = assign.targets[0], assign.value
+    if len(assign.targets) > 1 or not isinstance(target, ast.Name) or _called(value) in TYPE_FACTORIES:
+        return False
+    return target.id not in rebound and (target.id.isupper() or isinstance(value, ast.Call | ast.Attribute))
+
+
+def _called(node: ast.expr | None) -> str:
+    return "" if node is None else ast.unparse(node.func if isinstance(node, ast.Call) else node)
+
+
+def _options(node: ast.expr, known: set[str]) -> dict[str, str]:
+    options = {one.arg: ast.unparse(one.value) for one in node.keywords} if isinstance(node, ast.Call) else {}
+    if unknown := options.keys() - known:
+        raise UnsupportedSource(f"line {node.lineno}: the option {min(unknown)} cannot be compiled")
+    return options
+
+
+def _replace(node: ast.AST, text: str, lines: list[str]) -> None:
+    lines[node.lineno : node.end_lineno + 1] = [text] + [""] * (node.end_lineno - node.lineno)
+
+
+def _fill(number: int, text: str, lines: list[str]) -> None:
+    if lines[number].partition("#")[0].strip():
+        raise UnsupportedSource(f"line {number} must be blank")
+    lines[number] = text
+
+
+def _mark_class(cls: ast.ClassDef, subclassed: set[str], lines: list[str]) -> None:
+    bases = {ast.unparse(base).partition("[")[0] for base in cls.bases}
+    above = min(one.lineno for one in [cls, *cls.decorator_list]) - 1
+    if cls.name in INTERPRETED_BASES:
+        _fill(above, f"@{SUPPORT}.mypyc_attr(allow_interpreted_subclasses=True)", lines)
+    elif "Protocol" in bases:
+        _fill(above, f"@{SUPPORT}.mypyc_attr(native_class=False)", lines)
+    elif cls.name not in subclassed:
+        _fill(above, f"@{SUPPORT}.final", lines)
+
+
+def _expand_class(cls: ast.ClassDef, lines: list[str]) -> None:
+    bases = [ast.unparse(base) for base in cls.bases]
+    for one in cls.body:
+        if isinstance(one, ast.Assign) and _called(one.targets[0]) == "__hash__":
+            _replace(one, "", lines)  # a native class with `__eq__` has none anyway
+        elif "NamedTuple" in bases and isinstance(one, ast.AnnAssign):  # mypyc cannot look up `object` here
+            lines[one.lineno] = lines[one.lineno].replace(": object", f": {SUPPORT}.Any")
+    if not cls.decorator_list:
+        return
+    decorator, *more = cls.decorator_list
+    if (
+        more
+        or _called(decorator) not in ("value", "attrs.define")
+        or any("Generic[" not in one for one in bases)
+    ):
+        raise UnsupportedSource(
+            f"line {cls.lineno}: only @value and @attrs.define without a base can be compiled"
+        )
+    if _options(decorator, {"eq", "repr"}).get("eq") != "False":
+        bases.insert(0, f"{SUPPORT}.NativeValue")
+    fields = [
+        one
+        for one in cls.body
+        if isinstance(one, ast.AnnAssign) and "ClassVar" not in ast.unparse(one.annotation)
+    ]
+    _replace(decorator, f"class {cls.name}({', '.join(bases)}):", lines)
+    is_taken = {one.target.id: "init=False" not in ast.unparse(one) for one in fields}
+    lines[cls.lineno] = (
+        f"    __match_args__: {SUPPORT}.ClassVar = {tuple(filter(is_taken.get, is_taken))}; "
+        f"__attrs_attrs__: {SUPPORT}.ClassVar[{SUPPORT}.Any] = {SUPPORT}.NativeFields({is_taken})"
+    )
+    _fill(cls.end_lineno + 1, _initializer(cls, fields, lines), lines)
+
+
+def _initializer(cls: ast.ClassDef, fields: list[ast.AnnAssign], lines: list[str]) -> str:
+    """Return `__init__` on one line, and remove the defaults from the class."""
+    methods = [one for one in cls.body if isinstance(one, ast.FunctionDef)]
+    factories = {}
+    for method in methods:
+        for decorator in method.decorator_list:
+            if isinstance(decorator, ast.Attribute) and decorator.attr == "default":
+                factories[ast.unparse(decorator.value)] = f"self.{method.name}"
+                _replace(decorator, "", lines)
+    parameters, body = ["self"], []
+    for field in fields:
+        name, kind = field.target.id, ast.unparse(field.annotation).replace("'", "")
+        _replace(field, f"    {name}: {kind!r}", lines)
+        options = {} if field.value is None else {"default": ast.unparse(field.value)}
+        if "attrs.Factory" in options.get("default", ""):
+            raise UnsupportedSource(f"line {field.lineno}: write attrs.field(factory=...)")
+        if _called(field.value) == "attrs.field":
+            options = _options(field.value, {"default", "factory", "init", "repr"})
+        factory, argument = options.get("factory") or factories.get(name), name.lstrip("_")
+        default = options.get("default")
+        if factory:
+            default = (
+                f"({factory.removeprefix('lambda:')})" if factory.startswith("lambda:") else f"{factory}()"
+            )
+        if options.get("init") == "False":
+            body += [f"self.{name} = {default}"] if default else []
+        elif factory and kind.endswith("| None"):
+            raise UnsupportedSource(
+                f"line {field.lineno}: an optional field with a factory cannot be compiled"
+            )
+        elif factory:
+            parameters.append(f"{argument}: '{kind} | None' = None")
+            body.append(f"self.{name} = {default} if {argument} is None else {argument}")
+        else:
+            parameters.append(f"{argument}: {kind!r}" + (f" = {default}" if default else ""))
+            body.append(f"self.{name} = {argument}")
+    body += [f"self.{one.name}()" for one in methods if one.name == "__attrs_post_init__"]
+    return f"    def __init__({', '.join(parameters)}) -> None: {'; '.join(body) or 'pass'}"
+
+
+def _bind_functions(
+    cls: ast.ClassDef, tree: ast.Module, lines: list[str], source_of: Callable[[str], str]
+) -> None:
+    packages = {
+        name.name: one.module for one in tree.body if isinstance(one, ast.ImportFrom) for name in one.names
+    }
+    for one in cls.body:
+        match one:
+            case ast.Assign([ast.Name(name)], ast.Attribute(ast.Name(module), function)) if (
+                module.islower() and module in packages
+            ):
+                for found in ast.parse(source_of(f"{packages[module]}.{module}")).body:
+                    if isinstance(found, ast.FunctionDef) and found.name == function:
+                        _replace(one, _forwarder(name, module, found), lines)
+
+
+def _forwarder(name: str, module: str, function: ast.FunctionDef) -> str:
+    """Return a method, on one line, with the signature of a function of another module."""
+    signature = function.args
+    if signature.posonlyargs or signature.vararg or signature.kwarg:
+        raise UnsupportedSource(f"the parameters of {module}.{function.name} cannot be forwarded")
+    signature.args[0] = ast.arg("self")
+    for node in [*ast.walk(signature), *ast.walk(function.returns)]:
+        if isinstance(node, ast.Name) and not hasattr(builtins, node.id):
+            node.id = f"{module}.{node.id}"
+    arguments = [one.arg for one in signature.args] + [f"{one.arg}={one.arg}" for one in signature.kwonlyargs]
+    call = f"{module}.{function.name}({', '.join(arguments)})"
+    return f"    def {name}({ast.unparse(signature)}) -> {ast.unparse(function.returns)}: return {call}"
