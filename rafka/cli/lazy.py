@@ -38,4 +38,7 @@ def load(module: str) -> ModuleType:
     try:
         return import_module(module)
     finally:
+        if not gc.get_freeze_count():
+            gc.freeze()  # these two move the new objects to the oldest generation, without scanning them
+            gc.unfreeze()
         gc.enable()

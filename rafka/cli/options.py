@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Container, Iterator
 from functools import partial
-from pathlib import Path
 from typing import Any, TypeVar
 
 import click
@@ -175,7 +174,7 @@ def need_writable(name: str | None) -> None:
     if name is None:
         return
     try:
-        with Path(name).open("a", encoding="utf-8"):
+        with open(name, "a", encoding="utf-8"):  # noqa: PTH123 – pathlib is slow to import
             pass
     except OSError as error:
         raise click.UsageError(f"{name}: {error.strerror}") from error

@@ -5,11 +5,12 @@
 ordinary slotted objects. A value is never mutated once it is handed over.
 
 All values share one `__eq__` and one `__repr__`. The slots and `__init__` of a simple value are generated here: a
-starting broker defines over a hundred such classes, at 0.09 ms each instead of attrs' 0.27 ms. They remain attrs
+starting broker defines over a hundred such classes, and attrs would compile code for each. They remain attrs
 classes: the field metadata is computed on first access.
 """
 
-from types import FunctionType
+from functools import cache
+from types import CodeType, FunctionType
 from typing import Any, TypeVar, dataclass_transform
 
 import attrs
@@ -45,22 +46,31 @@ def _is_plain(cls: type) -> bool:
 def _made(cls: type[T]) -> type[T]:
     """Rebuild a class with slots and a generated `__init__`."""
     fields = tuple(cls.__annotations__)
-    defaults = {name: cls.__dict__[name] for name in fields if name in cls.__dict__}
-    arguments = ", ".join(f"{name}=default_{name}" if name in defaults else name for name in fields)
-    body = "\n".join(f"    self.{name} = {name}" for name in fields) or "    pass"
-    names: dict[str, Any] = {f"default_{name}": default for name, default in defaults.items()}
-    exec(f"def __init__(self, {arguments}):\n{body}", names)  # noqa: S102 – names of fields, from the source
+    defaults = tuple(cls.__dict__[name] for name in fields if name in cls.__dict__)
+    if any(name not in cls.__dict__ for name in fields[len(fields) - len(defaults) :]):
+        raise TypeError(f"{cls.__qualname__}: a field without a default follows one with a default")
+    code = _initializer(len(fields)).replace(co_varnames=("self", *fields), co_names=fields)
     content: dict[str, Any] = {
         name: one
         for name, one in cls.__dict__.items()
         if name not in fields and name not in ("__dict__", "__weakref__")
     }
-    content["__init__"] = names["__init__"]
+    content["__init__"] = FunctionType(code, {}, "__init__", defaults)
     content["__init__"].__qualname__ = f"{cls.__qualname__}.__init__"
     content["__qualname__"] = cls.__qualname__
     content["__slots__"] = content["__match_args__"] = fields
     content["__attrs_attrs__"] = _Attributes(cls)
     return type(cls.__name__, cls.__bases__, content)
+
+
+@cache
+def _initializer(count: int) -> CodeType:
+    """Compile an `__init__` that stores `count` arguments. Renaming them is much cheaper than compiling again."""
+    fields = [f"field{index}" for index in range(count)]
+    body = "; ".join(f"self.{name} = {name}" for name in fields) or "pass"
+    names: dict[str, FunctionType] = {}
+    exec(f"def __init__(self, {', '.join(fields)}): {body}", names)  # noqa: S102 – no input but a number
+    return names["__init__"].__code__
 
 
 class _Attributes:

@@ -56,6 +56,12 @@ def test_starting_imports_neither_trio_nor_rich_nor_the_other_commands(module):
     assert imported_by(f"import rafka.cli.{module}") & heavy == set()
 
 
+def test_a_broker_starts_without_the_parts_that_a_first_record_does_not_need():
+    parts = "coordinator.group.shard coordinator.transaction.shard share.partition log.compaction.cleaner"
+    unused = {f"rafka.core.{name}" for name in parts.split()}
+    assert imported_by("import rafka.cli.node.run, rafka.io.broker") & unused == set()
+
+
 @pytest.mark.parametrize("arguments", [["fly"], ["run", "--fly"], ["completion", "tcsh"]])
 def test_a_wrong_question_exits_with_2_and_the_usage(arguments):
     run = rafka_process(*arguments)

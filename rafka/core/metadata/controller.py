@@ -36,7 +36,6 @@ from rafka.core.metadata.image import Image
 from rafka.core.metadata.nodes.describe_cluster import describe_cluster
 from rafka.core.metadata.nodes.heartbeats import Heartbeats
 from rafka.core.metadata.producer_ids import ProducerIds
-from rafka.core.metadata.topics.admin import create_partitions, create_topics, delete_topics
 from rafka.core.metadata.topics.auto_creation import describe_automatic
 from rafka.core.metadata.topics.descriptions import describe_topic_partitions, metadata
 from rafka.core.metadata.write_errors import not_controller, refused
@@ -57,11 +56,11 @@ _HANDLERS: Final[dict[str, Callable[[Any, ControllerContext], ControllerResult] 
     "Metadata": metadata,
     "FindCoordinator": find_coordinator,
     "ApiVersions": api_versions,
-    "CreateTopics": create_topics,
-    "DeleteTopics": delete_topics,
+    "CreateTopics": ("topics.admin", "create_topics"),
+    "DeleteTopics": ("topics.admin", "delete_topics"),
     "DescribeConfigs": ("configs.describe_configs", "describe_configs"),
     "AlterConfigs": ("configs.alter_configs", "alter_configs"),
-    "CreatePartitions": create_partitions,
+    "CreatePartitions": ("topics.admin", "create_partitions"),
     "IncrementalAlterConfigs": ("configs.alter_configs", "incremental_alter_configs"),
     "DescribeCluster": describe_cluster,
     "ListConfigResources": ("configs.describe_configs", "list_config_resources"),

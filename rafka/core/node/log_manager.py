@@ -8,10 +8,11 @@ disk causes a retry. A failure in one log does not affect the others.
 Sources: Kafka's `LogManager.cleanupLogs`, `LogCleaner.CleanerThread`, `LogCleanerManager.grabFilthiestCompactedLog`.
 """
 
+from typing import TYPE_CHECKING
+
 import attrs
 
 from rafka.core.errors import DISK_FULL, CorruptRecord, StorageError
-from rafka.core.log.compaction.cleaner import Cleaned, Uncleanable, clean, dirtiest, survey
 from rafka.core.log.log import Log
 from rafka.core.log.retention import expired
 from rafka.core.machine import Alarm, Outbox, bind
@@ -20,6 +21,9 @@ from rafka.core.node.script_pool import ScriptPool
 from rafka.core.record.compression import Codecs
 from rafka.core.script import StartedScript, run
 from rafka.core.types import MonoNs, Now
+
+if TYPE_CHECKING:
+    from rafka.core.log.compaction.cleaner import Cleaned, Uncleanable
 
 FIRST_MS = 30_000
 """The delay of the first retention check, as in Kafka, unless the interval is shorter."""
@@ -44,7 +48,7 @@ class LogManager:
     cleanings: int = 0
     """The number of successful compactions since the start."""
     _pool: ScriptPool = attrs.field(init=False)
-    _cleaning: tuple[Log, StartedScript[Cleaned | Uncleanable | None]] | None = None
+    _cleaning: "tuple[Log, StartedScript[Cleaned | Uncleanable | None]] | None" = None
     _has_begun: bool = False
     _has_ended: bool = False
 
@@ -94,6 +98,8 @@ class LogManager:
         """Compact the dirtiest log, unless a compaction is running."""
         if self._cleaning is not None or self._has_ended:
             return
+        from rafka.core.log.compaction.cleaner import clean, dirtiest, survey
+
         surveys = (
             survey(partition.log, partition.last_stable_offset, now.wall)
             for partition in self.partitions
@@ -108,7 +114,9 @@ class LogManager:
             script = clean(found, self.map_bytes, self.codecs, now.wall)
             self._cleaning = found.log, run(script, self.out, bind(self._cleaned, found.log))
 
-    def _cleaned(self, log: Log, result: Cleaned | Uncleanable | None, now: Now) -> None:
+    def _cleaned(self, log: Log, result: "Cleaned | Uncleanable | None", now: Now) -> None:
+        from rafka.core.log.compaction.cleaner import Cleaned, Uncleanable
+
         assert self._cleaning is not None, "a compaction is tracked until it ends"
         self._cleaning = None
         rest_ms = 0
@@ -123,7 +131,7 @@ class LogManager:
         if not self._has_ended:
             self._later(self.start_cleaning, rest_ms, now)
 
-    def _give_up(self, log: Log, result: Uncleanable) -> None:
+    def _give_up(self, log: Log, result: "Uncleanable") -> None:
         error = result.error
         self.out.note("error", "log cannot be cleaned", log=log.directory, reason=str(error))
         is_full = isinstance(error, StorageError) and error.errno in DISK_FULL

@@ -1,9 +1,12 @@
 """The group coordinator as `coordinators/runtime.py` sees it: its topic, its shards, and the routing of its requests.
 
-The logic of groups is in `core/coordinator/group`. Source: Kafka's `GroupCoordinatorService`.
+The logic of groups is in `core/coordinator/group`, and is imported on first use.
+
+Source: Kafka's `GroupCoordinatorService`.
 """
 
 from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from rafka.core.api.heartbeat_response import HeartbeatResponse
 from rafka.core.api.join_group_response import JoinGroupResponse
@@ -12,19 +15,17 @@ from rafka.core.api.offset_commit_response import OffsetCommitResponse
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest
 from rafka.core.api.sync_group_response import SyncGroupResponse
 from rafka.core.config.settings import Settings
-from rafka.core.coordinator.group.fan_out import cut, groups_of, is_txn_commit, merged, unavailable
-from rafka.core.coordinator.group.modern.fan_out import single_group_parts
-from rafka.core.coordinator.group.modern.types import is_modern
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
 from rafka.core.coordinator.group.settings import GroupSettings
-from rafka.core.coordinator.group.shard import GroupShard
-from rafka.core.coordinator.group.write_errors import refused
 from rafka.core.coordinator.shard import ShardPartition
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.machine import Entropy
 from rafka.core.metadata.image import Image
 from rafka.core.types import Uuid
+
+if TYPE_CHECKING:
+    from rafka.core.coordinator.group.shard import GroupShard
 
 MEMBERSHIP_RESPONSES = (
     HeartbeatResponse,
@@ -47,14 +48,19 @@ class GroupCoordinatorService:
         self._topics = ImageTopics(image)
         self._entropy = entropy
 
-    def new_shard(self, _partition: ShardPartition) -> GroupShard:
+    def new_shard(self, _partition: ShardPartition) -> "GroupShard":
         """Create a shard without groups."""
+        from rafka.core.coordinator.group.shard import GroupShard
+
         return GroupShard(self._settings, self._topics, self._entropy)
 
     def split(
         self, event: Requested, partition_count: int
     ) -> Mapping[int, object] | list[tuple[int, object]]:
         """Split a request by the partitions of its group ids."""
+        from rafka.core.coordinator.group.fan_out import cut, groups_of
+        from rafka.core.coordinator.group.modern.fan_out import single_group_parts
+
         if (parts := single_group_parts(event.body)) is not None:
             return [(partition_for(group_id, partition_count), part) for group_id, part in parts]
         by_index: dict[int, list[str]] = {}
@@ -66,6 +72,8 @@ class GroupCoordinatorService:
 
     def merge(self, request: object, responses: Sequence[object]) -> object:
         """Concatenate the groups of several responses."""
+        from rafka.core.coordinator.group.fan_out import merged
+
         return merged(request, responses)
 
     def needs_stable_read(self, request: object) -> bool:
@@ -78,14 +86,21 @@ class GroupCoordinatorService:
         It could name a generation whose id is reused after a crash, or call a member unknown that a newer
         coordinator still has.
         """
+        from rafka.core.coordinator.group.fan_out import is_txn_commit
+        from rafka.core.coordinator.group.modern.types import is_modern
+
         return isinstance(response, MEMBERSHIP_RESPONSES) or is_modern(response) or is_txn_commit(response)
 
     def unavailable_response(self, event: Requested, code: ErrorCode) -> object:
         """Return the error response to a request that reached no shard."""
+        from rafka.core.coordinator.group.fan_out import unavailable
+
         return unavailable(event.body, event.api_version, code)
 
     def failed_response(self, response: object, code: ErrorCode) -> object:
         """Return the error response after a failed write."""
+        from rafka.core.coordinator.group.write_errors import refused
+
         return refused(response, code)
 
 
