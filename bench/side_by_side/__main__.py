@@ -81,11 +81,16 @@ class Comparison:
     def run(self, rows: list[Row], all_loads: list[Loads]) -> None:
         for loads in all_loads:
             is_jvm = loads.server.name == "Kafka"
+            warm_at = time.monotonic() + self.args.warmup
             for row in rows:
                 seconds = self.args.warmup / len(rows)
                 if not is_jvm:  # the Java client of transactions needs a warm-up too
                     seconds = seconds / 2 if row.kind == "transactions" else min(seconds, 0.5)
                 self.attempt(row, loads, partial(loads.run, row, seconds))
+            if (
+                is_jvm and rows and (left := warm_at - time.monotonic()) > 1
+            ):  # loads of a fixed volume end early
+                self.attempt(rows[0], loads, partial(loads.small, rows[0], left))
         for row in rows:
             for loads in all_loads * self.args.rounds:
                 if sample := self.attempt(row, loads, partial(loads.measure, row)):

@@ -29,13 +29,15 @@ def conditions(args) -> str:
     )
     version = ", ".join(version.splitlines())
     is_optimised = "--enable-optimizations" in (sysconfig.get_config_var("CONFIG_ARGS") or "")
+    build = f"configured {'with' if is_optimised else 'without'} `--enable-optimizations`"
+    if sys.base_prefix == "/usr":  # distributions optimise by rules of their own
+        build = f"as packaged by {platform.freedesktop_os_release()['PRETTY_NAME']}"
     lines = Path("/proc/cpuinfo").read_text().splitlines()
     cpu = next(
         (line.partition(": ")[2] for line in lines if line.startswith("model name")), platform.machine()
     )
     return (
-        f"{version} on {platform.python_implementation()} {platform.python_version()}, configured "
-        f"{'with' if is_optimised else 'without'} `--enable-optimizations`.\n"
+        f"{version} on {platform.python_implementation()} {platform.python_version()}, {build}.\n"
         f"{os.cpu_count()} cores ({cpu}), shared with the load; Linux {platform.release().partition('-')[0]}; "
         f"load average {os.getloadavg()[0]:.1f} before the run.\n"
         f"Kafka is warmed up for {args.warmup:g} s. Best of {args.rounds} alternating rounds of {args.seconds:g} s; "
