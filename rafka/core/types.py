@@ -30,6 +30,7 @@ WallMs = NewType("WallMs", int)
 """Milliseconds since 1970-01-01 UTC; may jump either way."""
 Uuid = NewType("Uuid", bytes)
 """Sixteen raw bytes, as Kafka's topic ids and directory ids."""
+TopicIdPartition = tuple[Uuid, int]
 
 ZERO_UUID = Uuid(bytes(16))
 NO_ANSWER = Token(0)

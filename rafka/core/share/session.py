@@ -9,8 +9,7 @@ from typing import Final
 import attrs
 
 from rafka.core.errors import ErrorCode
-from rafka.core.share.state import TopicIdPartition
-from rafka.core.types import ConnId
+from rafka.core.types import ConnId, TopicIdPartition
 
 OPENING_EPOCH: Final = 0
 CLOSING_EPOCH: Final = -1

@@ -21,8 +21,6 @@ ARCHIVED: Final = 4
 NO_START_OFFSET: Final = -1
 """The leader chooses the start offset by share.auto.offset.reset."""
 
-TopicIdPartition = tuple[Uuid, int]
-
 
 class SharePartitionKey(NamedTuple):
     """One partition as one share group consumes it."""

@@ -5,9 +5,9 @@ import attrs
 from rafka.core.api.consumer_group_heartbeat_request import ConsumerGroupHeartbeatRequest, TopicPartitions
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.coordinator.group.consumer.heartbeat import LEAVE, LEAVE_FOR_NOW
-from rafka.core.coordinator.group.consumer.reconciliation import TopicIdPartition, by_topic, flattened
+from rafka.core.coordinator.group.consumer.reconciliation import by_topic, flattened
 from rafka.core.errors import ErrorCode
-from rafka.core.types import Uuid
+from rafka.core.types import TopicIdPartition, Uuid
 from rafka.sim.clients.scripted_client import WorkloadScript
 from rafka.sim.consumer_groups.member import FORGOTTEN, GROUP_ID, ORDERS, ORDERS_PATTERN, PartitionOwner
 from rafka.sim.knobs import CONSUMER_SESSION_MS

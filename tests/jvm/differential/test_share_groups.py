@@ -3,6 +3,8 @@
 They avoid the differences that docs/share-groups.md lists.
 """
 
+import time
+
 import pytest
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
@@ -41,7 +43,7 @@ BAD_FETCHES = (
 
 
 def batch(count):
-    return build_batch([b"job"] * count, timestamp=1_700_000_000_000)
+    return build_batch([b"job"] * count, timestamp=time.time_ns() // 1_000_000)
 
 
 def views(wire, name):

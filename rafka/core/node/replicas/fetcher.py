@@ -48,7 +48,7 @@ from rafka.core.replication.partition import Partition
 from rafka.core.replication.throttle import Throttle
 from rafka.core.script import run
 from rafka.core.shape import value
-from rafka.core.types import MonoNs, Now, Uuid
+from rafka.core.types import MonoNs, Now, TopicIdPartition, Uuid
 
 MS = 1_000_000
 SYNC_WAIT_NS = 500 * MS
@@ -56,7 +56,6 @@ SOON_MS = 10
 INT32_MAX = (1 << 31) - 1
 LATEST, EARLIEST_LOCAL = -1, -4
 
-TopicIdPartition = tuple[Uuid, int]
 SessionPosition = tuple[int, int, int, int]
 """A partition's position in the session: fetch offset, last fetched epoch, leader epoch and log start offset."""
 

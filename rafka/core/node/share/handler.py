@@ -36,8 +36,7 @@ from rafka.core.node.share.responses import (
 from rafka.core.share.acknowledgements import AnyAcknowledgementBatch, acknowledged_ranges
 from rafka.core.share.partition import FetchBudget, ShareError
 from rafka.core.share.session import CLOSING_EPOCH, OPENING_EPOCH, ShareSession
-from rafka.core.share.state import TopicIdPartition
-from rafka.core.types import ConnId, MonoNs, Now, Ticket
+from rafka.core.types import ConnId, MonoNs, Now, Ticket, TopicIdPartition
 
 STORE_TIMEOUT_NS: Final = 10_000_000_000
 """How long a request waits for the share coordinator or the disk; well below a client's request timeout."""

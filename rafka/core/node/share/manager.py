@@ -17,8 +17,7 @@ from rafka.core.node.share.leader import SharePartitionLeader
 from rafka.core.replication.partition import Partition
 from rafka.core.share.partition import ShareError
 from rafka.core.share.session import ShareSession, ShareSessions
-from rafka.core.share.state import TopicIdPartition
-from rafka.core.types import Now, Ticket
+from rafka.core.types import Now, Ticket, TopicIdPartition
 
 NOT_LEADER: Final = ShareError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 

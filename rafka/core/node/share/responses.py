@@ -12,7 +12,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
 from rafka.core.node.share.batch_cache import slices_of
 from rafka.core.share.partition import Acquisition, ShareError
-from rafka.core.share.state import TopicIdPartition
+from rafka.core.types import TopicIdPartition
 
 SUCCESS: Final = ShareError(ErrorCode.NONE)
 

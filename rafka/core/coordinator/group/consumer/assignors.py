@@ -9,9 +9,8 @@ from collections.abc import Callable, Mapping, Sequence
 from heapq import heapify, heappop, heapreplace
 from typing import Final
 
-from rafka.core.coordinator.group.consumer.reconciliation import TopicIdPartition
 from rafka.core.shape import value
-from rafka.core.types import Uuid
+from rafka.core.types import TopicIdPartition, Uuid
 
 PartitionRacks = Mapping[Uuid, Sequence[Sequence[str]]]
 """For each subscribed topic, the racks of each of its partitions."""

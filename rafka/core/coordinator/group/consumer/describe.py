@@ -12,12 +12,13 @@ from rafka.core.api.consumer_group_describe_response import (
 )
 from rafka.core.coordinator.group.admin import EVERYTHING
 from rafka.core.coordinator.group.consumer.group import CONSUMER, ConsumerGroup
-from rafka.core.coordinator.group.consumer.reconciliation import TopicIdPartition, by_topic
+from rafka.core.coordinator.group.consumer.reconciliation import by_topic
 from rafka.core.coordinator.group.modern.group import GroupError
 from rafka.core.coordinator.group.modern.store import GroupStore
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.configs.group_configs import group_config
 from rafka.core.metadata.image import Image
+from rafka.core.types import TopicIdPartition
 
 
 def describe(store: GroupStore, request: ConsumerGroupDescribeRequest) -> ConsumerGroupDescribeResponse:

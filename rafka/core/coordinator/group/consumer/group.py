@@ -14,7 +14,6 @@ from rafka.core.coordinator.group.consumer.reconciliation import (
     STABLE,
     UNASSIGNED,
     CurrentAssignment,
-    TopicIdPartition,
     assignment_of,
     flattened,
 )
@@ -35,6 +34,7 @@ from rafka.core.stored.consumer_group_target_assignment_member_key import (
 from rafka.core.stored.consumer_group_target_assignment_metadata_key import (
     ConsumerGroupTargetAssignmentMetadataKey,
 )
+from rafka.core.types import TopicIdPartition
 
 CONSUMER: Final = "consumer"
 FIRST_EPOCH: Final = 1

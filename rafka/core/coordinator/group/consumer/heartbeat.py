@@ -18,7 +18,6 @@ from rafka.core.coordinator.group.consumer.group import CONSUMER, FIRST_EPOCH, C
 from rafka.core.coordinator.group.consumer.migration import fence, upgrade
 from rafka.core.coordinator.group.consumer.reconciliation import (
     CurrentAssignment,
-    TopicIdPartition,
     by_topic,
     flattened,
 )
@@ -30,6 +29,7 @@ from rafka.core.coordinator.group.rebalance import GroupUpdate
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.configs.group_configs import group_config
 from rafka.core.stored.consumer_group_member_metadata_value import ConsumerGroupMemberMetadataValue
+from rafka.core.types import TopicIdPartition
 
 JOIN: Final = 0
 LEAVE: Final = -1

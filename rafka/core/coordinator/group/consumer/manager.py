@@ -13,7 +13,6 @@ from rafka.core.coordinator.group.consumer.describe import describe
 from rafka.core.coordinator.group.consumer.group import CONSUMER, ConsumerGroup
 from rafka.core.coordinator.group.consumer.heartbeat import answer_heartbeat
 from rafka.core.coordinator.group.consumer.migration import fence
-from rafka.core.coordinator.group.consumer.reconciliation import TopicIdPartition
 from rafka.core.coordinator.group.consumer.transition import GroupTransition
 from rafka.core.coordinator.group.modern.group import GroupManager
 from rafka.core.coordinator.group.modern.store import GroupStore
@@ -24,6 +23,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.message import Message
 from rafka.core.metadata.features import GROUP_FEATURE
+from rafka.core.types import TopicIdPartition
 
 
 @attrs.define(eq=False)

@@ -13,7 +13,6 @@ from rafka.core.coordinator.group.consumer.reconciliation import (
     STABLE,
     UNREVOKED,
     CurrentAssignment,
-    TopicIdPartition,
     by_topic,
 )
 from rafka.core.coordinator.group.consumer.transition import GroupTransition, create_group
@@ -32,6 +31,7 @@ from rafka.core.stored.consumer_group_member_metadata_value import (
 )
 from rafka.core.stored.consumer_protocol_assignment import ConsumerProtocolAssignment, TopicPartition
 from rafka.core.stored.consumer_protocol_subscription import ConsumerProtocolSubscription
+from rafka.core.types import TopicIdPartition
 
 M = TypeVar("M", bound=Message)
 

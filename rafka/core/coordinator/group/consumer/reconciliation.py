@@ -14,13 +14,12 @@ from rafka.core.stored.consumer_group_current_member_assignment_value import (
     ConsumerGroupCurrentMemberAssignmentValue,
     TopicPartitions,
 )
-from rafka.core.types import Uuid
+from rafka.core.types import TopicIdPartition, Uuid
 
 STABLE: Final = 0
 UNREVOKED: Final = 1
 UNRELEASED: Final = 2
 
-TopicIdPartition = tuple[Uuid, int]
 AssignmentEpochs = Mapping[TopicIdPartition, int]
 """Partitions, each with the member epoch in which the member received it."""
 

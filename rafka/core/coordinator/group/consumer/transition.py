@@ -16,7 +16,6 @@ from rafka.core.coordinator.group.consumer.assignors import ASSIGNORS, MemberSub
 from rafka.core.coordinator.group.consumer.group import CONSUMER, ConsumerGroup
 from rafka.core.coordinator.group.consumer.reconciliation import (
     CurrentAssignment,
-    TopicIdPartition,
     by_topic,
     reconciled,
     without_unsubscribed,
@@ -48,7 +47,7 @@ from rafka.core.stored.consumer_group_target_assignment_metadata_key import (
 from rafka.core.stored.consumer_group_target_assignment_metadata_value import (
     ConsumerGroupTargetAssignmentMetadataValue,
 )
-from rafka.core.types import Uuid
+from rafka.core.types import TopicIdPartition, Uuid
 
 MEMBER_TIMERS: Final = ("session", "revocation", "join", "sync")
 

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeVar
 
 from rafka.core.coordinator.share.messages import grouped
-from rafka.core.share.state import TopicIdPartition
+from rafka.core.types import TopicIdPartition
 
 A = TypeVar("A")
 B = TypeVar("B")

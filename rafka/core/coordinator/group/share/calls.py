@@ -21,7 +21,8 @@ from rafka.core.errors import ErrorCode, code_of
 from rafka.core.message import Message
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.names import SHARE_GROUP_STATE
-from rafka.core.share.state import SharePartitionKey, TopicIdPartition
+from rafka.core.share.state import SharePartitionKey
+from rafka.core.types import TopicIdPartition
 
 _SHARE_KEY_TYPE: Final = 2
 

@@ -7,7 +7,6 @@ from typing import Any, Final, TypeVar
 import attrs
 
 from rafka.core.message import Message
-from rafka.core.share.state import TopicIdPartition
 from rafka.core.stored.share_group_current_member_assignment_key import ShareGroupCurrentMemberAssignmentKey
 from rafka.core.stored.share_group_current_member_assignment_value import (
     ShareGroupCurrentMemberAssignmentValue,
@@ -18,7 +17,7 @@ from rafka.core.stored.share_group_metadata_key import ShareGroupMetadataKey
 from rafka.core.stored.share_group_state_partition_metadata_value import ShareGroupStatePartitionMetadataValue
 from rafka.core.stored.share_group_target_assignment_member_key import ShareGroupTargetAssignmentMemberKey
 from rafka.core.stored.share_group_target_assignment_metadata_key import ShareGroupTargetAssignmentMetadataKey
-from rafka.core.types import Uuid
+from rafka.core.types import TopicIdPartition, Uuid
 
 SHARE: Final = "share"
 FIRST_EPOCH: Final = 1

@@ -16,8 +16,8 @@ from rafka.core.coordinator.group.share.group import ShareGroup
 from rafka.core.coordinator.group.share.operation import ShareOperation
 from rafka.core.coordinator.share.messages import SUMMARIZE_STATE
 from rafka.core.events import Requested
-from rafka.core.share.state import NO_START_OFFSET, TopicIdPartition
-from rafka.core.types import ZERO_UUID
+from rafka.core.share.state import NO_START_OFFSET
+from rafka.core.types import ZERO_UUID, TopicIdPartition
 
 
 class ShareLagQuery:

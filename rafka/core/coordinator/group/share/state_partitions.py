@@ -20,14 +20,14 @@ from rafka.core.coordinator.share.messages import DELETE_STATE, INITIALIZE_STATE
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.machine import bind
-from rafka.core.share.state import NO_START_OFFSET, TopicIdPartition
+from rafka.core.share.state import NO_START_OFFSET
 from rafka.core.stored.share_group_state_partition_metadata_key import ShareGroupStatePartitionMetadataKey
 from rafka.core.stored.share_group_state_partition_metadata_value import (
     ShareGroupStatePartitionMetadataValue,
     TopicInfo,
     TopicPartitionsInfo,
 )
-from rafka.core.types import Uuid
+from rafka.core.types import TopicIdPartition, Uuid
 
 _Continuation = Callable[[ShareOperation, GroupUpdate], None]
 
