@@ -29,6 +29,11 @@ _TRANSACTION_SETTINGS = {
     "transactional.id.expiration.ms": "900",
     "transaction.remove.expired.transaction.cleanup.interval.ms": "700",
 }
+_PROBE_SETTINGS = {
+    "metrics.listen": "127.0.0.1:0",  # advertises telemetry
+    "transaction.state.log.num.partitions": "2",
+    "share.coordinator.state.topic.num.partitions": "2",
+}
 CONSUMER_SESSION_MS = 1500
 _CONSUMER_SETTINGS = {
     "group.consumer.session.timeout.ms": str(CONSUMER_SESSION_MS),
@@ -200,7 +205,7 @@ class Knobs:
             **(_TRANSACTION_SETTINGS if self.transactors else {}),
             **(_CONSUMER_SETTINGS if self.group_consumers else {}),
             **(_STREAMS_SETTINGS if self.stream_threads else {}),
-            **({"metrics.listen": "127.0.0.1:0"} if self.probes else {}),  # advertises telemetry
+            **(_PROBE_SETTINGS if self.probes else {}),
             **(_SHARE_SETTINGS if self.share_consumers else {}),
         }
 

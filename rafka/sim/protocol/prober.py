@@ -17,6 +17,7 @@ from rafka.core.api import APIS, Api
 from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
+from rafka.core.api_rules import API_KEYS
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import Address
 from rafka.core.message import Message
@@ -31,8 +32,17 @@ from rafka.sim.world.world import World
 
 INVALID_SHARES: Final = (0.0, 0.15, 0.6)
 """A request with few invalid fields passes the first checks and reaches the later ones."""
-JOIN_GROUP: Final = APIS[11]
-OF_MEMBERS: Final = ("Heartbeat", "LeaveGroup", "SyncGroup")
+PRECEDED_BY: Final[dict[str, tuple[str, ...]]] = {
+    **dict.fromkeys(("Heartbeat", "LeaveGroup", "SyncGroup"), ("JoinGroup",)),
+    **{f"{kind}GroupDescribe": (f"{kind}GroupHeartbeat",) for kind in ("Consumer", "Share", "Streams")},
+    **dict.fromkeys(("EndTxn", "TxnOffsetCommit"), ("InitProducerId", "AddOffsetsToTxn")),
+    **dict.fromkeys(("ReadShareGroupState", "WriteShareGroupState"), ("InitializeShareGroupState",)),
+    **dict.fromkeys(("DeleteShareGroupOffsets", "ShareFetch"), ("AlterShareGroupOffsets",)),
+    "ShareAcknowledge": ("AlterShareGroupOffsets", "ShareFetch"),
+    "AddOffsetsToTxn": ("InitProducerId",),
+}
+"""The requests that create the state without which an API only refuses."""
+ASSIGNED: Final = ("member_id", "generation_id", "producer_id", "producer_epoch")
 SWEEP_MS: Final = 3_600_000
 PAUSE_MS: Final = 20
 ATTEMPTS: Final = 3
@@ -75,7 +85,11 @@ class Prober:
             self._cases += [(api, version) for version in versions]
         topic = CreatableTopic(name=NAME, num_partitions=1, replication_factor=self._shared.knobs.replicas)
         while self._topic_id == ZERO_UUID and any(api.name == "Metadata" for api, _ in self._cases):
-            yield [CreateTopicsRequest(topics=[topic]), FindCoordinatorRequest(coordinator_keys=[NAME])]
+            keys = enumerate(
+                [NAME, NAME, f"{NAME}:{'A' * 22}:0"]
+            )  # a group, a transaction, a share partition
+            finds = [FindCoordinatorRequest(key_type=kind, coordinator_keys=[key]) for kind, key in keys]
+            yield [CreateTopicsRequest(topics=[topic]), *finds]
             self._topic_id = (yield from ask(*ask_for([NAME]))).topics[0].topic_id
 
     def _sample(self) -> WorkloadScript:
@@ -88,8 +102,8 @@ class Prober:
     def _sweep(self) -> WorkloadScript:
         for api, version in sorted(self._cases, key=lambda _: self._chance.draw()):
             for share in INVALID_SHARES:
-                member = (yield from self._join()) if api.name in OF_MEMBERS else {}
-                request = self._request(api, version, share, **member)
+                known = yield from self._precede(api)
+                request = self._request(api, version, share, **known)
                 for _ in range(ATTEMPTS):
                     if (yield from self._send(api, version, request)) is not None:
                         break
@@ -97,12 +111,17 @@ class Prober:
                     raise Violation("AP2", self._finding(api, version, request, "no response"))
                 self._shared.ledger.count("AP2")
 
-    def _join(self) -> Generator[WorkloadStep, list[Message], dict[str, object]]:
-        """Join the prober's group, in the version that needs one request; return the member's fields."""
-        joined = yield from self._send(JOIN_GROUP, 0, self._request(JOIN_GROUP, 0, 0.0))
-        return (
-            {} if joined is None else {"member_id": joined.member_id, "generation_id": joined.generation_id}
-        )
+    def _precede(self, api: Api) -> Generator[WorkloadStep, list[Message], dict[str, object]]:
+        """Send an API's preceding requests, in their oldest versions. Return the fields that the broker assigned."""
+        known: dict[str, object] = {"transactional_id": NAME} if "Txn" in api.name else {}
+        for name in PRECEDED_BY.get(api.name, ()):
+            before = APIS[API_KEYS[name]]
+            version = before.first_version
+            response = yield from self._send(before, version, self._request(before, version, 0.0, **known))
+            known |= {
+                field: found for field in ASSIGNED if (found := getattr(response, field, None)) is not None
+            }
+        return known
 
     def _request(self, api: Api, version: int, invalid_share: float, **known: object) -> Message:
         known["topic_id"] = self._topic_id

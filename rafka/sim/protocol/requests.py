@@ -52,6 +52,23 @@ _VALID: Final[dict[str, Any]] = {
         for field in ("group_id", "member_id")
     },
     "StreamsGroupDescribe.group_ids": ("streams",),
+    **{
+        f"{kind}GroupHeartbeat.{field}": kind
+        for kind in ("Consumer", "Share")
+        for field in ("group_id", "member_id")
+    },
+    **{f"{kind}GroupDescribe.group_ids": (kind,) for kind in ("Consumer", "Share")},
+    **{f"{verb}ShareGroupOffsets.group_id": "queue" for verb in ("Alter", "Describe", "Delete")},
+    **{f"{verb}ShareGroupOffsets.topic_name": NAME for verb in ("Alter", "Describe", "Delete")},
+    **{
+        f"Share{verb}.{field}": "queue"
+        for verb in ("Fetch", "Acknowledge")
+        for field in ("group_id", "member_id")
+    },
+    **dict.fromkeys(("ConsumerGroupHeartbeat.topic_partitions", "acknowledgement_batches"), ()),
+    **dict.fromkeys(("ShareAcknowledge.share_session_epoch", "max_records", "batch_size"), 1),
+    "subscribed_topic_names": (NAME,),
+    "transaction_timeout_ms": 1000,
     "Subtopology.source_topics": (NAME,),
     "PushTelemetry.client_instance_id": b"prober-instance!",
     "AlterReplicaLogDir.path": "/sim",
