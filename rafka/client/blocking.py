@@ -181,6 +181,7 @@ class Producer(BlockingClient[ProducerMachine]):
         Raises: TransactionAborted (try again), CommitUnknown, Fenced (close the producer), TimedOut (nothing began).
         """
         manager, transaction = self.machine.transactions, None
+        self._do(manager.check_none_open)  # the consumer's records belong to that transaction
         if consumer is not None:
             consumer.machine.check_transactional()
         try:

@@ -97,7 +97,7 @@ class TransactionManager:
 
     def ready(self, now: Now) -> Pending[None]:
         """Wait until the producer has an epoch and the last transaction has ended. Raises like `begin`."""
-        self._check_none_open()
+        self._check_usable()
         pending = Pending[None]()
         self._waiters.append((pending, MonoNs(now.mono + self._timeout_ms * MS)))
         self._wake_waiters(now)
@@ -105,7 +105,7 @@ class TransactionManager:
 
     def begin(self) -> ProducerTransaction:
         """Open a transaction, after `ready`. Raises ClientError if one is open, or the producer's fatal error."""
-        self._check_none_open()
+        self._check_usable()
         if not self._is_ready():
             raise ClientError("the producer is still busy with its last transaction or its epoch")
         self.current = ProducerTransaction()
@@ -134,9 +134,13 @@ class TransactionManager:
         transaction.is_ending = self._needs_tick = True
         return transaction.outcome
 
-    def _check_none_open(self) -> None:
+    def _check_usable(self) -> None:
         if self._sender.fatal is not None:
             raise self._sender.fatal.with_traceback(None)
+        self.check_none_open()
+
+    def check_none_open(self) -> None:
+        """Raise ClientError if the application has an open transaction."""
         if self.current is not None and not self.current.is_ending:
             raise ClientError("a transaction is already open, and a producer has only one at a time")
 

@@ -2,11 +2,13 @@
 
 import uuid
 from contextlib import suppress
+from functools import partial
 
 import pytest
 
 from rafka import testing
 from rafka.client import Closed, Fenced, Producer
+from rafka.client.producer.transaction_requests import TransactionRequests
 from rafka.testing.waits import WaitTimeout
 from tests.cli.command import CommandLine
 from tests.client.interfaces import until
@@ -100,6 +102,15 @@ def test_a_transaction_that_has_lost_its_coordinator_is_found_and_aborted():
         assert [(one["topic"], one["start_offset"]) for one in cli.json("txn list --hanging")] == [("t", 0)]
         cli("txn abort --hanging --execute")
         assert cli(f"consume t -e {COMMITTED}").stdout == "later\n"
+
+
+def test_produce_speaks_transaction_version_1(broker, cli, name, monkeypatch):
+    monkeypatch.setattr(
+        "rafka.cli.txn.producer.TransactionRequests", partial(TransactionRequests, version_max=1)
+    )
+    cli(f"produce {name} d --transactional-id {name}-1")
+    assert broker.wait_for(name, 4)[-1] == (None, b"d")
+    assert cli.json(f"txn describe {name}-1")["epoch"] == 0
 
 
 def test_produce_repeats_a_commit_and_says_when_its_outcome_is_unknown(broker, cli, name):

@@ -248,9 +248,13 @@ def test_a_consumer_follows_the_transactions(live, own, producer, protocol):
         def copy(**how):
             write(producer, own, take(consumer, 1)[0].value, consumer=consumer, **how)
 
+        def nest():
+            with pytest.raises(ClientError, match="already open"):
+                write(producer, own, consumer=consumer)
+
         with pytest.raises(KeyError):
             copy(then=fail)
-        copy()
+        copy(then=nest)
         with pytest.raises(TransactionAborted) as raised:
             copy(then=lambda: consumer.subscribe([]))
         assert isinstance(raised.value.cause, CommitFailed)
