@@ -155,6 +155,9 @@ class TransactionalStage:
         if not isinstance(result.error, TransactionAborted | CommitUnknown | Fenced | TimedOut | None):
             raise Violation("LB1", f"{self.client.name}: {result.error}")
         pipeline.shared.ledger.count(f"library: transactions {state}")
+        if result.error is not None:
+            cause = result.error.cause if isinstance(result.error, TransactionAborted) else result.error
+            pipeline.shared.ledger.count(f"library: transaction fails: {type(cause).__name__}")
         if consumer is not None:
             consumer.end_transaction(state)
 

@@ -47,6 +47,9 @@ class PipelineWorkload:
             kept = {"retention.ms": "-1", "retention.bytes": "-1"}
             for name in (ORIGINALS, COPIES):
                 yield admin.create_topic(name, client.now, partitions=PIPELINE_PARTITIONS, configs=kept)
+            # These create the coordinators' topics, which would take most of a run while nodes are down.
+            yield admin.describe_transaction("source", client.now)
+            yield admin.describe_group(WORKERS, client.now)
             yield admin.close()
 
         client = pipeline.client("pipeline-set-up", admin, user, chance)
