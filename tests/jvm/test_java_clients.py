@@ -301,7 +301,7 @@ def test_the_java_admin_client(bootstrap: str, name: str) -> None:
     }
     refused = seen["not served"]
     assert refused.pop("reassignments") in ("none", "UnsupportedVersionException")
-    assert refused.pop("transactional producer") != "none"
+    assert refused.pop("transactional producer") == "none"
     assert refused.pop("quorum") == "none", "the metadata quorum is described"
     assert (refused.pop("transactions"), refused.pop("scram")) == ("none", "none"), "the lists are empty"
     assert refused.pop("acls") == "SecurityDisabledException"

@@ -6,11 +6,11 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
-from confluent_kafka import KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 from rafka.sim.check.reader import Recorder
 from tests.cli.process import rafka
-from tests.clients.support import PATIENCE, consumer_of, producer_of, until
+from tests.clients.support import PATIENCE, until
 from tests.process.cluster import NODES, Cluster
 from tests.process.history_clients import PAUSE_S, Notes
 from tests.process.trial import SETTINGS
@@ -29,7 +29,7 @@ class Transactor(Worker):
         super().__init__()
 
     def start(self) -> Producer:
-        producer = producer_of(self.bootstrap, transactional_id=self.name, **FAST)
+        producer = Producer({"bootstrap.servers": self.bootstrap, "transactional.id": self.name, **FAST})
         producer.init_transactions(PATIENCE)
         return producer
 
@@ -61,7 +61,16 @@ class CommittedReader(Worker):
         super().__init__()
 
     def work(self, stopping: Callable[[], bool]) -> None:
-        with closing(consumer_of(self.bootstrap, "unused", **FAST)) as consumer:
+        with closing(
+            Consumer(
+                {
+                    "bootstrap.servers": self.bootstrap,
+                    "group.id": "unused",
+                    "enable.auto.commit": False,
+                    **FAST,
+                }
+            )
+        ) as consumer:
             consumer.assign([TopicPartition(TOPIC, index, 0) for index in range(NODES)])
             for kind in ("invoke", "ok"):
                 self.notes.note(self.process, kind, "assign", self.notes.keys)

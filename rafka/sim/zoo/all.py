@@ -13,6 +13,7 @@ from rafka.sim.zoo import (
     share_groups,
     storage,
     streams,
+    transactions,
 )
 from rafka.sim.zoo.registry import Bug, Bugs
 
@@ -20,6 +21,7 @@ FAMILIES: tuple[Bugs, ...] = (
     storage.BUGS,
     files.BUGS,
     producers.BUGS,
+    transactions.BUGS,
     groups.BUGS,
     consumer_groups.BUGS,
     streams.BUGS,
@@ -32,14 +34,13 @@ FAMILIES: tuple[Bugs, ...] = (
 )
 BUGS: dict[str, Bug] = {name: bug for bugs in FAMILIES for name, bug in bugs.items()}
 ABSENT: dict[str, str] = {
-    "L04": "there is no transaction index whose failure could hold up the log end.",
+    "L04": "the transaction index is saved in the background, so its failure cannot hold up the log end.",
     "L10": "a batch does not name its partition. The hash chain does, but a misdirected batch after its last "
     "link cannot be detected.",
     "L14, L24": "only followers cut their logs, and the simulated readers ask leaders.",
-    "L16, L18": "no transactions are served: there are no markers to compact, and nothing is aborted.",
+    "L16, L18": "T48 covers the compaction of transactions.",
     "L19, L20": "no applied offset is stored: a start replays the log. R31 to R33 cover snapshots.",
-    "T03": "no transaction is ever aborted.",
-    "T06–T25": "no transactions.",
+    "T03, T08, T10–T17, T20, T22, T23": "these bugs of transactions are not planted yet.",
     "G01": "a shard is unloaded in the turn in which its broker loses the leadership. G17 and G19 cover "
     "loading.",
     "G04": "the assignor of a classic group is the client's.",

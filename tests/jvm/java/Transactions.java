@@ -29,6 +29,7 @@ final class Transactions {
         try (var producer = started(name, 60_000); var member = driver.consumer("group.id", name, "group.protocol", protocol)) {
             member.subscribe(List.of(name));
             Driver.until("an assignment", () -> member.poll(java.time.Duration.ofMillis(50)).isEmpty() && !member.assignment().isEmpty());
+            member.position(partition); // or committed() would return the answer to the request that poll() left open
             for (int number = 1; number <= 4; number++) {
                 begin(producer, name, "" + number);
                 producer.sendOffsetsToTransaction(Map.of(partition, new OffsetAndMetadata(number)), member.groupMetadata());

@@ -1,0 +1,214 @@
+"""Bugs of transactions: in the coordinator, at partition leaders, in logs and in groups."""
+
+from typing import Any
+
+from rafka.core.coordinator.group.pending_offsets import PendingOffsets
+from rafka.core.coordinator.group.shard import GroupShard
+from rafka.core.coordinator.transaction import markers, transitions
+from rafka.core.coordinator.transaction.markers import PendingMarkers
+from rafka.core.coordinator.transaction.metadata import PREPARED, TransactionStatus
+from rafka.core.coordinator.transaction.shard import TransactionShard
+from rafka.core.errors import ErrorCode
+from rafka.core.log.compaction.transaction_filter import TransactionFilter
+from rafka.core.log.formats.txn_index import AbortIndex
+from rafka.core.log.recovery import transaction_files
+from rafka.core.log.transactions import LogTransactions
+from rafka.core.node.transactions.verifier import TransactionVerifier
+from rafka.core.record.marker import ProducerIdAndEpoch
+from rafka.sim.zoo.registry import Plant, family
+
+BUGS, bug = family("transactions", "transactions")
+_TORN = ("TX3", "TX4", "TX6", "LV")
+
+
+# ---- the coordinator ---------------------------------------------------------------------------------
+
+
+@bug("T07", "KAFKA-17754 (Jepsen)", "a delayed EndTxn ends the next transaction", "TX2", *_TORN)
+def _late_end(plant: Plant) -> None:
+    def end(original: Any, state: Any, producer: Any, *rest: Any, **options: Any) -> Any:
+        if state.status is TransactionStatus.ONGOING and producer.epoch == state.epoch - 1:
+            plant.hit()
+            producer = ProducerIdAndEpoch(producer.producer_id, state.epoch)
+        return original(state, producer, *rest, **options)
+
+    plant.patch(transitions, "end_transaction", end)
+
+
+@bug("T18", "KIP-890", "a timeout aborts without a new epoch, and the producer commits the rest", *_TORN)
+def _abort_keeps_epoch(plant: Plant) -> None:
+    plant.replace_result(transitions, "fence", lambda new, old, _: new._replace(epoch=old.epoch, version=0))
+
+
+@bug("T21", "textbook", "a transaction completes although a marker has failed", *_TORN)
+def _ignores_marker_errors(plant: Plant) -> None:
+    def back_off(_original: Any, pending: Any, _now: Any) -> None:
+        plant.hit()
+        pending.missing.clear()
+
+    plant.patch(PendingMarkers, "_back_off", back_off)
+
+
+@bug("T24", "Redpanda chaos tests", "the coordinator checks a producer's id but not its epoch", "TX2", *_TORN)
+def _ignores_epochs(plant: Plant) -> None:
+    plant.replace_result(
+        transitions,
+        "producer_error",
+        lambda code, *_: ErrorCode.NONE if code is ErrorCode.PRODUCER_FENCED else code,
+    )
+
+
+@bug("T40", "textbook", "a new coordinator takes prepared transactions for complete", *_TORN)
+def _forgets_markers(plant: Plant) -> None:
+    def started(original: Any, shard: Any, now: Any) -> None:
+        for key, state in list(shard.states.items()):
+            if state.status in PREPARED:
+                plant.hit()
+                shard._set(key, transitions.complete(state, now.wall), now)
+        original(shard, now)
+
+    plant.patch(TransactionShard, "started", started)
+
+
+@bug("T41", "textbook", "adding a partition drops the earlier ones", *_TORN)
+def _drops_partitions(plant: Plant) -> None:
+    def wrong(new: Any, *_: Any) -> Any:
+        return new if isinstance(new, ErrorCode) else new._replace(partitions=new.partitions[-1:])
+
+    plant.replace_result(transitions, "add_partitions", wrong)
+
+
+@bug("T42", "textbook", "a new producer does not abort its predecessor's transaction", *_TORN)
+def _init_without_abort(plant: Plant) -> None:
+    def init(original: Any, state: Any, *rest: Any) -> Any:
+        if state is not None and state.status is TransactionStatus.ONGOING:
+            plant.hit()
+            state = state._replace(status=TransactionStatus.EMPTY)
+        return original(state, *rest)
+
+    plant.patch(transitions, "init_producer", init)
+
+
+@bug(
+    "T43",
+    "textbook",
+    "the commit of a transaction that timed out passes for a retry",
+    "TX2",
+    *_TORN,
+    transactors=8,
+    faults=("client.zombie",),
+)
+def _confirms_any_outcome(plant: Plant) -> None:
+    plant.replace_result(
+        transitions,
+        "end_transaction",
+        lambda new, old, *_: old if new is ErrorCode.INVALID_TXN_STATE else new,
+    )
+
+
+@bug("T44", "textbook", "a transaction never times out", "LV")
+def _no_timeout(plant: Plant) -> None:
+    plant.replace_result(
+        TransactionShard,
+        "_is_overdue",
+        lambda is_due, shard, key, _: is_due and key not in shard.unfinished,
+    )
+
+
+@bug(
+    "T45",
+    "textbook",
+    "a partition without a leader is taken for deleted, and gets no marker",
+    *_TORN,
+    nodes=3,
+    factor=1,
+)
+def _skips_leaderless(plant: Plant) -> None:
+    plant.replace_result(markers, "partition_leader", lambda leader, *_: None if leader == -1 else leader)
+
+
+# ---- partitions and logs -----------------------------------------------------------------------------
+
+
+@bug("T06", "KAFKA-14402", "a late write is accepted after its transaction's marker", *_TORN)
+def _accepts_late_writes(plant: Plant) -> None:
+    def finish(original: Any, verifier: Any, write: Any, verdicts: Any, now: Any) -> None:
+        if any(verdicts.values()):
+            plant.hit()
+        original(verifier, write, dict.fromkeys(verdicts, ErrorCode.NONE), now)
+
+    plant.patch(TransactionVerifier, "_finish", finish)
+
+
+@bug("T09", "Redpanda #10097", "the last stable offset is the high watermark", "TX3", "TX5")
+def _no_stable_offset(plant: Plant) -> None:
+    plant.replace_result(LogTransactions, "stable_offset", lambda _, __, high_watermark: high_watermark)
+
+
+@bug("T25", "KAFKA-7866 class", "a restart forgets the aborted transactions", "TX3", "TX5")
+def _loses_aborted(plant: Plant) -> None:
+    def restore(original: Any, log: Any, snapshot: Any, *rest: Any) -> Any:
+        if snapshot is not None and snapshot.indexes:
+            plant.hit()
+            snapshot.indexes.clear()
+        return original(log, snapshot, *rest)
+
+    plant.patch(transaction_files, "restore", restore)
+
+
+@bug("T46", "textbook", "a fetch is not told of an aborted transaction that began before its offset", "TX3")
+def _misses_overlap(plant: Plant) -> None:
+    plant.replace_result(
+        AbortIndex,
+        "overlapping",
+        lambda found, _, start, __: [one for one in found if one[1] >= start],
+    )
+
+
+@bug(
+    "T47",
+    "textbook",
+    "a transaction stays ended when a full disk takes its marker back",
+    "TX3",
+    "TX5",
+    faults=("disk.full",),
+)
+def _does_not_reopen(plant: Plant) -> None:
+    def truncate(original: Any, known: Any, offset: int) -> None:
+        while known.ended and known.ended[-1][0] >= offset:
+            plant.hit()
+            known.ended.pop()
+        original(known, offset)
+
+    plant.patch(LogTransactions, "truncate", truncate)
+
+
+@bug(
+    "T48",
+    "textbook",
+    "an aborted record replaces a committed one in compaction",
+    "TX4",
+    "TX6",
+    segment_bytes=300,
+    cleaner_backoff_ms=100,
+)
+def _compacts_by_aborted(plant: Plant) -> None:
+    plant.replace_result(TransactionFilter, "is_aborted", lambda *_: False)
+
+
+# ---- offsets -----------------------------------------------------------------------------------------
+
+
+@bug("T19", "KAFKA-15784 class", "a transaction's offset counts before its marker", "TX3")
+def _offsets_at_once(plant: Plant) -> None:
+    def apply(original: Any, shard: Any, record: Any, offset: int, producer: Any, now: Any) -> None:
+        if producer is not None:
+            plant.hit()
+        original(shard, record, offset, None, now)
+
+    plant.patch(GroupShard, "apply", apply)
+
+
+@bug("T49", "textbook", "a commit marker drops the pending offsets", "TX6")
+def _drops_offsets(plant: Plant) -> None:
+    plant.replace_result(PendingOffsets, "end", lambda *_: [])
