@@ -35,7 +35,7 @@ from rafka.sim.zoo.table import as_dict, lines, markdown
 ROOT = Path(__file__).parents[3]
 PACKAGE = ROOT / "rafka"
 KNOWN = recorded()
-IN_CLUSTERS = {**replication.BUGS, **controllers.BUGS}
+IN_CLUSTERS = {**replication.BUGS, **controllers.BUGS, "T45": BUGS["T45"]}
 """Bugs that need three brokers. A seed takes a second, so only those that most seeds expose run here."""
 AT_ONCE = [name for name, known in KNOWN.items() if name not in IN_CLUSTERS or known.seed <= 2]
 
