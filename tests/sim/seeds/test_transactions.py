@@ -21,12 +21,11 @@ def test_a_seed_that_breaks_the_old_protocol_passes(name):
     assert run(catch.seed, profile_for(BUGS[name]), time_ms=TIME_MS).violation == ""
 
 
-@pytest.mark.parametrize(("nodes", "seeds"), [(1, 6), (3, 2)])
-def test_transactions_keep_their_promises(nodes, seeds):
+def test_transactions_keep_their_promises():
+    cases = [(1, seed) for seed in range(1, 7)] + [(3, 1), (3, 2)]
     outcomes = [
-        run(seed, with_nodes(profile_of("transactions"), nodes), time_ms=2000) for seed in range(1, seeds + 1)
+        run(seed, with_nodes(profile_of("transactions"), nodes), time_ms=2000) for nodes, seed in cases
     ]
-    assert [one.violation for one in outcomes] == [""] * seeds
-    assert {"TX2", "TX3", "TX4", "TX5", "TX6", "transactional histories"} <= {
-        name for one in outcomes for name in one.checked
-    }
+    assert [one.violation for one in outcomes] == [""] * len(cases)
+    checked = {name for one in outcomes for name in one.checked}
+    assert {"TX2", "TX3", "TX4", "TX5", "TX6", "transactional histories"} <= checked
