@@ -148,7 +148,7 @@ class TransactionalStage:
             if whim >= 7:
                 yield Wait(1_800 if chance.happens(0.05) else chance.below(30))
             if whim != 9:
-                result = manager.commit(transaction, consumer and consumer.consumed())
+                result = manager.commit(transaction, None if consumer is None else consumer.consumed())
                 yield TimedWait(result, chance.below(20)) if whim == 1 else result
             manager.abort(transaction)  # as after an exception or a cancellation; it cannot undo a commit
             state = transaction.state
