@@ -5,6 +5,7 @@ and objects stay in build/, so that the next build compiles only what has change
 sooner and runs slower; MAX_JOBS sets the number of compilers.
 """
 
+import ctypes
 import os
 import re
 import shutil
@@ -26,6 +27,8 @@ from tools.native.modules import PATHS
 
 ROOT = Path(__file__).resolve().parents[2]
 STAGE = ROOT / "build" / f"mypyc-{version('mypy')}{SUFFIX.rpartition('.')[0]}"
+LIBRARIES = "libraries"
+RUNTIME = "rafka_runtime"
 TYPED_BY = ("rafka/core/", "rafka/net/", "rafka/observe/", "rafka/io/")
 """The C code relies on the types and constants of interpreted modules in these packages."""
 MYPY_SETTINGS = b"[mypy]\nfollow_imports = silent\nignore_missing_imports = True\n"
@@ -123,13 +126,31 @@ def translate() -> list[Extension]:
             with_exact_checks(one, finals) if "__native" in one else one for one in library.sources
         ]
         library.name = library.name.removesuffix("__mypyc")
-        library.sources += by_name[library.name].sources
+        # mypyc forgets the parts of its runtime that only unchanged modules need.
+        runtime = map(str, Path("build").glob("*_ops.c"))
+        library.sources = sorted({*library.sources, *by_name[library.name].sources, *runtime})
         # A newer compiler's warnings about generated code must not fail an installation.
         library.extra_compile_args = [one for one in library.extra_compile_args if one != "-Werror"]
-        if sys.platform == "linux":  # each library keeps only the parts of mypyc's runtime that it uses
+        if sys.platform == "linux":
             library.extra_compile_args += ["-ffunction-sections", "-fdata-sections", "-fno-plt"]
             library.extra_link_args = ["-Wl,--gc-sections"]
-    return libraries
+    return [shared_runtime(libraries), *libraries] if sys.platform == "linux" else libraries
+
+
+def shared_runtime(libraries: list[Extension]) -> Extension:
+    """Move mypyc's runtime into a library of its own. A copy in each module would cost a broker megabytes."""
+    first = libraries[0]
+    sources = [one for one in first.sources if all(one in library.sources for library in libraries)]
+    for library in libraries:
+        library.sources = [one for one in library.sources if one not in sources]
+        library.extra_link_args += [f"{LIBRARIES}/{RUNTIME}{SUFFIX}", "-Wl,-rpath,$ORIGIN"]
+    return Extension(
+        RUNTIME,
+        sources,
+        include_dirs=first.include_dirs,
+        extra_compile_args=[*first.extra_compile_args, "-fvisibility=default", "-fno-semantic-interposition"],
+        extra_link_args=[f"-Wl,-soname,{RUNTIME}{SUFFIX}"],
+    )
 
 
 def install(libraries: dict[str, Path], sources: list[str], folder: Path) -> None:
@@ -140,7 +161,7 @@ def install(libraries: dict[str, Path], sources: list[str], folder: Path) -> Non
     for name, path in libraries.items():
         shutil.copy(path, folder / f"{name}{SUFFIX}")
     draft = folder / "manifest.tmp"
-    draft.write_text("\n".join([" ".join(libraries), *sources]), "utf-8")
+    draft.write_text("\n".join([" ".join(sorted(libraries.keys() - {RUNTIME})), *sources]), "utf-8")
     draft.replace(folder / MANIFEST)
 
 
@@ -151,9 +172,12 @@ def build(wheel_folder: Path | None) -> None:
     with chdir(STAGE):
         extensions = translate()
         command = IncrementalBuild(Distribution({"ext_modules": extensions}))
+        command.build_lib = LIBRARIES
         command.ensure_finalized()
         command.run()
     libraries = {one.name: STAGE / command.get_ext_fullpath(one.name) for one in extensions}
+    for path in libraries.values():
+        ctypes.CDLL(str(path))  # a missing symbol must fail the build, and not the broker
     # Installers do not keep the times of files, so every start of a wheel reads the sources that it watches.
     if wheel_folder:
         watched = dict.fromkeys(PATHS, -1)

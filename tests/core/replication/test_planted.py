@@ -42,6 +42,7 @@ def test_every_bug_is_hunted_for() -> None:
     assert set(BUGS) == {*FOUND, *NOT_FOUND}
 
 
+@pytest.mark.pure
 @pytest.mark.parametrize(("key", "seed"), FOUND.items())
 def test_a_planted_bug_is_found(key, seed) -> None:
     with planted(BUGS[key]):
