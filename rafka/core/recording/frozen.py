@@ -32,6 +32,7 @@ FUNCTIONS = {
     "rafka.core.coordinator.group.partitioner": ("partition_for",),
     "rafka.net.kafka.produce": ("decode_request", "encode_response"),
     "rafka.net.kafka.fetch": ("decode_request", "encode_response"),
+    "rafka.net.kafka.share_fetch": ("encode_response",),
 }
 """The functions that a machine's state may refer to."""
 PACKING = ("pack", "pack_into", "unpack", "unpack_from")
