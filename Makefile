@@ -73,6 +73,9 @@ test: lint
 	@$(MAKE) --no-print-directory sim
 	$(BIN)/rafka sim --seeds 1..60 --nodes 3 --time 1000 --jobs 2
 	$(BIN)/rafka sim --seeds 1..4 --nodes 3 --profile protocol --time 1000 --jobs 2
+	set -e; for profile in transactions consumer-groups share streams; do \
+		$(BIN)/rafka sim --seeds 101..112 --profile $$profile --time 2000 --jobs 2; \
+		$(BIN)/rafka sim --seeds 101..104 --nodes 3 --profile $$profile --time 2000 --jobs 2; done
 
 test-fast: export RAFKA_PURE := 0
 test-fast: fast

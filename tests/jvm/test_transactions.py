@@ -10,7 +10,7 @@ from tests.clients.support import create, read
 from tests.core.coordinator.transaction.producer import RawProducer, read_committed
 from tests.jvm.differential.harness import Wire
 from tests.jvm.support import MARKS, facts, tool
-from tests.jvm.test_kafka_tools import dump, payloads
+from tests.jvm.tools.test_kafka_tools import dump, payloads
 from tests.process.restartable_broker import RestartableBroker
 
 pytestmark = MARKS

@@ -34,6 +34,23 @@ COMMANDS: dict[str, str] = {
 """The subcommands in other modules."""
 RESULTS_DIRECTORY = ".rafka-sim"
 BAR = 30
+PROFILES_HELP = """\b
+Profiles:
+  calm             no faults
+  default          all faults that a broker must survive without loss
+  network          connections and clients misbehave
+  sound-disks      default, but disks are never full and never fail
+  storage          crashes, and disks that corrupt data
+  beyond-budget    all faults, and disks that lie about syncs
+  exhaustive       every crash point of a small run
+  protocol         every API version, with valid and invalid input
+  transactions     transactional producers and read_committed consumers
+  consumer-groups  a group that mixes both consumer protocols
+  share            the consumers of a share group
+  streams          the members of a streams group
+  pipeline         an exactly-once application
+  FILE.toml        your own profile
+"""
 OF_ONE = ("only", "history_file", "timeline", "out", "shrink", "curve")
 OF_MANY = ("jobs", "fresh")
 """The options that need --seed, and those that need --seeds."""
@@ -61,6 +78,7 @@ class Seeds(click.ParamType[range]):
     cls=LazyGroup,
     elsewhere=COMMANDS,
     invoke_without_command=True,
+    epilog=PROFILES_HELP,
     short_help="Simulate a broker under faults, from a seed.",
     examples=[
         "rafka sim --seed 7 --timeline run.html",
@@ -140,24 +158,8 @@ def sim(  # noqa: PLR0913 – one parameter for each option
 
     The same seed gives the same run, and the same trace hash, on every machine.
 
-    \b
-    Profiles:
-      calm           no faults
-      default        all faults that a broker must survive without loss
-      network        connections and clients misbehave
-      sound-disks    default, but disks are never full and never fail
-      consumer-groups  default, with a group that mixes both consumer protocols
-      streams        default, with the members of a streams group
-      pipeline       default, with an exactly-once application
-      storage        crashes, and disks that corrupt data
-      beyond-budget  all faults, and disks that lie about syncs
-      exhaustive     every crash point of a small run
-      protocol       default, plus every API version with valid and invalid input
-      share          default, with the consumers of a share group
-      FILE.toml      your own profile
-
     Exit codes: 0 every promise was kept, 1 one was broken, 2 usage error.
-    """  # noqa: D301 – this character stops click from rewrapping a paragraph
+    """
     if ctx.invoked_subcommand is not None:
         refuse_ahead(ctx)
         return

@@ -28,18 +28,22 @@ class Pattern:
         self.text = text
         self.size = 0
         """The most work that one character of a text can cost."""
+        self.work = 0
+        """The states visited so far, over all texts. A cached step visits none."""
         self._states: list[tuple[CharacterSet | Anchor | None, list[int]]] = [(None, [])]
         """Each state's condition and successors."""
         self._start = frozenset([self._compile(PatternParser(text).parse(), _ACCEPT)])
         self._steps: dict[tuple[frozenset[int], str, str], tuple[frozenset[int], str]] = {}
         self._cached_states = 0
 
-    def fullmatch(self, text: str) -> bool:
-        """Whether the whole text matches."""
+    def fullmatch(self, text: str, work_max: int | None = None) -> bool:
+        """Whether the whole text matches. Raises: PatternError once `work` exceeds `work_max`."""
         states, before = self._start, ""
         for character in (*text, ""):
             step = states, before, character
             states, before = self._steps.get(step) or self._step(*step)
+            if work_max is not None and self.work > work_max:
+                raise PatternError("the pattern is too expensive for these texts")
             if not states:
                 return False
         return True
@@ -60,6 +64,7 @@ class Pattern:
             elif condition is None or _holds(condition, before, after):
                 stack += [one for one in successors if one not in seen]
                 seen.update(successors)
+        self.work += len(seen)
         if not character and _ACCEPT in seen:
             reached.add(_ACCEPT)
         if self._cached_states > _CACHED_STATES_MAX:

@@ -17,13 +17,13 @@ from rafka.core.api.get_telemetry_subscriptions_response import GetTelemetrySubs
 from rafka.core.api.push_telemetry_request import PushTelemetryRequest
 from rafka.core.api.push_telemetry_response import PushTelemetryResponse
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.client_metrics import SELECTORS, RequestedMetrics, requested_metrics
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.machine import Entropy
 from rafka.core.metadata.image import Image
 from rafka.core.record.compression import GZIP, LZ4, NONE, SNAPPY, ZSTD, Codecs, TooLarge
 from rafka.core.record.crc32c import crc32c
 from rafka.core.telemetry.otlp import DataPoint, data_points
-from rafka.core.telemetry.subscriptions import SELECTORS, RequestedMetrics, requested_metrics
 from rafka.core.types import ZERO_UUID, Buffer, Now, Uuid, uuid_text
 
 INSTANCES_MAX: Final = 16_384

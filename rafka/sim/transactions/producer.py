@@ -129,7 +129,7 @@ class ScriptedTransactor:
     def _write(self, transaction: SimulatedTransaction, plan: dict[str, tuple[str, int]]) -> WorkloadScript:
         for content, partition in plan.items():
             if self.protocol == 1:
-                fields = self._identity | {
+                fields: dict[str, Any] = self._identity | {
                     "topics": [AddPartitionsToTxnTopic(name=partition[0], partitions=[partition[1]])]
                 }
                 yield from self._call(

@@ -12,7 +12,7 @@ from rafka.core.node.cluster.forwarder import error_codes
 from rafka.core.node.startup import Stage
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.record.builder import records_of
-from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients
+from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
 from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript, WorkloadSubscript
 from rafka.sim.clients.shared_state import SharedState
 from rafka.sim.oracles.ledger import Violation
@@ -46,7 +46,7 @@ class TransactionWorkload:
         scripts = {
             f"transactor-{number}": partial(self._transact, key) for number, key in enumerate(self._ids)
         }
-        named = {**scripts, "txn-reader": self._read}
+        named: dict[str, RoutedScript] = {**scripts, "txn-reader": self._read}
         return {name: partial(self._clients.start, name, script, 700) for name, script in named.items()}
 
     def drain(self) -> None:

@@ -13,6 +13,8 @@ from rafka.core.coordinator.transaction.metadata import (
 )
 from rafka.core.errors import ErrorCode
 
+PATTERN_WORK_MAX: Final = 100_000
+"""A usual pattern needs a few thousand for any number of ids. One that defeats the matcher's cache is refused."""
 _NAMES: Final = [status.name.title().replace("_", "") for status in TransactionStatus]
 
 
@@ -83,8 +85,8 @@ def merge_listings(
 
         try:
             pattern = Pattern(request.transactional_id_pattern)
+            found = [one for one in found if pattern.fullmatch(one.transactional_id, PATTERN_WORK_MAX)]
         except PatternError:
             return listed.ListTransactionsResponse(error_code=ErrorCode.INVALID_REGULAR_EXPRESSION)
-        found = [one for one in found if pattern.fullmatch(one.transactional_id)]
     unknown = [name for name in names if name not in _NAMES]
     return listed.ListTransactionsResponse(unknown_state_filters=unknown, transaction_states=found)

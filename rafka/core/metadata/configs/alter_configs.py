@@ -27,6 +27,7 @@ from rafka.core.api.incremental_alter_configs_response import (
     IncrementalAlterConfigsResponse,
 )
 from rafka.core.config.broker import PER_BROKER
+from rafka.core.config.client_metrics import SUBSCRIPTION_SETTINGS
 from rafka.core.config.cordoned import CORDONED, wrong_with_cordon
 from rafka.core.config.group import GROUP_SETTINGS, group_text
 from rafka.core.config.inert import STORED_SETTINGS
@@ -49,7 +50,6 @@ from rafka.core.metadata.topics.names import wrong_with
 from rafka.core.stored.clear_elr_record import ClearElrRecord
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
-from rafka.core.telemetry.subscriptions import SUBSCRIPTION_SETTINGS
 
 _MIN_ISR: Final = "min.insync.replicas"
 _NAMED_MAX: Final = 20

@@ -204,6 +204,9 @@ def test_transactions_are_listed_by_filters(world):
     assert listed(producer_id_filters=[young.id]) == listed(transactional_id_pattern="y.*|ol") == ["young"]
     assert listed(transactional_id_pattern="(") == ErrorCode.INVALID_REGULAR_EXPRESSION
     assert world.ask(ListTransactionsRequest(state_filters=["x", "x", "Dead"])).unknown_state_filters == ["x"]
+    assert RawProducer(world.ask, "a" * 900).init() == 0
+    assert listed(transactional_id_pattern=".*a") == ["a" * 900]
+    assert listed(transactional_id_pattern=".*a.{800}") == ErrorCode.INVALID_REGULAR_EXPRESSION
 
 
 def test_nothing_is_written_before_the_feature_is_on():
