@@ -46,7 +46,7 @@ class Large(Keyed):
 
     def collect(self):
         for effect in self.out.effects:
-            if isinstance(effect, Read):
+            if isinstance(effect, Read) and effect.length > 1:  # a script reads one byte to end its turn
                 self.reads.append(effect.file.rpartition(".")[2])
                 if self.reads[-1] == "log":
                     self.bytes_read += effect.length

@@ -19,6 +19,7 @@ from rafka.core.coordinator.group.consumer.reconciliation import (
 )
 from rafka.core.coordinator.group.consumer.topic_pattern import TopicPattern
 from rafka.core.coordinator.group.modern.group import GroupError
+from rafka.core.coordinator.group.modern.static_members import StaticMembers
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.stored.consumer_group_current_member_assignment_key import (
@@ -59,9 +60,7 @@ class ConsumerGroup:
     """The topics that match each subscribed regular expression."""
 
     # Indexes, so that a heartbeat costs the same in a group of any size. The counters count members.
-    instances: dict[str, str] = attrs.field(factory=dict)
-    _claimants: dict[str, Counter[str]] = attrs.field(factory=dict)
-    """The members with each instance id. There are several only in the middle of a load or a rollback."""
+    instances: StaticMembers = attrs.field(factory=StaticMembers)
     held: Counter[TopicIdPartition] = attrs.field(factory=Counter)
     names: Counter[str] = attrs.field(factory=Counter)
     regexes: Counter[str] = attrs.field(factory=Counter)
@@ -140,6 +139,8 @@ class ConsumerGroup:
                 self.target_epoch = value.assignment_epoch if value else FIRST_EPOCH
                 self.target_timestamp = value.assignment_timestamp if value else 0
             case ConsumerGroupMemberMetadataKey(member_id=member_id):
+                before = self.members[member_id].instance_id if member_id in self.members else None
+                self.instances.move(member_id, before, value and value.instance_id)
                 self._index(member_id, -1)
                 _put(self.members, member_id, value)
                 self._index(member_id, 1)
@@ -165,11 +166,6 @@ class ConsumerGroup:
             _count(
                 self.classic_protocols, dict.fromkeys(one.name for one in classic.supported_protocols), change
             )
-        if member.instance_id is not None:
-            claimants = self._claimants.get(member.instance_id, Counter())
-            _count(claimants, [member_id], change)
-            _put(self._claimants, member.instance_id, claimants or None)
-            _put(self.instances, member.instance_id, next(reversed(claimants), None))
 
 
 def _put(entries: dict[str, K], key: str, value: K | None) -> None:

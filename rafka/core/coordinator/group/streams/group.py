@@ -14,6 +14,7 @@ from typing import Any, Final
 import attrs
 
 from rafka.core.api.streams_group_heartbeat_response import EndpointToPartitions
+from rafka.core.coordinator.group.modern.static_members import StaticMembers
 from rafka.core.coordinator.group.streams.reconciliation import NO_TASKS, STABLE, MemberTasks, member_tasks_of
 from rafka.core.coordinator.group.streams.tasks import ACTIVE, TaskId, TaskRoles, roles_of
 from rafka.core.coordinator.group.streams.topology import ConfiguredTopology, inputs_of
@@ -54,7 +55,7 @@ class StreamsGroup:
     current: dict[str, MemberTasks] = attrs.field(factory=dict)
 
     # Indexes of the above.
-    static_members: dict[str, str] = attrs.field(factory=dict)
+    static_members: StaticMembers = attrs.field(factory=StaticMembers)
     holders: dict[TaskId, dict[str, int]] = attrs.field(factory=dict)
     """The members that may be running each task, with their roles."""
     readers: dict[str, str] = attrs.field(factory=dict)
@@ -141,19 +142,14 @@ class StreamsGroup:
 
     def _fold_member(self, member_id: str, member: StreamsGroupMemberMetadataValue | None) -> None:
         before = self.members.pop(member_id, None)
-        if (
-            before is not None
-            and before.instance_id
-            and self.static_members.get(before.instance_id) == member_id
-        ):
-            del self.static_members[before.instance_id]
+        self.static_members.move(
+            member_id, *((one.instance_id or None) if one else None for one in (before, member))
+        )
         if member is None:
             self.task_offsets.pop(member_id, None)
             self.task_end_offsets.pop(member_id, None)
         else:
             self.members[member_id] = member
-            if member.instance_id:
-                self.static_members[member.instance_id] = member_id
         if any(one is not None and one.user_endpoint is not None for one in (before, member)):
             self.endpoints = None
         if not self.members:
