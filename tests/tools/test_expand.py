@@ -69,3 +69,9 @@ def test_an_interpreted_subclass_is_refused():
     sources = {"a.py": HEAD + QUEUE, "b.py": "from a import Queue\nclass Stack(Queue): ..."}
     with pytest.raises(UnsupportedSource, match="derives from the compiled class Queue"):
         expand_all(sources, ["a.py"])
+
+
+def test_exceptions_of_different_types_get_different_names():
+    source = "def f():\n try: g()\n except KeyError as e: h(e)\n except (A, B) as e: h(f'{e.errno}')\n"
+    expanded = expand_all({"a.py": HEAD + source}, ["a.py"])["a.py"]
+    assert "except KeyError as e_6: h(e_6)\n except (A, B) as e_7: h(f'{e_7.errno}')" in expanded

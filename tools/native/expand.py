@@ -5,6 +5,7 @@
     NAME = constant             Final, which makes it a C variable
     class without subclasses    final, which makes its methods direct calls
     x in (*a, *b)               the same with a call around the tuple, since mypyc crashes on it
+    except A as e, B as e       a name for each, since mypyc would check every `e` against A
 
 New code goes onto the lines of decorators and the blank lines around a class. An option of attrs that is not
 handled here fails the build.
@@ -18,6 +19,8 @@ from collections.abc import Callable
 from tools.native.modules import INTERPRETED_BASES
 
 SUPPORT = "_support"
+Insertion = tuple[int, int, bytes]
+"""A line, a column and the text to put there."""
 TYPE_FACTORIES = {"TypeVar", "NewType", "ParamSpec"}
 
 
@@ -57,7 +60,7 @@ def _bases(source: str) -> set[str]:
 def _expand(source: str, bases: set[str], source_of: Callable[[str], str]) -> str:
     tree = ast.parse(source)
     lines = ["", *source.split("\n"), ""]  # indexed by line number
-    _wrap_starred(tree, lines)
+    _insert([*_starred_wrappers(tree), *_exception_suffixes(tree)], lines)
     rebound = set(re.findall(r"\w+", " ".join(re.findall(r"\n +global (.*)", source))))
     for statement in tree.body:
         if isinstance(statement, ast.ClassDef):
@@ -74,7 +77,22 @@ def _expand(source: str, bases: set[str], source_of: Callable[[str], str]) -> st
     return "\n".join(lines[1:])
 
 
-def _wrap_starred(tree: ast.Module, lines: list[str]) -> None:
+def _exception_suffixes(tree: ast.Module) -> set[Insertion]:
+    insertions = set()
+    for function in (one for one in ast.walk(tree) if isinstance(one, ast.FunctionDef)):
+        handlers = [one for one in ast.walk(function) if isinstance(one, ast.ExceptHandler) and one.name]
+        for handler in handlers:
+            if len({ast.unparse(one.type) for one in handlers if one.name == handler.name}) == 1:
+                continue
+            suffix, caught = b"_%d" % handler.lineno, handler.type
+            insertions.add((caught.end_lineno, caught.end_col_offset + len(f" as {handler.name}"), suffix))
+            for node in ast.walk(handler):
+                if isinstance(node, ast.Name) and node.id == handler.name:
+                    insertions.add((node.end_lineno, node.end_col_offset, suffix))
+    return insertions
+
+
+def _starred_wrappers(tree: ast.Module) -> list[Insertion]:
     insertions = []
     for node in ast.walk(tree):
         match node:
@@ -84,6 +102,10 @@ def _wrap_starred(tree: ast.Module, lines: list[str]) -> None:
                         (one.lineno, one.col_offset, b"list("),
                         (one.end_lineno, one.end_col_offset, b")"),
                     ]
+    return insertions
+
+
+def _insert(insertions: list[Insertion], lines: list[str]) -> None:
     for number, column, text in sorted(insertions, reverse=True):
         line = lines[number].encode()
         lines[number] = (line[:column] + text + line[column:]).decode()

@@ -494,7 +494,7 @@ class Engine:
                     self.tally.turned_away += 1
                     self._pause_accepting(os.strerror(errno.EMFILE), now)
                     return
-                self._accepted(sock, peer, self.listeners[listener])
+                self._accepted(sock, peer[:2], self.listeners[listener])  # an IPv6 address has four parts
 
     def _accepted(self, sock: socket.socket, peer: tuple[str, int], listener: str) -> None:
         try:
