@@ -45,7 +45,8 @@ def test_every_compiled_module_can_be_the_first_import():
 
 
 @pytest.mark.parametrize(
-    ("profile", "nodes", "seeds"), [("default", 1, 8), ("default", 3, 3), ("protocol", 3, 1)]
+    ("profile", "nodes", "seeds"),
+    [("default", 1, 8), ("default", 3, 3), ("protocol", 1, 1), ("transactions", 1, 2), ("share", 1, 2)],
 )
 def test_a_seed_has_the_same_trace_hash_on_both_builds(profile, nodes, seeds):
     code = (
