@@ -258,6 +258,16 @@ def test_the_usual_produce_is_plain_from_the_first_on(version):
         events.clear()
 
 
+@pytest.mark.parametrize("size", [100, 100_000])
+def test_a_valid_sample_does_not_make_its_connection_a_suspect(size):
+    world = World()
+    world.create("t")
+    assert only(world.connect().ask(producing("t", batch(b"x" * size)), 8)).base_offset == 0
+    sampler = world.node.produces.backlog.validator.sampler
+    assert sampler._recent_until, "the batch was sampled"
+    assert not sampler._suspects
+
+
 def test_produces_of_one_turn_wait_together_and_leave_in_one_write():
     world = World()
     world.create("t", flush="os")

@@ -86,7 +86,7 @@ class Validator:
             while cost <= spare_ns:
                 cost += next(steps)
         except StopIteration as stop:
-            if stop.value is batch:
+            if _is_unchanged(stop.value, batch):
                 self.sampler.charge(conn, cost, now.mono)
                 return cost
         return -1
@@ -123,9 +123,14 @@ class Validator:
                 yield cost
         if isinstance(result, BatchRejection) and result.error_code == ErrorCode.MESSAGE_TOO_LARGE:
             return batch  # too large for a sample, which is no fault of the batch
-        if result is not batch:
+        if not _is_unchanged(result, batch):
             self.sampler.suspect(conn)
         return result
+
+
+def _is_unchanged(result: Batch | BatchRejection, batch: Batch) -> bool:
+    """Compare the parts, because a pair has no identity in compiled code."""
+    return not isinstance(result, BatchRejection) and result[0] is batch[0] and result[1] is batch[1]
 
 
 def _unsupported(header: Header, request: ProduceRequest, version: int) -> BatchRejection | None:
