@@ -266,7 +266,7 @@ class ReplicaFetcher:
         if following is None or not following.is_ready:
             return None
         quota = partition.log.config.follower_quota
-        if quota is not None and last is not None and self._told.get(last.key) is last.told:
+        if quota is not None and last is not None and self._told.get(last.key) == last.told:
             following.fetched_nothing(last.offset, now)
         until = self.throttle.spent_until(quota, partition.index, now)
         if until is not None and now.mono - following.near_ns > self.brokers.lag_max_ns:
