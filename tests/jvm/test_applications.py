@@ -7,6 +7,7 @@ from pathlib import Path
 
 from confluent_kafka import TopicPartition
 
+import rafka.testing
 from tests.clients.support import admin_of, consumer_of, create, offsets, producer_of, read, send, take, until
 from tests.jvm.conftest import SETTINGS
 from tests.jvm.support import FLAGS, HERE, LOGGING, MARKS, jars, tool
@@ -81,7 +82,8 @@ def test_tools_list_no_quotas_users_transactions_or_acls(bootstrap: str) -> None
     at = ["--bootstrap-server", bootstrap]
     for kind in ("clients", "users"):
         assert tool(CONFIGS, *at, "--describe", "--entity-type", kind) == ""
-    (heading,) = tool("TransactionsCommand", *at, "list").splitlines()
+    with rafka.testing.broker() as unused:  # other tests leave transactions in the shared broker
+        (heading,) = tool("TransactionsCommand", "--bootstrap-server", unused.bootstrap, "list").splitlines()
     assert heading.startswith("TransactionalId")
     assert "SecurityDisabledException" in tool("AclCommand", *at, "--list", expect=1)
 

@@ -93,6 +93,12 @@ def test_only_reads_and_group_membership_let_later_requests_pass() -> None:
         "SyncGroup",
         "AddPartitionsToTxn",  # between brokers, for many producers
         "WriteTxnMarkers",
+        *(f"{verb}ShareGroupState" for verb in ("Initialize", "Read", "Write", "Delete")),
+        "ReadShareGroupStateSummary",
+        "ConsumerGroupDescribe",
+        "ShareGroupDescribe",
+        "ShareFetch",  # ordered by the epoch of their session
+        "ShareAcknowledge",
     }
 
 
