@@ -9,7 +9,7 @@ here, and calls only the listed functions, so a recording cannot run code of its
 """
 
 import pickle
-from collections import Counter, deque
+from collections import Counter, OrderedDict, deque
 from collections.abc import Generator
 from enum import Enum
 from struct import Struct
@@ -27,6 +27,7 @@ CONTAINERS: dict[tuple[str, str], Any] = {
     ("builtins", "frozenset"): frozenset,
     ("collections", "deque"): deque,
     ("collections", "Counter"): Counter,
+    ("collections", "OrderedDict"): OrderedDict,
 }
 FUNCTIONS = {
     "rafka.core.coordinator.group.partitioner": ("partition_for",),

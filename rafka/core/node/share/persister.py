@@ -75,7 +75,7 @@ class StatePersister:
     _must_verify: bool = False
     _is_past_end: bool = False
     """Whether all records are older than by_duration asks for."""
-    _sent: StateWrite = attrs.field(init=False)
+    _sent: StateWrite | None = None
     _is_waiting: bool = False
     _failures: int = 0
 
@@ -154,6 +154,7 @@ class StatePersister:
         elif self.share is None:
             self.share = SharePartition(self._start_offset, [], self._rules())
         else:
+            assert self._sent is not None
             self._start_offset = self._sent.start_offset
             self.share.stored(self._sent.version)
         return True
