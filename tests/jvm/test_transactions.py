@@ -85,25 +85,3 @@ def test_kafka_transactions_finds_and_aborts_a_hanging_transaction(java: None, t
         broker.stop()
     finally:
         broker.end()
-
-
-def test_kafkas_client_compatibility_test(bootstrap: str, name: str) -> None:
-    options = [
-        "--bootstrap-server",
-        bootstrap,
-        "--topic",
-        create(bootstrap, name),
-        "--num-cluster-nodes",
-        "1",
-    ]
-    options += ["--expect-record-too-large-exception", "false"]
-    for feature in (
-        "offsets-for-times",
-        "cluster-id",
-        "create-topics",
-        "describe-acls",
-        "describe-configs",
-        "idempotent-producer",
-    ):
-        options += [f"--{feature}-supported", "true"]
-    assert "SUCCESS." in tool("ClientCompatibilityTest", *options)

@@ -28,7 +28,7 @@ class OutputFormat(NamedTuple):
     keys: bool = False
 
     def renderer(
-        self, delivery_count: int, *, names_topic: bool
+        self, delivery_count: int = 0, *, names_topic: bool
     ) -> Callable[[PartitionKey, list[RecordRow]], bytes]:
         """Return the function that formats records. names_topic: in places. Raises a usage error."""
         at_most_one({"--format": self.template, "--json": self.as_json})

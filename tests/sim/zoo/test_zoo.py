@@ -36,8 +36,9 @@ ROOT = Path(__file__).parents[3]
 PACKAGE = ROOT / "rafka"
 KNOWN = recorded()
 IN_CLUSTERS = {**replication.BUGS, **controllers.BUGS, "T45": BUGS["T45"]}
-"""Bugs that need three brokers. A seed takes a second, so only those that most seeds expose run here."""
-AT_ONCE = [name for name, known in KNOWN.items() if name not in IN_CLUSTERS or known.seed <= 2]
+"""Bugs that need three brokers. A seed takes a second, so few but those that most seeds expose run here."""
+ALWAYS = (BUGS.keys() - IN_CLUSTERS.keys()) | {"I16", "I19", "I20"}
+AT_ONCE = [name for name, known in KNOWN.items() if name in ALWAYS or known.seed <= 2]
 
 
 @pytest.mark.parametrize("name", AT_ONCE)
