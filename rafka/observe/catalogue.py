@@ -129,7 +129,7 @@ SHARE_ACKNOWLEDGEMENTS = Metric(
     "rafka_share_acknowledgements_total", COUNTER, "Records acknowledged by share consumers.", ("type",)
 )
 SHARE_LOCKS_EXPIRED = Metric(
-    "rafka_share_locks_expired_total", COUNTER, "Records whose acquisition lock expired."
+    "rafka_share_expired_locks_total", COUNTER, "Records whose acquisition lock expired."
 )
 DEAD_LETTERS = Metric(
     "rafka_share_dead_letters_total", COUNTER, "Dead letters written or dropped.", ("result",)

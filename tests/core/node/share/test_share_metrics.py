@@ -21,5 +21,5 @@ def test_the_metrics_count_records():
         "rafka_share_deliveries_total 10",
         'rafka_share_acknowledgements_total{type="accept"} 2',
         'rafka_share_acknowledgements_total{type="reject"} 1',
-        "rafka_share_locks_expired_total 4",
+        "rafka_share_expired_locks_total 4",
     ]
