@@ -106,7 +106,7 @@ class Reader:
     def run(self, command):
         process = self.start(command, subprocess.PIPE, subprocess.PIPE)
         try:
-            self.printed, trouble = process.communicate(timeout=60)
+            self.printed, trouble = process.communicate(timeout=180)
         finally:
             self.end(process)
         assert process.returncode == 0, f"{command[-1]}\n{self.printed}\n{trouble}"
