@@ -7,9 +7,9 @@ from typing import Any, TypeVar
 import click
 from click.core import ParameterSource
 
-from rafka.cli.address import full_address
 from rafka.cli.lazy import load
 from rafka.core.errors import RafkaError
+from rafka.formats.address import full_address
 
 DEFAULT_BOOTSTRAP = "127.0.0.1:9092"
 PROFILE = "rafka.cli.profile"

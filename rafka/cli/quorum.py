@@ -9,7 +9,6 @@ from collections.abc import Iterator
 
 import click
 
-from rafka.cli.address import join_address, split_address
 from rafka.cli.command import CommandGroup
 from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.errors import check
@@ -17,8 +16,14 @@ from rafka.cli.network.retry import START_S, RetryTimer, answer_ms, at_most, unt
 from rafka.cli.network.scripts import run
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import show_json, show_rows, uuid_text
-from rafka.cli.timestamps import iso
-from rafka.client.reports.quorum import ELECTION_ERRORS, QuorumReplica, QuorumStatus, describe_quorum
+from rafka.client.reports.quorum import (
+    ELECTION_ERRORS,
+    QuorumReplica,
+    QuorumStatus,
+    are_silent,
+    describe_quorum,
+    tolerance_text,
+)
 from rafka.core.api.add_raft_voter_request import AddRaftVoterRequest, Listener
 from rafka.core.api.add_raft_voter_response import AddRaftVoterResponse
 from rafka.core.api.describe_cluster_request import DescribeClusterRequest
@@ -26,6 +31,8 @@ from rafka.core.api.describe_cluster_response import DescribeClusterResponse
 from rafka.core.api.remove_raft_voter_request import RemoveRaftVoterRequest
 from rafka.core.api.remove_raft_voter_response import RemoveRaftVoterResponse
 from rafka.core.errors import ErrorCode, RafkaError
+from rafka.formats.address import join_address, split_address
+from rafka.formats.timestamps import iso
 
 CONTROLLERS = 2
 """DescribeCluster's endpoint type for controllers."""
@@ -113,21 +120,6 @@ def _rows(found: QuorumStatus) -> Iterator[dict[str, object]]:
                 "caught_up": iso(one.caught_up_ms) if one.caught_up_ms > 0 else None,
                 "silent": one.is_silent,
             }
-
-
-def tolerance_text(found: QuorumStatus) -> str:
-    """Return a sentence on the number of voters that may still fail."""
-    more = found.spare_voters or "none"
-    if not found.silent:
-        return f"{more} of {len(found.voters)} voters may fail"
-    return f"{are_silent(found.silent)}; of the other voters {more} may fail"
-
-
-def are_silent(nodes: list[int]) -> str:
-    """Return the phrase that names silent nodes."""
-    return (
-        f"node {nodes[0]} is silent" if len(nodes) == 1 else f"nodes {', '.join(map(str, nodes))} are silent"
-    )
 
 
 def add_voter(wire: BrokerConnection, node: int, address: str | None = None) -> None:

@@ -58,10 +58,10 @@ def topics(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[
 
 def groups(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
     """Suggest the consumer groups; each node names those that it coordinates."""
-    from rafka.cli.address import join_address
     from rafka.cli.network.connection import BrokerConnection
     from rafka.core.api.list_groups_request import ListGroupsRequest
     from rafka.core.api.list_groups_response import ListGroupsResponse
+    from rafka.formats.address import join_address
 
     del param
     names: list[str] = []

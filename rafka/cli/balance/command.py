@@ -12,7 +12,8 @@ import click
 
 from rafka.cli.command import Command
 from rafka.cli.options import suggested, with_broker
-from rafka.cli.terminal.output import show_json, size_text, time_text
+from rafka.cli.terminal.output import show_json
+from rafka.formats.units import size_text, time_text
 
 if TYPE_CHECKING:
     from rafka.balance.executor import PlanExecutor

@@ -10,12 +10,13 @@ from rafka.balance.planner import Move, busiest_bytes, plan
 from rafka.balance.reassignments import ClusterPlacement, Place, copied_bytes, standing
 from rafka.balance.replica_removal import check_in_sync, check_least, trim
 from rafka.balance.throttle import rate_of
-from rafka.cli.terminal.output import show_table, size_text, time_text
+from rafka.cli.terminal.output import show_table
 from rafka.client.blocking import Admin
 from rafka.client.reports.durability import min_in_sync
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.topics.names import OTHER_INTERNAL
 from rafka.core.shape import value
+from rafka.formats.units import size_text, time_text
 
 SHOWN = 20
 """The number of moves that are listed."""

@@ -11,11 +11,11 @@ from rafka.cli.network.offsets import list_offsets
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.retry import START_S, RetryTimer
 from rafka.cli.network.scripts import run
-from rafka.cli.terminal.output import size_text
 from rafka.cli.topic.requests import create_topic, delete_topics
 from rafka.client.offsets import LATEST
 from rafka.client.reports.usage import log_dirs
 from rafka.core.errors import ErrorCode, RafkaError
+from rafka.formats.units import size_text
 
 SETTINGS = {"cleanup.policy": "delete", "retention.bytes": "-1", "retention.ms": "3600000"}
 """Records outlive the longest benchmark, and expire by themselves if the command is killed before it cleans up."""

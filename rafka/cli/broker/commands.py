@@ -5,7 +5,6 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import click
 
-from rafka.cli.address import join_address
 from rafka.cli.broker import configs
 from rafka.cli.command import CommandGroup
 from rafka.cli.network.connection import BrokerConnection
@@ -18,6 +17,7 @@ from rafka.client.reports.brokers import describe_brokers
 from rafka.client.reports.usage import log_dirs
 from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResult
 from rafka.core.errors import ErrorCode, RafkaError
+from rafka.formats.address import join_address
 
 Directories = Mapping[int, Sequence[DescribeLogDirsResult]]
 UNDESCRIBED = re.compile(r"^listener\.name\.|\.throttled\.rate$|^replica\.alter\.log\.dirs\.io\.")

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 
 import click
 
-from rafka.cli.address import join_address
 from rafka.cli.lazy import LazyGroup
 from rafka.cli.network.coordinator import CoordinatorConnection
 from rafka.cli.network.errors import check
@@ -21,6 +20,7 @@ from rafka.core.api.delete_groups_response import DeletableGroupResult, DeleteGr
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.errors import ErrorCode, RafkaError
+from rafka.formats.address import join_address
 
 ELSEWHERE = {
     "config": "rafka.cli.group.config:config",

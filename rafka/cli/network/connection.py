@@ -12,12 +12,12 @@ from typing import Self, TypeVar
 
 import click
 
-from rafka.cli.address import split_address
 from rafka.cli.network.errors import CONTROLLER_HINT, Unavailable
 from rafka.cli.network.retry import ANSWER_S, at_most
 from rafka.client.drivers.direct import DirectConnection
 from rafka.core.errors import RafkaError, RemoteProtocolError
 from rafka.core.message import Message
+from rafka.formats.address import split_address
 from rafka.net.kafka.client_session import ClientSession
 
 R = TypeVar("R", bound=Message)

@@ -5,13 +5,13 @@ from contextlib import ExitStack
 from types import TracebackType
 from typing import Self, TypeVar
 
-from rafka.cli.address import join_address
 from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.errors import Unavailable, check
 from rafka.cli.network.retry import CREATION_S, persist, until_ready
 from rafka.client.network.topology import Topology, metadata_request
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import ErrorCode, RafkaError
+from rafka.formats.address import join_address
 
 T = TypeVar("T")
 

@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Concatenate, ParamSpec, TypeVar
 
-from rafka.cli.address import join_address
 from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.errors import Unavailable, error_of, meaning
 from rafka.cli.network.pool import ConnectionPool
@@ -19,6 +18,7 @@ from rafka.client.network.topology import Topology
 from rafka.client.script import RequestStep, Sleep, Steps
 from rafka.core.errors import LocalProtocolError, RafkaError
 from rafka.core.message import Message
+from rafka.formats.address import join_address
 
 T = TypeVar("T")
 P = ParamSpec("P")

@@ -18,8 +18,8 @@ import click
 from rafka.cli.command import CommandGroup
 from rafka.cli.terminal.output import Size, show_json, show_table
 from rafka.cli.terminal.text import terminal_width
-from rafka.cli.timestamps import iso
 from rafka.core.errors import RafkaError
+from rafka.formats.timestamps import iso
 
 if TYPE_CHECKING:
     from rafka.core.log.recovery.inspection import LogFinding, LogReport

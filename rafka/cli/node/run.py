@@ -8,13 +8,13 @@ from typing import Any, Protocol, cast
 
 import click
 
-from rafka.cli.address import split_address
 from rafka.cli.build_info import about
 from rafka.cli.command import Command
 from rafka.cli.lazy import load
 from rafka.cli.options import refuse_idle, with_settings
 from rafka.cli.settings.sources import read_settings, with_config
 from rafka.core.errors import ConfigError, RafkaError
+from rafka.formats.address import split_address
 
 METRICS_LISTEN = "metrics.listen"
 RECORD_BYTES_MIN = 100_000_000

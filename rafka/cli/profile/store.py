@@ -106,8 +106,8 @@ def _read(path: Path) -> dict[str, str]:
     """Read a file that a user may have edited, in any Unicode encoding and with any line ends."""
     import tomllib
 
-    from rafka.cli.encoding import EncodingError, decode
     from rafka.cli.settings.files import flatten
+    from rafka.formats.encoding import EncodingError, decode
 
     try:
         text = "\n".join(decode(path.read_bytes()).splitlines())

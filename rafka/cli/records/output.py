@@ -41,7 +41,7 @@ class OutputFormat(NamedTuple):
         for name in columns:
             at_most_one({"--format": self.template, f"--{name}": getattr(self, name)})
         if self.as_json or self.template == "json":
-            from rafka.cli.records.envelope import write_envelopes
+            from rafka.formats.envelope import write_envelopes
 
             return partial(write_envelopes, is_base64=self.base64, delivery_count=delivery_count)
         line = "".join(f"{token}\t" for name, token in columns.items() if getattr(self, name)) + "%s\n"

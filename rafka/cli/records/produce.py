@@ -17,13 +17,13 @@ from rafka.cli.options import refuse_idle, suggested, with_broker
 from rafka.cli.records.options import at_most_one, unescape
 from rafka.cli.records.producer import ALL, ConsoleProducer
 from rafka.cli.records.source import InputFormat
-from rafka.cli.records.stream import InputError, InputRecord, chunks_of, fraction_read
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.progress import ProgressLine
 from rafka.cli.timestamps import read_moment
 from rafka.core.record.builder import Record
 from rafka.core.record.compression import CODEC_NAMES
 from rafka.core.record.reader import Headers
+from rafka.formats.stream import InputError, InputRecord, chunks_of, fraction_read
 
 if TYPE_CHECKING:
     from rafka.cli.txn.producer import ConsoleTransaction

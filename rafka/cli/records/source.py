@@ -8,9 +8,9 @@ from typing import NamedTuple
 
 import click
 
-from rafka.cli.records.lines import LineFormat
 from rafka.cli.records.options import at_most_one
-from rafka.cli.records.stream import InputRecord, split, text_of, whole, without_marks
+from rafka.formats.lines import LineFormat
+from rafka.formats.stream import InputRecord, split, text_of, whole, without_marks
 
 OPEN_ARRAY = re.compile(rb'\s*+\[[ \t]*+(\n\s*+[{\["\d-]|\{[ \t]*\n|\{[ \t]*".*(,[ \t]*\n|\n\s*+,))')
 """The beginning of a JSON array that continues on the next line: none of its lines is a document."""
@@ -95,7 +95,7 @@ class InputFormat(NamedTuple):
         if is_lines:
             return self._of_lines(text, name.lower(), notify)
         if self.csv:
-            from rafka.cli.records.table import TableFormat
+            from rafka.formats.table import TableFormat
 
             return TableFormat(self.csv_separator, self.header_line, self.key_column, self.null).entries(
                 text, notify
@@ -124,8 +124,8 @@ class InputFormat(NamedTuple):
         return self._line_format().entries(split(text))
 
     def _of_json(self, text: Iterable[bytes], notify: Callable[[str], None]) -> Iterator[InputRecord]:
-        from rafka.cli.records.documents import documents, element
-        from rafka.cli.records.envelope import read_envelopes
+        from rafka.formats.documents import documents, element
+        from rafka.formats.envelope import read_envelopes
 
         if self.json_lines:
             return read_envelopes(documents(text), notify, is_base64=self.base64)

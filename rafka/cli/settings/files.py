@@ -27,7 +27,7 @@ def read_config(path: str) -> dict[str, str]:
 
 
 def _text_of(data: bytes, suffix: str) -> str:
-    from rafka.cli.encoding import MARK, EncodingError, decode
+    from rafka.formats.encoding import MARK, EncodingError, decode
 
     try:
         text = decode(data)

@@ -16,8 +16,9 @@ import click
 
 from rafka.cli.lazy import LazyGroup
 from rafka.cli.options import need_writable, refuse_ahead, refuse_idle, with_json
-from rafka.cli.terminal.output import counted, show_json, show_plain
+from rafka.cli.terminal.output import show_json, show_plain
 from rafka.core.errors import RafkaError
+from rafka.formats.units import counted
 
 if TYPE_CHECKING:
     from rafka.sim.profile import Profile

@@ -11,7 +11,8 @@ import click
 from rafka.cli.command import Command
 from rafka.cli.options import refuse_idle, with_json
 from rafka.cli.sim.commands import Seeds
-from rafka.cli.terminal.output import counted, show_json, show_plain
+from rafka.cli.terminal.output import show_json, show_plain
+from rafka.formats.units import counted
 
 if TYPE_CHECKING:
     from rafka.sim.raft.many import RaftTotals

@@ -17,10 +17,11 @@ import click
 from rafka.cli.build_info import about
 from rafka.cli.command import Command
 from rafka.cli.options import refuse_idle, with_json
-from rafka.cli.terminal.output import counted, show_json
+from rafka.cli.terminal.output import show_json
 from rafka.cli.timestamps import read_moment
 from rafka.compiled import FINDER
 from rafka.core.errors import RafkaError
+from rafka.formats.units import counted
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -12,10 +12,10 @@ from rafka.cli.options import refuse_idle, suggested, with_broker
 from rafka.cli.records.options import at_most_one
 from rafka.cli.terminal.output import show_json, show_listing, show_plain, show_table
 from rafka.cli.terminal.text import printable
-from rafka.cli.timestamps import iso
 from rafka.client.reports import transactions
 from rafka.client.reports.transactions import ActiveProducer, TransactionDescription
 from rafka.core.errors import RafkaError
+from rafka.formats.timestamps import iso
 
 LISTED = ["transactional_id", "state", "open_s", "producer_id", "epoch", "coordinator"]
 HANGING = ["topic", "partition", "start_offset", "producer_id", "epoch", "last_record"]

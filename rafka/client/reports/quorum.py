@@ -118,3 +118,18 @@ def _status(response: DescribeQuorumResponse) -> QuorumStatus:
             for one in node.listeners[:1]
         },
     )
+
+
+def tolerance_text(found: QuorumStatus) -> str:
+    """Return a sentence on the number of voters that may still fail."""
+    more = found.spare_voters or "none"
+    if not found.silent:
+        return f"{more} of {len(found.voters)} voters may fail"
+    return f"{are_silent(found.silent)}; of the other voters {more} may fail"
+
+
+def are_silent(nodes: list[int]) -> str:
+    """Return the phrase that names silent nodes."""
+    return (
+        f"node {nodes[0]} is silent" if len(nodes) == 1 else f"nodes {', '.join(map(str, nodes))} are silent"
+    )

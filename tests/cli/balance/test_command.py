@@ -17,7 +17,6 @@ from rafka.cli.balance.command import progress_text
 from rafka.cli.balance.proposal import BalanceProposal
 from rafka.cli.main import rafka as main
 from rafka.cli.terminal import progress
-from rafka.cli.terminal.output import size_text, time_text
 from rafka.cli.terminal.progress import RateEstimate
 from rafka.client.blocking import Admin
 from rafka.client.errors import ClientError
@@ -51,6 +50,7 @@ from rafka.core.api.metadata_response import (
     MetadataResponseTopic,
 )
 from rafka.core.errors import ErrorCode
+from rafka.formats.units import size_text, time_text
 from rafka.sim.oracles.ledger import Ledger, Violation
 from tests.cli.process import ENVIRONMENT, rafka, running, until
 from tests.cli.traffic import Traffic

@@ -10,7 +10,7 @@ from click.testing import CliRunner, Result
 import rafka.testing
 from rafka.cli.main import rafka as command
 from rafka.cli.node.log import record_of
-from rafka.cli.timestamps import iso
+from rafka.formats.timestamps import iso
 from rafka.testing.client import produce
 
 

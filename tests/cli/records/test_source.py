@@ -9,11 +9,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rafka.cli.records import stream
-from rafka.cli.records.envelope import write_envelopes
 from rafka.cli.records.source import InputFormat
-from rafka.cli.records.stream import InputError
 from rafka.core.record.builder import Record
+from rafka.formats import stream
+from rafka.formats.envelope import write_envelopes
+from rafka.formats.stream import InputError
 
 CSV, ARRAY, ENVELOPES = {"csv": True}, {"json_array": True}, {"json_lines": True}
 

@@ -4,8 +4,8 @@ from base64 import b64decode
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from rafka.cli.records.stream import CHUNK_BYTES, InputError, InputRecord, excerpt
 from rafka.core.record.builder import Record
+from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, excerpt
 
 
 class LineFormat(NamedTuple):

@@ -1,6 +1,6 @@
 import pytest
 
-from rafka.cli.encoding import MARK, UTF8, WIDE, EncodingError, decode, to_utf8
+from rafka.formats.encoding import MARK, UTF8, WIDE, EncodingError, decode, to_utf8
 
 
 @pytest.mark.parametrize("text", ["a=1", "city=São Paulo 🌍\r\nb=2\r\n", "Привет\nмир\n", "東京\n大阪\n"])

@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
 
-from rafka.cli.records.documents import Document, bytes_of
-from rafka.cli.records.stream import InputError, InputRecord, excerpt
-from rafka.cli.timestamps import ms_of
 from rafka.core.record.builder import Record
 from rafka.core.record.reader import Headers, RecordRow
+from rafka.formats.documents import Document, bytes_of
+from rafka.formats.stream import InputError, InputRecord, excerpt
+from rafka.formats.timestamps import ms_of
 
 VALUES = frozenset({"value", "value_base64", "payload"})
 IGNORED = frozenset({"topic", "offset", "tstype", "broker", "delivery_count"})

@@ -9,8 +9,8 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple, NoReturn
 
-from rafka.cli.records.stream import CHUNK_BYTES, NOT_UTF8, InputError, InputRecord, check_size, excerpt
 from rafka.core.record.builder import Record
+from rafka.formats.stream import CHUNK_BYTES, NOT_UTF8, InputError, InputRecord, check_size, excerpt
 
 SPACE = re.compile(r"[ \t\n\ufeff]*")
 NUMBER_REST = re.compile(r"[0-9.eE+-]*\Z")

@@ -15,7 +15,8 @@ from itertools import chain, islice
 from statistics import mode
 from typing import NamedTuple
 
-from rafka.cli.records.stream import (
+from rafka.core.record.builder import Record
+from rafka.formats.stream import (
     NOT_UTF8,
     RECORD_BYTES_MAX,
     InputError,
@@ -24,7 +25,6 @@ from rafka.cli.records.stream import (
     excerpt,
     split,
 )
-from rafka.core.record.builder import Record
 
 SEPARATORS = "\t;,|"
 SAMPLE_LINES = 100

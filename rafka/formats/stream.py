@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterable, Iterator
 from io import BufferedReader
 from typing import BinaryIO, NamedTuple, cast
 
-from rafka.cli.encoding import EncodingError, to_utf8
 from rafka.core.errors import RafkaError
 from rafka.core.record.builder import Record
+from rafka.formats.encoding import EncodingError, to_utf8
 
 CHUNK_BYTES = 256 << 10
 RECORD_BYTES_MAX = 100 << 20
