@@ -56,6 +56,7 @@ from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.requests.quorum import QuorumHandler
 from rafka.core.node.requests.telemetry import TelemetryHandler
 from rafka.core.node.router import CheckChain, RequestHandler, Router
+from rafka.core.node.security.stages import RequestStages
 from rafka.core.node.share.routes import ShareRoutes
 from rafka.core.node.shutdown import Shutdown
 from rafka.core.node.startup import Stage, Startup
@@ -124,7 +125,7 @@ class Node:
             out, self.image, quorum_config or _quorum_config(settings, identity), entropy
         )
         self.control = ControllerRuntime(out, self._controller(entropy), self.quorum)
-        self.router = Router(self.produces.try_plain, is_holding=self.quorum.has_peers)
+        self.router = Router(self.produces.try_plain, RequestStages(out), is_holding=self.quorum.has_peers)
         self.member = self._member() if self.quorum.has_peers else None
         """None on a single node."""
         self.events = PartitionEvents(self.fetches, self.queries, self.coordinators)
@@ -277,6 +278,7 @@ class Node:
         Every request pays for this twice. A new part sets an alarm or waits for a commit instead of being called here.
         """
         now = now if self.member is None else self.member.clock.take(now)
+        self.router.stages.now = now
         out, quorum, changes = self.out, self.quorum, self.image.changes
         if out.moved or quorum.is_due or changes.is_unseen:
             self._settle(now)
@@ -305,9 +307,14 @@ class Node:
         """Return the turn's effects."""
         if self.brokers.is_busy:
             self.brokers.end_turn()
+        effects, stages = self.out.drain(), self.router.stages
+        if stages.amendments:
+            effects = stages.amended(effects)
         if self.member is not None:
-            return self.member.forwarder.wrapped(self.out.drain())
-        return self.out.drain()
+            effects = self.member.forwarder.wrapped(effects)
+            if stages.amendments:  # the responses to Envelopes exist only now
+                effects = stages.amended(effects)
+        return effects
 
     def deadline(self) -> MonoNs | None:
         """Return the time of the next turn."""

@@ -1,4 +1,4 @@
-"""The way of a request from its connection to its handler: identify the client, run the checks, call the handler.
+"""The way of a request to its handler: identify the client, run the stages and the checks, call the handler.
 
 `core/api_rules.py` says which family an API belongs to. Each check names the APIs that it applies to, so the chain of
 an API is computed once and a request pays for no other check. A cluster node listens before it can serve; until then
@@ -13,6 +13,7 @@ from rafka.core.client_identity import FORWARDED_CLIENT, ClientIdentity
 from rafka.core.events import Requested
 from rafka.core.node.quorum.config import is_replica_fetch
 from rafka.core.node.requests.produce import requested
+from rafka.core.node.security.stages import RequestStages
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.types import ConnId, Now
 
@@ -26,7 +27,10 @@ CheckChain = Sequence[tuple[RequestCheck, Callable[[ApiRule], bool]]]
 class Router:
     """Routes the requests of one node. try_plain: serves a plain produce, or returns False."""
 
-    def __init__(self, try_plain: Callable[[PlainProduce, Now], bool], *, is_holding: bool) -> None:
+    def __init__(
+        self, try_plain: Callable[[PlainProduce, Now], bool], stages: RequestStages, *, is_holding: bool
+    ) -> None:
+        self.stages = stages
         self.try_plain = try_plain
         self.is_holding = is_holding
         self.clients: dict[ConnId, ClientIdentity] = {}
@@ -53,6 +57,7 @@ class Router:
         """Forget a connection and its held requests."""
         self.clients.pop(conn, None)
         self._on_controller_listener.discard(conn)
+        self.stages.disconnected(conn)
         if self._held:
             self._held = [request for request in self._held if request.conn != conn]
 
@@ -79,6 +84,15 @@ class Router:
             return
         elif client.client_id != request.client_id:
             client = self.clients[request.conn] = client.with_client_id(request.client_id)
+        self.dispatch(request, client, now)
+
+    def dispatch(self, request: Requested, client: ClientIdentity, now: Now) -> None:
+        """Pass an identified client's request through the stages and checks to its handler."""
+        if self.stages.ordered:
+            admitted = self.stages.admit(request, client, now)
+            if admitted is None:
+                return
+            request = admitted
         checks, handler = self.routes[request.api_key]
         for check in checks:
             if check(request, client, now):
@@ -89,8 +103,23 @@ class Router:
         """Serve a plain produce. The fast path runs no checks, so it is only for connections that pass them all."""
         if self.is_holding:
             self._held.append(produce)
-        elif produce.conn in self._on_controller_listener or not self.try_plain(produce, now):
+        elif produce.conn in self._on_controller_listener or not (
+            self._try_staged(produce, now) if self.stages.ordered else self.try_plain(produce, now)
+        ):
             self.route(requested(produce), now)
+
+    def _try_staged(self, produce: PlainProduce, now: Now) -> bool:
+        client = self.clients.get(produce.conn)
+        if client is None:
+            return False
+        for stage in self.stages.ordered:
+            if not stage.allows_plain(produce, client, now):
+                return False
+        if not self.try_plain(produce, now):
+            return False
+        for observer in self.stages.plain_observers:
+            observer(produce, client, now)
+        return True
 
     def open(self, now: Now) -> None:
         """Serve all APIs from now on, beginning with the held requests."""

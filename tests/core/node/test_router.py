@@ -5,8 +5,11 @@ import pytest
 from rafka.core.api_rules import API_KEYS, FORWARDED, RULES, Family
 from rafka.core.client_identity import ClientIdentity, ClientListener, identify
 from rafka.core.config.settings import Settings
+from rafka.core.effects import Reply
 from rafka.core.events import Connected, Requested
+from rafka.core.machine import Outbox
 from rafka.core.node.router import Router
+from rafka.core.node.security.stages import RequestStages, StageOrder
 from rafka.core.types import Now
 
 NOW = Now(0, 0)
@@ -15,7 +18,7 @@ CLIENT = ClientIdentity(ClientListener("broker", 9092, "PLAINTEXT"), "127.0.0.1"
 
 def router_of(chain=(), *, is_holding=False):
     """Return a router with two connections, and the list of (API name, client) that its handler fills."""
-    router, handled = Router(lambda *_: False, is_holding=is_holding), []
+    router, handled = Router(lambda *_: False, RequestStages(Outbox()), is_holding=is_holding), []
 
     def handle(event, client, _now):
         handled.append((RULES[event.api_key].api.name, client))
@@ -51,6 +54,34 @@ def test_checks_run_in_order_for_their_apis_until_one_takes_the_request():
     assert (ran, handled) == (["first"], [])
     send(router, "Metadata")
     assert (ran, handled) == (["first", "first", "last"], [("Metadata", CLIENT)])
+
+
+class Marker:
+    """A stage that adds its mark to the client id of a request and to its response."""
+
+    def __init__(self, stages, mark):
+        self.stages, self.mark, self.seen = stages, mark, []
+
+    def admit(self, request, _client, _now):
+        self.seen.append(request.client_id)
+        self.stages.amend(request, lambda body, _now: body + self.mark)
+        return Requested(request.conn, 1, request.api_key, 0, request.client_id + self.mark, None)
+
+    def disconnected(self, _conn):
+        pass
+
+
+def test_stages_replace_requests_in_order_and_amend_responses_in_reverse():
+    router, _ = router_of()
+    stages = router.stages
+    stages.add(StageOrder.AUTHORIZATION, last := Marker(stages, "a"))
+    stages.add(StageOrder.QUOTA, Marker(stages, "q"))
+    send(router, "Metadata", client_id="")
+    send(router, "Metadata", conn=2, client_id="")
+    router.disconnected(2)
+    assert last.seen == ["q", "q"]
+    assert stages.amended([Reply(1, 7, ""), Reply(1, 1, "")]) == [Reply(1, 7, ""), Reply(1, 1, "aq")]
+    assert not stages.amendments
 
 
 def test_a_starting_node_holds_all_but_early_and_forwarded_requests():

@@ -1,0 +1,1 @@
+"""Connects authentication, quotas, tenants and authorization to a node's requests."""

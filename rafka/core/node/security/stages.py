@@ -1,0 +1,114 @@
+"""The stages that a request passes before the router's checks and its handler.
+
+    request  ─▶ quota ─▶ tenant ─▶ authorization ─▶ checks ─▶ handler
+    response ◀─ amendments, in the reverse order ◀────────────┘
+
+A stage may answer a request, replace it, and ask to amend its response. A request out of an Envelope passes the stages
+again at the controller, with `client.is_forwarded`. A node's requests to itself pass none.
+"""
+
+from collections.abc import Callable
+from enum import IntEnum, auto
+from typing import TYPE_CHECKING, Any, Protocol
+
+import attrs
+
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.effects import Effect, Reply
+from rafka.core.events import Requested
+from rafka.core.machine import Outbox
+from rafka.core.plain_produce import PlainProduce
+from rafka.core.types import ConnId, MonoNs, Now, WallMs
+
+if TYPE_CHECKING:
+    from rafka.core.security.acl.decision import DecisionObserver
+
+Amendment = Callable[[Any, Now], object]
+"""Takes a response (None for acks=0) and returns the one to send. It is a bound method, because nodes are pickled.
+
+It runs as the turn's effects leave, and may add effects and set alarms. Handlers cache and share parts of their
+responses, so an amendment copies the parts that it changes.
+"""
+
+
+class StageOrder(IntEnum):
+    """The position of a stage."""
+
+    QUOTA = auto()
+    TENANT = auto()
+    AUTHORIZATION = auto()
+
+
+class RequestStage(Protocol):
+    """Sees every request of every client."""
+
+    def admit(self, request: Requested, client: ClientIdentity, now: Now, /) -> Requested | None:
+        """Return the request or its replacement, with the same conn and correlation; None: it is disposed of."""
+
+    def allows_plain(self, produce: PlainProduce, client: ClientIdentity, now: Now, /) -> bool:
+        """Return whether a produce may take the fast path. Even then it may arrive in `admit` instead.
+
+        Its client id is in `produce.head`; that of `client` may be older.
+        """
+
+    def disconnected(self, conn: ConnId, /) -> None:
+        """Forget a connection."""
+
+
+@attrs.define(eq=False, repr=False)
+class RequestStages:
+    """The stages of one node, and the amendments that wait for their responses."""
+
+    out: Outbox
+    now: Now = attrs.field(factory=lambda: Now(MonoNs(0), WallMs(0)))
+    """The time of the current turn."""
+    ordered: tuple[RequestStage, ...] = ()
+    plain_observers: list[Callable[[PlainProduce, ClientIdentity, Now], None]] = attrs.field(factory=list)
+    """Called for each produce that the fast path has appended."""
+    decision_observers: list["DecisionObserver"] = attrs.field(factory=list)
+    _stages: dict[StageOrder, RequestStage] = attrs.field(factory=dict)
+    amendments: dict[ConnId, dict[int, list[Amendment]]] = attrs.field(factory=dict)
+
+    def add(self, position: StageOrder, stage: RequestStage) -> None:
+        """Put a stage in its position, also while the node runs."""
+        self._stages[position] = stage
+        self.ordered = tuple(self._stages[one] for one in sorted(self._stages))
+
+    def admit(self, request: Requested, client: ClientIdentity, now: Now) -> Requested | None:
+        """Pass a request through all stages; None: one of them has disposed of it."""
+        for stage in self.ordered:
+            admitted = stage.admit(request, client, now)
+            if admitted is None:
+                return None
+            request = admitted
+        return request
+
+    def amend(self, request: Requested, amendment: Amendment) -> None:
+        """Pass the response to a request through `amendment`, whether a handler or a stage gives it."""
+        self.amendments.setdefault(request.conn, {}).setdefault(request.correlation, []).append(amendment)
+
+    def disconnected(self, conn: ConnId) -> None:
+        """Forget a connection, whose responses can no longer be sent."""
+        self.amendments.pop(conn, None)
+        for stage in self.ordered:
+            stage.disconnected(conn)
+
+    def amended(self, effects: list[Effect]) -> list[Effect]:
+        """Return the effects with their responses amended, followed by the effects of the amendments."""
+        done: list[Effect] = []
+        while effects and self.amendments:
+            done += [self._amended(one) if isinstance(one, Reply) else one for one in effects]
+            effects = self.out.drain()
+        return done + effects
+
+    def _amended(self, reply: Reply) -> Reply:
+        waiting = self.amendments.get(reply.conn)
+        if waiting is None or reply.correlation not in waiting:
+            return reply
+        amendments = waiting.pop(reply.correlation)
+        if not waiting:
+            del self.amendments[reply.conn]
+        body = reply.body
+        for amendment in reversed(amendments):
+            body = amendment(body, self.now)
+        return Reply(reply.conn, reply.correlation, body)

@@ -1,0 +1,1 @@
+"""Access control lists: their model, their index, and the decisions made from them."""

@@ -1,0 +1,38 @@
+"""The outcome of an access check, as `rafka acl explain` and the audit log see it."""
+
+from collections.abc import Callable
+from enum import Enum
+
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.security.acl.model import Acl, AclOperation, ResourceType
+from rafka.core.shape import value
+from rafka.core.types import Now
+
+
+class DefaultRule(Enum):
+    """The reason for a decision that no ACL made."""
+
+    SUPER_USER = "super user"
+    NO_ACL_FOUND = "allow.everyone.if.no.acl.found"
+    NOT_ALLOWED = "no ACL allows it"
+    NOT_LOADED = "the ACLs are not loaded yet"
+
+    def __str__(self) -> str:
+        return self.value
+
+
+@value
+class AccessDecision:
+    """One check of a request. api: its name, such as `Produce`; rule: its `str` says why."""
+
+    client: ClientIdentity
+    api: str
+    operation: AclOperation
+    resource_type: ResourceType
+    name: str
+    is_allowed: bool
+    rule: Acl | DefaultRule
+
+
+DecisionObserver = Callable[[AccessDecision, Now], None]
+"""Sees the checks of resources that a client named. Checks that only filter a listing are not reported."""
