@@ -29,6 +29,14 @@ class RemoteProtocolError(ProtocolError):
     """A violation by the peer: the received bytes are not valid."""
 
 
+class LoginRefused(RemoteProtocolError):
+    """A SASL login failed, and would fail again. hint: the remedy, unless it is to check the credentials."""
+
+    def __init__(self, why: str, hint: str = "") -> None:
+        super().__init__(f"{why}: {hint}" if hint else why)
+        self.hint = hint
+
+
 class CorruptRecord(RafkaError):
     """Stored or received record bytes that fail a check.
 

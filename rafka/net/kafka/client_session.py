@@ -3,21 +3,29 @@
 A connection opens with `greet`, an ApiVersions request of version 0, which every broker understands. Its response
 determines the versions that `send` may choose. Responses arrive in request order, and an unexpected correlation id is
 a protocol error.
+
+With SASL the caller passes a login to `authenticate`, and sends `login_request` after each response until the session
+is ready. It does the same again before a request if the session `is_expiring`, once all responses have arrived.
+
 Producers, consumers and admin clients use this session, and so do brokers among themselves (`rafka.net.peers`).
-Sources: the Kafka protocol guide, KIP-35, KIP-511.
+Sources: the Kafka protocol guide, KIP-35, KIP-368, KIP-511.
 """
 
 from collections import deque
 from struct import Struct
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from rafka.core.api import APIS, Api, request_header_version, response_header_version
 from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.response_header import ResponseHeader
-from rafka.core.errors import ErrorCode, LocalProtocolError, RemoteProtocolError
+from rafka.core.errors import ErrorCode, LocalProtocolError, LoginRefused, RemoteProtocolError
 from rafka.core.message import Message, codec, decode, encode
+from rafka.core.types import MonoNs
 from rafka.net.frame import Frames, frame_of
+
+if TYPE_CHECKING:
+    from rafka.core.security.sasl.client import SaslLogin
 
 RESPONSE_BYTES_MAX: Final = 128 << 20
 CLIENT_ID_BYTES_MAX: Final = (1 << 15) - 1
@@ -37,7 +45,9 @@ class ClientSession:
     frames: the receiving side, for a driver that fills a lent buffer.
     """
 
-    __slots__ = ("_awaited", "_chosen", "_client_id", "_next_correlation_id", "_served", "frames")
+    __slots__ = (
+        "_awaited", "_chosen", "_client_id", "_login", "_next_correlation_id", "_renew_at", "_served", "frames",
+    )  # fmt: skip
 
     def __init__(self, client_id: str, response_bytes_max: int = RESPONSE_BYTES_MAX) -> None:
         self._client_id = client_id.encode()
@@ -49,11 +59,34 @@ class ClientSession:
         """The lowest and highest version that the broker serves, by API key; None before the ApiVersions response."""
         self._chosen: dict[int, int] = {}
         """The negotiated version of each API used so far."""
+        self._login: SaslLogin | None = None
+        """The login that is under way."""
+        self._renew_at: MonoNs | None = None
 
     @property
     def is_ready(self) -> bool:
-        """Whether the ApiVersions response has arrived."""
-        return self._served is not None
+        """Whether the ApiVersions response has arrived, and no login is under way."""
+        return self._served is not None and self._login is None
+
+    def is_expiring(self, now: MonoNs) -> bool:
+        """Whether the next request needs a new login before it."""
+        return self._renew_at is not None and self._renew_at <= now
+
+    def authenticate(self, login: "SaslLogin") -> None:
+        """Begin a login. All responses belong to it until the session is ready."""
+        assert not (self.is_ready and self._awaited), "a login waits for the responses before it"
+        self._login = login
+
+    def login_request(self) -> bytes:
+        """Encode the next request of the login; empty if none is due. Raises LoginRefused."""
+        if self._login is None or self._login.request is None or self._served is None or self._awaited:
+            return b""
+        try:
+            return self.send(self._login.request)
+        except LocalProtocolError:
+            raise LoginRefused(
+                "the broker has no SASL", "use the security protocol PLAINTEXT or SSL"
+            ) from None
 
     def greet(self) -> bytes:
         """Encode the first request. Raises: LocalProtocolError if the client id is too long."""
@@ -87,7 +120,7 @@ class ClientSession:
     def receive(self, data: memoryview) -> list[Message]:
         """Add received bytes; return the completed responses, in request order.
 
-        Raises: RemoteProtocolError for a malformed or unexpected response.
+        Raises: RemoteProtocolError for a malformed or unexpected response; LoginRefused is one.
         """
         return [self.response(frame)[1] for frame in self.frames.receive(data)]
 
@@ -104,6 +137,10 @@ class ClientSession:
         response = decode(APIS[key].response, version, frame[end:])
         if self._served is None and isinstance(response, ApiVersionsResponse):
             self._learn(response)
+        elif self._login is not None:
+            self._login.answered(response, is_renewal=self._renew_at is not None)
+            if self._login.request is None:
+                self._renew_at, self._login = self._login.renew_at, None
         return version, response
 
     def _version(self, api: Api) -> int:

@@ -37,6 +37,7 @@ from rafka.core.recording.format import RecordingError
 from rafka.core.recording.frozen import BROKEN
 from rafka.core.replication.partition import Partition
 from rafka.core.script import StartedScript
+from rafka.net.kafka.client_session import ClientSession
 from rafka.net.kafka.request_order import WRITES
 from rafka.net.kafka.session import KafkaSession, _PlainSlot
 from rafka.sim.random_streams import RandomStream
@@ -47,6 +48,7 @@ RELEASED_SOURCE = "00630aa9a074c476b4e1f18a5e69093c"
 """The source hash in the recordings of release d79be88."""
 
 ADDED: AddedFields = {
+    ClientSession: lambda: {"_login": None, "_renew_at": None},
     DelayedFetch: lambda: {"lookups": {}},  # a snapshot has no running script
     DelayedProduce: lambda: {"acks": -1},
     Log: lambda: {

@@ -1,0 +1,96 @@
+"""The value of `sasl.jaas.config`: one login module with its options.
+
+    org.apache.kafka.common.security.scram.ScramLoginModule required username="alice" password="secret";
+
+Words, quotes, escapes and comments are those of Java's StreamTokenizer, which Kafka's `JaasConfig` uses. Unlike there,
+a word may begin with a digit and the last semicolon may be missing. The text holds passwords, so an error names a
+position and never quotes it.
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from rafka.core.errors import ConfigError
+from rafka.core.shape import value
+
+FLAGS: Final = ("required", "requisite", "sufficient", "optional")
+FORM: Final = 'write: LoginModule required username="…" password="…";'
+_TOKEN: Final = re.compile(
+    r"""[\x00-\x20]++ | //[^\r\n]*+ | /\*.*?\*/
+    | (?P<sign>[=;])
+    | (?P<word>[\w.$-]++)
+    | (?P<quoted>"(?:[^"\\\r\n]|\\.)*+" | '(?:[^'\\\r\n]|\\.)*+')""",
+    re.VERBOSE | re.DOTALL,
+)
+_ESCAPE: Final = re.compile(r"\\(?:([0-3][0-7]{0,2}|[4-7][0-7]?)|(.))", re.DOTALL)
+_CONTROLS: Final = dict(zip("abfnrtv", "\a\b\f\n\r\t\v", strict=True))
+_QUOTING: Final = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n", "\r": "\\r"})
+
+
+@value
+class JaasEntry:
+    """A login module. module: its Java class; options: by name, passwords among them."""
+
+    module: str
+    options: dict[str, str]
+
+    def __repr__(self) -> str:
+        return f"JaasEntry({self.module!r})"
+
+
+def parse_jaas(text: str, setting: str = "sasl.jaas.config") -> JaasEntry:
+    """Read a login module. setting: its name in errors. Raises ConfigError."""
+    try:
+        return _entry(_tokens(text))
+    except ValueError as error:
+        raise ConfigError(setting, "[hidden]", str(error), FORM) from None
+
+
+def format_jaas(module: str, options: Mapping[str, str]) -> str:
+    """Write a login module whose option names are words."""
+    pairs = "".join(f' {name}="{text.translate(_QUOTING)}"' for name, text in options.items())
+    return f"{module} required{pairs};"
+
+
+def _entry(tokens: Iterator[tuple[str, str, int]]) -> JaasEntry:
+    def expect(wanted: str, what: str) -> str:
+        kind, text, at = next(tokens)
+        if kind != wanted:
+            raise ValueError(f"{what} is expected at character {at + 1}")
+        return text
+
+    entry = JaasEntry(expect("text", "a login module"), {})
+    if expect("text", "`required`").lower() not in FLAGS:
+        raise ValueError("`required` is expected after the login module")
+    kind, name, at = next(tokens)
+    while kind == "text":
+        expect("=", "`=`")
+        entry.options[name] = expect("text", "a value")
+        kind, name, at = next(tokens)
+    if kind == "=":
+        raise ValueError(f"the value around character {at + 1} needs quotes")
+    if kind == ";":
+        expect("end", "only one login module is allowed: the end")
+    return entry
+
+
+def _tokens(text: str) -> Iterator[tuple[str, str, int]]:
+    """Yield the kind ("text", "=", ";" or "end"), content and position of each token."""
+    at = 0
+    while at < len(text):
+        token = _TOKEN.match(text, at)
+        if token is None:
+            raise ValueError(f"the value around character {at + 1} needs a pair of straight quotes")
+        if token["sign"]:
+            yield token[0], "", at
+        elif token["word"]:
+            yield "text", token[0], at
+        elif token["quoted"]:
+            yield "text", _ESCAPE.sub(_unescape, token[0][1:-1]), at
+        at = token.end()
+    yield "end", "", at
+
+
+def _unescape(escape: re.Match[str]) -> str:
+    return chr(int(escape[1], 8)) if escape[1] else _CONTROLS.get(escape[2], escape[2])
