@@ -1,0 +1,163 @@
+"""Serves Starlette applications with uvicorn, each on its own socket, in one asyncio loop."""
+
+import asyncio
+import signal
+import socket
+import ssl
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterator, Sequence
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager
+from ipaddress import ip_address
+from typing import TypeVar
+
+import attrs
+import uvicorn
+from starlette.applications import Starlette
+from starlette.middleware.body_limit import RequestBodyLimitMiddleware
+from starlette.requests import Request
+from uvicorn.protocols.http.h11_impl import H11Protocol
+
+from rafka.core.errors import RafkaError
+from rafka.io.drivers.sockets import listening_socket
+from rafka.web.guard import OriginGuard
+
+T = TypeVar("T")
+BODY_BYTES_MAX = 16 << 20
+IDLE_S = 75
+"""The time that a connection has to send the head of its next request."""
+SHUTDOWN_S = 5
+"""The time that running requests have to finish."""
+
+
+@attrs.frozen
+class WebSite:
+    """An application and its listening socket. hosts: see `OriginGuard`."""
+
+    app: Starlette
+    sock: socket.socket
+    hosts: Collection[str] = ()
+    tls: ssl.SSLContext | None = None
+    body_bytes_max: int = BODY_BYTES_MAX
+    """A route may set its own limit with `max_body_size`."""
+
+    @property
+    def url(self) -> str:
+        """The address at which this machine reaches the site."""
+        host, port = self.sock.getsockname()[:2]
+        name = "localhost" if ip_address(host).is_unspecified else f"[{host}]" if ":" in host else host
+        return f"{'https' if self.tls else 'http'}://{name}:{port}"
+
+
+def listen(host: str, port: int) -> socket.socket:
+    """Open a listening socket. Raises RafkaError."""
+    try:
+        return listening_socket(host, port)
+    except OSError as error:
+        raise RafkaError(
+            f"cannot listen on {host}:{port}: {error.strerror}; choose another address with --listen"
+        ) from error
+
+
+def is_loopback(sock: socket.socket) -> bool:
+    """Return whether only this machine can reach a listening socket."""
+    return ip_address(sock.getsockname()[0]).is_loopback
+
+
+def serve(sites: Sequence[WebSite], on_ready: Callable[[], object]) -> None:
+    """Serve until SIGINT or SIGTERM. An error in an application's lifespan is raised."""
+
+    async def main() -> None:
+        stop, loop = asyncio.Event(), asyncio.get_running_loop()
+        async with serving(sites):
+            for number in (signal.SIGINT, signal.SIGTERM):
+                signal.signal(number, lambda *_: loop.call_soon_threadsafe(stop.set))
+            on_ready()
+            await stop.wait()
+            for number in (signal.SIGINT, signal.SIGTERM):
+                signal.signal(number, signal.SIG_DFL)
+
+    asyncio.run(main())
+
+
+@asynccontextmanager
+async def serving(sites: Sequence[WebSite]) -> AsyncIterator[None]:
+    """Serve within the block, and close the sockets after it. A lifespan keeps its objects in `app.state`."""
+    stopping = asyncio.get_running_loop().create_future()
+    async with AsyncExitStack() as stack:
+        for site in sites:
+            stack.enter_context(site.sock)
+        for site in sites:
+            site.app.state.stopping = stopping
+            await stack.enter_async_context(site.app.router.lifespan_context(site.app))
+        servers = {_Server(_config(site)): site.sock for site in sites}
+        running = asyncio.gather(*(server.serve([sock]) for server, sock in servers.items()))
+        try:
+            yield
+        finally:
+            stopping.set_result(None)
+            for server in servers:
+                server.should_exit = True
+            await running
+
+
+async def until_shutdown(request: Request, stream: AsyncGenerator[T, None]) -> AsyncIterator[T]:
+    """Pass on an endless response body until the server stops, and close it."""
+    stopping: asyncio.Future[None] = request.app.state.stopping
+    queue: asyncio.Queue[T] = asyncio.Queue(1)
+
+    async def read() -> None:
+        async with aclosing(stream):
+            async for item in stream:
+                await queue.put(item)
+
+    # In its own task the stream is cancelled once, and can clean up. Starlette would cancel each of its awaits.
+    reader = asyncio.create_task(read())
+    try:
+        while not stopping.done() and not (reader.done() and queue.empty()):
+            getter = asyncio.create_task(queue.get())
+            try:
+                await asyncio.wait((getter, reader, stopping), return_when=asyncio.FIRST_COMPLETED)
+            finally:
+                has_item = not getter.cancel()
+            if has_item:
+                yield getter.result()
+        if reader.done():
+            reader.result()
+    finally:
+        reader.cancel()
+
+
+def _config(site: WebSite) -> uvicorn.Config:
+    tls = site.tls
+    return uvicorn.Config(
+        OriginGuard(RequestBodyLimitMiddleware(site.app, site.body_bytes_max), site.hosts),
+        http=_Connection,
+        ws="none",
+        lifespan="off",
+        log_config=None,
+        log_level="error",
+        access_log=False,
+        server_header=False,
+        timeout_keep_alive=IDLE_S,
+        timeout_graceful_shutdown=SHUTDOWN_S,
+        ssl_context_factory=None if tls is None else lambda *_: tls,
+    )
+
+
+class _Server(uvicorn.Server):
+    @contextmanager
+    def capture_signals(self) -> Iterator[None]:
+        """Leave signals to `serve`, which has several servers."""
+        yield
+
+
+class _Connection(H11Protocol):
+    """A connection that is closed if it never completes a request's head. uvicorn would keep it for ever."""
+
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as in uvicorn
+        super().connection_made(transport)
+        transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.timeout_keep_alive_task = self.loop.call_later(self.timeout_keep_alive, transport.close)
+
+    def data_received(self, data: bytes) -> None:
+        self.conn.receive_data(data)
+        self.handle_events()  # a complete head stops the timer

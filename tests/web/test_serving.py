@@ -1,0 +1,91 @@
+"""The checks and limits that all web applications share."""
+
+import asyncio
+import socket
+import threading
+
+import httpx2
+import pytest
+from starlette.applications import Starlette
+from starlette.responses import Response, StreamingResponse
+from starlette.routing import Route
+
+from rafka.core.errors import RafkaError
+from rafka.web import serving
+from tests.web.support import served
+
+
+async def echo(request):
+    return Response(await request.body())
+
+
+@pytest.fixture(scope="module")
+def http():
+    app = Starlette(routes=[Route("/", echo, methods=["GET", "POST"])])
+    with served(app, hosts=["*.Corp.example"], body_bytes_max=10) as client:
+        yield client
+
+
+@pytest.mark.parametrize(
+    ("method", "headers", "status"),
+    [
+        ("POST", {}, 200),
+        ("GET", {"host": "[::1]:80"}, 200),
+        ("GET", {"host": "registry:8081"}, 200),
+        ("GET", {"host": "a.corp.EXAMPLE"}, 200),
+        ("GET", {"host": "other.example"}, 403),
+        ("GET", {"host": "localhost.other.example"}, 403),
+        ("GET", {"host": "localhost/x"}, 403),
+        ("POST", {"host": "localhost:1", "origin": "http://localhost:1"}, 200),
+        ("POST", {"host": "localhost:1", "origin": "http://localhost:2"}, 403),
+        ("POST", {"origin": "null"}, 403),
+        ("GET", {"sec-fetch-site": "same-site", "sec-fetch-dest": "script"}, 403),
+        ("GET", {"sec-fetch-site": "cross-site", "sec-fetch-dest": "document"}, 200),
+        ("POST", {"sec-fetch-site": "cross-site", "sec-fetch-dest": "document"}, 403),
+    ],
+)
+def test_only_known_hosts_and_own_pages_are_served(http, method, headers, status):
+    response = http.request(method, "/", headers=headers)
+    assert (response.status_code, response.headers["x-content-type-options"]) == (status, "nosniff")
+
+
+def test_a_body_over_the_limit_is_refused_with_or_without_a_length(http):
+    assert http.post("/", content=b"x" * 10).content == b"x" * 10
+    assert http.post("/", content=b"x" * 11).status_code == 413
+    assert http.post("/", content=iter([b"x" * 6] * 2)).status_code == 413
+
+
+def test_a_taken_port_is_explained(http):
+    with pytest.raises(RafkaError, match="--listen"):
+        serving.listen("127.0.0.1", http.base_url.port)
+
+
+def test_a_connection_without_a_whole_request_is_closed(monkeypatch):
+    monkeypatch.setattr(serving, "IDLE_S", 0.2)
+    with served(Starlette()) as http, socket.create_connection(("127.0.0.1", http.base_url.port)) as sock:
+        sock.sendall(b"GET / HT")
+        assert sock.recv(1) == b""
+
+
+def test_an_endless_response_ends_when_the_client_leaves_or_the_server_stops():
+    cleaned = threading.Event()
+
+    async def endless():
+        try:
+            yield "one\n"
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.sleep(0)
+            cleaned.set()
+
+    async def follow(request):
+        return StreamingResponse(serving.until_shutdown(request, endless()))
+
+    with httpx2.Client(trust_env=False, timeout=120) as outliving:
+        with served(Starlette(routes=[Route("/", follow)])) as http:
+            with http.stream("GET", "/") as response:
+                assert next(response.iter_lines()) == "one"
+            assert cleaned.wait(120)
+            lines = outliving.send(http.build_request("GET", "/"), stream=True).iter_lines()
+            assert next(lines) == "one"
+        assert list(lines) == []
