@@ -313,7 +313,9 @@ class KafkaPythonReader(Reader):
 
         class Listener(kafka.ConsumerRebalanceListener):  # type: ignore[misc]
             def on_partitions_revoked(self, revoked: Any) -> None:
-                del revoked
+                # It would keep its position in a partition that it gets back, even if it missed a generation in which
+                # another member committed more. It does so with Apache Kafka, too; Java's client forgets positions.
+                consumer._subscription.assign_from_subscribed([])
 
             def on_partitions_assigned(self, assigned: Any) -> None:
                 reader.assigned(one.partition for one in assigned)

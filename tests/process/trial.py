@@ -96,5 +96,6 @@ class Trial:
         self.history.write_text("\n".join(notes.recorder.lines()))
         judged = rafka("check", self.history)
         assert judged.returncode == 0, judged.stdout
-        assert [one.too_early for one in self.readers] == [[], [], []]
+        too_early = {type(one).__name__: one.too_early for one in self.readers if one.too_early}
+        assert not too_early, f"began before a commit (partition, commit, offset): {too_early}"
         until(lambda: self.cluster.agree_on(self.topic, PARTITIONS), "all replicas are the same")
