@@ -1,7 +1,7 @@
 """The values for partitions and offsets, and the script that sends ListOffsets to leaders."""
 
-from collections.abc import Iterable, Mapping
-from typing import Final, NamedTuple, TypeVar
+from collections.abc import Mapping
+from typing import Final, NamedTuple
 
 from rafka.client.errors import BrokerError, ClientError
 from rafka.client.network.topology import Topology
@@ -17,7 +17,6 @@ CONSUMER: Final = -1
 """The replica id that clients send."""
 ISOLATION_LEVELS: Final = ("read_uncommitted", "read_committed")
 """The names of the isolation levels, by number."""
-K = TypeVar("K")
 
 
 class TopicPartition(NamedTuple):
@@ -53,14 +52,6 @@ class OffsetAndTimestamp:
 
     offset: int
     timestamp: int
-
-
-def by_topic(places: Iterable[tuple[K, int]]) -> dict[K, list[int]]:
-    """Group partition numbers by the name or id of their topic."""
-    topics: dict[K, list[int]] = {}
-    for topic, partition in places:
-        topics.setdefault(topic, []).append(partition)
-    return topics
 
 
 def ask_leaders(

@@ -11,7 +11,6 @@ from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import run
 from rafka.cli.options import suggested, with_broker
 from rafka.cli.terminal.output import show_json, show_listing, show_table
-from rafka.client.offsets import by_topic
 from rafka.client.reports.descriptions import MemberDescription
 from rafka.client.reports.groups import GROUP_TYPES, SHARE
 from rafka.client.reports.lag import GroupLag, group_lag
@@ -20,6 +19,7 @@ from rafka.core.api.delete_groups_response import DeletableGroupResult, DeleteGr
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.errors import ErrorCode, RafkaError
+from rafka.core.grouping import grouped
 from rafka.formats.address import join_address
 
 ELSEWHERE = {
@@ -100,7 +100,7 @@ def describe(*, name: str, bootstrap: str, as_json: bool) -> None:
                 "instance_id": member.instance_id,
                 "client_id": member.client_id,
                 "host": member.host.lstrip("/"),
-                "assignment": by_topic(member.partitions),
+                "assignment": grouped(member.partitions),
             }
             for member in described.members
         ]

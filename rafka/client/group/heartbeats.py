@@ -23,7 +23,7 @@ from rafka.client.group.coordinator import GROUP_LANE, CoordinatorClient
 from rafka.client.group.protocol import MemberAssignment
 from rafka.client.network.network_client import MS, NetworkClient
 from rafka.client.network.script_runner import ScriptRunner
-from rafka.client.offsets import Position, TopicPartition, by_topic
+from rafka.client.offsets import Position, TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.script import GENERAL, RequestStep, Sleep, Steps, Until
 from rafka.client.settings import ConsumerSettings, ShareConsumerSettings
@@ -32,6 +32,7 @@ from rafka.core.api.consumer_group_heartbeat_response import ConsumerGroupHeartb
 from rafka.core.api.share_group_heartbeat_request import ShareGroupHeartbeatRequest
 from rafka.core.api.share_group_heartbeat_response import ShareGroupHeartbeatResponse
 from rafka.core.errors import ErrorCode
+from rafka.core.grouping import grouped
 from rafka.core.message import Message
 from rafka.core.types import MonoNs, Now, Uuid
 
@@ -190,7 +191,7 @@ class HeartbeatMembership(CoordinatorClient):
             subscribed_topic_names=topics,
         )
         if is_full:
-            owned = by_topic({**self.held, **self._target})
+            owned = grouped({**self.held, **self._target})
             request.topic_partitions = [TopicPartitions(topic_id=key, partitions=owned[key]) for key in owned]
             request.rebalance_timeout_ms = consuming.max_poll_interval_ms
             request.server_assignor = consuming.group_remote_assignor

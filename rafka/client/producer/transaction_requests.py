@@ -11,7 +11,7 @@ from typing import Final
 from rafka.client.errors import BrokerError, CommitFailed, check, known
 from rafka.client.group.requests import STALE_MEMBER
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import ConsumedOffsets, by_topic
+from rafka.client.offsets import ConsumedOffsets
 from rafka.client.script import Steps, call
 from rafka.core.api.add_offsets_to_txn_request import AddOffsetsToTxnRequest
 from rafka.core.api.add_offsets_to_txn_response import AddOffsetsToTxnResponse
@@ -30,6 +30,7 @@ from rafka.core.api.txn_offset_commit_request import (
 )
 from rafka.core.api.txn_offset_commit_response import TxnOffsetCommitResponse
 from rafka.core.errors import ErrorCode
+from rafka.core.grouping import grouped
 
 PRODUCE_V1: Final = 11
 """The last version of Produce that means transaction version 1. The next three are the same for their APIs."""
@@ -84,7 +85,7 @@ class TransactionRequests:
             v3_and_below_producer_id=self.producer_id,
             v3_and_below_producer_epoch=self.epoch,
             v3_and_below_topics=[
-                AddPartitionsToTxnTopic(name=name, partitions=some) for name, some in by_topic(places).items()
+                AddPartitionsToTxnTopic(name=name, partitions=some) for name, some in grouped(places).items()
             ],
         )
         answer = yield from call(

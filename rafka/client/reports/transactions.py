@@ -11,7 +11,7 @@ from rafka.client.errors import BrokerError, ClientError, NotThere, Unanswered, 
 from rafka.client.group.requests import TRANSACTION_KEY, find_coordinator
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import TopicPartition, by_topic
+from rafka.client.offsets import TopicPartition
 from rafka.client.producer.transaction_requests import TransactionRequests
 from rafka.client.script import Steps, call
 from rafka.core.api.describe_producers_request import DescribeProducersRequest, TopicRequest
@@ -27,6 +27,7 @@ from rafka.core.api.write_txn_markers_request import (
 )
 from rafka.core.api.write_txn_markers_response import WriteTxnMarkersResponse
 from rafka.core.errors import ErrorCode
+from rafka.core.grouping import grouped
 from rafka.core.shape import value
 
 TRANSACTION_LOG = "__transaction_state"
@@ -129,13 +130,13 @@ def abort_transaction(topology: Topology, transactional_id: str) -> Steps[None]:
 
 def describe_producers(topology: Topology, places: Sequence[TopicPartition]) -> Steps[list[ActiveProducer]]:
     """Return the producers that the leaders of these partitions know."""
-    yield from _partitions(topology, by_topic(places))
+    yield from _partitions(topology, grouped(places))
     by_node: dict[int, list[TopicPartition]] = {}
     for place in places:
         by_node.setdefault(_leader(topology, place), []).append(place)
     found = []
     for node, led in by_node.items():
-        topics = [TopicRequest(name=name, partition_indexes=some) for name, some in by_topic(led).items()]
+        topics = [TopicRequest(name=name, partition_indexes=some) for name, some in grouped(led).items()]
         answer = yield from call(
             DescribeProducersRequest(topics=topics), DescribeProducersResponse, node=node
         )

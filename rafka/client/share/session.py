@@ -17,7 +17,7 @@ from rafka.client.consumer.fetcher import FETCH_LANE
 from rafka.client.errors import BrokerError, ClientError, CommitFailed, Unsupported, is_retriable
 from rafka.client.network.link import InFlightRequest
 from rafka.client.network.network_client import MS, NetworkClient
-from rafka.client.offsets import TopicPartition, by_topic
+from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import ClientOutbox, Pending
 from rafka.client.settings import ACQUIRE_MODES, ShareConsumerSettings
 from rafka.client.share.records import AcknowledgeKind, ShareRecord
@@ -31,6 +31,7 @@ from rafka.core.api.share_acknowledge_response import ShareAcknowledgeResponse
 from rafka.core.api.share_fetch_request import FetchPartition, FetchTopic, ForgottenTopic, ShareFetchRequest
 from rafka.core.api.share_fetch_response import PartitionData, ShareFetchResponse
 from rafka.core.errors import CorruptRecord
+from rafka.core.grouping import grouped
 from rafka.core.message import Message
 from rafka.core.record.compression import Codecs
 from rafka.core.types import MonoNs, Now, Uuid
@@ -138,8 +139,8 @@ class ShareSessionClient:
         """Ask for about `count` records of these partitions, if the session is idle."""
         if self.is_busy or now.mono < self.retry_at:
             return
-        added = by_topic(key for key in partitions if key not in self._partitions)
-        removed = by_topic(key for key in self._partitions if key not in partitions)
+        added = grouped(key for key in partitions if key not in self._partitions)
+        removed = grouped(key for key in self._partitions if key not in partitions)
         self._partitions = dict(partitions)
         request = ShareFetchRequest(
             group_id=self.sharing.group_id,
@@ -313,5 +314,5 @@ def acknowledged_topics(acknowledgements: Iterable[QueuedAcknowledgement]) -> li
                 for n in indexes
             ],
         )
-        for key, indexes in by_topic(ranges).items()
+        for key, indexes in grouped(ranges).items()
     ]

@@ -1,7 +1,7 @@
 """The five APIs of the share coordinator. They have one shape: a group, its topics, and an entry for each partition."""
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from rafka.core.api import delete_share_group_state_request as delete_request
 from rafka.core.api import delete_share_group_state_response as delete_response
@@ -14,6 +14,7 @@ from rafka.core.api import read_share_group_state_summary_response as summarize_
 from rafka.core.api import write_share_group_state_request as write_request
 from rafka.core.api import write_share_group_state_response as write_response
 from rafka.core.errors import ErrorCode
+from rafka.core.grouping import grouped
 from rafka.core.message import Message
 from rafka.core.shape import value
 from rafka.core.share.state import SharePartitionKey
@@ -28,9 +29,6 @@ RETRIABLE_STATE_ERRORS: Final = (
 
 StateEntry = tuple[Uuid, Any]
 """A topic id, and the `PartitionData` of a request or the `PartitionResult` of a response."""
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
 @value
@@ -116,11 +114,3 @@ def state_entries(message: Any) -> list[StateEntry]:
 def coordinator_key(key: SharePartitionKey) -> str:
     """Return the key by which FindCoordinator locates a share partition's state."""
     return f"{key.group_id}:{uuid_text(key.topic_id)}:{key.partition}"
-
-
-def grouped(pairs: Iterable[tuple[K, V]]) -> dict[K, list[V]]:
-    """Collect the values of equal keys, in order."""
-    groups: dict[K, list[V]] = {}
-    for key, one in pairs:
-        groups.setdefault(key, []).append(one)
-    return groups

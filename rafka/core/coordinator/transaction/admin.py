@@ -9,9 +9,9 @@ from rafka.core.api.list_transactions_request import ListTransactionsRequest
 from rafka.core.coordinator.transaction.metadata import (
     TransactionMetadata,
     TransactionStatus,
-    indexes_by_topic,
 )
 from rafka.core.errors import ErrorCode
+from rafka.core.grouping import grouped
 
 PATTERN_WORK_MAX: Final = 100_000
 """A usual pattern needs a few thousand for any number of ids. One that defeats the matcher's cache is refused."""
@@ -44,7 +44,7 @@ def _describe(
         producer_epoch=state.epoch,
         topics=[
             described.TopicData(topic=topic, partitions=indexes)
-            for topic, indexes in indexes_by_topic(state.partitions).items()
+            for topic, indexes in grouped(state.partitions).items()
         ],
     )
 

@@ -16,9 +16,9 @@ from rafka.core.coordinator.transaction.metadata import (
     TransactionMetadata,
     TransactionStatus,
     TxnPartition,
-    indexes_by_topic,
 )
 from rafka.core.errors import ErrorCode
+from rafka.core.grouping import grouped
 from rafka.core.message import Message
 from rafka.core.metadata.image import NO_LEADER, Image
 from rafka.core.types import MonoNs, Now
@@ -99,7 +99,7 @@ class PendingMarkers:
             transaction_result=state.status is TransactionStatus.PREPARE_COMMIT,
             topics=[
                 WritableTxnMarkerTopic(name=topic, partition_indexes=indexes)
-                for topic, indexes in indexes_by_topic(partitions).items()
+                for topic, indexes in grouped(partitions).items()
             ],
             coordinator_epoch=coordinator_epoch,
             transaction_version=state.version,

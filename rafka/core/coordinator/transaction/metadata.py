@@ -6,12 +6,12 @@
 Every record holds the whole state. Sources: Kafka's `TransactionMetadata` and `TransactionLog`.
 """
 
-from collections.abc import Iterable
 from enum import IntEnum
 from typing import Final, NamedTuple
 
 from rafka.core.coordinator.shard import ShardRecord
 from rafka.core.errors import RemoteProtocolError
+from rafka.core.grouping import grouped
 from rafka.core.message import decode, encode
 from rafka.core.stored.transaction_log_key import TransactionLogKey
 from rafka.core.stored.transaction_log_value import PartitionsSchema, TransactionLogValue
@@ -64,14 +64,6 @@ class TransactionMetadata(NamedTuple):
     next_id: int = -1
 
 
-def indexes_by_topic(partitions: Iterable[TxnPartition]) -> dict[str, list[int]]:
-    """Group partitions as messages list them."""
-    topics: dict[str, list[int]] = {}
-    for topic, index in partitions:
-        topics.setdefault(topic, []).append(index)
-    return topics
-
-
 def transaction_record(transactional_id: str, state: TransactionMetadata | None, level: int) -> ShardRecord:
     """Return the record of a state, or the tombstone for None. level: the cluster's transaction.version."""
     key = _KEY_TYPE + encode(TransactionLogKey(transactional_id=transactional_id), 0)
@@ -79,7 +71,7 @@ def transaction_record(transactional_id: str, state: TransactionMetadata | None,
         return key, None
     topics = [
         PartitionsSchema(topic=topic, partition_ids=indexes)
-        for topic, indexes in indexes_by_topic(state.partitions).items()
+        for topic, indexes in grouped(state.partitions).items()
     ]
     stored = TransactionLogValue(
         producer_id=state.producer_id,

@@ -9,8 +9,8 @@ from typing import Final
 
 import attrs
 
-from rafka.core.coordinator.share.messages import grouped
 from rafka.core.errors import ErrorCode
+from rafka.core.grouping import grouped
 from rafka.core.log.read.batch_scan import BatchScan, ScannedBatch, scan_batches
 from rafka.core.machine import Alarm, Outbox
 from rafka.core.replication.partition import Partition

@@ -7,8 +7,8 @@ import attrs
 
 from rafka.core.api import share_acknowledge_response as acknowledge
 from rafka.core.api import share_fetch_response as fetch
-from rafka.core.coordinator.share.messages import grouped
 from rafka.core.errors import ErrorCode
+from rafka.core.grouping import grouped
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
 from rafka.core.node.share.batch_cache import slices_of
 from rafka.core.share.partition import Acquisition, ShareError

@@ -17,9 +17,10 @@ from rafka.core.api.add_partitions_to_txn_request import (
     AddPartitionsToTxnTransaction,
 )
 from rafka.core.api.add_partitions_to_txn_response import AddPartitionsToTxnResponse
-from rafka.core.coordinator.transaction.metadata import TxnPartition, indexes_by_topic
+from rafka.core.coordinator.transaction.metadata import TxnPartition
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Answered, PeerEvent
+from rafka.core.grouping import grouped
 from rafka.core.metadata.topics.auto_creation import has_coordinator
 from rafka.core.metadata.topics.names import TRANSACTION_STATE
 from rafka.core.node.broker_client import BrokerClient
@@ -132,7 +133,7 @@ class TransactionVerifier:
 
 
 def _request_for(write: Verification) -> AddPartitionsToTxnRequest:
-    topics = indexes_by_topic([(one.topic, one.index) for one in write.asked])
+    topics = grouped([(one.topic, one.index) for one in write.asked])
     transaction = AddPartitionsToTxnTransaction(
         transactional_id=write.transactional_id,
         producer_id=write.producer.producer_id,

@@ -9,6 +9,7 @@ Sources: KIP-848, KIP-1251 (assignment epochs); Kafka's `CurrentAssignmentBuilde
 from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from typing import Final, Protocol
 
+from rafka.core.grouping import grouped
 from rafka.core.shape import value
 from rafka.core.stored.consumer_group_current_member_assignment_value import (
     ConsumerGroupCurrentMemberAssignmentValue,
@@ -105,10 +106,7 @@ def flattened(rows: Iterable[_TopicRow]) -> list[TopicIdPartition]:
 
 def by_topic(partitions: Iterable[TopicIdPartition]) -> list[tuple[Uuid, list[int]]]:
     """Group partitions by topic, in sorted order."""
-    topics: dict[Uuid, list[int]] = {}
-    for topic_id, index in sorted(partitions):
-        topics.setdefault(topic_id, []).append(index)
-    return list(topics.items())
+    return list(grouped(sorted(partitions)).items())
 
 
 def _may_own(owned: Collection[TopicIdPartition] | None, partitions: AssignmentEpochs) -> bool:

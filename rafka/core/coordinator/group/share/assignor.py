@@ -7,7 +7,7 @@ them. Source: KIP-932; Kafka's `SimpleAssignor`, which may also give a member se
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeVar
 
-from rafka.core.coordinator.share.messages import grouped
+from rafka.core.grouping import grouped
 from rafka.core.types import TopicIdPartition
 
 A = TypeVar("A")

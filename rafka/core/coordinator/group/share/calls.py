@@ -14,10 +14,10 @@ from rafka.core.coordinator.share.messages import (
     RETRIABLE_STATE_ERRORS,
     StateApi,
     coordinator_key,
-    grouped,
     state_entries,
 )
 from rafka.core.errors import ErrorCode, code_of
+from rafka.core.grouping import grouped
 from rafka.core.message import Message
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.names import SHARE_GROUP_STATE

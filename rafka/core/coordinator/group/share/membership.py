@@ -21,8 +21,8 @@ from rafka.core.coordinator.group.rebalance import GroupUpdate
 from rafka.core.coordinator.group.share.assignor import assign_shares
 from rafka.core.coordinator.group.share.group import FIRST_EPOCH, SHARE, ShareGroup, partition_pairs
 from rafka.core.coordinator.group.share.state_partitions import StatePartitions
-from rafka.core.coordinator.share.messages import grouped
 from rafka.core.errors import ErrorCode
+from rafka.core.grouping import grouped
 from rafka.core.metadata.configs.group_configs import group_config
 from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.stored import share_group_current_member_assignment_value as current

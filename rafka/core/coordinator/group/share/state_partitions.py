@@ -16,9 +16,10 @@ from rafka.core.coordinator.group.rebalance import GroupUpdate
 from rafka.core.coordinator.group.share.calls import PartitionCalls
 from rafka.core.coordinator.group.share.group import ShareGroup
 from rafka.core.coordinator.group.share.operation import ShareOperation
-from rafka.core.coordinator.share.messages import DELETE_STATE, INITIALIZE_STATE, grouped
+from rafka.core.coordinator.share.messages import DELETE_STATE, INITIALIZE_STATE
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
+from rafka.core.grouping import grouped
 from rafka.core.machine import bind
 from rafka.core.share.state import NO_START_OFFSET
 from rafka.core.stored.share_group_state_partition_metadata_key import ShareGroupStatePartitionMetadataKey
