@@ -25,6 +25,8 @@ class ClientListener:
     port: int
     name: str = ""
     is_controller: bool = False
+    server_name: str = ""
+    """The host that the client named in its TLS handshake, if any."""
 
 
 @value
@@ -61,15 +63,18 @@ FORWARDED_CLIENT: Final = ClientIdentity(ClientListener("", 0), "")
 def identify(event: Connected, settings: Settings, ports: Sequence[int]) -> ClientIdentity:
     """Return the identity of a new connection. ports: the bound ports, in the order of `settings.listeners`."""
     name = event.listener or _name_by_port(event.local_port, settings, ports)
-    host, port = event.local_host, event.local_port
+    host, port = event.server_name or event.local_host, event.local_port  # certificates rarely name addresses
     for advertised in settings.advertised_listeners:
         if advertised.name == name:
             host, port = advertised.host, advertised.port or event.local_port
     is_controller = name in settings.membership.controller_names
-    listener = ClientListener(host, port, name or UNKNOWN_LISTENER, is_controller)
+    listener = ClientListener(host, port, name or UNKNOWN_LISTENER, is_controller, event.server_name)
     peer_host, _, peer_port = event.peer.rpartition(":")
     return ClientIdentity(
-        listener, peer_host.strip("[]"), port=int(peer_port) if peer_port.isdecimal() else 0
+        listener,
+        peer_host.strip("[]"),
+        event.principal or ANONYMOUS,
+        port=int(peer_port) if peer_port.isdecimal() else 0,
     )
 
 

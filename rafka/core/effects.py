@@ -193,6 +193,8 @@ class Dial:
     conn: ConnId
     host: str
     port: int
+    listener: str = ""
+    """As in `Ask`. The driver adds TLS if that listener has it."""
 
 
 # ---- the node, its sessions and its peers --------------------------------------------------------
@@ -223,6 +225,8 @@ class Ask:
     request: Message
     token: Token
     timeout_ms: int
+    listener: str = ""
+    """The kind of the receiver's listener; see `Settings.peer_listener`."""
 
 
 @value

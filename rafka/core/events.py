@@ -102,6 +102,10 @@ class Connected:
     local_port: int
     listener: str = ""
     """The name given in Listen; empty in recordings of earlier versions."""
+    principal: str = ""
+    """From the client's verified certificate, such as "User:alice". With TLS the event follows the handshake."""
+    server_name: str = ""
+    """The host that the client named in its TLS handshake (SNI), in lower case. It proves nothing."""
 
 
 @value

@@ -190,12 +190,14 @@ class Outbox:
         owner.completed(event, now)
         return True
 
-    def ask(self, asker: Asker, to: Address, lane: str, request: Message, timeout_ms: int) -> Token:
+    def ask(
+        self, asker: Asker, to: Address, lane: str, request: Message, timeout_ms: int, listener: str = ""
+    ) -> Token:
         """Ask another node; `asker` gets the answer, or learns that there is none. See `effects.Ask`."""
         self.last_token += 1
         token = Token(self.last_token)
         self.askers[token] = asker
-        self.effects.append(Ask(to[0], to[1], lane, request, token, timeout_ms))
+        self.effects.append(Ask(to[0], to[1], lane, request, token, timeout_ms, listener))
         return token
 
     def answer(self, event: PeerEvent, now: Now) -> None:

@@ -144,7 +144,7 @@ class Peers:
         self._asked[ask.token] = lane
         self._timeouts.start(_ticket(ask.token), now.mono, ask.timeout_ms)
         if lane.conn == NO_CONNECTION:
-            self._dial(lane, now)
+            self._dial(lane, ask.listener, now)
         elif lane.session.is_ready:
             self._send(lane)
 
@@ -258,7 +258,7 @@ class Peers:
     def _session(self, key: LaneKey) -> ClientSession:
         return ClientSession(f"{self.name}-{key[2]}", self.limits.response_bytes_max)
 
-    def _dial(self, lane: _Lane, now: Now) -> None:
+    def _dial(self, lane: _Lane, listener: str, now: Now) -> None:
         assert lane.conn == NO_CONNECTION
         self._last_conn -= 1
         self.dialled += 1
@@ -266,7 +266,7 @@ class Peers:
         lane.session = self._session(lane.key)
         self._conns[conn] = lane
         self._alarms.set(lane.key, MonoNs(now.mono + self.limits.setup_ms_max * MS))
-        self._effect(Dial(conn, lane.key[0], lane.key[1]))
+        self._effect(Dial(conn, lane.key[0], lane.key[1], listener))
         self._effect(Send(conn, [lane.session.greet()]))
 
     def _close(self, lane: _Lane, reason: str, now: Now) -> None:

@@ -183,7 +183,7 @@ def begin() -> None:
 
 def plan(base: Settings, count: int) -> list[dict[str, str]]:
     """Return the settings of each worker. base: those of the first. Raises: ConfigError."""
-    given = {name: text for name, text in base.given.items() if name != "log.dirs"}
+    given = {name: text for name, text in base.revealed().items() if name != "log.dirs"}
     given.setdefault("broker.rack", socket.gethostname())
     if BROKER not in base.membership.roles:
         raise ConfigError(

@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.quorum import CLUSTER_ID
 from rafka.core.config.setting import nearest
-from rafka.core.config.settings import ALIASES
+from rafka.core.config.settings import setting_of
 from rafka.core.config.unserved import unserved
 
 APACHE, BITNAMI = "KAFKA_", "KAFKA_CFG_"
@@ -36,7 +36,7 @@ def read_environment(variables: Mapping[str, str], warn: Callable[[str], None]) 
             found[_name_of(variable.removeprefix(BITNAMI))] = text
         elif variable.startswith(APACHE):
             name = _name_of(variable.removeprefix(APACHE))
-            if ALIASES.get(name, name) in BROKER_SETTINGS or unserved(name) is not None:
+            if setting_of(name) is not None or unserved(name) is not None:
                 found[name] = text
             elif not UNRELATED.search(variable):
                 hint = nearest(name, BROKER_SETTINGS)

@@ -11,6 +11,8 @@ from rafka.core.config.coordinators import COORDINATOR_ROWS
 from rafka.core.config.cordoned import CORDONED
 from rafka.core.config.group_protocols import GROUP_PROTOCOL_SETTINGS
 from rafka.core.config.quorum import ROWS, address_of
+from rafka.core.config.security.listeners import PROTOCOLS
+from rafka.core.config.security.tls import TLS_ROWS
 from rafka.core.config.setting import INT32_MAX, ConfigType, Setting, entries, table
 from rafka.core.config.throttled import (
     FOLLOWER_RATE,
@@ -27,7 +29,6 @@ PER_BROKER = (CORDONED,)
 AUTO_UPGRADE = "features.auto.upgrade.enable"
 RACK_AWARE = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
 """The only supported replica.selector.class."""
-PROTOCOLS = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
 _HOURS = "in hours; the setting in ms goes first"
 _OWN_DEFAULTS: dict[str, tuple[ConfigType, str | None, int | None, str]] = {
     "log.retention.ms": (ConfigType.LONG, None, -1, "The default retention time of topics."),
@@ -91,7 +92,7 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "listeners",
         ConfigType.LIST,
         "PLAINTEXT://127.0.0.1:9092",
-        "The addresses to listen at, without authentication; port 0 is any free port.",
+        "The addresses to listen at; port 0 is any free port.",
     ),
     Setting(
         "advertised.listeners",
@@ -418,5 +419,6 @@ BROKER_SETTINGS: dict[str, Setting] = table(
     *GROUP_PROTOCOL_SETTINGS.values(),
     *COORDINATOR_ROWS,
     *ROWS,
+    *TLS_ROWS,
 )
 """Broker settings by name, topic defaults first."""

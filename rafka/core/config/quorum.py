@@ -11,6 +11,7 @@ Source: `KRaftConfigs`, `QuorumConfig` and `KafkaConfig.validateValues` of Kafka
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple, Protocol
 
+from rafka.core.config.security.listeners import PROTOCOLS
 from rafka.core.config.setting import ConfigType, Setting, entries
 from rafka.core.errors import ConfigError
 
@@ -21,6 +22,7 @@ BOOTSTRAP: Final = "controller.quorum.bootstrap.servers"
 VOTERS: Final = "controller.quorum.voters"
 CLUSTER_ID: Final = "cluster.id"
 CONTROLLER_NAMES: Final = "controller.listener.names"
+INTER_BROKER_PROTOCOL = "security.inter.broker.protocol"
 INTER_BROKER: Final = "inter.broker.listener.name"
 OFFSETS_REPLICAS: Final = "offsets.topic.replication.factor"
 EVERYWHERE: Final = ("", "0.0.0.0", "::")  # noqa: S104 – compared, not bound to
@@ -102,6 +104,13 @@ ROWS: Final = (
         ConfigType.LIST,
         "",
         "The names of the controller listeners.",
+    ),
+    Setting(
+        INTER_BROKER_PROTOCOL,
+        ConfigType.STRING,
+        None,
+        f"The protocol for replication, on the listener of that name; an alternative to {INTER_BROKER}.",
+        choices=PROTOCOLS,
     ),
     Setting(
         INTER_BROKER,
@@ -330,7 +339,8 @@ def _inter_broker(
     mine = [one.name for one in listeners if one.name not in names]
     wanted = given.get(INTER_BROKER, "").upper()
     if not wanted:
-        return mine[0]
+        protocol = given.get(INTER_BROKER_PROTOCOL, "")
+        return protocol if protocol in mine else mine[0]
     if wanted in names:
         raise ConfigError(INTER_BROKER, wanted, "is a controller's listener", "name another")
     if wanted not in mine:

@@ -13,6 +13,7 @@ Sources: Kafka's `ConfigDef` (types, bounds and the wording of errors), `ConfigT
 from collections.abc import Callable, Iterable
 from enum import IntEnum
 
+from rafka.core.config.security.secret import HIDDEN
 from rafka.core.errors import ConfigError
 
 
@@ -26,6 +27,7 @@ class ConfigType(IntEnum):
     LONG = 5
     DOUBLE = 6
     LIST = 7
+    PASSWORD = 9
 
 
 INT64_MAX = (1 << 63) - 1
@@ -43,7 +45,8 @@ class Setting:
     name: Kafka's; default: canonical text, None: unset; low, high: inclusive bounds; choices: of a string, or
     of each entry of a list; text: its documentation, one sentence; synonyms: for a topic setting the broker's
     settings that give its default, first wins; fixed: why only the default is accepted; dynamic: a broker
-    setting that can be altered while running.
+    setting that can be altered while running; per_listener, per_mechanism: a listener, or a SASL mechanism of
+    one, may override it (`security/listeners.py`).
     """
 
     __slots__ = (
@@ -56,6 +59,8 @@ class Setting:
         "kind",
         "low",
         "name",
+        "per_listener",
+        "per_mechanism",
         "synonyms",
         "text",
     )
@@ -74,6 +79,8 @@ class Setting:
         synonyms: tuple[str, ...] = (),
         fixed: str = "",
         dynamic: bool = False,
+        per_listener: bool = False,
+        per_mechanism: bool = False,
     ) -> None:
         self.name = name
         self.kind = kind
@@ -86,16 +93,29 @@ class Setting:
         self.synonyms = synonyms
         self.fixed = fixed
         self.dynamic = dynamic
+        self.per_listener = per_listener
+        self.per_mechanism = per_mechanism
+
+    @property
+    def is_secret(self) -> bool:
+        """Whether the value must not appear in errors, responses or recordings."""
+        return self.kind is ConfigType.PASSWORD
+
+    def shown(self, text: str) -> str:
+        """Return a value as errors, responses and recordings may show it."""
+        return HIDDEN if self.is_secret else text
 
     def parse(self, given: str) -> str:
         """Return the canonical text of a value. Raises: ConfigError with the reason."""
+        if self.is_secret and given == HIDDEN:  # the settings of a recording
+            return given
         canonical, number = self._read(given.strip())
         self._bound(canonical if number is None else given, number)
         wrong = self.check(canonical) if self.check is not None else None
         if wrong is not None:
-            raise ConfigError(self.name, given, wrong)
+            raise ConfigError(self.name, self.shown(given), wrong)
         if self.fixed and canonical != self.default:
-            raise ConfigError(self.name, given, self.fixed)
+            raise ConfigError(self.name, self.shown(given), self.fixed)
         return canonical
 
     def typed(self, canonical: str) -> SettingValue:
@@ -109,7 +129,7 @@ class Setting:
                 return float(canonical)
             case ConfigType.LIST:
                 return entries(canonical)
-            case ConfigType.STRING:
+            case ConfigType.STRING | ConfigType.PASSWORD:
                 return canonical
 
     def _read(self, text: str) -> tuple[str, float | None]:
@@ -124,7 +144,7 @@ class Setting:
                 return repr(real), real
             case ConfigType.LIST:
                 return ",".join(dict.fromkeys(entries(text))), None
-            case ConfigType.STRING:
+            case ConfigType.STRING | ConfigType.PASSWORD:
                 return text, None
 
     def _boolean(self, text: str) -> str:

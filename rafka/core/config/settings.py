@@ -4,8 +4,8 @@ Text comes in under Kafka's names and leaves as a `Settings` value. A name that 
 error that suggests the nearest one; a name that this broker does not obey is an error with the reason, or,
 when nothing is lost by it, a warning. Nothing is silently ignored.
 
-A listener is `NAME://host:port`; its name stands for a protocol (listener.security.protocol.map), which must
-be PLAINTEXT. An empty host, like 0.0.0.0, means every address.
+A listener is `NAME://host:port`; its name stands for a security protocol (listener.security.protocol.map).
+An empty host, like 0.0.0.0, means every address.
 """
 
 from collections.abc import Mapping
@@ -17,6 +17,8 @@ from rafka.core.config.log import LogConfig
 from rafka.core.config.quorum import (
     CONTROLLER,
     EVERYWHERE,
+    INTER_BROKER,
+    INTER_BROKER_PROTOCOL,
     OFFSETS_REPLICAS,
     REPLICAS_IN_A_CLUSTER,
     ROLES,
@@ -29,7 +31,16 @@ from rafka.core.config.quorum import (
     static_voters,
 )
 from rafka.core.config.resolve import Layers, log_config
-from rafka.core.config.setting import SettingValue, entries, nearest
+from rafka.core.config.security.listeners import (
+    CONTROLLER_PEER,
+    METRICS_LISTENER,
+    PLAINTEXT,
+    PROTOCOLS,
+    override_name,
+    override_of,
+)
+from rafka.core.config.security.secret import HIDDEN, Secret
+from rafka.core.config.setting import Setting, SettingValue, entries, nearest
 from rafka.core.config.topic import NEVER
 from rafka.core.errors import ConfigError
 from rafka.core.shape import value
@@ -48,6 +59,12 @@ class Listener:
     name: str
     host: str
     port: int
+    protocol: str = PLAINTEXT
+
+    @property
+    def protocol_id(self) -> int:
+        """The number of its security protocol in a registration."""
+        return PROTOCOLS.index(self.protocol)
 
 
 @value
@@ -123,11 +140,17 @@ class Settings:
     broker_heartbeat_interval_ms: int
     initial_broker_registration_timeout_ms: int
     controlled_shutdown_enable: bool
+    secrets: Mapping[str, Secret] = {}
+    """The values of type PASSWORD. `given` has `HIDDEN` in their place."""
 
     @classmethod
     def from_pairs(cls, pairs: Mapping[str, str]) -> "Settings":
         """Read settings from Kafka's names and their text. Raises: ConfigError naming the setting."""
         given, warnings = _parse(pairs)
+        secrets = {
+            key: Secret(text) for key, text in given.items() if (one := setting_of(key)) and one.is_secret
+        }
+        given |= dict.fromkeys(secrets, HIDDEN)
         check_flush(given)
         warnings += check_group_protocols(given)
         if is_clustered(given):
@@ -145,15 +168,42 @@ class Settings:
         _check_queued(given, typed)
         # A test checks that the types in the table match the types of the fields.
         fields: dict[str, Any] = {field: typed[name] for field, name in _PLAIN_FIELDS.items()}
-        return cls(
+        settings = cls(
             given=given,
             warnings=warnings,
             listeners=listeners,
             advertised_listeners=advertised,
             log_dirs=_one_directory(given),
             membership=membership(given, listeners, advertised),
+            secrets=secrets,
             **fields,
         )
+        _check_listener_security(settings)
+        return settings
+
+    def revealed(self) -> dict[str, str]:
+        """Return `given` with the secrets in plain text."""
+        return self.given | {key: secret.reveal() for key, secret in self.secrets.items()}
+
+    def of_listener(self, listener: str, name: str, mechanism: str = "") -> str | None:
+        """Return a setting's text for a listener: its override, the general value, or the default.
+
+        A secret is returned in plain text, so the result must not become part of a machine's state.
+        """
+        for key in (override_name(name, listener, mechanism), override_name(name, listener), name):
+            if key in self.given:
+                return self.secrets[key].reveal() if key in self.secrets else self.given[key]
+        return BROKER_SETTINGS[name].default
+
+    def security_protocol(self, listener: str) -> str:
+        """Return the protocol of a listener, of this node or of one that it dials."""
+        return _protocol_map(self.given).get(listener, PLAINTEXT)
+
+    def peer_listener(self, kind: str) -> str:
+        """Return the name of the listener that an `Ask` or `Dial` goes to; "" for a pure controller's probe."""
+        if kind == CONTROLLER_PEER:
+            return next(iter(self.membership.controller_names), "")
+        return self.membership.inter_broker
 
     def number(self, name: str) -> int:
         """Return a numeric setting that has no field, by Kafka's name; 0 if it is unset."""
@@ -176,17 +226,35 @@ _PLAIN_FIELDS = {
 }
 
 
+def setting_of(key: str) -> Setting | None:
+    """Return the setting that a name stands for, also as an alias or with a listener's prefix."""
+    override = override_of(key, BROKER_SETTINGS)
+    return BROKER_SETTINGS.get(ALIASES.get(key, key)) if override is None else override.setting
+
+
+def _canonical(key: str, setting: Setting, text: str) -> tuple[str, str]:
+    """Return the canonical name and value. Raises: ConfigError."""
+    override = override_of(key, BROKER_SETTINGS)
+    if override is None:
+        return setting.name, setting.parse(text)
+    try:
+        return override_name(setting.name, override.listener, override.mechanism), setting.parse(text)
+    except ConfigError as error:
+        raise ConfigError(key, error.value, error.why, error.hint) from None
+
+
 def _parse(pairs: Mapping[str, str]) -> tuple[dict[str, str], tuple[str, ...]]:
     given: dict[str, str] = {}
     warnings: list[str] = []
     errors: list[ConfigError] = []
     for key, text in pairs.items():
-        setting = BROKER_SETTINGS.get(ALIASES.get(key, key))
+        setting = setting_of(key)
         try:
             if setting is not None:
-                canonical = setting.parse(text)
-                if given.setdefault(setting.name, canonical) != canonical:
-                    errors.append(ConfigError(key, text, f"contradicts {setting.name}={given[setting.name]}"))
+                name, canonical = _canonical(key, setting, text)
+                if given.setdefault(name, canonical) != canonical:
+                    why = f"contradicts {name}={setting.shown(given[name])}"
+                    errors.append(ConfigError(key, setting.shown(text), why))
             elif (warning := _judge(key, text)) is not None:
                 warnings.append(warning)
         except ConfigError as error:
@@ -204,7 +272,7 @@ def _judge(key: str, text: str) -> str | None:
     from rafka.core.config.unserved import unserved
 
     found = unserved(key)
-    shown = "[hidden]" if any(part in key.lower() for part in SECRETS) else text
+    shown = HIDDEN if any(part in key.lower() for part in SECRETS) else text
     if found is None:
         raise ConfigError(key, shown, "there is no such setting", _nearest(key))
     if not found.harmless and text.strip() != found.default:
@@ -243,15 +311,35 @@ def _check_queued(given: Mapping[str, str], typed: Mapping[str, SettingValue | N
         raise ConfigError(name, given[name], f"must not be less than {other}, which is {typed[other]}")
 
 
-def _listeners(key: str, given: Mapping[str, str]) -> tuple[Listener, ...]:
-    text = given.get(key, BROKER_SETTINGS[key].default) or ""
+def _check_listener_security(settings: Settings) -> None:
+    """Refuse security settings that would have no effect on the listeners. Raises: ConfigError."""
+    given = settings.given
+    protocols = _protocol_map(given)
+    for key, text in given.items():
+        override = override_of(key, BROKER_SETTINGS)
+        if override and override.listener.upper() not in protocols and override.listener != METRICS_LISTENER:
+            why = f"{override.listener.upper()} is not in listener.security.protocol.map"
+            raise ConfigError(key, text, why, nearest(override.listener.upper(), protocols))
+    wanted, listener = given.get(INTER_BROKER_PROTOCOL), settings.membership.inter_broker
+    if wanted and listener and protocols[listener] != wanted:
+        why = f"the listener for replication, {listener}, has the protocol {protocols[listener]}"
+        raise ConfigError(INTER_BROKER_PROTOCOL, wanted, why, f"set only {INTER_BROKER}")
+
+
+def _protocol_map(given: Mapping[str, str]) -> dict[str, str]:
     protocols = dict(
         entry.upper().split(":", 1)
         for entry in entries(cast("str", _typed("listener.security.protocol.map", given)))
         if ":" in entry
     )
     if "listener.security.protocol.map" not in given:  # as in Kafka, controllers default to PLAINTEXT
-        protocols |= dict.fromkeys(controller_names(given), "PLAINTEXT") | protocols
+        protocols |= dict.fromkeys(controller_names(given), PLAINTEXT) | protocols
+    return protocols
+
+
+def _listeners(key: str, given: Mapping[str, str]) -> tuple[Listener, ...]:
+    text = given.get(key, BROKER_SETTINGS[key].default) or ""
+    protocols = _protocol_map(given)
     listeners = tuple(_listener(key, entry, protocols) for entry in entries(text))
     names = [listener.name for listener in listeners]
     if len(dict.fromkeys(names)) != len(names):
@@ -276,9 +364,9 @@ def _listener(key: str, text: str, protocols: Mapping[str, str]) -> Listener:
         raise ConfigError(
             key, text, f"{name} is not in listener.security.protocol.map", f"add {name}:PLAINTEXT"
         )
-    if protocol != "PLAINTEXT":
+    if protocol.startswith("SASL"):
         raise ConfigError(key, text, f"this broker does not speak {protocol}", "use PLAINTEXT")
-    return Listener(name.upper(), host[1:-1] if bracketed else host, int(port))
+    return Listener(name.upper(), host[1:-1] if bracketed else host, int(port), protocol)
 
 
 def _check_advertised(listeners: tuple[Listener, ...], advertised: tuple[Listener, ...]) -> None:

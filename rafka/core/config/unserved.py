@@ -23,12 +23,13 @@ class Unserved:
 
 # Refused names by reason, each with its default after an equals sign.
 _REFUSED = {
-    "this broker does not speak TLS": """
-    ssl. security.providers=
+    "TLS is OpenSSL's here, without Java's providers and algorithms": """
+    security.providers= ssl.engine.factory.class= ssl.keymanager.algorithm=SunX509 ssl.provider=
+    ssl.secure.random.implementation= ssl.trustmanager.algorithm=PKIX
     """,
     "this broker does not authenticate clients": """
     sasl. delegation.token. connection.failed.authentication.delay.ms=100 connections.max.reauth.ms=0
-    principal.builder.class security.inter.broker.protocol=PLAINTEXT
+    principal.builder.class
     """,
     "this broker does not authorize requests": """
     super.users= authorizer.class.name=
@@ -70,6 +71,9 @@ _REFUSED = {
 }
 
 _HARMLESS = {
+    "key stores are reloaded when their files change, whatever names the new certificate has": """
+    ssl.allow.dn.changes ssl.allow.san.changes
+    """,
     "one thread does this work here": """
     background.threads group.coordinator.background.threads group.coordinator.threads log.cleaner.threads
     num.io.threads num.network.threads num.recovery.threads.per.data.dir num.replica.alter.log.dirs.threads
@@ -128,7 +132,7 @@ def unserved(name: str) -> Unserved | None:
         if known.endswith(".") and name.startswith(known):
             prefixed = found
     if prefixed is None and name.startswith("listener.name."):
-        prefixed = Unserved("this broker has no settings of single listeners", harmless=False, default=None)
+        prefixed = Unserved("a single listener has no such setting here", harmless=False, default=None)
     return prefixed
 
 

@@ -121,7 +121,7 @@ def _registration(
         broker_id=image.node_id,
         incarnation_id=Uuid(entropy.bytes(16)),
         end_points=[
-            BrokerEndpoint(name=one.name, host=one.host, port=one.port)
+            BrokerEndpoint(name=one.name, host=one.host, port=one.port, security_protocol=one.protocol_id)
             for one in listeners
             if one.name not in of_controllers
         ],

@@ -7,13 +7,14 @@ they stay as released. `Channel.send` is the only caller of `Outbox.ask`.
 
 from typing import Final
 
+from rafka.core.config.security.listeners import BROKER_PEER, CONTROLLER_PEER
 from rafka.core.machine import Address, Asker, Outbox
 from rafka.core.message import Message
 from rafka.core.shape import value
 from rafka.core.types import Token
 
-CONTROLLER: Final = "controller"
-INTER_BROKER: Final = "inter-broker"
+CONTROLLER: Final = CONTROLLER_PEER
+INTER_BROKER: Final = BROKER_PEER
 
 
 @value
@@ -36,7 +37,8 @@ class Channel:
         """Send a request. `sender` gets the response or the failure, with the returned token."""
         assert type(request).__name__.removesuffix("Request") in self.apis, "the channel lists its APIs"
         assert timeout_ms is not None or self.timeout_ms, "the channel or the caller has a timeout"
-        return out.ask(sender, to, self.lane, request, self.timeout_ms if timeout_ms is None else timeout_ms)
+        limit_ms = self.timeout_ms if timeout_ms is None else timeout_ms
+        return out.ask(sender, to, self.lane, request, limit_ms, self.listener)
 
     def numbered(self, number: int) -> "Channel":
         """Return one of several parallel instances of this channel, with a connection of its own."""

@@ -264,7 +264,7 @@ def test_a_directory_that_is_not_for_this_broker_is_left_alone(tmp_path, content
             "there is no such setting (that is a topic's; the broker's is log.retention.ms)",
         ),
         (["--set", "num.partitions=none"], "num.partitions=none: "),
-        (["--set", "ssl.keystore.location=x"], "ssl.keystore.location=x: this broker does not speak TLS"),
+        (["--set", "ssl.provider=x"], "ssl.provider=x: TLS is OpenSSL's here"),
         (["--config", "no-such-file.toml"], "--config=no-such-file.toml: No such file or directory"),
         (
             ["--set", "cordoned.log.dirs=elsewhere"],

@@ -100,9 +100,9 @@ def test_the_environment_is_read_only_when_named_and_later_sources_win(tmp_path,
 
 def test_one_error_names_every_refused_setting_and_no_secret():
     with pytest.raises(
-        ConfigError, match=r"ssl.key.password=\[hidden\].*zookeeper.connect=z:2181.*without ZooKeeper"
+        ConfigError, match=r"ssl.kye.password=\[hidden\].*zookeeper.connect=z:2181.*without ZooKeeper"
     ):
-        Settings.from_pairs({"ssl.key.password": "abc", "zookeeper.connect": "z:2181"})
+        Settings.from_pairs({"ssl.kye.password": "abc", "zookeeper.connect": "z:2181"})
 
 
 def test_listeners_without_a_host_are_advertised_by_voter_entry_or_host_name():

@@ -189,7 +189,7 @@ def test_an_unknown_name_suggests_the_nearest():
 
 
 def test_unsupported_kafka_settings_are_refused_or_have_no_effect():
-    assert "TLS" in refused(ssl_keystore_location="/k").why
+    assert "TLS" in refused(ssl_provider="SunJSSE").why
     assert "remove" in refused(super_users="User:a").hint
     assert Settings.from_pairs({"super.users": ""}).warnings == ()
     (warning,) = Settings.from_pairs({"num.io.threads": "8"}).warnings
@@ -212,7 +212,6 @@ def test_no_setting_is_both_obeyed_and_not():
         {"listeners": "9092"},
         {"listeners": ""},
         {"listeners": "PLAINTEXT://h:99999"},
-        {"listeners": "SSL://h:1"},
         {"listeners": "A://h:1"},
         {"listeners": "PLAINTEXT://h:1,PLAINTEXT://h:2"},
         {"listeners": "PLAINTEXT://::1:9092"},

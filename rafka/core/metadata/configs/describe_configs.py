@@ -1,8 +1,8 @@
 """DescribeConfigs and ListConfigResources: each setting with its effective value and source.
 
 A topic shows its whole table, a broker the settings that it obeys; the broker named "" shows the cluster-wide
-dynamic defaults. A group or a client metrics subscription of any name can be described. Nothing is
-sensitive: this broker has no setting that is a secret.
+dynamic defaults. A group or a client metrics subscription of any name can be described. A secret is
+marked sensitive and has no value.
 
 Source: `ConfigHelper` and `KafkaApis.handleListConfigResources` of Kafka 4.4; KIP-133, KIP-226, KIP-569,
 KIP-1142.
@@ -25,11 +25,13 @@ from rafka.core.config.inert import STORED_SETTINGS
 from rafka.core.config.resolve import (
     DEFAULT,
     DYNAMIC_ALL_BROKERS,
+    STATIC,
     Origin,
     broker_origins,
     topic_origins,
     topic_value,
 )
+from rafka.core.config.security.listeners import override_of
 from rafka.core.config.setting import INT32_MAX, Setting
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.errors import ErrorCode
@@ -126,6 +128,11 @@ def _values(
             origins = broker_origins(setting, layers)
             if origins or setting.name in BROKER_SETTINGS:  # a setting without effect is shown once it is set
                 yield setting, origins[0].value if origins else None, origins
+        for name, value in layers.static.items():
+            if (override := override_of(name, BROKER_SETTINGS)) is not None:
+                general = override.setting
+                origins = [Origin(name, value, STATIC), *broker_origins(general, layers)]
+                yield Setting(name, general.kind, None, general.text), value, origins
     elif resource.resource_type == BROKER:
         for name, value in layers.all_brokers.items():
             yield STORED_SETTINGS[name], value, [Origin(name, value, DYNAMIC_ALL_BROKERS)]
@@ -142,10 +149,14 @@ def _entry(
     resource_type: int,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResourceResult:
-    synonyms = [DescribeConfigsSynonym(name=o.name, value=o.value, source=o.source) for o in origins]
+    synonyms = [
+        DescribeConfigsSynonym(name=o.name, value=None if setting.is_secret else o.value, source=o.source)
+        for o in origins
+    ]
     return DescribeConfigsResourceResult(
         name=setting.name,
-        value=value,
+        value=None if setting.is_secret else value,
+        is_sensitive=setting.is_secret,
         read_only=resource_type == BROKER and not setting.dynamic,
         config_source=origins[0].source if origins else DEFAULT,
         synonyms=synonyms if request.include_synonyms else [],

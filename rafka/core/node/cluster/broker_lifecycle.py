@@ -128,7 +128,7 @@ def registration_of(
         cluster_id=cluster_id,
         incarnation_id=incarnation,
         listeners=[
-            Endpoint(name=one.name, host=one.host, port=one.port)
+            Endpoint(name=one.name, host=one.host, port=one.port, security_protocol=one.protocol_id)
             for one in listeners
             if one.name not in of_controllers
         ],

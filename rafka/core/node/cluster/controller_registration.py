@@ -93,7 +93,10 @@ def controller_registration_of(
     return ControllerRegistrationRequest(
         controller_id=node_id,
         incarnation_id=incarnation,
-        listeners=[Endpoint(name=one.name, host=one.host, port=one.port) for one in listeners],
+        listeners=[
+            Endpoint(name=one.name, host=one.host, port=one.port, security_protocol=one.protocol_id)
+            for one in listeners
+        ],
         features=[
             Feature(name=name, min_supported_version=low, max_supported_version=high)
             for name, (low, high) in ADVERTISED_FEATURES.items()

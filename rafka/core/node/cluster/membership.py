@@ -264,5 +264,5 @@ def reachable(settings: Settings, ports: list[int]) -> list[Listener]:
     found = []
     for listener, port in zip(settings.listeners, ports, strict=True):
         told = advertised.get(listener.name, listener)
-        found.append(Listener(listener.name, told.host, told.port or port))
+        found.append(Listener(listener.name, told.host, told.port or port, listener.protocol))
     return found

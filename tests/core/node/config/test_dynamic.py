@@ -183,7 +183,7 @@ def test_settings_without_effect_are_also_accepted_at_start():
 
 
 @pytest.mark.parametrize(
-    ("key", "why"), [("listeners", "restart"), ("ssl.protocol", "TLS"), ("num.io.thread", "no such")]
+    ("key", "why"), [("listeners", "restart"), ("ssl.provider", "TLS"), ("num.io.thread", "no such")]
 )
 def test_a_refusal_gives_its_reason(key, why):
     result = alter(World().connect().ask, key, "1")
