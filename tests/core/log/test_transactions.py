@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from rafka.core.log.compaction.cleaner import Cleaned, clean, survey
+from rafka.core.log.recovery.inspection import inspect
 from rafka.core.record.batch import check, split
 from rafka.core.record.builder import records_of
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, build_marker
@@ -159,6 +160,19 @@ def test_compaction_removes_aborted_records_then_markers_and_index_entries():
     world.close()
     assert world.log.transactions.aborted.overlapping(0, 50) == []
     assert world.notes == [], "the indexes match the snapshot"
+
+
+def test_an_inspection_names_a_damaged_index_of_aborted_transactions():
+    world = Transacted()
+    for _ in range(20):
+        world.write(1)
+        world.end(1, commit=False)
+    world.close()
+    directory = world.log.directory
+    assert world.script(inspect(directory, 0)).findings == []
+    world.indexes()[0].data[9] ^= 1
+    (finding,) = world.script(inspect(directory, 0)).findings
+    assert finding.file == f"{directory}/{0:020}.txnindex"
 
 
 def test_a_transaction_is_unstable_until_its_marker_is_committed():

@@ -1,7 +1,8 @@
 """A read-only inspection of a log's directory: its content and its damage.
 
 Every batch of every segment is read and checked, as in a full recovery. Links are compared with the batches and
-indexes with the links. Snapshots and checkpoints are checked by their own checksums and format.
+indexes with the links. Snapshots and checkpoints are checked by their own checksums and format, and the indexes
+of aborted transactions against the snapshot of the last link.
 
 A finding is damage if the broker would refuse to open or serve the data. It is a notice if recovery repairs it: a
 torn tail, or a file that can be rebuilt. Kafka's directories have no chain, so only their batch CRCs are checked.
@@ -25,7 +26,8 @@ from rafka.core.log.formats.chain import (
 from rafka.core.log.formats.chain import seed as seed_of
 from rafka.core.log.formats.checkpoint import EPOCHS, LOG_START, epochs_in, log_start_in
 from rafka.core.log.formats.index import INDEX, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES, TIME_INDEX, is_sound
-from rafka.core.log.formats.producer_snapshot import SNAPSHOT, states_in
+from rafka.core.log.formats.producer_snapshot import SNAPSHOT, crc_of, states_in, transactions_in
+from rafka.core.log.formats.txn_index import TXN_INDEX
 from rafka.core.log.recovery.segment_scan import scan
 from rafka.core.log.segment import SUFFIX, Segment, base_offset_of, file_name
 from rafka.core.record.batch import Header
@@ -109,6 +111,7 @@ class _Inspector:
     _links: dict[int, ChainLink] = attrs.field(factory=dict)
     """The links of the current segment, by position."""
     _was_rewritten: bool = False
+    _last_link: ChainLink | None = None
 
     def __attrs_post_init__(self) -> None:
         self.report = LogReport(self.directory)
@@ -162,6 +165,7 @@ class _Inspector:
                 f"{synced - here.size_bytes} bytes that were synced are missing",
             )
         if newest is not None:
+            self._last_link = newest
             yield from self._indexes(base, newest)
 
     def _place(self, former: SegmentReport | None, here: SegmentReport) -> None:
@@ -227,24 +231,35 @@ class _Inspector:
         return synced[-1] if synced else None
 
     def _indexes(self, base: int, link: ChainLink) -> Script[None]:
-        for suffix, length, crc in (
-            (INDEX, link.index_entries * OFFSET_ENTRY_BYTES, link.index_crc),
-            (TIME_INDEX, link.time_entries * TIME_ENTRY_BYTES, link.time_crc),
-        ):
-            name = file_name(base, suffix)
-            data = (yield from self._content(name)) if name in self.sizes else b""
-            if length and not is_sound(data, length, crc):
-                self._found(NOTICE, name, -1, "is corrupt; the broker rebuilds it when needed")
+        yield from self._index(
+            file_name(base, INDEX), link.index_entries * OFFSET_ENTRY_BYTES, link.index_crc
+        )
+        yield from self._index(
+            file_name(base, TIME_INDEX), link.time_entries * TIME_ENTRY_BYTES, link.time_crc
+        )
+
+    def _index(self, name: str, length: int, crc: int) -> Script[None]:
+        data = (yield from self._content(name)) if name in self.sizes else b""
+        if length and not is_sound(data, length, crc):
+            self._found(NOTICE, name, -1, "is corrupt; the broker rebuilds it when needed")
 
     def _snapshots(self) -> Script[None]:
         for name in sorted(self.sizes):
-            if (
-                base_offset_of(name, SNAPSHOT) is not None
-                and states_in((yield from self._content(name))) is None
-            ):
+            if base_offset_of(name, SNAPSHOT) is None:
+                continue
+            data = yield from self._content(name)
+            if states_in(data) is None:
                 self._found(
                     NOTICE, name, -1, "cannot be read; the producers are read from the batches instead"
                 )
+            elif self._last_link is not None and crc_of(data) == self._last_link.snapshot_crc:
+                yield from self._transaction_indexes(data)
+
+    def _transaction_indexes(self, snapshot: bytes) -> Script[None]:
+        transactions = transactions_in(snapshot)
+        for base, length, crc in () if transactions is None else transactions.indexes:
+            if file_name(base, SUFFIX) in self.sizes:
+                yield from self._index(file_name(base, TXN_INDEX), length, crc)
 
     def _checkpoints(self) -> Script[None]:
         readers: Sequence[tuple[str, Callable[[bytes], object]]] = (
