@@ -183,7 +183,7 @@ def delete(
     update: GroupUpdate,
 ) -> OffsetDeleteResponse:
     """Decide an OffsetDelete (KIP-496). Offsets of a topic that the group consumes are kept."""
-    if group is None or (not isinstance(group, Group) and group.group_type == "share"):
+    if group is None or not (isinstance(group, Group) or group.commits_offsets):
         return OffsetDeleteResponse(error_code=ErrorCode.GROUP_ID_NOT_FOUND)
     subscribed = [] if group.state is GroupState.EMPTY else group.subscribed_topics()
     if subscribed is None:

@@ -174,7 +174,7 @@ class GroupShard:
         if not self._allows_session(request.session_timeout_ms):
             return ErrorCode.INVALID_SESSION_TIMEOUT
         modern = self._modern(request.group_id)
-        if modern is not None and (not modern.is_empty or modern.group_type == "share"):
+        if modern is not None and not (modern.is_empty and modern.commits_offsets):
             return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
         if request.member_id != "" and request.group_id not in self.groups:
             return ErrorCode.UNKNOWN_MEMBER_ID
@@ -239,11 +239,11 @@ class GroupShard:
         body = event.body
         if isinstance(body, DeleteGroupsRequest) and body.groups_names:  # `split` has left one group
             group = self._modern(body.groups_names[0])
-            return "share" if group is not None and group.group_type == "share" else None
+            return None if group is None or group.commits_offsets else group.group_type
         if not isinstance(body, MembershipRequest):
             return TYPE_BY_API.get(event.api_key)
         group = self._modern(body.group_id)
-        if group is None or group.is_empty or group.group_type != "consumer":
+        if group is None or group.is_empty or not group.admits_classic_members:
             return None
         is_valid = not isinstance(body, JoinGroupRequest) or self._allows_session(body.session_timeout_ms)
         return group.group_type if is_valid else None
@@ -337,7 +337,7 @@ class GroupShard:
             update.rows += due
             remaining = len(self.offsets.partitions_of(group.group_id)) - len(due)
             if not isinstance(group, Group):
-                if group.is_empty and remaining == 0 and group.group_type != "share":
+                if group.is_empty and remaining == 0 and group.commits_offsets:
                     self._store().remove(group, update)
             elif group.state is GroupState.EMPTY and remaining == 0 and not group.pending:
                 update.rows.append(group_row(group.group_id, None))

@@ -6,7 +6,7 @@ assignment's catches up when the assignor has run, and a member's once it has gi
 
 from collections import Counter
 from collections.abc import Collection, Iterable
-from typing import Any, Final, TypeVar
+from typing import Any, ClassVar, Final, TypeVar
 
 import attrs
 
@@ -46,6 +46,9 @@ K = TypeVar("K")
 @attrs.define(eq=False)
 class ConsumerGroup:
     """A `ModernGroup`. Dictionaries of members are by member id."""
+
+    commits_offsets: ClassVar[bool] = True
+    admits_classic_members: ClassVar[bool] = True
 
     group_id: str
     group_type: str = CONSUMER

@@ -5,7 +5,7 @@ function `new_manager(store)`.
 """
 
 from collections.abc import Collection, Hashable
-from typing import Protocol, TypeVar
+from typing import ClassVar, Protocol, TypeVar
 
 from rafka.core.api.offset_commit_request import OffsetCommitRequest
 from rafka.core.client_identity import ClientIdentity
@@ -27,6 +27,10 @@ class GroupError(Exception):
 
 class ModernGroup(Protocol):
     """A group. It exists for as long as it has a record."""
+
+    commits_offsets: ClassVar[bool]
+    """If not, its state is kept elsewhere: it never expires or gives up its id, and only its manager deletes it."""
+    admits_classic_members: ClassVar[bool]
 
     @property
     def group_id(self) -> str:

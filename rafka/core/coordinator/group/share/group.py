@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Collection, Iterable
-from typing import Any, Final, TypeVar
+from typing import Any, ClassVar, Final, TypeVar
 
 import attrs
 
@@ -28,6 +28,9 @@ V = TypeVar("V")
 @attrs.define(eq=False)
 class ShareGroup:
     """The `ModernGroup` of share consumers. The three tables of members are by member id."""
+
+    commits_offsets: ClassVar[bool] = False
+    admits_classic_members: ClassVar[bool] = False
 
     group_id: str
     group_type: str = SHARE

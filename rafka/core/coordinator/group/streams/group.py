@@ -9,7 +9,7 @@ Source: `StreamsGroup` of Kafka 4.4.
 """
 
 from collections.abc import Collection
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 import attrs
 
@@ -44,6 +44,9 @@ _NO_TOPOLOGY: Final = StreamsGroupTopologyValue(epoch=-1)
 @attrs.define(eq=False)
 class StreamsGroup:
     """One Kafka Streams application. Its members are the stream threads."""
+
+    commits_offsets: ClassVar[bool] = True
+    admits_classic_members: ClassVar[bool] = False
 
     group_id: str
     group_type: str = STREAMS
