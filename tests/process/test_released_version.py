@@ -63,6 +63,7 @@ def test_a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load(release
     command_of(released, "cluster", "up", "--port", "0", "--data-dir", directory, *settings)
     with Cluster(directory, {}) as cluster, Trial(cluster, tmp_path) as trial:
         expected = dict.fromkeys((1, 2, 3), released)
+        transaction = ["produce", "made-in-step-0-1", "value", "--transactional-id", "t"]
         for step, source in enumerate((ROOT, released, ROOT)):
             for node in expected:
                 command_of(source, "cluster", "restart", node, "--data-dir", directory)
@@ -74,6 +75,8 @@ def test_a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load(release
                 if (step, node) == (0, 2):
                     refused = rafka("feature", "upgrade", "--bootstrap", cluster.bootstrap)
                     assert "3 does not support this feature" in refused.stderr
+                    refused = rafka(*transaction, "--bootstrap", cluster.addresses()[1])
+                    assert "rafka feature upgrade" in refused.stderr
         assert coordinator_levels(cluster.bootstrap) == {}
         command_of(ROOT, "feature", "upgrade", "--bootstrap", cluster.bootstrap)
         update = FeatureUpdateKey(feature=METADATA_FEATURE, max_version_level=LEVEL_MAX)
@@ -82,6 +85,7 @@ def test_a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load(release
         assert answer.error_code == 0
         trial.go_on()
         assert coordinator_levels(cluster.bootstrap) == COORDINATOR_LEVELS
+        command_of(ROOT, *transaction, "--bootstrap", cluster.bootstrap)
 
 
 @pytest.mark.parametrize("end", ["stop", "kill"])

@@ -72,7 +72,7 @@ def _turned_off(name: str) -> Refusal:
         )
     # The only code that stops every client: librdkafka retries any other for ever.
     code = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-    return Refusal(code, "Transactions are off: upgrade the feature transaction.version.")
+    return Refusal(code, "Transactions are off: raise transaction.version with `rafka feature upgrade`.")
 
 
 def _coordinator(key: str, topic: TopicImage | Refusal, context: ControllerContext) -> Coordinator:
