@@ -10,6 +10,7 @@ from typing import Final
 from rafka.core.config.settings import Settings
 from rafka.core.events import Connected
 from rafka.core.shape import value
+from rafka.core.tenant.names import prefix_of_principal
 
 _SOFTWARE_LENGTH_MAX: Final = 100
 ANONYMOUS: Final = "User:ANONYMOUS"
@@ -45,6 +46,11 @@ class ClientIdentity:
     def is_forwarded(self) -> bool:
         """Whether the request came out of an Envelope, and so through no listener of this node."""
         return not self.listener.name
+
+    @property
+    def tenant(self) -> str:
+        """The prefix of its tenant's stored names, or "". It is part of the principal, so an Envelope carries it."""
+        return prefix_of_principal(self.principal)
 
     def with_client_id(self, client_id: str | None) -> "ClientIdentity":
         """Return the identity for a request with another client id."""

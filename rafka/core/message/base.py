@@ -23,7 +23,7 @@ Sources: KIP-482 and the README beside Kafka's message definitions.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import ClassVar, Final
+from typing import ClassVar, Final, TypeVar
 
 from rafka.core.types import Buffer, Piece
 
@@ -67,3 +67,16 @@ class Message:  # noqa: PLW1641  # no hash: see its docstring
     def __repr__(self) -> str:
         fields = ", ".join(f"{name}={getattr(self, name)!r}" for name in self.__slots__)
         return f"{self.__class__.__name__}({fields})"
+
+
+M = TypeVar("M", bound=Message)
+
+
+def replaced(message: M, **changes: object) -> M:
+    """Return a shallow copy of a message with some fields changed."""
+    copy = object.__new__(message.__class__)
+    for name in message.__slots__:
+        setattr(copy, name, getattr(message, name))
+    for name, changed in changes.items():
+        setattr(copy, name, changed)
+    return copy

@@ -46,6 +46,7 @@ from rafka.core.stored.topic_record import TopicRecord
 from rafka.core.stored.unfence_broker_record import UnfenceBrokerRecord
 from rafka.core.stored.unregister_broker_record import UnregisterBrokerRecord
 from rafka.core.stored.unregister_controller_record import UnregisterControllerRecord
+from rafka.core.tenant.image import TENANT, TenantsImage, parse_tenants
 from rafka.core.types import ZERO_UUID, NodeId, Uuid
 
 TOPIC: Final = 2
@@ -217,7 +218,8 @@ class Image:
     """Dynamic broker settings by node id as text; "" for the cluster-wide default."""
     group_configs: dict[str, dict[str, str]] = attrs.field(factory=dict)
     client_metrics_configs: dict[str, dict[str, str]] = attrs.field(factory=dict)
-    """Overrides by group and by subscription, as they were recorded; their readers parse them."""
+    tenant_configs: dict[str, dict[str, str]] = attrs.field(factory=dict)
+    """Overrides by group, subscription and tenant, as they were recorded; their readers parse them."""
     brokers: dict[int, BrokerImage] = attrs.field(factory=dict)
     controllers: dict[int, ControllerImage] = attrs.field(factory=dict)
     features: dict[str, int] = attrs.field(factory=dict)
@@ -236,8 +238,15 @@ class Image:
     """The offset of the last applied record; -1: none."""
     changes: MetadataDelta = attrs.field(factory=MetadataDelta, eq=False)
     _log_configs: dict[tuple[tuple[str, str], ...], LogConfig] = attrs.field(factory=dict, eq=False)
+    parsed_tenants: TenantsImage | None = attrs.field(default=None, eq=False)
 
     # ---- queries -------------------------------------------------------------------------------
+
+    @property
+    def tenants(self) -> TenantsImage:
+        """The tenants; the same object until one of them changes."""
+        self.parsed_tenants = self.parsed_tenants or parse_tenants(self.tenant_configs, self.applied)
+        return self.parsed_tenants
 
     def topic(self, name: str) -> TopicImage | None:
         """Return a topic by its name."""
@@ -258,6 +267,7 @@ class Image:
             BROKER: self.broker_configs,
             CLIENT_METRICS: self.client_metrics_configs,
             GROUP: self.group_configs,
+            TENANT: self.tenant_configs,
         }
 
     def layers(self) -> Layers:
@@ -402,8 +412,10 @@ class Image:
             is_obeyed = _fold_config(self.broker_configs, STORED_SETTINGS, record)
             self._log_configs.clear()
             self.changes.configured.append("")
-        elif record.resource_type in (CLIENT_METRICS, GROUP):
+        elif record.resource_type in (CLIENT_METRICS, GROUP, TENANT):
             is_obeyed = _fold_config(self.configs()[record.resource_type], None, record)
+            if record.resource_type == TENANT:
+                self.parsed_tenants = None
         if is_obeyed:
             self.carried.pop(config_key(record.resource_type, record.resource_name, record.name), None)
         else:

@@ -35,6 +35,8 @@ _DATA = (
     "broker_configs",
     "group_configs",
     "client_metrics_configs",
+    "tenant_configs",
+    "parsed_tenants",
     "brokers",
     "controllers",
     "features",

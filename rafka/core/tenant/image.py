@@ -1,0 +1,86 @@
+"""The tenants of a cluster, parsed from their settings in the metadata image."""
+
+from collections.abc import Mapping
+from typing import Final
+
+import attrs
+
+from rafka.core.config.setting import entries
+from rafka.core.shape import value
+from rafka.core.tenant.names import prefix_for, prefix_of, tenant_id
+
+TENANT: Final = 126
+"""The resource type of tenants. Kafka's own types are powers of two."""
+LAST_ID: Final = "last.id"
+_QUOTAS: Final = (
+    "producer_byte_rate",
+    "consumer_byte_rate",
+    "request_percentage",
+    "controller_mutation_rate",
+)
+_LIMITS: Final = ("max.storage.bytes", "max.partitions", "max.groups", "max.connections")
+
+
+@value
+class Tenant:
+    """One tenant. users: None admits every client that chooses it. limits, quotas: those that are set, by name."""
+
+    name: str
+    prefix: str
+    expires_at_ms: int | None
+    users: tuple[str, ...] | None
+    admins: tuple[str, ...]
+    limits: Mapping[str, int]
+    quotas: Mapping[str, float]
+
+
+@attrs.define(eq=False)
+class TenantsImage:
+    """All tenants at one moment. A change makes a new object with a greater version."""
+
+    version: int = 0
+    last_id: int = 0
+    by_name: dict[str, Tenant] = attrs.field(factory=dict)
+    by_prefix: dict[str, Tenant] = attrs.field(factory=dict)
+    by_user: dict[str, Tenant] = attrs.field(factory=dict)
+    former_users: dict[str, str] = attrs.field(factory=dict)
+    """The name of the tenant that a user has lost. Outside any tenant it would see them all, so it is locked out."""
+
+    def find(self, prefix: str) -> Tenant | None:
+        """Return the tenant with a prefix."""
+        return self.by_prefix.get(prefix)
+
+    def is_orphan(self, stored: str) -> bool:
+        """Whether a name belongs to a deleted tenant, as opposed to one that this node has yet to learn of."""
+        prefix = prefix_of(stored)
+        return bool(prefix) and prefix not in self.by_prefix and 0 < tenant_id(prefix) <= self.last_id
+
+
+def parse_tenants(configs: Mapping[str, Mapping[str, str]], version: int = 0) -> TenantsImage:
+    """Parse the settings of all tenants, which the controller has validated."""
+    former = dict(configs.get("", {}))
+    tenants = TenantsImage(version, int(former.pop(LAST_ID, 0)), former_users=former)
+    for name, own in configs.items():
+        if "id" in own:
+            tenant = tenants.by_name[name] = parse_tenant(name, own)
+            tenants.by_prefix[tenant.prefix] = tenant
+            tenants.by_user.update(dict.fromkeys(tenant.users or (), tenant))
+    return tenants
+
+
+def parse_tenant(name: str, own: Mapping[str, str]) -> Tenant:
+    """Parse the settings of one tenant."""
+    return Tenant(
+        name,
+        prefix_for(name, int(own["id"])),
+        int(own["expires.at.ms"]) if "expires.at.ms" in own else None,
+        principals_in(own["users"]) if "users" in own else None,
+        principals_in(own.get("admins", "")),
+        {key: int(own[key]) for key in _LIMITS if key in own},
+        {key: float(own[key]) for key in _QUOTAS if key in own},
+    )
+
+
+def principals_in(text: str) -> tuple[str, ...]:
+    """Read a list of principals. The subject of a certificate has commas, which are written as %2C."""
+    return tuple(one.replace("%2C", ",").replace("%25", "%") for one in entries(text))

@@ -1,0 +1,81 @@
+"""The stored form of a tenant's names and topic ids; see docs/decisions/0056-prefix-the-names-of-tenants.md.
+
+    topic, group, transactional id   _tenant.acme.7.orders       the tenant's name, its id, the name that it sees
+    principal                        User:_tenant.acme.7.alice
+    topic id                         a UUID of version 8 that ends with the tenant's id
+
+Tenant ids are never reused. The owner of a name or an id follows from its form alone, so a node with stale metadata
+cannot mistake it. The prefix "" stands for no tenant.
+"""
+
+from typing import Final
+
+from rafka.core.types import Uuid
+
+MARK: Final = "_tenant."
+NAME_LENGTH_MAX: Final = 63
+_LEGAL: Final = frozenset("abcdefghijklmnopqrstuvwxyz0123456789-")
+_UUID_VERSION: Final = 8
+
+
+def wrong_with_tenant(name: str) -> str | None:
+    """Return the error in a tenant's name, which must be a DNS label."""
+    if 0 < len(name) <= NAME_LENGTH_MAX and _LEGAL.issuperset(name) and name.strip("-") == name:
+        return None
+    return f"A tenant's name has 1 to {NAME_LENGTH_MAX} of the characters a-z, 0-9 and '-', with no '-' at either end."
+
+
+def prefix_for(name: str, tenant_id: int) -> str:
+    """Return the prefix of a tenant's stored names."""
+    return f"{MARK}{name}.{tenant_id}."
+
+
+def prefix_of(stored: str) -> str:
+    """Return the tenant's prefix with which a name begins, or ""."""
+    if not stored.startswith(MARK):
+        return ""
+    parts = stored.split(".", 3)
+    if len(parts) < 4 or not (len(parts[2]) < 10 and parts[2].isascii() and parts[2].isdecimal()):
+        return ""
+    return stored[: len(stored) - len(parts[3])]
+
+
+def visible_name(stored: str) -> str:
+    """Return a name as its tenant sees it."""
+    return stored[len(prefix_of(stored)) :]
+
+
+def tenant_name(prefix: str) -> str:
+    """Return the name in a prefix."""
+    return prefix.split(".")[1]
+
+
+def tenant_id(prefix: str) -> int:
+    """Return the id in a prefix."""
+    return int(prefix.split(".")[2])
+
+
+def stored_principal(prefix: str, principal: str) -> str:
+    """Return the principal of a user inside a tenant."""
+    return principal.replace(":", f":{prefix}", 1)
+
+
+def prefix_of_principal(principal: str) -> str:
+    """Return the prefix of the tenant that a principal is inside, or ""."""
+    return prefix_of(principal.partition(":")[2]) if MARK in principal else ""
+
+
+def visible_principal(principal: str) -> str:
+    """Return a principal as it has authenticated."""
+    return principal.replace(f":{prefix_of_principal(principal)}", ":", 1)
+
+
+def owned_topic_id(drawn: Uuid, owner: int) -> Uuid:
+    """Make a random UUID the id of a topic of the tenant with the id `owner`."""
+    version = bytes([_UUID_VERSION << 4 | drawn[6] & 0x0F])
+    return Uuid(drawn[:6] + version + drawn[7:12] + owner.to_bytes(4))
+
+
+def owner_of_topic_id(topic_id: Uuid) -> int:
+    """Return the id of the tenant that a topic id belongs to, or 0."""
+    return int.from_bytes(topic_id[12:]) if topic_id[6] >> 4 == _UUID_VERSION else 0

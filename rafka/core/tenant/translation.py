@@ -1,0 +1,157 @@
+"""Translates a tenant's request to stored names, and its response back, along the paths of `rules.py`.
+
+A row of a response that names anything outside the tenant is dropped. A foreign topic id in a request is masked: it
+gets an odd UUID version, which no topic has, so the handler treats it as it treats any unknown id.
+
+Messages are never modified. A part that changes is copied.
+"""
+
+from collections.abc import Callable
+from enum import Enum, auto
+from functools import cache
+from typing import Any, Final, NamedTuple
+
+import attrs
+
+from rafka.core.api import APIS
+from rafka.core.errors import RafkaError
+from rafka.core.message import Message
+from rafka.core.message.base import replaced
+from rafka.core.message.field import Field, fields_of
+from rafka.core.message.wire import STRING_LENGTH_MAX
+from rafka.core.tenant.names import owner_of_topic_id, tenant_id, tenant_name
+from rafka.core.tenant.rules import NAME_FIELDS
+from rafka.core.types import ZERO_UUID, Uuid
+
+_BROKER_RESOURCE: Final = 4
+_MASK: Final = 0x10
+_FOREIGN: Final = object()
+
+
+class NameTooLongError(RafkaError):
+    """A name would not fit a string of the protocol once it has its prefix."""
+
+
+class _Content(Enum):
+    NAME = auto()
+    OPTIONAL_NAME = auto()
+    TOPIC_ID = auto()
+    HOST = auto()
+    TEXT = auto()
+
+
+class _FieldPlan(NamedTuple):
+    """A field to translate: a struct by the plans of its own fields, anything else by its content."""
+
+    name: str
+    is_array: bool
+    content: "_Content | tuple[_FieldPlan, ...]"
+
+
+@attrs.define(eq=False)
+class Translation:
+    """One request of a tenant, and its response. server_name: set if the client chose the tenant by it."""
+
+    prefix: str
+    api_key: int
+    version: int
+    server_name: str = ""
+    _unmasked: set[Uuid] = attrs.field(factory=set)
+    """The request's ids that had an odd version already."""
+
+    def request(self, body: object) -> Any:
+        """Return the request with stored names. Raises: NameTooLongError."""
+        return _translate(body, _plans(self.api_key, self.version)[0], self._stored)
+
+    def response(self, body: object) -> Any:
+        """Return the response as the tenant sees it."""
+        return _translate(body, _plans(self.api_key, self.version)[1], self._visible)
+
+    def _stored(self, content: _Content, given: Any) -> object:
+        if content is _Content.TOPIC_ID:
+            if self._owns(given):
+                return given
+            if given[6] & _MASK:
+                self._unmasked.add(given)
+                return given
+            return _toggled(given)
+        if content is _Content.OPTIONAL_NAME and not given:
+            return given
+        room = STRING_LENGTH_MAX - len(self.prefix)
+        if len(given) * 4 > room and len(given.encode()) > room:
+            raise NameTooLongError(f"A name in this tenant may have {room} bytes at most.")
+        return self.prefix + given
+
+    def _visible(self, content: _Content, stored: Any) -> object:
+        if content is _Content.TOPIC_ID:
+            if self._owns(stored) or stored in self._unmasked:
+                return stored
+            return _toggled(stored) if stored[6] & _MASK else _FOREIGN
+        if content is _Content.TEXT:
+            return stored.replace(self.prefix, "")
+        if content is _Content.HOST:
+            needs_label = self.server_name and stored not in ("", self.server_name)
+            return f"{tenant_name(self.prefix)}.{stored}" if needs_label else stored
+        if stored.startswith(self.prefix):
+            return stored[len(self.prefix) :]
+        return stored if content is _Content.OPTIONAL_NAME and not stored else _FOREIGN
+
+    def _owns(self, topic_id: Uuid) -> bool:
+        return topic_id == ZERO_UUID or owner_of_topic_id(topic_id) == tenant_id(self.prefix)
+
+
+def _toggled(topic_id: Uuid) -> bytes:
+    return topic_id[:6] + bytes([topic_id[6] ^ _MASK]) + topic_id[7:]
+
+
+def _translate(
+    part: Any, plan: _Content | tuple[_FieldPlan, ...], convert: Callable[[_Content, Any], object]
+) -> Any:
+    if isinstance(plan, _Content):
+        return convert(plan, part)
+    changes = {}
+    for name, is_array, content in plan:
+        old = getattr(part, name)
+        if old is None or (is_array and not old):
+            continue
+        if name == "resource_name" and part.resource_type == _BROKER_RESOURCE:
+            continue
+        new: Any
+        if is_array:
+            new = [row for one in old if (row := _translate(one, content, convert)) is not _FOREIGN]
+        elif (new := _translate(old, content, convert)) is _FOREIGN:
+            if isinstance(content, _Content):
+                return _FOREIGN
+            new = None  # a cursor that has left the tenant
+        if new is not old:
+            changes[name] = new
+    return replaced(part, **changes) if changes else part
+
+
+@cache
+def _plans(api_key: int, version: int) -> tuple[tuple[_FieldPlan, ...], tuple[_FieldPlan, ...]]:
+    api = APIS[api_key]
+    request, response = NAME_FIELDS[api.name]
+    return _plan(api.request, version, request.split()), _plan(api.response, version, response.split())
+
+
+def _plan(struct: type[Message], version: int, paths: list[str]) -> tuple[_FieldPlan, ...]:
+    return tuple(
+        _FieldPlan(field.name, field.is_array, content)
+        for field in fields_of(struct, version)
+        if field.present and (content := _content_of(field, version, paths))
+    )
+
+
+def _content_of(field: Field, version: int, paths: list[str]) -> _Content | tuple[_FieldPlan, ...]:
+    name = field.name
+    if field.struct is not None:
+        inner = [path.partition(".")[2] for path in paths if path.startswith(f"{name}.")]
+        return _plan(field.struct, version, inner)
+    if name.endswith(("error_message", "status_detail")):
+        return _Content.TEXT
+    if name not in paths:
+        return _Content.OPTIONAL_NAME if f"{name}?" in paths else ()
+    if field.kind == "uuid":
+        return _Content.TOPIC_ID
+    return _Content.HOST if name == "host" else _Content.NAME
