@@ -56,6 +56,7 @@ class _Session:
     """The epoch that the next request must carry."""
     idle: dict[SessionKey, IdlePartition] = attrs.field(factory=dict)
     """Partitions that fetches skip until they change."""
+    tenant: str = ""
 
 
 @attrs.define(eq=False)
@@ -138,19 +139,24 @@ class FetchSessions:
     def __len__(self) -> int:
         return len(self._sessions)
 
-    def open(self, request: FetchRequest, now: Now, *, uses_topic_ids: bool) -> FetchContext | ErrorCode:
+    def open(
+        self, request: FetchRequest, now: Now, *, uses_topic_ids: bool, tenant: str = ""
+    ) -> FetchContext | ErrorCode:
         """Begin a fetch. uses_topic_ids: whether the request's version names topics by id (13 and later).
 
         Returns FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH or FETCH_SESSION_TOPIC_ID_ERROR for an
         incremental fetch that fits no session; the session, if there is one, stays as it was.
         """
+        session = self._sessions.get(request.session_id)
+        if session is not None and session.tenant != tenant:
+            session = None
         if request.session_epoch in (INITIAL_EPOCH, FINAL_EPOCH):
-            self._sessions.pop(request.session_id, None)
+            if session is not None:
+                del self._sessions[session.session_id]
             wanted = dict(_wanted(request, uses_topic_ids=uses_topic_ids))
             if request.session_epoch == FINAL_EPOCH or not wanted:
                 return FetchContext(wanted, NO_SESSION)
-            return self._create(wanted, now, uses_topic_ids=uses_topic_ids)
-        session = self._sessions.get(request.session_id)
+            return self._create(wanted, tenant, now, uses_topic_ids=uses_topic_ids)
         if session is None:
             return ErrorCode.FETCH_SESSION_ID_NOT_FOUND
         if session.epoch != request.session_epoch:
@@ -170,7 +176,7 @@ class FetchSessions:
             assert session.partitions, "an empty session is no session"
 
     def _create(
-        self, wanted: dict[SessionKey, FetchPartition], now: Now, *, uses_topic_ids: bool
+        self, wanted: dict[SessionKey, FetchPartition], tenant: str, now: Now, *, uses_topic_ids: bool
     ) -> FetchContext:
         if not self._has_room(now):
             return FetchContext(wanted, NO_SESSION)
@@ -178,7 +184,7 @@ class FetchSessions:
         while session_id == NO_SESSION or session_id in self._sessions:
             session_id = 1 + self.entropy.below(INT32_MAX)
         cached = {key: _Cached(partition) for key, partition in wanted.items()}
-        session = _Session(session_id, uses_topic_ids, cached, now.mono)
+        session = _Session(session_id, uses_topic_ids, cached, now.mono, tenant=tenant)
         self._sessions[session_id] = session
         return FetchContext(wanted, session_id, session)
 

@@ -19,6 +19,7 @@ from rafka.core.errors import ErrorCode, RemoteProtocolError
 from rafka.core.message import codec
 from rafka.core.stored.consumer_protocol_subscription import ConsumerProtocolSubscription
 from rafka.core.stored.group_metadata_value import GroupMetadataValue, MemberMetadata
+from rafka.core.tenant.names import prefix_of
 from rafka.core.types import ConnId, MonoNs
 
 CONSUMER_PROTOCOL: Final = "consumer"
@@ -192,7 +193,8 @@ class Group:
             except RemoteProtocolError:
                 return None
             topics.update(dict.fromkeys(parsed.topics))
-        return list(topics)
+        prefix = prefix_of(self.group_id)
+        return [prefix + name for name in topics]
 
     def stored(self) -> GroupMetadataValue:
         """Return the record value that stores this generation."""

@@ -391,7 +391,7 @@ class TransactionShard:
         return out.build()
 
     def pick_overdue(self, keys: Sequence[str], now: Now) -> None:
-        """Let the next tick end those of the ids that have timed out or expired."""
+        """Let the next tick end those of the ids that have timed out, expired or lost their tenant."""
         for key in keys:
             if self._is_overdue(key, now):
                 self._activity(key).is_overdue = True
@@ -399,6 +399,8 @@ class TransactionShard:
 
     def _is_overdue(self, key: str, now: Now) -> bool:
         state = self.states[key]
+        if self.image.tenants.is_orphan(key):
+            return state.status not in PREPARED
         if state.status is TransactionStatus.ONGOING:
             return state.started_ms + state.timeout_ms < now.wall or self.unfinished[key] < now.mono
         return state.status not in PREPARED and state.updated_ms + self.settings.id_expiration_ms <= now.wall

@@ -22,6 +22,7 @@ from rafka.core.shape import value
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.partition_record import PartitionRecord
 from rafka.core.stored.topic_record import TopicRecord
+from rafka.core.tenant.names import owned_topic_id, prefix_of, tenant_id
 from rafka.core.types import ReplicaIds, Uuid
 
 PARTITIONS_MAX = 10_000
@@ -67,7 +68,7 @@ def plan_topic(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan 
     if isinstance(placed, Refusal):
         return placed
     partitions = [new_partition(index, replicas, context) for index, replicas in enumerate(placed)]
-    return TopicPlan(TopicImage(wanted.name, _new_topic_id(context), partitions), configs)
+    return TopicPlan(TopicImage(wanted.name, _new_topic_id(wanted.name, context), partitions), configs)
 
 
 def refusal_of_name(name: str, image: Image) -> Refusal | None:
@@ -240,12 +241,14 @@ def _bad_assignment(message: str) -> Refusal:
     return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, message)
 
 
-def _new_topic_id(context: ControllerContext) -> Uuid:
-    """Draw an id as Kafka does: a random UUID (version 4), never one that is taken."""
+def _new_topic_id(name: str, context: ControllerContext) -> Uuid:
+    """Draw an id as Kafka does: a random UUID (version 4), never one that is taken. A tenant's is marked."""
     while True:
         drawn = bytearray(context.entropy.bytes(16))
         drawn[6] = drawn[6] & 0x0F | 0x40
         drawn[8] = drawn[8] & 0x3F | 0x80
         topic_id = Uuid(bytes(drawn))
+        if prefix := prefix_of(name):
+            topic_id = owned_topic_id(topic_id, tenant_id(prefix))
         if topic_id not in context.image.topics_by_id:
             return topic_id

@@ -9,6 +9,8 @@ Source: `org.apache.kafka.common.internals.Topic` of Kafka 4.4.
 
 from typing import Final
 
+from rafka.core.tenant.names import visible_name
+
 CONSUMER_OFFSETS: Final = "__consumer_offsets"
 CLUSTER_METADATA: Final = "__cluster_metadata"
 TRANSACTION_STATE: Final = "__transaction_state"
@@ -25,15 +27,17 @@ def is_internal(name: str) -> bool:
     return name in INTERNAL_TOPICS
 
 
-def wrong_with(name: str) -> str | None:
-    """Return the error in a topic name, or None."""
+def wrong_with(stored: str) -> str | None:
+    """Return the error in a topic name, or None. A tenant's prefix counts against the length."""
+    name = visible_name(stored)
+    length_max = LENGTH_MAX - len(stored) + len(name)
     if name == "":
         return "Topic name is invalid: the empty string is not allowed"
     if name in (".", ".."):
         return f"Topic name is invalid: '{name}' is not allowed"
-    if len(name) > LENGTH_MAX:
-        return f"Topic name is invalid: the length of '{name}' is longer than the max allowed length {LENGTH_MAX}"
-    if not _LEGAL.issuperset(name):
+    if len(name) > length_max:
+        return f"Topic name is invalid: the length of '{name}' is longer than the max allowed length {length_max}"
+    if not _LEGAL.issuperset(stored):
         legal = "ASCII alphanumerics, '.', '_' and '-'"
         return f"Topic name is invalid: '{name}' contains one or more characters other than {legal}"
     return None

@@ -149,11 +149,12 @@ class FetchHandler:
     def __attrs_post_init__(self) -> None:
         self.throttle = Throttle(self.hints.image.node_id)
 
-    def handle(self, event: Requested, _client: ClientIdentity, now: Now) -> None:
+    def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
         """Begin a fetch, and answer it if it need not wait."""
         request = event.body
         assert isinstance(request, FetchRequest)
-        opened = self.sessions.open(request, now, uses_topic_ids=event.api_version >= IDS_FROM)
+        by_id = event.api_version >= IDS_FROM
+        opened = self.sessions.open(request, now, uses_topic_ids=by_id, tenant=client.tenant)
         if isinstance(opened, ErrorCode):
             self.errors[opened] += 1
             self.out.effects.append(Reply(event.conn, event.correlation, FetchResponse(error_code=opened)))

@@ -28,6 +28,7 @@ from rafka.core.replication.partition import Partition
 from rafka.core.script import run
 from rafka.core.share.in_flight import ENDLESS
 from rafka.core.share.partition import SharePartition
+from rafka.core.tenant.names import prefix_of, visible_name
 from rafka.core.types import Now
 
 TOPIC_ENABLED: Final = "errors.deadletterqueue.group.enable"
@@ -123,7 +124,7 @@ class DeadLetterWriter:
 
     def _produce(self, offsets: range, originals: _Originals, now: Now) -> None:
         image = self.context.image
-        name = group_config(image, self.group_id).errors_deadletterqueue_topic_name
+        name = prefix_of(self.group_id) + group_config(image, self.group_id).errors_deadletterqueue_topic_name
         topic = image.topic(name)
         if topic is None or not topic.partitions:
             self.context.brokers.send(self, image.node_id, _creation(name))  # any response leads to a retry
@@ -151,10 +152,10 @@ class DeadLetterWriter:
         for one in self.share.dead_letters():
             for offset in range(max(one.first_offset, offsets.start), min(one.last_offset + 1, offsets.stop)):
                 fields = {
-                    "topic": self.source.topic,
+                    "topic": self.source.topic.removeprefix(prefix_of(self.group_id)),
                     "partition": self.source.index,
                     "offset": offset,
-                    "group": self.group_id,
+                    "group": visible_name(self.group_id),
                     "delivery.count": one.delivery_count,
                     "message": _REJECTED if one.is_rejected else _EXHAUSTED,
                 }
@@ -181,16 +182,19 @@ class DeadLetterWriter:
 def _misconfiguration(image: Image, group_id: str) -> str | None:
     config = group_config(image, group_id)
     name, prefix = config.errors_deadletterqueue_topic_name, config.errors_deadletterqueue_topic_name_prefix
-    if wrong_with(name) is not None or name.startswith("__"):
+    stored = prefix_of(group_id) + name
+    if wrong_with(stored) is not None or name.startswith("__"):
         return "errors.deadletterqueue.topic.name is not the name of an ordinary topic"
     if not name.startswith(prefix):
         return f"{name} does not begin with errors.deadletterqueue.topic.name.prefix={prefix}"
-    if image.topic(name) is None:
+    if image.topic(stored) is None:
         if config.errors_deadletterqueue_auto_create_topics_enable:
             return None
         return f"{name} does not exist; create it with {TOPIC_ENABLED}=true"
     return (
-        None if image.own_config(name).get(TOPIC_ENABLED) == "true" else f"{name} needs {TOPIC_ENABLED}=true"
+        None
+        if image.own_config(stored).get(TOPIC_ENABLED) == "true"
+        else f"{name} needs {TOPIC_ENABLED}=true"
     )
 
 

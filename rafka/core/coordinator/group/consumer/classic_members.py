@@ -76,7 +76,7 @@ def _join(
         protocols=[(one.name, bytes(one.metadata)) for one in request.protocols],
     )
     try:
-        metadata = classic_metadata(member)
+        metadata = classic_metadata(member, group.group_id)
     except RemoteProtocolError:
         raise GroupError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL) from None
     if not request.member_id and instance_id is not None and instance_id in group.instances:
@@ -86,7 +86,7 @@ def _join(
         metadata.rack_id = metadata.rack_id or known.rack_id
         metadata.server_assignor = known.server_assignor
     change.stop_timers(member_id)
-    change.subscribe(member_id, metadata, owned_by(member, change.store.image))
+    change.subscribe(member_id, metadata, owned_by(member, group.group_id, change.store.image))
     change.expect("sync", member_id)
     response = JoinGroupResponse(
         generation_id=group.assignment(member_id).epoch,

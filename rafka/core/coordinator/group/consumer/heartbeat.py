@@ -51,7 +51,7 @@ def answer_heartbeat(
     member_id = request.member_id or store.classic.random_uuid()
     owned = None if request.topic_partitions is None else flattened(request.topic_partitions)
     if request.member_epoch == JOIN:
-        patterns = _new_patterns(store, group, request.subscribed_topic_regex)
+        patterns = _new_patterns(store, group, request)
         change = _admit(store, group, request, member_id, update)
     elif group is None:
         raise store.not_found(request.group_id, CONSUMER)
@@ -62,7 +62,7 @@ def answer_heartbeat(
             _leave(change, member_id, request.member_epoch)
             return ConsumerGroupHeartbeatResponse(member_id=member_id, member_epoch=request.member_epoch)
         _check_epoch(group.assignment(member_id), request.member_epoch, owned)
-        patterns = _new_patterns(store, group, request.subscribed_topic_regex)
+        patterns = _new_patterns(store, group, request)
     group = change.group
     group.patterns |= patterns
     before = group.assignment(member_id)
@@ -141,11 +141,12 @@ def _check_epoch(current: CurrentAssignment, epoch: int, owned: Sequence[TopicId
 
 
 def _new_patterns(
-    store: GroupStore, group: ConsumerGroup | None, regex: str | None
+    store: GroupStore, group: ConsumerGroup | None, request: ConsumerGroupHeartbeatRequest
 ) -> dict[str, TopicPattern]:
+    regex = request.subscribed_topic_regex
     if not regex or (group is not None and regex in group.regexes):
         return {}
-    return {regex: TopicPattern(regex, store.image.topics)}
+    return {regex: TopicPattern(regex, store.image.topics, request.group_id)}
 
 
 def _admit(

@@ -1,7 +1,8 @@
 """Converts a running group between the classic and the consumer protocol (KIP-848).
 
 The first member of the new protocol upgrades a classic group, and the last one to go downgrades it. Generations and
-epochs continue each other. Classic members embed their subscriptions and assignments as versioned bytes.
+epochs continue each other. Classic members embed their subscriptions and assignments as versioned bytes. In a
+tenant's group those hold topic names without the tenant's prefix.
 """
 
 from collections.abc import Iterable
@@ -24,6 +25,7 @@ from rafka.core.errors import ErrorCode, RemoteProtocolError
 from rafka.core.message import Message, codec
 from rafka.core.metadata.configs.group_configs import group_config
 from rafka.core.metadata.image import Image
+from rafka.core.metadata.topics.names import LENGTH_MAX
 from rafka.core.stored.consumer_group_member_metadata_value import (
     ClassicMemberMetadata,
     ClassicProtocol,
@@ -31,6 +33,7 @@ from rafka.core.stored.consumer_group_member_metadata_value import (
 )
 from rafka.core.stored.consumer_protocol_assignment import ConsumerProtocolAssignment, TopicPartition
 from rafka.core.stored.consumer_protocol_subscription import ConsumerProtocolSubscription
+from rafka.core.tenant.names import prefix_of
 from rafka.core.types import TopicIdPartition
 
 M = TypeVar("M", bound=Message)
@@ -47,7 +50,9 @@ def upgrade(store: GroupStore, classic: Group, update: GroupUpdate) -> GroupTran
         raise _not_upgraded(classic, "it is larger than group.consumer.max.size")
     epoch = max(classic.generation, FIRST_EPOCH)
     try:
-        members = {member_id: classic_metadata(one) for member_id, one in classic.members.items()}
+        members = {
+            member_id: classic_metadata(one, classic.group_id) for member_id, one in classic.members.items()
+        }
         assignments = _current_assignments(classic, epoch, store.image)
     except RemoteProtocolError:
         raise _not_upgraded(classic, "a subscription or an assignment is malformed") from None
@@ -103,16 +108,18 @@ def fence(change: GroupTransition, member_ids: Iterable[str]) -> None:
     downgrade_if_classic(change, generation)
 
 
-def classic_metadata(member: Member) -> ConsumerGroupMemberMetadataValue:
+def classic_metadata(member: Member, group_id: str) -> ConsumerGroupMemberMetadataValue:
     """Return a classic member as a consumer group stores it. Raises: RemoteProtocolError."""
-    subscription = _subscription(member)
+    subscription, prefix = _subscription(member), prefix_of(group_id)
+    # The prefix could make a name too long to be stored. No topic has such a name.
+    names = {prefix + name for name in subscription.topics if not prefix or len(name) <= LENGTH_MAX}
     protocols = [ClassicProtocol(name=name, metadata=data) for name, data in member.protocols]
     return ConsumerGroupMemberMetadataValue(
         instance_id=member.instance_id,
         rack_id=subscription.rack_id or None,
         client_id=member.client_id,
         client_host=member.client_host,
-        subscribed_topic_names=sorted(set(subscription.topics)),
+        subscribed_topic_names=sorted(names),
         subscribed_topic_regex="",
         rebalance_timeout_ms=member.rebalance_timeout_ms,
         server_assignor=None,
@@ -122,15 +129,15 @@ def classic_metadata(member: Member) -> ConsumerGroupMemberMetadataValue:
     )
 
 
-def owned_by(member: Member, image: Image) -> list[TopicIdPartition]:
+def owned_by(member: Member, group_id: str, image: Image) -> list[TopicIdPartition]:
     """Return the partitions that a classic member reported as its own when it joined."""
-    return _with_ids(_subscription(member).owned_partitions, image)
+    return _with_ids(_subscription(member).owned_partitions, group_id, image)
 
 
 def embedded_assignment(change: GroupTransition, member_id: str, classic: ClassicMemberMetadata) -> bytes:
     """Encode a classic member's assignment, in the version of its subscription."""
     rows = [
-        TopicPartition(topic=topic.name, partitions=indexes)
+        TopicPartition(topic=topic.name.removeprefix(prefix_of(change.group.group_id)), partitions=indexes)
         for topic_id, indexes in by_topic(change.group.assignment(member_id).assigned)
         if (topic := change.store.image.topic_by_id(topic_id)) is not None
     ]
@@ -166,7 +173,10 @@ def _current_assignments(classic: Group, epoch: int, image: Image) -> dict[str, 
     assigned: dict[str, dict[TopicIdPartition, int]] = {one: {} for one in classic.members}
     revoking: dict[str, dict[TopicIdPartition, int]] = {one: {} for one in classic.members}
     claims = [(assigned, one, _assigned(classic, one, image)) for one in members if one.assignment]
-    claims += [(revoking if one.assignment else assigned, one, owned_by(one, image)) for one in members]
+    claims += [
+        (revoking if one.assignment else assigned, one, owned_by(one, classic.group_id, image))
+        for one in members
+    ]
     taken: set[TopicIdPartition] = set()
     for holdings, member, partitions in claims:
         holdings[member.member_id] = {one: epoch for one in partitions if one not in taken}
@@ -195,18 +205,18 @@ def _assigned(classic: Group, member: Member, image: Image) -> list[TopicIdParti
     assignment = _embedded(ConsumerProtocolAssignment, member.assignment)
     if assignment.user_data:
         raise _not_upgraded(classic, "the user data of its custom assignor would be lost")
-    return _with_ids(assignment.assigned_partitions, image)
+    return _with_ids(assignment.assigned_partitions, classic.group_id, image)
 
 
 def _subscription(member: Member) -> ConsumerProtocolSubscription:
     return _embedded(ConsumerProtocolSubscription, member.protocols[0][1])
 
 
-def _with_ids(rows: Iterable[Any], image: Image) -> list[TopicIdPartition]:
+def _with_ids(rows: Iterable[Any], group_id: str, image: Image) -> list[TopicIdPartition]:
     return [
         (topic.topic_id, index)
         for row in rows
-        if (topic := image.topic(row.topic))
+        if (topic := image.topic(prefix_of(group_id) + row.topic))
         for index in row.partitions
     ]
 

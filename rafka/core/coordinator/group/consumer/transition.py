@@ -149,7 +149,7 @@ class GroupTransition:
         for regex in group.regexes:
             try:
                 pattern = group.patterns[regex] = group.patterns.get(regex) or TopicPattern(
-                    regex, image.topics
+                    regex, image.topics, group.group_id
                 )
             except GroupError:
                 continue  # Apache Kafka accepted it as coordinator: its stored topics stay
