@@ -1,0 +1,208 @@
+"""Reads key and trust stores from PEM files, PEM text and PKCS#12 files.
+
+The content decides the format, not `ssl.keystore.type`: that defaults to JKS in Kafka, and Java reads PKCS#12 under
+that name too. Every error is a ConfigError that names the setting and shows no secret.
+"""
+
+import base64
+import re
+import shlex
+import stat
+import warnings
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
+from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key, pkcs12
+
+from rafka.core.config.security.secret import HIDDEN
+from rafka.core.errors import ConfigError
+
+STORE_BYTES_MAX: Final = 4 << 20
+KEYSTORE: Final = "ssl.keystore.location"
+KEY_SOURCES: Final = (KEYSTORE, "ssl.keystore.key", "ssl.key.location")
+CHAIN_SOURCES: Final = (KEYSTORE, "ssl.keystore.certificate.chain", "ssl.certificate.location")
+TRUST_SOURCES: Final = ("ssl.truststore.location", "ssl.truststore.certificates")
+_JAVA_MAGICS: Final = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")  # JKS, JCEKS
+_BAD_KEY: Final = "the private key is damaged or of an unsupported kind"
+_BOUNDARY: Final = re.compile(rb"-----(BEGIN|END) ([A-Z0-9 ]{1,40})-----")
+
+
+class StoreContent(NamedTuple):
+    """The bytes that a setting supplies. shown: the setting's value in errors."""
+
+    setting: str
+    shown: str
+    data: bytes
+
+    def error(self, why: str, hint: str = "") -> ConfigError:
+        """Return an error about this store."""
+        return ConfigError(self.setting, self.shown, why, hint)
+
+    def __repr__(self) -> str:
+        return f"StoreContent({self.setting}={self.shown})"
+
+
+class KeyPair(NamedTuple):
+    """A private key and its certificate chain, which begins with the key's own certificate."""
+
+    key: PrivateKeyTypes
+    chain: list[x509.Certificate]
+
+
+class Stores(NamedTuple):
+    """The unparsed stores of one end of a connection. Equal values mean that no file has changed."""
+
+    key: StoreContent | None
+    chain: StoreContent | None
+    trust: StoreContent | None
+
+
+def read_stores(properties: Mapping[str, str]) -> Stores:
+    """Read the files and texts that the ssl.* properties name."""
+    names = [_source(properties, sources) for sources in (KEY_SOURCES, CHAIN_SOURCES, TRUST_SOURCES)]
+    contents = {name: _read(name, properties[name]) for name in dict.fromkeys(names) if name}
+    return Stores(*map(contents.get, names))
+
+
+def key_pair_of(stores: Stores, properties: Mapping[str, str]) -> KeyPair | None:
+    """Return the key with its matching chain; None if the properties name neither."""
+    if stores.key is None or stores.chain is None:
+        if stores.key is not None:
+            raise stores.key.error("the key has no certificate", f"set {' or '.join(CHAIN_SOURCES[1:])}")
+        if stores.chain is not None:
+            raise stores.chain.error("the certificate has no key", f"set {' or '.join(KEY_SOURCES[1:])}")
+        return None
+    blocks = _pem_blocks(stores.key)
+    if not blocks and stores.key.setting == KEYSTORE:
+        key, encoded = _pkcs12(stores.key, properties, "ssl.keystore.password")
+    else:
+        key = _pem_key(stores.key, blocks, properties.get("ssl.key.password"))
+        encoded = _pem_certificates(stores.chain)
+    if key is None:
+        hint = "for two separate PEM files, set ssl.key.location and ssl.certificate.location"
+        raise stores.key.error("has no private key", hint)
+    try:
+        chain = [x509.load_der_x509_certificate(one) for one in dict.fromkeys(encoded)]
+        own = next((one for one in chain if one.public_key() == key.public_key()), None)
+    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+        raise stores.chain.error("has a damaged certificate") from None
+    if own is None:
+        raise stores.chain.error("has no certificate that matches the private key")
+    return KeyPair(key, [own, *(one for one in chain if one is not own)])
+
+
+def trusted_of(store: StoreContent, properties: Mapping[str, str]) -> list[bytes]:
+    """Return the certificates of a trust store, in DER. They stay unparsed: old roots often break the rules."""
+    if _pem_blocks(store):
+        found = _pem_certificates(store)
+    elif store.data[:2] == store.data[4:6] == b"\x30\x82":  # one certificate, as Windows exports it
+        found = [store.data]
+    else:
+        found = _pkcs12(store, properties, "ssl.truststore.password")[1]
+    if not found:
+        raise store.error("has no certificate")
+    return found
+
+
+def _source(properties: Mapping[str, str], names: tuple[str, ...]) -> str:
+    """Return the one of several alternative settings that is set, or ""."""
+    given = [name for name in names if properties.get(name)]
+    if len(given) > 1:
+        shown = _shown(given[0], properties[given[0]])
+        raise ConfigError(given[0], shown, f"{given[1]} is set too", "keep one of them")
+    return given[0] if given else ""
+
+
+def _shown(name: str, text: str) -> str:
+    return text if name.endswith(".location") and "-----" not in text else HIDDEN
+
+
+def _read(name: str, text: str) -> StoreContent:
+    shown = _shown(name, text)
+    if not name.endswith(".location"):
+        # Environment variables often carry line breaks as a backslash and a letter.
+        return StoreContent(name, shown, re.sub(r"\\[rn]", "\n", text).encode(errors="replace"))
+    try:
+        if not stat.S_ISREG(Path(text).stat().st_mode):
+            raise ConfigError(name, shown, "is not a regular file")
+        with Path(text).open("rb") as file:
+            data = file.read(STORE_BYTES_MAX + 1)
+    except (OSError, ValueError) as error:
+        raise ConfigError(name, shown, getattr(error, "strerror", None) or "is not a path") from None
+    if len(data) > STORE_BYTES_MAX:
+        raise ConfigError(name, shown, f"is larger than {STORE_BYTES_MAX >> 20} MiB, the limit for a store")
+    if data.startswith(_JAVA_MAGICS):
+        target = f"{text.removesuffix('.jks')}.p12"
+        words = ["-srckeystore", text, "-destkeystore", target, "-deststoretype", "PKCS12"]
+        hint = f"convert it: keytool -importkeystore {shlex.join(words)}"
+        raise ConfigError(name, shown, "is a JKS file, which only Java reads", hint)
+    if data.startswith((b"\xff\xfe", b"\xfe\xff")):
+        data = data.decode("utf-16", "replace").encode()
+    return StoreContent(name, shown, data)
+
+
+def _pem_blocks(store: StoreContent) -> list[tuple[bytes, bytes]]:
+    """Return the label and body of each block. A block may be on one line, as in a properties file."""
+    marks = list(_BOUNDARY.finditer(store.data))
+    pairs = list(zip(marks[::2], marks[1::2], strict=False))
+    if len(marks) % 2 or any(
+        (begin[1], end[1], begin[2]) != (b"BEGIN", b"END", end[2]) for begin, end in pairs
+    ):
+        raise store.error("has an incomplete PEM block")
+    return [(begin[2], store.data[begin.end() : end.start()]) for begin, end in pairs]
+
+
+def _pem_certificates(store: StoreContent) -> list[bytes]:
+    bodies = [body for label, body in _pem_blocks(store) if label == b"CERTIFICATE"]
+    try:
+        return [base64.b64decode(b"".join(body.split()), validate=True) for body in bodies]
+    except ValueError:
+        raise store.error("has a damaged certificate") from None
+
+
+def _pem_key(
+    store: StoreContent, blocks: list[tuple[bytes, bytes]], password: str | None
+) -> PrivateKeyTypes | None:
+    keys = [(label, body) for label, body in blocks if label.endswith(b"PRIVATE KEY")]
+    if not keys:
+        return None
+    if len(keys) > 1:
+        raise store.error("has more than one private key")
+    label, body = keys[0]
+    has_headers = b"Proc-Type:" in body  # OpenSSL's traditional encryption
+    is_encrypted = has_headers or label.startswith(b"ENCRYPTED")
+    if is_encrypted and not password:
+        raise store.error("the private key is encrypted", "set ssl.key.password")
+    lines = body.strip() if has_headers else base64.encodebytes(_decoded_key(store, body)).strip()
+    text = b"-----BEGIN %b-----\n%b\n-----END %b-----\n" % (label, lines, label)
+    try:
+        return load_pem_private_key(text, password.encode() if password and is_encrypted else None)
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        why = "ssl.key.password does not decrypt the private key" if is_encrypted else _BAD_KEY
+        raise store.error(why) from None
+
+
+def _decoded_key(store: StoreContent, body: bytes) -> bytes:
+    try:
+        return base64.b64decode(body)
+    except ValueError:
+        raise store.error(_BAD_KEY) from None
+
+
+def _pkcs12(
+    store: StoreContent, properties: Mapping[str, str], password_name: str
+) -> tuple[PrivateKeyTypes | None, list[bytes]]:
+    if not store.data.startswith(b"\x30"):
+        raise store.error("is neither PEM nor PKCS#12" if store.data else "is empty")
+    password = properties.get(password_name, "").encode(errors="replace")
+    try:
+        with warnings.catch_warnings(action="ignore"):  # about BER, which Java and Windows write
+            key, own, others = pkcs12.load_key_and_certificates(store.data, password or None)
+    except (ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion):
+        why = f"{password_name} is {'wrong' if password else 'missing'}, or this is no intact PKCS#12 file"
+        raise store.error(why) from None
+    return key, [one.public_bytes(Encoding.DER) for one in (own, *others) if one is not None]
