@@ -137,6 +137,7 @@ _TABLE: Final = {
         "IncrementalAlterConfigs": EXCLUSIVE | FORWARDED,
         "AlterPartitionReassignments": EXCLUSIVE | FORWARDED | ONE_ERROR,
         "ListPartitionReassignments": CONCURRENT | FORWARDED | ONE_ERROR,
+        "AlterClientQuotas": EXCLUSIVE | FORWARDED,
         "DescribeClientQuotas": CONCURRENT,
         "DescribeUserScramCredentials": CONCURRENT,
         "UpdateFeatures": EXCLUSIVE | FORWARDED | ONE_ERROR,

@@ -242,6 +242,14 @@ class Limit:
     protected_ports: tuple[int, ...]
 
 
+@value
+class Mute:
+    """Stop or resume reading from a client that is over its quota. `rafka.net.server` takes it, not a driver."""
+
+    conn: ConnId
+    is_muted: bool
+
+
 # ---- all else ----------------------------------------------------------------------------------
 
 
@@ -266,4 +274,4 @@ class Stop:
 
 DiskEffect = Write | Sync | Read | Truncate | Rename | Unlink | MakeDir | SyncDir | List | Measure
 NetEffect = Listen | Dial | Send | Fill | Pause | Unread | Resume | Close
-Effect = DiskEffect | NetEffect | Reply | Acknowledge | Ask | Limit | Note | Stop
+Effect = DiskEffect | NetEffect | Reply | Acknowledge | Ask | Limit | Mute | Note | Stop

@@ -14,6 +14,7 @@ Limits, with Kafka's setting where there is one:
 - `queued_bytes_max` (queued.max.request.bytes): the memory of all large requests together; see `memory_pool.py`.
 - `idle_ms_max` (connections.max.idle.ms): without a byte from the client and without an open request for so
   long, a connection is closed. A frame that has begun must be whole in that time too, however slowly it drips.
+- A connection that the node mutes is not read. Its open requests neither keep it open nor keep memory from others.
 
 Requests to other nodes go through `peers.py`, whose connections have negative ids.
 
@@ -25,7 +26,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 
 import attrs
 
-from rafka.core.effects import Ask, Close, Effect, Fill, Limit, Note, Pause, Reply, Resume, Send, Unread
+from rafka.core.effects import Ask, Close, Effect, Fill, Limit, Mute, Note, Pause, Reply, Resume, Send, Unread
 from rafka.core.errors import LocalProtocolError, RemoteProtocolError
 from rafka.core.events import Connected, Dialled, Disconnected, Event, Filled, Received
 from rafka.core.machine import Entropy, Machine
@@ -81,6 +82,7 @@ class _Connection:
     """The last time at which the client began or completed a frame."""
     is_paused: bool = False
     is_closing: bool = False
+    is_muted: bool = False
 
 
 @attrs.define(eq=False)
@@ -161,6 +163,8 @@ class Server(Generic[W]):
                 self._answer(effect)  # type: ignore[arg-type]
             elif kind is Ask:
                 self._ask(effect)  # type: ignore[arg-type]
+            elif kind is Mute:
+                self._mute(effect)  # type: ignore[arg-type]
             elif kind is Limit:
                 self._dynamic = effect  # type: ignore[assignment]
             else:
@@ -363,7 +367,7 @@ class Server(Generic[W]):
     def _gathered(self, conn: ConnId, connection: _Connection, requests: Sequence[object]) -> None:
         """Account for a frame that arrived in parts and is now complete: the first of `requests`, if any."""
         first = connection.session.count - max(0, len(requests) - 1)
-        if self.room.ended(conn, first) and not connection.is_paused:
+        if self.room.ended(conn, first) and not (connection.is_paused or connection.is_muted):
             self._effects.append(Resume(conn))
 
     def _resume_waiting(self) -> None:
@@ -374,7 +378,7 @@ class Server(Generic[W]):
                 continue
             connection.active = self._now.mono
             self._gather(conn, connection, self._now)
-            if not connection.is_paused:
+            if not (connection.is_paused or connection.is_muted):
                 self._effects.append(Resume(conn))
 
     def _start_released(self, now: Now) -> None:
@@ -420,8 +424,19 @@ class Server(Generic[W]):
     def _resume(self, conn: ConnId, connection: _Connection) -> None:
         if connection.session.unanswered <= self.limits.unanswered_max // 2:
             connection.is_paused = False
-            if conn not in self.room.waiting:
+            if conn not in self.room.waiting and not connection.is_muted:
                 self._effects.append(Resume(conn))
+
+    def _mute(self, mute: Mute) -> None:
+        connection = self._connections.get(mute.conn)
+        if connection is None or connection.is_closing:
+            return
+        connection.is_muted = mute.is_muted
+        connection.active = self._now.mono
+        if mute.is_muted:
+            self._effects.append(Pause(mute.conn))
+        elif not connection.is_paused and mute.conn not in self.room.waiting:
+            self._effects.append(Resume(mute.conn))
 
     def _violated(self, conn: ConnId, connection: _Connection, error: RemoteProtocolError, now: Now) -> None:
         self._effects += self._complaints.of(
@@ -438,15 +453,17 @@ class Server(Generic[W]):
         stalled_since = now.mono - STALLED_MS * MS if self.room.waiting else silent_since
         for conn, connection in self._connections.items():
             session = connection.session
-            is_waiting_for_us = session.unanswered > 0 and not session.frames.is_mid_frame
+            is_waiting_for_us = session.unanswered > 0 and not (
+                session.frames.is_mid_frame or connection.is_muted
+            )
             if is_waiting_for_us or connection.is_closing or conn in self.room.waiting:
                 continue
             if connection.active <= silent_since:
                 self._close(conn, connection, "idle for connections.max.idle.ms")
             elif (
                 connection.active <= stalled_since
-                and conn in self.room.under_way
-                and not connection.is_paused
+                and (conn in self.room.under_way or (connection.is_muted and conn in self.room.whole))
+                and (connection.is_muted or not connection.is_paused)
             ):
                 why = "its request stands still while others wait for room"
                 self._effects += self._complaints.of(

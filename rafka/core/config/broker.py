@@ -12,6 +12,7 @@ from rafka.core.config.cordoned import CORDONED
 from rafka.core.config.group_protocols import GROUP_PROTOCOL_SETTINGS
 from rafka.core.config.quorum import ROWS, address_of
 from rafka.core.config.security.listeners import PROTOCOLS
+from rafka.core.config.security.quotas import QUOTA_ROWS
 from rafka.core.config.security.tls import TLS_ROWS
 from rafka.core.config.setting import INT32_MAX, ConfigType, Setting, entries, table
 from rafka.core.config.throttled import (
@@ -418,6 +419,7 @@ BROKER_SETTINGS: dict[str, Setting] = table(
     ),
     *GROUP_PROTOCOL_SETTINGS.values(),
     *COORDINATOR_ROWS,
+    *QUOTA_ROWS,
     *ROWS,
     *TLS_ROWS,
 )

@@ -41,8 +41,8 @@ _REFUSED = {
     alter.config.policy.class.name= client.quota.callback.class= config.providers=
     create.topic.policy.class.name= group.streams.topology.description.plugin.class=
     """,
-    "this broker has no quotas on connections": """
-    max.connection.creation.rate=2147483647 max.connections.per.ip.overrides=
+    "this broker has one limit of connections for all addresses": """
+    max.connections.per.ip.overrides=
     """,
     "this broker keeps all data in one directory, --data-dir": """
     metadata.log.dir=
@@ -94,8 +94,7 @@ _HARMLESS = {
     alter.log.dirs.replication.quota.window.num alter.log.dirs.replication.quota.window.size.seconds
     controller.performance.always.log.threshold.ms controller.performance.sample.period.ms
     controller.quorum.append.linger.ms controller.quorum.fetch.max.bytes
-    controller.quorum.fetch.snapshot.max.bytes controller.quota.window.num
-    controller.quota.window.size.seconds controller.socket.timeout.ms early.start.listeners
+    controller.quorum.fetch.snapshot.max.bytes controller.socket.timeout.ms early.start.listeners
     internal.metadata.delete.delay.millis internal.metadata.log.segment.bytes
     internal.metadata.max.batch.size.in.bytes metadata.log.max.snapshot.interval.ms
     metadata.log.segment.bytes metadata.log.segment.ms metadata.max.idle.interval.ms
@@ -106,7 +105,10 @@ _HARMLESS = {
     """,
     "metrics are served for Prometheus instead, see metrics.listen": """
     kafka.metrics.polling.interval.secs kafka.metrics.reporters metric.reporters metrics.num.samples
-    metrics.recording.level metrics.sample.window.ms quota.window.num quota.window.size.seconds
+    metrics.recording.level metrics.sample.window.ms
+    """,
+    "a quota is a token bucket that holds one window, see quota.window.size.seconds": """
+    quota.window.num
     """,
     "buffers, queues and checkpoints are managed by the broker itself": """
     share.coordinator.append.linger.ms share.coordinator.cached.buffer.max.bytes

@@ -44,6 +44,7 @@ from rafka.core.types import ZERO_UUID, MonoNs, NodeId, Now, Uuid
 
 if TYPE_CHECKING:
     from rafka.core.metadata.draft import Draft
+    from rafka.core.quota.limit import MutationAllowance
 
 HEAL_INTERVAL_MS: Final = 300_000
 HEAL_INTERVAL_MS_MIN: Final = 250
@@ -71,7 +72,8 @@ _HANDLERS: Final[dict[str, Callable[[Any, ControllerContext], ControllerResult] 
     "ElectLeaders": ("partitions.elections", "elect_leaders"),
     "AlterPartitionReassignments": ("partitions.reassignments", "alter_partition_reassignments"),
     "ListPartitionReassignments": ("partitions.reassignments", "list_partition_reassignments"),
-    "DescribeClientQuotas": ("listings.quotas", "describe_client_quotas"),
+    "AlterClientQuotas": ("configs.client_quotas", "alter_client_quotas"),
+    "DescribeClientQuotas": ("configs.client_quotas", "describe_client_quotas"),
     "DescribeUserScramCredentials": ("listings.scram", "describe_user_scram_credentials"),
     "AlterPartition": ("partitions.alter_partition", "alter_partition"),
     "UpdateFeatures": ("update_features", "update_features"),
@@ -154,7 +156,9 @@ class Controller:
         """Decide the feature levels that a sole voter raises by itself."""
         return Decision(upgrade_records(self.image, self.settings), [])
 
-    def handle(self, event: Requested, client: ClientIdentity, now: Now) -> Decision[Message]:
+    def handle(
+        self, event: Requested, client: ClientIdentity, now: Now, allowance: "MutationAllowance | None" = None
+    ) -> Decision[Message]:
         """Decide a request of the controller's family. Only the active controller returns records."""
         listener = client.listener
         context = ControllerContext(
@@ -173,6 +177,7 @@ class Controller:
             is_active=self.is_active,
             leader_id=self.leader_id,
             voters=self.voters,
+            allowance=allowance,
         )
         if not self.is_active and "broker" not in APIS[event.api_key].listeners:
             body = not_controller(event.api_key)

@@ -1,7 +1,7 @@
 """The input and the result of every controller decision."""
 
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import attrs
 
@@ -12,6 +12,9 @@ from rafka.core.message import Message
 from rafka.core.metadata.image import Image
 from rafka.core.shape import value
 from rafka.core.types import NodeId
+
+if TYPE_CHECKING:
+    from rafka.core.quota.limit import MutationAllowance
 
 INT32_MIN = -(1 << 31)
 """The value of authorized operations when the client did not request them."""
@@ -46,6 +49,11 @@ class ControllerContext:
     is_active: bool = True
     leader_id: int = -1
     voters: tuple[int, ...] = ()
+    allowance: "MutationAllowance | None" = None
+
+    def may_mutate(self, partitions: int) -> bool:
+        """Count partitions that are created or deleted; False: the client is over its quota."""
+        return self.allowance is None or self.allowance.admits(partitions)
 
 
 @value

@@ -28,7 +28,7 @@ from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.errors import ConfigError
 from rafka.core.message import Message
 from rafka.core.metadata.features import ELR_FEATURE
-from rafka.core.metadata.opaque_records import CONFIG, OpaqueRecords, apply_opaque, config_key
+from rafka.core.metadata.opaque_records import CONFIG, QUOTA, OpaqueRecords, apply_opaque, config_key
 from rafka.core.metadata.topics.names import unified
 from rafka.core.shape import value
 from rafka.core.stored.broker_registration_change_record import BrokerRegistrationChangeRecord
@@ -183,19 +183,14 @@ class MetadataDelta:
     """The entries of `led` that may have had an unclean leader, even if the current leader is clean."""
     brokers: list[int] = attrs.field(factory=list)
     """Node id of each broker that registered, changed or left."""
+    quotas: bool = attrs.field(default=True, eq=False)
+    """Whether a client quota may have changed; its reader resets it."""
     is_unseen: bool = attrs.field(default=True, eq=False)
     """Whether the image has changed since the node last looked at these lists."""
 
     def clear(self) -> None:
         """Empty the delta."""
-        for entries in (
-            self.created,
-            self.deleted,
-            self.configured,
-            self.led,
-            self.unclean,
-            self.brokers,
-        ):
+        for entries in (self.created, self.deleted, self.configured, self.led, self.unclean, self.brokers):
             entries.clear()
 
 
@@ -340,6 +335,8 @@ class Image:
         fold = _FOLDS.get(record.__class__)
         if fold is None:
             apply_opaque(self.carried, record)
+            if getattr(record, "API_KEY", None) == QUOTA:
+                self.changes.quotas = self.changes.is_unseen = True
         else:
             fold(self, record)
             self.changes.is_unseen = True
@@ -416,6 +413,7 @@ class Image:
             is_obeyed = _fold_config(self.configs()[record.resource_type], None, record)
             if record.resource_type == TENANT:
                 self.parsed_tenants = None
+                self.changes.quotas = True
         if is_obeyed:
             self.carried.pop(config_key(record.resource_type, record.resource_name, record.name), None)
         else:

@@ -7,6 +7,7 @@ entity is therefore kept verbatim until a record removes the entity.
 Source: Kafka's `AclsImage`, `ScramImage`, `DelegationTokenImage`, `ClientQuotasImage`, `ConfigurationsImage`.
 """
 
+from collections.abc import Mapping
 from typing import Any, Final
 
 from rafka.core.message import Message
@@ -30,7 +31,7 @@ def apply_opaque(carried: OpaqueRecords, record: Message) -> None:
         key, is_gone = config_key(said.resource_type, said.resource_name, said.name), said.value is None
     elif record_type == QUOTA:
         whose = {one.entity_type: one.entity_name for one in said.entity}
-        key, is_gone = (QUOTA, *sorted(whose), *map(whose.get, sorted(whose)), said.key), said.remove
+        key, is_gone = quota_key(whose, said.key), said.remove
     else:
         about = _REMOVED_TYPES.get(record_type, record_type)
         if about not in _KEY_FIELDS:
@@ -45,3 +46,9 @@ def apply_opaque(carried: OpaqueRecords, record: Message) -> None:
 def config_key(resource_type: int, resource: str, name: str) -> EntityKey:
     """Return the key of a setting."""
     return CONFIG, resource_type, resource, name
+
+
+def quota_key(entity: Mapping[str, str | None], key: str) -> EntityKey:
+    """Return the key of a quota. entity: names by entity type."""
+    types = sorted(entity)
+    return QUOTA, *types, *map(entity.get, types), key

@@ -84,7 +84,7 @@ def restore(image: Image, records: Iterable[Message], offset: int) -> None:
 def _compare(old: Image, new: Image) -> None:
     """Add the differences between two images to the old image's `changes`."""
     changes = old.changes
-    changes.is_unseen = True
+    changes.is_unseen = changes.quotas = True
     changes.deleted += [topic for topic in old.topics.values() if topic.topic_id not in new.topics_by_id]
     for topic in new.topics.values():
         former = old.topics_by_id.get(topic.topic_id)

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from rafka.core.api import APIS
+from rafka.core.api.alter_client_quotas_response import AlterClientQuotasResponse
 from rafka.core.api.alter_configs_response import AlterConfigsResponse
 from rafka.core.api.create_partitions_response import CreatePartitionsResponse
 from rafka.core.api.create_topics_response import CreatableTopicResult, CreateTopicsResponse
@@ -56,6 +57,9 @@ def refused(body: object, records: Sequence[Message], code: ErrorCode) -> object
         case AlterConfigsResponse() | IncrementalAlterConfigsResponse():
             for altered in body.responses:
                 altered.error_code, altered.error_message = _entry_error(altered, code)
+        case AlterClientQuotasResponse():
+            for entry in body.entries:
+                entry.error_code, entry.error_message = _entry_error(entry, code)
         case ElectLeadersResponse():
             for topic in body.replica_election_results:
                 for elected in topic.partition_result:

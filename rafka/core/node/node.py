@@ -46,6 +46,7 @@ from rafka.core.node.quorum.config import (
     alone,
 )
 from rafka.core.node.quorum.raft_manager import RaftManager
+from rafka.core.node.quota.publisher import QuotaPublisher
 from rafka.core.node.replicas.manager import replicas_of
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.requests.fetch import FetchHandler
@@ -158,6 +159,7 @@ class Node:
     def _add_routes(self) -> None:
         """Name the handler of each family of requests, and the checks before them."""
         self.telemetry = TelemetryHandler(self.out, self.image, self.entropy, self.coordinators.codecs)
+        self.quotas = QuotaPublisher(self.router.stages, self.control, self._route_held)
         quorum = QuorumHandler(self.quorum, self.member)
         transactions = TransactionRoutes(self.coordinators, self.produces, self.settings)
         shares = ShareRoutes(self.coordinators, self.settings, self.purgatory, self.events)
@@ -244,6 +246,8 @@ class Node:
                 self.out.answer(event, now)
             case Connected():
                 self.router.connected(event.conn, identify(event, self.settings, self.startup.ports))
+                if self.quotas.stage is not None:
+                    self.quotas.stage.connected(event.conn, self.router.clients[event.conn], now)
             case Disconnected():
                 self.router.disconnected(event.conn)
                 self.produces.backlog.disconnected(event.conn)
@@ -260,6 +264,10 @@ class Node:
                 self._terminated(event, now)
             case _:
                 raise AssertionError(f"not an event of a node: {event!r}")
+
+    def _route_held(self, request: Requested, now: Now) -> None:
+        if not self.shutdown.has_begun:
+            self.router.route(request, now)
 
     def _serve_local(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
         """Pass this broker's own request to its handler, unless the node is starting or stopping."""
@@ -329,6 +337,7 @@ class Node:
         """Continue the start-up, and start the parts that its stage allows."""
         self.startup.tick(now)
         if not self.replicas.has_begun and self.startup.has_open_logs:
+            self.quotas.publish(now)
             self.publisher.begin(now)
         if self.startup.stage is Stage.SERVING:
             self._is_starting = self.startup.epochs.is_pending
@@ -387,6 +396,7 @@ class Node:
         changes = self.image.changes
         if changes.is_unseen and self.startup.has_open_logs:  # until then start-up reads the whole image
             changes.is_unseen = False
+            self.quotas.publish(now)
             if changes.created or changes.deleted or changes.configured or changes.led or changes.brokers:
                 self.publisher.publish(now)
 

@@ -39,6 +39,9 @@ from rafka.core.types import ZERO_UUID, Uuid
 T = TypeVar("T")
 DUPLICATE = Refusal(ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
 TOO_MANY = Refusal(ErrorCode.POLICY_VIOLATION, "Excessively large number of partitions per request.")
+THROTTLED = Refusal(
+    ErrorCode.THROTTLING_QUOTA_EXCEEDED, "The client is over its controller_mutation_rate; retry later."
+)
 
 
 def repeated(named: Sequence[T]) -> dict[T, int]:
@@ -62,6 +65,8 @@ def create_topics(request: CreateTopicsRequest, context: ControllerContext) -> C
     planned: dict[str, str] = {}
     for topic in topics:
         plan = TOO_MANY if too_many else check_collision(planned, _planned(topic, context))
+        if isinstance(plan, TopicPlan) and not context.may_mutate(len(plan.topic.partitions)):
+            plan = THROTTLED
         if isinstance(plan, TopicPlan):
             records += plan.records()
             results.append(_created(plan, context))
@@ -120,11 +125,14 @@ def delete_topics(request: DeleteTopicsRequest, context: ControllerContext) -> C
     chosen: list[TopicImage] = []
     results += _chosen_by_id(ids, context, chosen)
     results += _chosen_by_name(names, ids, context, chosen)
-    results += (DeletableTopicResult(name=topic.name, topic_id=topic.topic_id) for topic in chosen)
-    return ControllerResult(
-        DeleteTopicsResponse(responses=results),
-        [RemoveTopicRecord(topic_id=topic.topic_id) for topic in chosen],
-    )
+    records: list[Message] = []
+    for topic in chosen:
+        if context.may_mutate(len(topic.partitions)):
+            results.append(DeletableTopicResult(name=topic.name, topic_id=topic.topic_id))
+            records.append(RemoveTopicRecord(topic_id=topic.topic_id))
+        else:
+            results.append(_kept(topic.name, topic.topic_id, THROTTLED))
+    return ControllerResult(DeleteTopicsResponse(responses=results), records)
 
 
 def _deletion_disabled(version: int) -> Refusal:
@@ -199,6 +207,8 @@ def create_partitions(request: CreatePartitionsRequest, context: ControllerConte
     too_many = sum(_additional(topic, context) for topic in wanted) > PARTITIONS_MAX
     for more in wanted:
         added = TOO_MANY if too_many else _added(more, context)
+        if not isinstance(added, Refusal) and not context.may_mutate(len(added)):
+            added = THROTTLED
         if isinstance(added, Refusal):
             results.append(_partitions_result(more.name, added))
             continue

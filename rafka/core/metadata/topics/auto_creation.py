@@ -50,7 +50,10 @@ def plan_automatic(name: str, context: ControllerContext) -> TopicPlan | Refusal
     """Plan an automatically created topic."""
     if name == CLUSTER_METADATA or (name in OTHER_INTERNAL and not has_coordinator(name, context.image)):
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-    return plan_topic(describe_automatic(name, context), context)
+    plan = plan_topic(describe_automatic(name, context), context)
+    if isinstance(plan, TopicPlan) and not context.may_mutate(len(plan.topic.partitions)):
+        return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)  # the client asks again
+    return plan
 
 
 def describe_automatic(name: str, context: ControllerContext) -> CreatableTopic:

@@ -64,6 +64,13 @@ def _altered(response: Any, request: Any, code: ErrorCode) -> None:
     ]
 
 
+def _quotas_altered(response: Any, request: Any, code: ErrorCode) -> None:
+    from rafka.core.metadata.configs.client_quotas import alteration_result
+    from rafka.core.metadata.decision import Refusal
+
+    response.entries = [alteration_result(entry, Refusal(code)) for entry in request.entries]
+
+
 def _elected(response: Any, request: Any, code: ErrorCode) -> None:
     from rafka.core.api.elect_leaders_response import PartitionResult, ReplicaElectionResult
 
@@ -82,6 +89,7 @@ def _elected(response: Any, request: Any, code: ErrorCode) -> None:
 _PER_ITEM = {
     "CreateTopics": _created,
     "DeleteTopics": _deleted,
+    "AlterClientQuotas": _quotas_altered,
     "AlterConfigs": _altered,
     "CreatePartitions": _extended,
     "ElectLeaders": _elected,

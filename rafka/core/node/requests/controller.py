@@ -7,10 +7,12 @@ always the controller, and queues writes until it has elected itself.
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any
 
 import attrs
 
+from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
@@ -21,6 +23,9 @@ from rafka.core.metadata.image import Image
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.replication.partition import Partition
 from rafka.core.types import MonoNs, Now
+
+if TYPE_CHECKING:
+    from rafka.core.quota.limit import MutationAllowance
 
 PAUSE_NS = 100_000_000
 REPLACED = "it has been away for broker.replacement.delay.ms; its replicas are copied to others"
@@ -53,6 +58,8 @@ class ControllerRuntime:
     quorum: RaftManager
     boot_error: ErrorCode | None = None
     """The error with which the start-up records failed."""
+    allowance_of: "Callable[[Requested, ClientIdentity, Now], MutationAllowance | None] | None" = None
+    """Set once the node has quotas."""
     _is_deciding: bool = False
     _line: deque[tuple[Requested, ClientIdentity]] = attrs.field(factory=deque)
     _boot: Decision[Message] | None = None
@@ -126,11 +133,17 @@ class ControllerRuntime:
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
         """Decide a request."""
         self.controller.voters = self.quorum.voter_ids if self.quorum.has_peers else ()
-        decision = self.controller.handle(event, client, now)
+        allowance = None if self.allowance_of is None else self.allowance_of(event, client, now)
+        decision = self.controller.handle(event, client, now, allowance)
         if decision.records and (self._is_deciding or self._waits()):
             self._line.append((event, client))
-        else:
-            self._decide(decision, now)
+            return
+        if allowance is not None:
+            response: Any = decision.replies[0].body
+            throttle_ms = allowance.settle()
+            if not isinstance(response, MetadataResponse):  # a producer would hold back its other topics too
+                response.throttle_time_ms = throttle_ms
+        self._decide(decision, now)
 
     def tick(self, now: Now) -> None:
         """Run the controller's timers, which fence silent brokers and elect leaders."""

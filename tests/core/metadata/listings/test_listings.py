@@ -11,7 +11,7 @@ from rafka.core.api.describe_user_scram_credentials_request import (
     UserName,
 )
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.listings.quotas import ANY, DEFAULT, EXACT
+from rafka.core.quota.entity import ANY, DEFAULT, EXACT
 from rafka.core.stored.client_quota_record import ClientQuotaRecord, EntityData
 from rafka.core.stored.user_scram_credential_record import UserScramCredentialRecord
 from tests.core.metadata.world import World

@@ -1,0 +1,152 @@
+"""AlterClientQuotas and DescribeClientQuotas (KIP-546). The image keeps the latest record of each quota.
+
+Source: `ClientQuotaControlManager` and the answers of Kafka 4.4.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from rafka.core.api import alter_client_quotas_response as altered
+from rafka.core.api.alter_client_quotas_request import AlterClientQuotasRequest
+from rafka.core.api.alter_client_quotas_request import EntryData as Alteration
+from rafka.core.api.describe_client_quotas_request import ComponentData, DescribeClientQuotasRequest
+from rafka.core.api.describe_client_quotas_response import (
+    DescribeClientQuotasResponse,
+    EntityData,
+    EntryData,
+    ValueData,
+)
+from rafka.core.errors import ErrorCode
+from rafka.core.message import Message
+from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
+from rafka.core.metadata.image import Image
+from rafka.core.metadata.opaque_records import quota_key
+from rafka.core.metadata.security_support import security_refusal
+from rafka.core.quota.entity import (
+    ANY,
+    DEFAULT,
+    ENTITY_TYPES,
+    EXACT,
+    QuotaEntity,
+    entity_of,
+    keys_of,
+    wrong_entity,
+    wrong_quota,
+)
+from rafka.core.stored.client_quota_record import ClientQuotaRecord
+from rafka.core.stored.client_quota_record import EntityData as StoredEntity
+
+CHANGES_MAX: Final = 10_000
+_TOO_MANY: Final = Refusal(ErrorCode.POLICY_VIOLATION, f"A request may change at most {CHANGES_MAX} quotas.")
+_REPEATED: Final = Refusal(ErrorCode.INVALID_REQUEST, "The request names this entity twice.")
+
+
+def alter_client_quotas(request: AlterClientQuotasRequest, context: ControllerContext) -> ControllerResult:
+    """Set and remove quotas. Each entity succeeds or fails as a whole."""
+    is_too_large = sum(len(entry.ops) for entry in request.entries) > CHANGES_MAX
+    outcomes: dict[QuotaEntity, tuple[Alteration, list[Message] | Refusal]] = {}
+    for entry in request.entries:
+        entity = entity_of((one.entity_type, one.entity_name) for one in entry.entity)
+        refusal = _TOO_MANY if is_too_large else _REPEATED if entity in outcomes else None
+        outcomes[entity] = entry, refusal or _records(entity, entry, context)
+    response = altered.AlterClientQuotasResponse()
+    records: list[Message] = []
+    for entry, outcome in outcomes.values():
+        response.entries.append(
+            alteration_result(entry, outcome if isinstance(outcome, Refusal) else Refusal(ErrorCode.NONE))
+        )
+        if isinstance(outcome, list) and not request.validate_only:
+            records += outcome
+    return ControllerResult(response, records)
+
+
+def alteration_result(entry: Alteration, error: Refusal) -> altered.EntryData:
+    """Return the response to one entry of an AlterClientQuotas."""
+    entity = [
+        altered.EntityData(entity_type=one.entity_type, entity_name=one.entity_name) for one in entry.entity
+    ]
+    return altered.EntryData(error_code=error.code, error_message=error.message, entity=entity)
+
+
+def _records(entity: QuotaEntity, entry: Alteration, context: ControllerContext) -> list[Message] | Refusal:
+    """Return the records for those operations of an entry that change something."""
+    wrong = wrong_entity(entity)
+    if len({op.key for op in entry.ops}) < len(entry.ops):
+        wrong = "The entity's changes name a quota twice."
+    settings = [op for op in entry.ops if not op.remove]
+    for op in settings:
+        wrong = wrong or wrong_quota(op.key, op.value, keys_of(entity))
+    if wrong is not None:
+        return Refusal(ErrorCode.INVALID_REQUEST, wrong)
+    if settings and (refusal := security_refusal(context, "quotas")) is not None:
+        return refusal
+    stored = [StoredEntity(entity_type=kind, entity_name=name) for kind, name in entity]
+    records: list[Message] = []
+    for op in entry.ops:
+        wanted = None if op.remove else op.value
+        if wanted != stored_quota(context.image, entity, op.key):
+            records.append(
+                ClientQuotaRecord(entity=stored, key=op.key, value=wanted or 0.0, remove=op.remove)
+            )
+    return records
+
+
+def stored_quota(image: Image, entity: QuotaEntity, key: str) -> float | None:
+    """Return the value that an entity sets for a key."""
+    record = image.carried.get(quota_key(dict(entity), key))
+    return record.value if isinstance(record, ClientQuotaRecord) else None
+
+
+def describe_client_quotas(
+    request: DescribeClientQuotasRequest, context: ControllerContext
+) -> ControllerResult:
+    """List the quotas of the entities that match a filter."""
+    refusal = _refusal(request.components)
+    if refusal is not None:
+        body = DescribeClientQuotasResponse(
+            error_code=refusal.code, error_message=refusal.message, entries=None
+        )
+        return ControllerResult(body, [])
+    found: dict[QuotaEntity, list[ValueData]] = {}
+    for record in context.image.carried.values():
+        if isinstance(record, ClientQuotaRecord):
+            entity = {one.entity_type: one.entity_name for one in record.entity}
+            if _matches(entity, request):
+                values = found.setdefault(entity_of(entity.items()), [])
+                values.append(ValueData(key=record.key, value=record.value))
+    entries = [
+        EntryData(
+            entity=[EntityData(entity_type=kind, entity_name=name) for kind, name in key], values=values
+        )
+        for key, values in found.items()
+    ]
+    return ControllerResult(DescribeClientQuotasResponse(entries=entries), [])
+
+
+def _matches(entity: Mapping[str, str | None], request: DescribeClientQuotasRequest) -> bool:
+    if request.strict and len(entity) != len(request.components):
+        return False
+    return all(
+        one.entity_type in entity and (one.match_type == ANY or entity[one.entity_type] == one.match)
+        for one in request.components
+    )
+
+
+def _refusal(components: Sequence[ComponentData]) -> Refusal | None:
+    invalid = ErrorCode.INVALID_REQUEST
+    seen: list[str] = []
+    for one in components:
+        kind = one.entity_type
+        if kind not in ENTITY_TYPES:
+            code = ErrorCode.UNSUPPORTED_VERSION if kind else invalid
+            return Refusal(code, f"The entity type '{kind}' is not one of {', '.join(ENTITY_TYPES)}.")
+        if kind in seen:
+            return Refusal(invalid, f"The filter names the entity type {kind} twice.")
+        if one.match_type not in (EXACT, DEFAULT, ANY):
+            return Refusal(invalid, f"There is no match type {one.match_type}.")
+        if (one.match_type == EXACT) == (one.match is None):
+            return Refusal(invalid, "An exact match needs a name, and the other match types take none.")
+        seen.append(kind)
+    if "ip" in seen and len(seen) > 1:
+        return Refusal(invalid, "A filter cannot combine ip with user or client-id.")
+    return None

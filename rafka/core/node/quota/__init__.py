@@ -1,0 +1,1 @@
+"""Enforces client quotas on one node. Only `publisher.py` is imported before the first quota is set."""

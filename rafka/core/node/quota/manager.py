@@ -1,0 +1,116 @@
+"""Finds the quotas that apply to a client, and owns their buckets and counters.
+
+The matching entity also says who shares a bucket: all clients of a user, of a client id, or of a pair of both. A
+default entity gives each name a bucket of its own. Source: Kafka's `ClientQuotaManager`.
+"""
+
+from collections.abc import Hashable
+from hashlib import blake2b
+from typing import Final
+
+import attrs
+
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.settings import Settings
+from rafka.core.metadata.configs.client_quotas import stored_quota
+from rafka.core.metadata.image import Image
+from rafka.core.metadata.opaque_records import QUOTA
+from rafka.core.quota.bucket import BucketTable
+from rafka.core.quota.entity import (
+    CLIENT_ID,
+    CONNECTION_RATE,
+    IP,
+    MUTATION_RATE,
+    REQUEST_PERCENTAGE,
+    USER,
+    QuotaEntity,
+    candidates,
+    canonical_address,
+)
+from rafka.core.quota.limit import ClientLimit, QuotaUsage
+
+BROKER: Final = "broker"
+TENANT: Final = "tenant"
+"""The entity types under which max.connection.creation.rate and a tenant's shared quotas are counted."""
+_RATE_MIN: Final = 1e-9
+"""Keeps every wait a finite number."""
+
+
+@attrs.define(eq=False, repr=False)
+class QuotaManager:
+    """The quotas of one node. usage: by entity and key, for the quotas that have applied to a client."""
+
+    image: Image
+    settings: Settings
+    usage: dict[tuple[QuotaEntity, str], QuotaUsage] = attrs.field(factory=dict)
+    tables: dict[tuple[str, ...], BucketTable] = attrs.field(factory=dict)
+    """By key and entity types, so that a flood of client ids cannot evict the debt of a user."""
+    _addresses: dict[str | None, str] = attrs.field(factory=dict)
+    """The name of each ip entity, by its canonical address."""
+    _connection_rate: int | None = None
+
+    def refresh(self, connection_rate: int | None) -> None:
+        """Follow a change of the quotas. connection_rate: max.connection.creation.rate, if it is set."""
+        self._connection_rate = connection_rate
+        names = [key[2] for key in self.image.carried if key[0] == QUOTA and key[1] == IP]
+        self._addresses = {canonical_address(name) or name: name for name in names if isinstance(name, str)}
+        for (entity, key), usage in list(self.usage.items()):
+            if (rate := self._rate(entity, key)) is None:
+                del self.usage[entity, key]
+            else:
+                usage.rate = rate
+
+    def limits_of(self, client: ClientIdentity, key: str) -> list[ClientLimit]:
+        """Return the limits of one key that a client must keep: its tenant's, and its own."""
+        user, client_id = client.principal.partition(":")[2], client.client_id or ""
+        names = {USER: user, CLIENT_ID: _bounded(client_id)}
+        tenant = client.tenant
+        shared = self._limits(((TENANT, tenant),), key, tenant) if tenant else []
+        for entity in candidates(user, client_id):
+            if limits := self._limits(entity, key, (tenant, *[names[kind] for kind, _ in entity])):
+                return shared + limits
+        return shared
+
+    def address_limits(self, host: str) -> list[ClientLimit]:
+        """Return the limit on new connections from an address, if there is one."""
+        address = canonical_address(host)
+        return self._limits(((IP, self._addresses.get(address)),), CONNECTION_RATE, address)
+
+    def broker_limits(self) -> list[ClientLimit]:
+        """Return the limit on all new connections, if there is one."""
+        return self._limits(((BROKER, str(self.image.node_id)),), CONNECTION_RATE, None)
+
+    def _limits(self, entity: QuotaEntity, key: str, owner: Hashable) -> list[ClientLimit]:
+        """Return the limit that an entity sets, or none."""
+        rate = self._rate(entity, key)
+        if rate is None:
+            return []
+        usage = self.usage.setdefault((entity, key), QuotaUsage(rate))
+        name = (key, *dict(entity))
+        table = self.tables.get(name) or self.tables.setdefault(name, BucketTable(self._burst_s(key)))
+        if key == REQUEST_PERCENTAGE:  # a longer wait would cost a consumer its heartbeats
+            return [ClientLimit(table, owner, usage, wait_s_max=table.burst_s)]
+        return [ClientLimit(table, owner, usage)]
+
+    def _rate(self, entity: QuotaEntity, key: str) -> float | None:
+        """Return a quota in units per second; those of request time are seconds."""
+        quota: float | None
+        if entity[0][0] == BROKER:
+            quota = self._connection_rate
+        elif entity[0][0] == TENANT:
+            tenant = self.image.tenants.find(entity[0][1] or "")
+            quota = None if tenant is None else tenant.quotas.get(key)
+        else:
+            quota = stored_quota(self.image, entity, key)
+        return None if quota is None else max(_RATE_MIN, quota / 100 if key == REQUEST_PERCENTAGE else quota)
+
+    def _burst_s(self, key: str) -> int:
+        number = self.settings.number
+        if key == MUTATION_RATE:
+            return number("controller.quota.window.num") * number("controller.quota.window.size.seconds")
+        return number("quota.window.size.seconds")
+
+
+def _bounded(client_id: str) -> str | bytes:
+    """Return a short stand-in for a client id, which may have 32 KiB."""
+    return client_id if len(client_id) <= 64 else blake2b(client_id.encode(), digest_size=16).digest()

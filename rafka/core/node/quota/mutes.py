@@ -1,0 +1,78 @@
+"""Muted connections: they are not read, and the requests that had already arrived wait in their order (KIP-219)."""
+
+from collections import deque
+from collections.abc import Callable
+
+import attrs
+
+from rafka.core.effects import Mute
+from rafka.core.events import Requested
+from rafka.core.machine import Outbox, bind
+from rafka.core.types import ConnId, MonoNs, Now
+
+
+@attrs.define(eq=False)
+class _Muted:
+    until_ns: int = 0
+    held: deque[Requested] = attrs.field(factory=deque)
+
+
+@attrs.define(eq=False, repr=False)
+class MutedConnections:
+    """The muted connections of one node. route: passes a held request to the router again."""
+
+    out: Outbox
+    route: Callable[[Requested, Now], None]
+    muted: dict[ConnId, _Muted] = attrs.field(factory=dict)
+    _releasing: ConnId | None = None
+
+    def mute(self, conn: ConnId, wait_s: float, now: Now) -> None:
+        """Mute a connection for at least this long."""
+        if not wait_s:
+            return
+        if conn not in self.muted:
+            self.muted[conn] = _Muted()
+            self.out.effects.append(Mute(conn, is_muted=True))
+        self._end_at(conn, max(self.muted[conn].until_ns, now.mono + round(wait_s * 1e9)))
+
+    def shorten(self, conn: ConnId, wait_s: float, now: Now) -> None:
+        """Let a connection's mute last at most this much longer."""
+        self._end_at(conn, min(self.muted[conn].until_ns, now.mono + round(wait_s * 1e9)))
+
+    def holds(self, request: Requested, now: Now) -> bool:
+        """Keep a request for later if its connection is muted, and return whether it is."""
+        muted = self.muted.get(request.conn)
+        if muted is None:
+            return False
+        if request.conn != self._releasing:
+            muted.held.append(request)
+        elif muted.until_ns > now.mono:
+            muted.held.appendleft(request)
+        else:
+            return False
+        return True
+
+    def remaining_ms(self, conn: ConnId, now: Now) -> int:
+        """Return how long a connection stays muted, rounded up."""
+        muted = self.muted.get(conn)
+        return 0 if muted is None else max(0, -((now.mono - muted.until_ns) // 1_000_000))
+
+    def disconnected(self, conn: ConnId) -> None:
+        """Forget a connection and its requests."""
+        if self.muted.pop(conn, None) is not None:
+            self.out.alarms.clear(bind(self._release, conn))
+
+    def _end_at(self, conn: ConnId, until_ns: int) -> None:
+        self.muted[conn].until_ns = until_ns
+        self.out.alarms.set(bind(self._release, conn), MonoNs(until_ns))
+
+    def _release(self, conn: ConnId, now: Now) -> None:
+        """Serve the held requests until one of them prolongs the mute."""
+        muted = self.muted[conn]
+        self._releasing = conn
+        while muted.held and muted.until_ns <= now.mono:
+            self.route(muted.held.popleft(), now)
+        self._releasing = None
+        if muted.until_ns <= now.mono:
+            self.disconnected(conn)
+            self.out.effects.append(Mute(conn, is_muted=False))

@@ -1,0 +1,224 @@
+"""Charges each request to its client's quotas, mutes a connection that exceeds one, and reports the throttle time.
+
+A request is charged on arrival, and its response as it leaves. Neither is refused or cut: the next request waits. A new
+connection first waits for the existing debt of its buckets, or a client could evade a quota by reconnecting.
+Requests between nodes are exempt. Source: KIP-13, KIP-124, KIP-219, KIP-599, KIP-612.
+"""
+
+from functools import cache
+from typing import Any, Final
+
+import attrs
+
+from rafka.core.api import APIS
+from rafka.core.api.produce_request import ProduceRequest
+from rafka.core.api_rules import API_KEYS
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.setting import INT32_MAX
+from rafka.core.effects import Close
+from rafka.core.events import Requested
+from rafka.core.machine import bind
+from rafka.core.message.base import replaced
+from rafka.core.message.field import fields_of
+from rafka.core.node.quota.manager import QuotaManager
+from rafka.core.node.quota.mutes import MutedConnections
+from rafka.core.node.security.peer_requests import PeerRequests
+from rafka.core.node.security.stages import RequestStages
+from rafka.core.plain_produce import PRODUCE, PlainProduce
+from rafka.core.quota import cost
+from rafka.core.quota.entity import (
+    CLIENT_KEYS,
+    CONSUMER_BYTE_RATE,
+    MUTATION_RATE,
+    PRODUCER_BYTE_RATE,
+    REQUEST_PERCENTAGE,
+)
+from rafka.core.quota.limit import ClientLimit, MutationAllowance, charge, wait_s
+from rafka.core.types import ConnId, MonoNs, Now
+
+FIRST_WAIT_S_MAX: Final = 5.0
+"""The client has not been told of this wait, so it must end well before the client's request timeout."""
+ADDRESS_WAIT_S_MAX: Final = 1.0
+BROKER_WAIT_S_MAX: Final = 10.0
+"""A new connection that would have to wait longer is closed instead, after ADDRESS_WAIT_S_MAX."""
+_STRICT_FROM: Final = {
+    API_KEYS["CreateTopics"]: 6,
+    API_KEYS["DeleteTopics"]: 5,
+    API_KEYS["CreatePartitions"]: 3,
+}
+"""The first versions that know THROTTLING_QUOTA_EXCEEDED."""
+_QUOTA_KEYS: Final = {
+    PRODUCE: PRODUCER_BYTE_RATE,
+    API_KEYS["Fetch"]: CONSUMER_BYTE_RATE,
+    API_KEYS["ShareFetch"]: CONSUMER_BYTE_RATE,
+    **dict.fromkeys(_STRICT_FROM, MUTATION_RATE),
+}
+"""The quota that applies to an API besides request time."""
+
+
+@attrs.define(eq=False)
+class _ConnectionQuotas:
+    """client: the identity that `limits` were found for, or None; used: the keys that it was charged for."""
+
+    client: ClientIdentity | None = None
+    limits: dict[str, list[ClientLimit]] = attrs.field(factory=dict)
+    used: dict[str, None] = attrs.field(factory=dict)
+
+
+@attrs.define(eq=False, repr=False)
+class QuotaStage:
+    """The quota stage of one node. refused: the connections that were closed for their rate."""
+
+    stages: RequestStages
+    manager: QuotaManager
+    mutes: MutedConnections
+    peers: PeerRequests
+    refused: int = 0
+    _connections: dict[ConnId, _ConnectionQuotas] = attrs.field(factory=dict)
+
+    def quotas_changed(self, now: Now) -> None:
+        """Look up all limits again, and end the mutes that the new quotas do not call for."""
+        for conn, quotas in self._connections.items():
+            client, quotas.client = quotas.client, None
+            if client is not None and conn in self.mutes.muted and quotas.used:
+                limits = self._quotas_of(conn, client).limits
+                self.mutes.shorten(conn, max(wait_s(limits[key], 0, now.mono) for key in quotas.used), now)
+
+    def connected(self, conn: ConnId, client: ClientIdentity, now: Now) -> None:
+        """Delay or close a new connection that exceeds a connection rate."""
+        if self.peers.has_own_listener(client):
+            return
+        of_address, of_broker = self.manager.address_limits(client.host), self.manager.broker_limits()
+        if (
+            wait_s(of_address, 1, now.mono) <= ADDRESS_WAIT_S_MAX
+            and wait_s(of_broker, 1, now.mono) <= BROKER_WAIT_S_MAX
+        ):
+            self.mutes.mute(conn, charge(of_address + of_broker, 1, now.mono), now)
+            return
+        self.refused += 1
+        self.mutes.mute(conn, INT32_MAX, now)
+        self.stages.out.alarms.set(
+            bind(self._close, conn), MonoNs(now.mono + round(ADDRESS_WAIT_S_MAX * 1e9))
+        )
+
+    def disconnected(self, conn: ConnId) -> None:
+        """Forget a connection."""
+        self._connections.pop(conn, None)
+        self.mutes.disconnected(conn)
+        self.stages.out.alarms.clear(bind(self._close, conn))
+
+    def admit(self, request: Requested, client: ClientIdentity, now: Now) -> Requested | None:
+        """Charge a request, or hold it while its connection is muted."""
+        if self.mutes.holds(request, now):
+            return None
+        if client.is_forwarded or client.listener.is_controller:
+            return request
+        quotas = self._quotas_of(request.conn, client)
+        key = _QUOTA_KEYS.get(request.api_key, REQUEST_PERCENTAGE)
+        own, time = quotas.limits[key], quotas.limits[REQUEST_PERCENTAGE]
+        if not (own or time) or self.peers.is_from_node(request, client):
+            return request
+        if key not in quotas.used:
+            quotas.used |= {key: None, REQUEST_PERCENTAGE: None}
+            debt_s = wait_s(time if key == MUTATION_RATE else own + time, 0, now.mono)
+            self.mutes.mute(request.conn, min(debt_s, FIRST_WAIT_S_MAX), now)
+            if self.mutes.holds(request, now):
+                return None
+        body: Any = request.body
+        if isinstance(body, ProduceRequest):
+            size_bytes, time_s = cost.produce_cost(body)
+            self.mutes.mute(request.conn, charge(own, size_bytes, now.mono), now)
+        else:
+            time_s = cost.REQUEST_S + cost.ITEM_S * cost.item_count(body) if time else 0.0
+        self.mutes.mute(request.conn, charge(time, time_s, now.mono), now)
+        if key == CONSUMER_BYTE_RATE and own:
+            body.max_bytes = min(body.max_bytes, *map(_fetch_bytes_max, own))
+        header = request.conn, request.api_key, request.api_version
+        self.stages.amend(request, _OpenRequest(self, client, *header).answered)
+        return request
+
+    def answered(self, request: "_OpenRequest", response: Any, now: Now) -> object:
+        """Charge a response, and return it with the throttle time."""
+        conn, key = request.conn, _QUOTA_KEYS.get(request.api_key)
+        limits = self._quotas_of(conn, request.client).limits
+        size_bytes = 0
+        if key == CONSUMER_BYTE_RATE and (size_bytes := cost.fetched_bytes(response)):
+            self.mutes.mute(conn, charge(limits[key], size_bytes, now.mono), now)
+        elif key == MUTATION_RATE:
+            self.mutes.mute(conn, response.throttle_time_ms / 1000, now)
+        if key != PRODUCER_BYTE_RATE and limits[REQUEST_PERCENTAGE]:
+            time_s = cost.ITEM_S * cost.item_count(response) + cost.FETCHED_BYTE_S * size_bytes
+            self.mutes.mute(conn, charge(limits[REQUEST_PERCENTAGE], time_s, now.mono), now)
+        throttle_ms = self.mutes.remaining_ms(conn, now)
+        if throttle_ms and response is not None and _has_throttle_time(request.api_key, request.version):
+            return replaced(response, throttle_time_ms=min(throttle_ms, INT32_MAX))
+        return response
+
+    def allows_plain(self, produce: PlainProduce, client: ClientIdentity, now: Now) -> bool:
+        """Return whether a produce stays within its quotas: the fast path cannot report a throttle time."""
+        if produce.conn in self.mutes.muted or produce.head.client_id != client.client_id:
+            return False
+        limits = self._quotas_of(produce.conn, client).limits
+        own, time, size_bytes = limits[PRODUCER_BYTE_RATE], limits[REQUEST_PERCENTAGE], len(produce.records)
+        if own and wait_s(own, size_bytes, now.mono):
+            return False
+        return not (time and wait_s(time, cost.produce_time(1, size_bytes), now.mono))
+
+    def plain_appended(self, produce: PlainProduce, _client: ClientIdentity, now: Now) -> None:
+        """Charge a produce that `allows_plain` has let pass."""
+        quotas, size_bytes = self._connections[produce.conn], len(produce.records)
+        own, time = quotas.limits[PRODUCER_BYTE_RATE], quotas.limits[REQUEST_PERCENTAGE]
+        if own or time:
+            quotas.used[PRODUCER_BYTE_RATE] = quotas.used[REQUEST_PERCENTAGE] = None
+            charge(own, size_bytes, now.mono)
+            charge(time, cost.produce_time(1, size_bytes), now.mono)
+
+    def allowance(self, request: Requested, client: ClientIdentity, now: Now) -> MutationAllowance | None:
+        """Return the allowance of a request to the controller; None: it is unlimited."""
+        if request.api_key not in _STRICT_FROM and not getattr(
+            request.body, "allow_auto_topic_creation", False
+        ):
+            return None
+        limits = self.manager.limits_of(client, MUTATION_RATE)
+        if not limits or self.peers.is_from_node(request, client):
+            return None
+        return MutationAllowance(
+            limits, now.mono, request.api_version >= _STRICT_FROM.get(request.api_key, 0)
+        )
+
+    def _quotas_of(self, conn: ConnId, client: ClientIdentity) -> _ConnectionQuotas:
+        quotas = self._connections.get(conn)
+        if quotas is None:
+            quotas = self._connections[conn] = _ConnectionQuotas()
+        if quotas.client is not client:
+            quotas.client = client
+            quotas.limits = {key: self.manager.limits_of(client, key) for key in CLIENT_KEYS}
+        return quotas
+
+    def _close(self, conn: ConnId, _now: Now) -> None:
+        self.stages.out.effects.append(Close(conn, "the connection rate is exceeded"))
+
+
+@attrs.define(eq=False, repr=False)
+class _OpenRequest:
+    stage: QuotaStage
+    client: ClientIdentity
+    conn: ConnId
+    api_key: int
+    version: int
+
+    def answered(self, response: Any, now: Now) -> object:
+        return self.stage.answered(self, response, now)
+
+
+def _fetch_bytes_max(limit: ClientLimit) -> int:
+    """Return one burst, or up to ten below 1 MiB: the partial batch that ends a response is wasted quota."""
+    burst = limit.usage.rate * limit.table.burst_s
+    return int(min(max(burst, 1 << 20), 10 * burst, INT32_MAX))
+
+
+@cache
+def _has_throttle_time(api_key: int, version: int) -> bool:
+    return any(
+        one.name == "throttle_time_ms" and one.present for one in fields_of(APIS[api_key].response, version)
+    )

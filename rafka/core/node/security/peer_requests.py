@@ -1,0 +1,61 @@
+"""Tells the requests of the cluster's own nodes from those of clients.
+
+Without an authorizer a client can pose as a node, but then it can also change any quota.
+"""
+
+import re
+from typing import Final
+
+import attrs
+
+from rafka.core.api.fetch_request import FetchRequest
+from rafka.core.api_rules import RULES, Family
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.settings import Settings
+from rafka.core.coordinator.transaction.requests import is_from_broker
+from rafka.core.events import Requested
+from rafka.core.node import channels
+from rafka.core.node.broker_client import LOCAL_CONN
+
+_LANES: Final = "|".join(one.lane for one in vars(channels).values() if isinstance(one, channels.Channel))
+_NODE_CLIENT_ID: Final = re.compile(rf"node-\d+-({_LANES})(-\d+)?")
+
+
+@attrs.define(eq=False, repr=False)
+class PeerRequests:
+    """Recognises the other nodes of one node."""
+
+    settings: Settings
+
+    def has_own_listener(self, client: ClientIdentity) -> bool:
+        """Whether a connection came through a listener for nodes, while clients have another."""
+        membership = self.settings.membership
+        return client.listener.is_controller or (
+            membership.is_clustered
+            and client.listener.name == membership.inter_broker
+            and sum(one.name not in membership.controller_names for one in self.settings.listeners) > 1
+        )
+
+    def is_from_node(self, request: Requested, client: ClientIdentity) -> bool:
+        """Whether a node sent a request on its own behalf."""
+        if request.conn == LOCAL_CONN:
+            return True
+        membership = self.settings.membership
+        return (
+            membership.is_clustered
+            and (client.listener.is_controller or client.listener.name == membership.inter_broker)
+            and not client.tenant
+            and _claims_to_be_a_node(request)
+        )
+
+
+def _claims_to_be_a_node(request: Requested) -> bool:
+    """Rafka's nodes are known by their client ids, and Apache Kafka's by their requests."""
+    body = request.body
+    if isinstance(body, FetchRequest):
+        return max(body.replica_id, body.replica_state.replica_id) >= 0
+    return (
+        _NODE_CLIENT_ID.fullmatch(request.client_id or "") is not None
+        or RULES[request.api_key].family in (Family.TRANSACTION_MARKERS, Family.SHARE_STATE)
+        or is_from_broker(request)
+    )

@@ -1,0 +1,1 @@
+"""Client quotas: their entities and their arithmetic. `core/node/quota` enforces them."""
