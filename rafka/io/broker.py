@@ -13,6 +13,7 @@ import time
 from collections.abc import Mapping
 from importlib import import_module
 from importlib.util import find_spec
+from typing import TYPE_CHECKING
 
 from rafka import core, net
 from rafka.core.config.advertised import with_advertised_hosts
@@ -37,6 +38,9 @@ from rafka.io.storage.headroom import set_aside
 from rafka.net.assembly import limits_of, peers_factory_of, protocol_of
 from rafka.net.kafka.session import KafkaProtocol
 from rafka.net.server import Server
+
+if TYPE_CHECKING:
+    from rafka.io.tls.listeners import TlsListeners
 
 DEFAULT_LISTEN = "127.0.0.1:9092"
 DEFAULT_DATA_DIR = "./data"
@@ -73,6 +77,7 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
     for warning in obeyed.warnings:
         notes(Note("warning", "setting", {"what": warning}))
     _check_codecs()
+    tls = tls_of(obeyed)
     _check_cordon(obeyed, os.path.abspath(obeyed.log_dirs or data_dir))
     try:
         _check_addresses(obeyed)
@@ -93,7 +98,7 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
         )
         _prepare(directory, obeyed, notes)
         recorded = None if record is None else RecordingOptions(record, record_bytes, dict(about or {}))
-        code = _serve(choice, obeyed, identity, reporter, recorded)
+        code = _serve(choice, obeyed, identity, reporter, recorded, tls=tls)
         if not obeyed.membership.is_clustered:
             directory.mark_if_copied()  # at the start the disk may have been too full for the stamp
         if reporter.failure is not None:
@@ -159,6 +164,8 @@ def _serve(
     identity: NodeIdentity,
     reporter: "StartupReporter",
     record: RecordingOptions | None,
+    *,
+    tls: "TlsListeners | None",
 ) -> int:
     """Run a node, recorded or not, until it stops."""
     driver = choice.driver(reporter)
@@ -166,7 +173,7 @@ def _serve(
     if record is None:
         node = Node(settings, identity, SystemEntropy(), codecs)
         server = serving(node, settings)
-        return driver.run(_with_metrics(server, server, driver, choice.name), identity.data_dir)
+        return driver.run(_with_metrics(server, server, driver, choice.name), identity.data_dir, tls)
     from rafka.io.recorder import RecordingVolumeFull, begin
 
     try:
@@ -175,12 +182,12 @@ def _serve(
         )
     except RecordingVolumeFull as error:
         reporter(Note("error", "not recorded", {"why": str(error)}))
-        return _serve(choice, settings, identity, reporter, None)
+        return _serve(choice, settings, identity, reporter, None, tls=tls)
     try:
         node = Node(settings, identity, recorder.entropy, codecs)
         server = serving(node, settings)
         machine = recorder.around(server)
-        return driver.run(_with_metrics(machine, server, driver, choice.name), identity.data_dir)
+        return driver.run(_with_metrics(machine, server, driver, choice.name), identity.data_dir, tls)
     finally:
         recorder.close()
 
@@ -222,6 +229,15 @@ def _metrics_address(settings: Settings) -> tuple[str, int] | None:
         return None
     host, _, port = settings.metrics_listen.rpartition(":")
     return host.removeprefix("[").removesuffix("]"), int(port)
+
+
+def tls_of(settings: Settings) -> "TlsListeners | None":
+    """Load the key and trust stores for a driver; None if no listener has TLS. Raises: ConfigError."""
+    if not any(settings.tls_listeners()):
+        return None
+    from rafka.io.tls.listeners import TlsListeners
+
+    return TlsListeners(settings)
 
 
 def serving(node: Node, settings: Settings) -> Server[KafkaProtocol]:

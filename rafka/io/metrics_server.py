@@ -16,6 +16,7 @@ from collections.abc import Callable
 
 import attrs
 
+from rafka.core.config.security.listeners import METRICS_LISTENER
 from rafka.core.effects import Close, Effect, Listen, Note, Send
 from rafka.core.events import Connected, Disconnected, Event, Failed, Listening, Received
 from rafka.core.machine import Machine
@@ -67,7 +68,7 @@ class MetricsServer:
         self._port = -1
         """The listener's port; -1 until it is bound."""
         self._clients: dict[ConnId, _HttpClient] = {}
-        self._effects: list[Effect] = [Listen(*address, LISTEN_TOKEN)]
+        self._effects: list[Effect] = [Listen(*address, LISTEN_TOKEN, METRICS_LISTENER)]
 
     def handle(self, event: Event, now: Now) -> None:
         """Handle the events of HTTP connections, and pass on all others."""

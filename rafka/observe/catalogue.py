@@ -35,6 +35,24 @@ REFUSED = Metric(
     COUNTER,
     "Connections refused at max.connections or the file descriptor limit.",
 )
+TLS_EXPIRY = Metric(
+    "rafka_tls_certificate_expiry_days",
+    GAUGE,
+    "Days until the listener's certificate or one of its issuers expires; negative afterwards.",
+    ("listener",),
+)
+TLS_HANDSHAKES = Metric(
+    "rafka_tls_handshakes_total",
+    COUNTER,
+    "Incoming TLS handshakes, completed or failed.",
+    ("listener", "result"),
+)
+TLS_RELOAD_FAILURES = Metric(
+    "rafka_tls_reload_failures_total",
+    COUNTER,
+    "Changes of a key or trust store that were refused.",
+    ("listener",),
+)
 RECEIVED = Metric("rafka_received_bytes_total", COUNTER, "Bytes received from clients.")
 SENT = Metric("rafka_sent_bytes_total", COUNTER, "Bytes sent to clients.")
 TURNS = Metric(

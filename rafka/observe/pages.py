@@ -81,6 +81,7 @@ class Pages:
         page.sample(1, *self._build)
         page.one(of.READY, int(not unready(self._node, now)))
         self._put_driver(page)
+        self._put_tls(page, now)
         put_requests(page, self._server.protocol.meters, self._node)
         put_topics(page, self._node, self._labels)
         put_codecs(page, self._work)
@@ -91,6 +92,20 @@ class Pages:
         for metric, number in process:
             page.one(metric, number)
         return page
+
+    def _put_tls(self, page: Page, now: Now) -> None:
+        listeners = self._tally.tls.items()
+        page.begin(of.TLS_EXPIRY)
+        for name, counters in listeners:
+            if (expires_at := counters.expires_at) is not None:
+                page.sample((expires_at - now.wall / 1000) / 86_400, name)
+        page.begin(of.TLS_HANDSHAKES)
+        for name, counters in listeners:
+            page.sample(counters.handshakes, name, "completed")
+            page.sample(counters.failed_handshakes, name, "failed")
+        page.begin(of.TLS_RELOAD_FAILURES)
+        for name, counters in listeners:
+            page.sample(counters.failed_reloads, name)
 
     def _put_driver(self, page: Page) -> None:
         server, tally = self._server, self._tally

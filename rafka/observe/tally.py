@@ -29,6 +29,16 @@ class RecentMaximum:
             self._current = number
 
 
+class TlsCounters:
+    """Counters of one TLS listener. expires_at: of its certificate, in seconds since the epoch."""
+
+    __slots__ = ("expires_at", "failed_handshakes", "failed_reloads", "handshakes")
+
+    def __init__(self) -> None:
+        self.handshakes = self.failed_handshakes = self.failed_reloads = 0
+        self.expires_at: float | None = None
+
+
 class Tally:
     """One driver's counters. turns, longest_turn, syncs: durations in ns."""
 
@@ -38,6 +48,7 @@ class Tally:
         "sent_bytes",
         "sync_failures",
         "syncs",
+        "tls",
         "turned_away",
         "turns",
     )
@@ -51,6 +62,8 @@ class Tally:
         self.longest_turn = RecentMaximum()
         self.syncs = (Histogram(), Histogram())
         self.sync_failures = [0, 0]
+        self.tls: dict[str, TlsCounters] = {}
+        """By the name of the listener."""
 
 
 class CodecCounters:

@@ -20,7 +20,7 @@ from rafka.core.machine import Machine
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.node.startup import CANNOT_START, SERVING
 from rafka.core.types import MonoNs, Now, WallMs
-from rafka.io.broker import serving
+from rafka.io.broker import serving, tls_of
 from rafka.io.drivers.interfaces import Poller
 from rafka.io.drivers.selection import choose
 from rafka.io.entropy import SystemEntropy
@@ -95,6 +95,7 @@ class Runner:
         self._refusal = ""
         self._error: BaseException | None = None
         choice = choose(driver)
+        self._tls = tls_of(settings)
         self._directory = found = open_data_dir(data_dir, None)
         try:
             identity = NodeIdentity(found.node_id, found.cluster_id, found.directory_id, found.path)
@@ -159,7 +160,7 @@ class Runner:
     def _run(self) -> None:
         try:
             with contextlib.closing(self._directory):
-                self._driver.run(self._harness, self._directory.path)
+                self._driver.run(self._harness, self._directory.path, self._tls)
         except BaseException as error:  # noqa: BLE001 – raised again in the test's thread
             self._error = error
         with self._changed:

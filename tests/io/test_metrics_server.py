@@ -65,7 +65,7 @@ class World:
         return self.machine.drain()
 
     def listen(self) -> None:
-        assert self.turn() == [Listen("127.0.0.1", PAGES_AT, LISTEN_TOKEN)]
+        assert self.turn() == [Listen("127.0.0.1", PAGES_AT, LISTEN_TOKEN, "metrics")]
         (note,) = self.turn(Listening(LISTEN_TOKEN, "127.0.0.1", PAGES_AT))
         assert isinstance(note, Note)
         assert (note.name, note.fields["port"]) == ("pages served", PAGES_AT)

@@ -32,14 +32,17 @@ from rafka.core.config.quorum import (
 )
 from rafka.core.config.resolve import Layers, log_config
 from rafka.core.config.security.listeners import (
+    BROKER_PEER,
     CONTROLLER_PEER,
     METRICS_LISTENER,
     PLAINTEXT,
     PROTOCOLS,
+    TLS_PROTOCOLS,
     override_name,
     override_of,
 )
 from rafka.core.config.security.secret import HIDDEN, Secret
+from rafka.core.config.security.tls import METRICS_PROTOCOL, tls_warnings
 from rafka.core.config.setting import Setting, SettingValue, entries, nearest
 from rafka.core.config.topic import NEVER
 from rafka.core.errors import ConfigError
@@ -164,6 +167,10 @@ class Settings:
         listeners = _listeners("listeners", given)
         advertised = _listeners("advertised.listeners", given)
         _check_advertised(listeners, advertised)
+        in_use = (*(one.name for one in listeners), *controller_names(given))
+        warnings += tls_warnings(
+            given, {name: one for name, one in _protocol_map(given).items() if name in in_use}
+        )
         check_times(given, typed)
         _check_queued(given, typed)
         # A test checks that the types in the table match the types of the fields.
@@ -204,6 +211,16 @@ class Settings:
         if kind == CONTROLLER_PEER:
             return next(iter(self.membership.controller_names), "")
         return self.membership.inter_broker
+
+    def tls_listeners(self) -> tuple[list[str], list[str]]:
+        """Return the names of the listeners with TLS that this node accepts on, and of those that it dials."""
+        accepted = [one.name for one in self.listeners if one.protocol in TLS_PROTOCOLS]
+        if self.metrics_listen is not None and self.given.get(METRICS_PROTOCOL) in TLS_PROTOCOLS:
+            accepted.append(METRICS_LISTENER)
+        peers = map(
+            self.peer_listener, (BROKER_PEER, CONTROLLER_PEER) if self.membership.is_clustered else ()
+        )
+        return accepted, [name for name in peers if self.security_protocol(name) in TLS_PROTOCOLS]
 
     def number(self, name: str) -> int:
         """Return a numeric setting that has no field, by Kafka's name; 0 if it is unset."""

@@ -33,7 +33,7 @@ class Connector:
     """Opens the outgoing connections of one engine.
 
     has_room: whether one more connection is allowed. soon: schedules a call from another thread.
-    take: receives each connection, whether it is established, and its queued sends.
+    take: receives each connection, its Dial, whether it is established, and its queued sends.
     """
 
     def __init__(
@@ -41,7 +41,7 @@ class Connector:
         events: list[Event],
         has_room: Callable[[], bool],
         soon: Callable[[Callable[[], None]], None],
-        take: Callable[[SocketConnection, bool, list[Piece]], None],
+        take: Callable[[SocketConnection, Dial, bool, list[Piece]], None],
     ) -> None:
         self._events = events
         self._has_room = has_room
@@ -93,7 +93,7 @@ class Connector:
             sock.close()
             self._failed(effect.conn, os.strerror(number))
             return
-        self._take(SocketConnection(effect.conn, sock), number == 0, [])
+        self._take(SocketConnection(effect.conn, sock), effect, number == 0, [])
 
     def _look_up(self, effect: Dial) -> None:
         """Connect to a host name, in a thread."""
@@ -105,12 +105,13 @@ class Connector:
         except ValueError as error:  # an invalid host name
             found = str(error)
         with contextlib.suppress(RuntimeError):  # the driver has ended meanwhile
-            self._soon(lambda: self._looked_up(effect.conn, found))
+            self._soon(lambda: self._looked_up(effect, found))
             return
         if isinstance(found, socket.socket):
             found.close()
 
-    def _looked_up(self, conn: ConnId, found: socket.socket | str) -> None:
+    def _looked_up(self, effect: Dial, found: socket.socket | str) -> None:
+        conn = effect.conn
         early = self._early.pop(conn, None)
         if isinstance(found, str):
             if early is not None:
@@ -125,7 +126,7 @@ class Connector:
             found.close()
             self._failed(conn, error.strerror or "gone")
             return
-        self._take(SocketConnection(conn, found), True, early)
+        self._take(SocketConnection(conn, found), effect, True, early)
 
     def _failed(self, conn: ConnId, reason: str) -> None:
         self._events.append(Disconnected(conn, reason))

@@ -9,7 +9,8 @@ A small response is sent at once, with the effects, if its connection has nothin
 
 Synchronous operations (writes, renames, listening) complete with events of the next turn, so the driver must not wait
 while `Engine.is_busy`. A connection gives at most one Received per turn, so a Fill issued in response applies before
-the next receive. `Poller` hides how a driver waits.
+the next receive. `Poller` hides how a driver waits. With TLS (`rafka.io.tls`), Connected and Dialled follow the
+handshake, and an accepted connection that fails it causes no event.
 
 A connection ends with exactly one Disconnected: when the peer closes it, on an error, or after a Close, once its data
 is sent or `CLOSE_GRACE_NS` has passed. After Stop the machine is not called again: connections flush for at most
@@ -17,12 +18,11 @@ is sent or `CLOSE_GRACE_NS` has passed. After Stop the machine is not called aga
 """
 
 import contextlib
-import errno
-import os
 import signal
 import socket
 import time
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 from rafka.core.effects import Close, Dial, Effect, Fill, Listen, Note, Pause, Resume, Send, Stop, Unread
 from rafka.core.events import (
@@ -30,15 +30,14 @@ from rafka.core.events import (
     Dialled,
     Disconnected,
     Event,
-    Failed,
     Filled,
-    Listening,
     Received,
     Terminated,
 )
 from rafka.core.machine import Machine
-from rafka.core.types import ConnId, File, FileSlice, Piece
+from rafka.core.types import FileSlice, Piece
 from rafka.io.clock import now as read_clock
+from rafka.io.drivers.acceptor import ACCEPTS_A_TURN, Acceptor
 from rafka.io.drivers.connector import Connector, failure_of
 from rafka.io.drivers.interfaces import Poller
 from rafka.io.drivers.sockets import (
@@ -50,21 +49,19 @@ from rafka.io.drivers.sockets import (
     Slab,
     SliceError,
     SocketConnection,
-    listening_socket,
-    prepare,
-    unmapped,
 )
-from rafka.io.limits import is_kept_for_imports, raise_descriptor_limit, spare_descriptor
+from rafka.io.limits import raise_descriptor_limit
 from rafka.io.log_output import LogOutput
 from rafka.io.storage.disk import Disk
 from rafka.io.storage.files import OpenFiles
 from rafka.observe.tally import Tally
 
-ACCEPT_PAUSE_NS = 100_000_000
-"""How long accepting pauses after descriptors have run out."""
+if TYPE_CHECKING:
+    from rafka.io.tls.handshakes import Handshakes
+    from rafka.io.tls.listeners import TlsListeners
+
 CLOSE_GRACE_NS = 10_000_000_000
 STOP_GRACE_NS = 1_000_000_000
-ACCEPTS_A_TURN = 64
 FILES_MIN, FILES_MAX = 16, 4096
 """A quarter of all descriptors is reserved for files, within these bounds."""
 DESCRIPTORS_KEPT = 16
@@ -88,7 +85,14 @@ class Engine:
     """Turns of one machine. The driver calls readable, writable, acceptable, terminated and turn."""
 
     def __init__(
-        self, machine: Machine, data_dir: str, poller: Poller, log_output: LogOutput, tally: Tally
+        self,
+        machine: Machine,
+        data_dir: str,
+        poller: Poller,
+        log_output: LogOutput,
+        tally: Tally,
+        *,
+        tls: "TlsListeners | None",
     ) -> None:
         limit = raise_descriptor_limit()
         self.machine = machine
@@ -100,25 +104,28 @@ class Engine:
         self.disk = Disk(self.files, poller, self.events, tally)
         self.tally = tally
         self.connections: dict[int, SocketConnection] = {}
-        self.listeners: dict[socket.socket, str] = {}
-        """The listening sockets and their names."""
         self.exit_code: int | None = None
         self._slab = Slab()
         self._ready: list[SocketConnection] = []
         self._unflushed: list[SocketConnection] = []
-        self._acceptable: list[socket.socket] = []
-        self._accept_at = 0
-        self._is_refusing = False
         self._closing: dict[int, int] = {}
         self._blocked = 0
         self._unsent_max = UNSENT_MAX
         self._stop_at = 0
-        self._last_conn = 0
         self._last_turn_ns = 0
-        self._reserve = spare_descriptor()
-        self._connector = Connector(
-            self.events, lambda: len(self.connections) < self.connections_max, poller.soon, self._dialled
+        self._acceptor = Acceptor(
+            self.events,
+            poller,
+            log_output,
+            tally,
+            has_room=self._has_room,
+            count=lambda: len(self.connections),
+            take=self._accepted,
         )
+        self._acceptable = self._acceptor.acceptable
+        self._connector = Connector(self.events, self._has_room, poller.soon, self._dialled)
+        self._tls = tls
+        self._handshakes = None if tls is None else self._start_tls(tls)
         self._perform: dict[type[Effect], Callable[..., None]] = {
             **self.disk.perform,
             Send: self._send,
@@ -127,7 +134,7 @@ class Engine:
             Unread: self._unread,
             Resume: self._resume,
             Close: self._close,
-            Listen: self._listen,
+            Listen: self._acceptor.listen,
             Dial: self._connector.dial,
             Note: log_output,
             Stop: self._stop,
@@ -137,7 +144,10 @@ class Engine:
 
     def readable(self, conn: SocketConnection) -> None:
         """Queue `conn` for a receive: it has data or has reached the end of its stream."""
-        if not conn.is_readable:
+        if conn.is_handshaking:
+            assert self._handshakes is not None
+            self._handshakes.ready(conn)
+        elif not conn.is_readable:
             conn.is_readable = True
             self._ready.append(conn)
 
@@ -146,7 +156,9 @@ class Engine:
         if conn.has_ended or (conn.is_dialling and not self._finish_connect(conn)):
             return
         self._count_blocked(conn, is_blocked=False)
-        if not conn.is_queued:
+        if conn.is_handshaking:
+            self.readable(conn)
+        elif not conn.is_queued:
             conn.is_queued = True
             self._unflushed.append(conn)
 
@@ -173,14 +185,17 @@ class Engine:
     def turn(self) -> int | None:
         """Run one turn; return the exit code after shutdown, otherwise None."""
         now = read_clock()
-        if self._acceptable and now.mono >= self._accept_at:
-            self._accept_all(now.mono)
+        handshakes = self._handshakes
+        if self._acceptable and now.mono >= self._acceptor.paused_until:
+            self._acceptor.accept(now.mono, 1 if handshakes and handshakes.is_behind else ACCEPTS_A_TURN)
         if self._ready:
             self._receive_all()
         if self._closing:
             self._end_overdue(now.mono)
         if self.exit_code is not None:
             return self._stopping(now.mono)
+        if handshakes is not None and handshakes.due is not None:
+            handshakes.tick(now.mono)
         events = self.events[:]
         self.events.clear()
         machine = self.machine
@@ -205,7 +220,7 @@ class Engine:
         """Whether the next turn must follow at once."""
         if self.events or self._ready or self._unflushed:
             return True
-        return bool(self._acceptable) and not self._accept_at
+        return bool(self._acceptable) and not self._acceptor.paused_until
 
     def wait_ns(self, now: int) -> int | None:
         """Return how long the driver may wait; None: indefinitely. now: monotonic ns."""
@@ -215,10 +230,12 @@ class Engine:
             return max(0, min(self._stop_at - now, 50_000_000))
         due: int | None = self.machine.deadline()
         if self._acceptable:
-            due = self._accept_at if due is None else min(due, self._accept_at)
+            due = self._acceptor.paused_until if due is None else min(due, self._acceptor.paused_until)
         if self._closing:
             first = min(self._closing.values())
             due = first if due is None else min(due, first)
+        if self._handshakes is not None and self._handshakes.due is not None:
+            due = self._handshakes.due if due is None else min(due, self._handshakes.due)
         return None if due is None else max(0, due - now)
 
     # ---- receiving ----------------------------------------------------------------------------------
@@ -243,22 +260,22 @@ class Engine:
                 if conn.fill is not None:
                     share -= self._receive_fill(conn, conn.fill)
                     continue
-                data = slab.receive(conn.sock)
+                data = slab.receive(conn.stream)
                 if not data:
                     self._end(conn, "closed by the peer")
                     continue
                 events.append(Received(conn.id, data))
-                rearm(conn, is_drained=not slab.is_full)
+                rearm(conn, is_drained=not (slab.is_full if conn.tls is None else conn.tls.has_more))
                 share -= len(data)
             except BlockingIOError:
-                self.poller.rearm(conn, is_drained=True)
+                rearm(conn, is_drained=conn.tls is None or not conn.tls.has_more)
             except OSError as error:
                 self._end(conn, error.strerror or "connection lost")
         self.tally.received_bytes += TURN_BYTES_MAX - share
 
     def _receive_fill(self, conn: SocketConnection, buffer: memoryview) -> int:
         rest = buffer[conn.filled : conn.filled + TURN_BYTES]
-        count = conn.sock.recv_into(rest)
+        count = conn.stream.recv_into(rest)
         if not count:
             self._end(conn, "closed by the peer")
             return 0
@@ -266,7 +283,7 @@ class Engine:
         if conn.filled == len(buffer):
             conn.fill = None
             self.events.append(Filled(conn.id))
-        self.poller.rearm(conn, is_drained=count < len(rest))
+        self.poller.rearm(conn, is_drained=count < len(rest) if conn.tls is None else not conn.tls.has_more)
         return count
 
     def _fill(self, effect: Fill) -> None:
@@ -308,11 +325,11 @@ class Engine:
                 self._connector.send_early(effect.conn, effect.pieces)
             return
         pieces = effect.pieces
-        if len(pieces) == 1 and not conn.outgoing and not conn.is_blocked:
+        if len(pieces) == 1 and not conn.outgoing and not conn.is_blocked and not conn.is_handshaking:
             first = pieces[0]
             if not isinstance(first, FileSlice) and len(first) <= AT_ONCE_MAX:
                 try:
-                    sent = conn.sock.send(first)
+                    sent = conn.stream.send(first)
                 except BlockingIOError:
                     sent = 0
                 except OSError as error:
@@ -397,7 +414,7 @@ class Engine:
             return
         conn.closing = effect.reason
         conn.is_paused = True
-        if conn.outgoing and not conn.is_dialling:
+        if conn.has_unsent:
             self._closing[conn.id] = read_clock().mono + CLOSE_GRACE_NS
         elif not conn.has_ended:
             self._end_closed(conn, effect.reason)
@@ -428,18 +445,44 @@ class Engine:
         self.poller.forget(conn)
         if conn.is_blocked:
             self._count_blocked(conn, is_blocked=False)
+        if conn.tls is not None and not conn.is_dialling:
+            conn.tls.close()
         conn.sock.close()
         del self.connections[conn.id]
+        if conn.is_handshaking and self._handshakes is not None:
+            conn.is_handshaking = False
+            self._handshakes.forget(conn)
+            if conn.id > 0:
+                return
         self.events.append(Disconnected(conn.id, reason))
 
-    # ---- outgoing connections -----------------------------------------------------------------------
+    # ---- new connections ----------------------------------------------------------------------------
 
-    def _dialled(self, conn: SocketConnection, is_established: bool, early: Sequence[Piece]) -> None:
+    def _has_room(self) -> bool:
+        return len(self.connections) < self.connections_max
+
+    def _accepted(self, conn: SocketConnection, event: Connected) -> None:
+        """Register an incoming connection."""
+        self.connections[conn.id] = conn
+        self.poller.watch(conn)
+        if self._handshakes is None or not self._handshakes.accept(conn, event):
+            self.events.append(event)
+
+    def _dialled(
+        self, conn: SocketConnection, dial: Dial, is_established: bool, early: Sequence[Piece]
+    ) -> None:
         """Register an outgoing connection."""
         self.connections[conn.id] = conn
         self.poller.watch(conn)
+        if self._handshakes is not None:
+            self._handshakes.dial(conn, dial.host, dial.listener)
+            if conn.has_ended:
+                return
         if is_established:
-            self.events.append(Dialled(conn.id))
+            if conn.is_handshaking:
+                self.readable(conn)
+            else:
+                self.events.append(Dialled(conn.id))
             self._send(Send(conn.id, early))
             return
         conn.is_dialling = conn.is_choked = True  # not read from until it is established
@@ -453,92 +496,52 @@ class Engine:
         if reason is not None:
             self._end(conn, reason)
             return False
-        self.events.append(Dialled(conn.id))
-        self._requeue(conn)
+        if not conn.is_handshaking:
+            self.events.append(Dialled(conn.id))
+            self._requeue(conn)
         return True
 
-    # ---- listening ----------------------------------------------------------------------------------
+    # ---- TLS handshakes -----------------------------------------------------------------------------
 
-    def _listen(self, effect: Listen) -> None:
-        try:
-            listener = listening_socket(effect.host, effect.port)
-        except OSError as error:
-            address = File(f"{effect.host}:{effect.port}")
-            number = error.errno if error.errno is not None and error.errno > 0 else errno.EADDRNOTAVAIL
-            text = error.strerror or os.strerror(number)
-            self.events.append(Failed(address, effect.token, "listen", number, text))
-            return
-        self.listeners[listener] = effect.listener
-        self.poller.listen(listener)
-        self.events.append(Listening(effect.token, effect.host, listener.getsockname()[1]))
+    def _start_tls(self, tls: "TlsListeners") -> "Handshakes":
+        from rafka.io.tls.handshakes import Handshakes
 
-    def _accept_all(self, now: int) -> None:
-        self._accept_at = 0
-        for listener in self._acceptable[:]:
-            for _ in range(ACCEPTS_A_TURN):
-                try:
-                    sock, peer = listener.accept()
-                except BlockingIOError:
-                    self._acceptable.remove(listener)
-                    self._is_refusing = False
-                    self.poller.listen_again(listener)
-                    break
-                except OSError as error:
-                    if error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM):
-                        self._turn_away()
-                        self._pause_accepting(os.strerror(error.errno), now)
-                        return
-                    continue  # the peer gave up before the accept
-                if len(self.connections) >= self.connections_max or is_kept_for_imports(sock.fileno()):
-                    sock.close()
-                    self.tally.turned_away += 1
-                    self._pause_accepting(os.strerror(errno.EMFILE), now)
-                    return
-                self._accepted(sock, peer[:2], self.listeners[listener])  # an IPv6 address has four parts
-
-    def _accepted(self, sock: socket.socket, peer: tuple[str, int], listener: str) -> None:
-        try:
-            prepare(sock)
-            local = sock.getsockname()
-        except OSError:  # gone already
-            sock.close()
-            return
-        self._last_conn += 1
-        conn = SocketConnection(ConnId(self._last_conn), sock)
-        self.connections[conn.id] = conn
-        self.events.append(
-            Connected(conn.id, f"{unmapped(peer[0])}:{peer[1]}", unmapped(local[0]), local[1], listener)
+        self.tally.tls = {name: listener.counters for name, listener in tls.by_name.items()}
+        tls.watch(self._log_from_thread)
+        return Handshakes(
+            tls,
+            self.log_output,
+            self.connections_max,
+            waits=self._await_peer,
+            completed=self._secured,
+            failed=self._end,
         )
-        self.poller.watch(conn)
 
-    def _turn_away(self) -> None:
-        """Accept and close one client with the reserve descriptor, so that it is not left hanging."""
-        if self._reserve is not None:
-            os.close(self._reserve)
-            for listener in self._acceptable:
-                with contextlib.suppress(OSError):
-                    listener.accept()[0].close()
-                    self.tally.turned_away += 1
-        self._reserve = spare_descriptor()
+    def _log_from_thread(self, note: Note) -> None:
+        with contextlib.suppress(RuntimeError):  # the driver has ended
+            self.poller.soon(lambda: self.log_output(note))
 
-    def _pause_accepting(self, why: str, now: int) -> None:
-        self._accept_at = now + ACCEPT_PAUSE_NS
-        if not self._is_refusing:  # one line for a whole shortage
-            self.log_output(
-                Note("warning", "accepting paused", {"error": why, "open": len(self.connections)})
-            )
-        self._is_refusing = True
+    def _await_peer(self, conn: SocketConnection) -> None:
+        assert conn.tls is not None
+        if conn.tls.is_blocked:
+            self._count_blocked(conn, is_blocked=True)
+            self.poller.await_room(conn)
+        else:
+            self.poller.rearm(conn, is_drained=not conn.tls.has_more)
+
+    def _secured(self, conn: SocketConnection, event: Connected | Dialled) -> None:
+        """Hand a connection to the machine. Data may have come with the handshake, or wait to be sent."""
+        conn.is_handshaking = False
+        self.events.append(event)
+        self.readable(conn)
+        self._unflushed.append(conn)
 
     # ---- shutdown -----------------------------------------------------------------------------------
 
     def _stop(self, effect: Stop) -> None:
         self.exit_code = effect.code
         self._stop_at = read_clock().mono + STOP_GRACE_NS
-        for listener in self.listeners:
-            self.poller.unlisten(listener)
-            listener.close()
-        self.listeners.clear()
-        self._acceptable.clear()
+        self._acceptor.stop()
         for conn in self.connections.values():
             conn.is_paused = True
 
@@ -547,7 +550,7 @@ class Engine:
         self.events.clear()
         if self._unflushed:
             self._flush_all()
-        unsent = any(conn.outgoing and not conn.is_dialling for conn in self.connections.values())
+        unsent = any(conn.has_unsent for conn in self.connections.values())
         if self.disk.pending or (unsent and now < self._stop_at):
             self.events.clear()
             return None
@@ -563,10 +566,7 @@ class Engine:
             conn.discard(self.files)
             conn.sock.close()
         self.connections.clear()
-        for listener in self.listeners:
-            listener.close()
-        self.listeners.clear()
+        self._acceptor.close()
         self.files.close()
-        if self._reserve is not None:
-            os.close(self._reserve)
-            self._reserve = None
+        if self._tls is not None:
+            self._tls.close()

@@ -2,12 +2,15 @@
 
 import socket
 from collections.abc import Callable
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from rafka.core.machine import Machine
 from rafka.io.drivers.sockets import SocketConnection
 from rafka.io.storage.disk import Background
 from rafka.observe.tally import Tally
+
+if TYPE_CHECKING:
+    from rafka.io.tls.listeners import TlsListeners
 
 
 class Driver(Protocol):
@@ -15,7 +18,7 @@ class Driver(Protocol):
 
     tally: Tally
 
-    def run(self, machine: Machine, data_dir: str) -> int:
+    def run(self, machine: Machine, data_dir: str, tls: "TlsListeners | None" = None) -> int:
         """Run turns until the machine issues Stop; return its exit code. data_dir: exists and is locked."""
 
     def terminate(self) -> None:

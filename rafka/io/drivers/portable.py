@@ -14,6 +14,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 import trio
 
@@ -26,6 +27,9 @@ from rafka.io.signals import handled_signals
 from rafka.io.storage.disk import DiskOperation, PendingRead
 from rafka.io.storage.positional_io import read_into
 from rafka.observe.tally import Tally
+
+if TYPE_CHECKING:
+    from rafka.io.tls.listeners import TlsListeners
 
 THREADS = 8
 EDGES_A_TURN = 1024
@@ -54,11 +58,11 @@ class PortableDriver:
         self._engine: Engine
         self._listeners: dict[socket.socket, trio.lowlevel.ParkingLot] = {}
 
-    def run(self, machine: Machine, data_dir: str) -> int:
+    def run(self, machine: Machine, data_dir: str, tls: "TlsListeners | None" = None) -> int:
         """Run turns until the machine issues Stop; return its exit code."""
         try:
             with tuned_gc():
-                return trio.run(self._main, machine, data_dir)
+                return trio.run(self._main, machine, data_dir, tls)
         except BaseExceptionGroup as group:  # a turn's exception, wrapped by the nursery
             if len(group.exceptions) == 1:
                 raise group.exceptions[0] from None
@@ -77,10 +81,10 @@ class PortableDriver:
             self._engine.terminated(signal.SIGTERM)
             self._readiness.wake()
 
-    async def _main(self, machine: Machine, data_dir: str) -> int:
+    async def _main(self, machine: Machine, data_dir: str, tls: "TlsListeners | None") -> int:
         self._limiter = trio.CapacityLimiter(THREADS)
-        self._engine = engine = Engine(machine, data_dir, self, self._log_output, self.tally)
         self._token = trio.lowlevel.current_trio_token()
+        self._engine = engine = Engine(machine, data_dir, self, self._log_output, self.tally, tls=tls)
         try:
             async with trio.open_nursery() as self._nursery:
                 self._readiness = self._make_readiness(engine, self._nursery)
@@ -296,7 +300,8 @@ class TaskReadiness:
 
     def rearm(self, conn: SocketConnection, *, is_drained: bool) -> None:
         """Report `conn` again when it is readable."""
-        del is_drained  # trio reports levels, not edges
+        if not is_drained and conn.tls is not None:  # trio reports the socket's level, not that of TLS
+            self._engine.readable(conn)
         assert isinstance(conn.poll, trio.lowlevel.ParkingLot)
         conn.poll.unpark()
 

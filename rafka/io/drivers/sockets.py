@@ -3,7 +3,7 @@
 Sockets never block. All connections receive into a shared slab with `recv_into`, and each event gets a writable view
 of its bytes, without a copy. A slab is freed with its last view. Sending gathers buffers into one `sendmsg`. A file
 slice below `SENDFILE_MIN` is read and gathered with them. A longer one goes by `sendfile`, after MSG_MORE so that
-header and data share packets.
+header and data share packets. With TLS every slice is read, `TLS_GATHER_BYTES` at a time, as the socket takes them.
 """
 
 import errno
@@ -12,9 +12,13 @@ import socket
 import sys
 from collections import deque
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from rafka.core.types import Buffer, ConnId, FileSlice, Piece
 from rafka.io.storage.files import OpenFile, OpenFiles, after, read_some
+
+if TYPE_CHECKING:
+    from rafka.io.tls.stream import TlsStream
 
 SLAB_SIZE = 256 * 1024
 SLAB_ROOM_MIN = 64 * 1024
@@ -23,6 +27,7 @@ SENDFILE_MIN = 32 * 1024
 """Below this size, one read and one send cost less than sendfile with a separate header."""
 GATHER_MAX = 64
 GATHER_BYTES_MAX = 256 * 1024
+TLS_GATHER_BYTES = 64 * 1024
 TURN_BYTES = (1 << 20) + (64 << 10)
 """Bytes that one connection may send, or receive into a Fill, in one turn: a default fetch with its headers."""
 
@@ -52,7 +57,7 @@ class Slab:
         self._end = 0
         self.is_full = False
 
-    def receive(self, sock: socket.socket) -> memoryview:
+    def receive(self, sock: "socket.socket | TlsStream") -> memoryview:
         """Receive once; an empty view is the end of the stream. Raises OSError, BlockingIOError among them."""
         start = self._end
         if SLAB_SIZE - start < SLAB_ROOM_MIN:
@@ -82,17 +87,21 @@ class SocketConnection:
     is_readable: reported by the poller, and not read since. unread: data to deliver again.
     fill, filled: the buffer of a Fill, and the bytes received into it. closing: the reason of the core's Close.
     is_queued: waits for a flush. is_blocked: waits for the socket to become writable.
-    is_dialling: not established yet.
+    is_dialling: not established yet. stream: the socket, or its TLS.
     """
 
     __slots__ = (
-        "closing", "fd", "fill", "filled", "has_ended", "id", "is_blocked", "is_choked", "is_dialling", "is_paused",
-        "is_queued", "is_readable", "outgoing", "poll", "sock", "unread", "unsent",
+        "closing", "fd", "fill", "filled", "has_ended", "id", "is_blocked", "is_choked", "is_dialling",
+        "is_handshaking", "is_paused", "is_queued", "is_readable", "outgoing", "poll", "sock", "stream",
+        "tls", "unread", "unsent",
     )  # fmt: skip
 
     def __init__(self, conn: ConnId, sock: socket.socket) -> None:
         self.id = conn
         self.sock = sock
+        self.stream: socket.socket | TlsStream = sock
+        self.tls: TlsStream | None = None
+        self.is_handshaking = False
         self.fd = sock.fileno()
         self.outgoing: deque[Buffer | Slice] = deque()
         self.unsent = 0
@@ -109,6 +118,18 @@ class SocketConnection:
         self.has_ended = False
         self.poll: object = None
         """Private state of the poller."""
+
+    def begin_tls(self, tls: "TlsStream") -> None:
+        """Pass all data through TLS. The connection counts as queued, so nothing flushes it during the handshake."""
+        self.stream = tls
+        self.tls = tls
+        self.is_handshaking = True
+        self.is_queued = True
+
+    @property
+    def has_unsent(self) -> bool:
+        """Whether the connection is established and has data to send."""
+        return bool(self.outgoing) and not self.is_dialling and not self.is_handshaking
 
     def push(self, pieces: Sequence[Piece], files: OpenFiles) -> None:
         """Queue pieces for sending. Raises OSError if the file of a slice cannot be opened."""
@@ -135,7 +156,9 @@ class SocketConnection:
                 if share <= 0:
                     return MORE
                 first = outgoing[0]
-                if isinstance(first, Slice) and first.length >= SENDFILE_MIN and HAS_SENDFILE:
+                if self.tls is not None:
+                    share -= self._send_gathered(min(share, TLS_GATHER_BYTES), files)
+                elif isinstance(first, Slice) and first.length >= SENDFILE_MIN and HAS_SENDFILE:
                     share -= self._send_slice(first, min(share, first.length), files)
                 else:
                     share -= self._send_gathered(share, files)
@@ -144,7 +167,7 @@ class SocketConnection:
         return SENT
 
     def _send_one(self, buffer: Buffer) -> int:
-        sent = self.sock.send(buffer)
+        sent = self.stream.send(buffer)
         self.unsent -= sent
         if sent == len(buffer):
             self.outgoing.clear()
@@ -180,7 +203,9 @@ class SocketConnection:
         while outgoing and len(buffers) < GATHER_MAX and size < share:
             first = outgoing[0]
             if isinstance(first, Slice):
-                if (first.length >= SENDFILE_MIN and HAS_SENDFILE) or size >= GATHER_BYTES_MAX:
+                if (
+                    first.length >= SENDFILE_MIN and HAS_SENDFILE and self.tls is None
+                ) or size >= GATHER_BYTES_MAX:
                     break
                 first = self._read_slice(first, min(GATHER_BYTES_MAX, share - size), files)
             elif len(first) <= share - size:
@@ -192,10 +217,10 @@ class SocketConnection:
             size += len(first)
         sent = 0
         try:
-            if HAS_SENDMSG:
+            if HAS_SENDMSG and self.tls is None:
                 sent = self.sock.sendmsg(buffers, [], MSG_MORE if outgoing else 0)
             else:
-                sent = self.sock.send(b"".join(buffers))
+                sent = self.stream.send(b"".join(buffers))
         finally:
             self.unsent -= sent
             if sent < size:

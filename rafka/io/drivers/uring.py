@@ -21,6 +21,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING
 
 from rafka.core.machine import Machine
 from rafka.io.drivers.engine import Engine
@@ -42,6 +43,9 @@ from rafka.io.log_output import LogOutput, open_log_output
 from rafka.io.signals import TERMINATING, handled_signals
 from rafka.io.storage.disk import DiskOperation, PendingRead
 from rafka.observe.tally import Tally
+
+if TYPE_CHECKING:
+    from rafka.io.tls.listeners import TlsListeners
 
 IGNORED, READABLE, ROOM, LISTENER, OPERATION, SIGNAL = range(6)
 KINDS = 8
@@ -74,10 +78,10 @@ class UringDriver:
         self._signal_from.setblocking(False)
         self._signal_to.setblocking(False)
 
-    def run(self, machine: Machine, data_dir: str) -> int:
+    def run(self, machine: Machine, data_dir: str, tls: "TlsListeners | None" = None) -> int:
         """Run turns until the machine issues Stop; return its exit code."""
         self._ring = self._make_ring()
-        self._engine = Engine(machine, data_dir, self, self._log_output, self.tally)
+        self._engine = Engine(machine, data_dir, self, self._log_output, self.tally, tls=tls)
         try:
             with self._signals(), tuned_gc():
                 return self._loop()

@@ -3,9 +3,10 @@
 Sources: `SslConfigs` and `BrokerSecurityConfigs` of Kafka 4.4; KIP-651 (PEM).
 """
 
+from collections.abc import Mapping
 from typing import Final
 
-from rafka.core.config.security.listeners import PLAINTEXT
+from rafka.core.config.security.listeners import PLAINTEXT, override_name
 from rafka.core.config.setting import Check, ConfigType, Setting, entries
 
 TLS_VERSIONS: Final = ("TLSv1.2", "TLSv1.3")
@@ -24,6 +25,16 @@ def _one_of(*choices: str) -> Check:
 def _versions(text: str) -> str | None:
     wrong = [name for name in entries(text) if name not in TLS_VERSIONS]
     return f"{wrong[0]} is not supported: only {' and '.join(TLS_VERSIONS)} are" if wrong else None
+
+
+def _rules(text: str) -> str | None:
+    from rafka.core.config.security.principal_rules import parse_rules
+
+    try:
+        parse_rules(text)
+    except ValueError as error:
+        return str(error)
+    return None
 
 
 def _row(name: str, default: str | None, text: str, check: Check | None = None) -> Setting:
@@ -95,6 +106,7 @@ TLS_ROWS: Final = (
         "ssl.principal.mapping.rules",
         "DEFAULT",
         "The rules that turn a certificate's subject into a user name.",
+        _rules,
     ),
     Setting(
         HANDSHAKE_TIMEOUT, ConfigType.INT, "10000", "The time limit of a TLS handshake. Rafka's own.", low=1
@@ -117,3 +129,16 @@ TLS_ROWS: Final = (
         choices=(PLAINTEXT, "SSL"),
     ),
 )
+
+
+def tls_warnings(given: Mapping[str, str], protocols: Mapping[str, str]) -> tuple[str, ...]:
+    """Return a sentence for each TLS setting that does less than it seems to. protocols: of the listeners in use."""
+    if given.get(METRICS_PROTOCOL) != "SSL" and not any(one.endswith("SSL") for one in protocols.values()):
+        unused = [key for key in given if ".ssl." in f".{key}"]
+        return tuple(f"{key} does nothing: no listener has the protocol SSL or SASL_SSL" for key in unused)
+    if given.get("ssl.client.auth", "none").lower() == "none":
+        return ()
+    own = [override_name("ssl.client.auth", name) for name, one in protocols.items() if one == "SASL_SSL"]
+    return tuple(
+        f"ssl.client.auth does not apply to SASL_SSL listeners: set {key}" for key in own if key not in given
+    )

@@ -1,0 +1,174 @@
+"""The connections whose TLS handshake is unfinished. The machine hears of a connection only after its handshake.
+
+Limits, which apply before anything is known about a peer:
+- Time: ssl.handshake.timeout.ms from the accept, however the peer paces its bytes.
+- Memory: `stream.HANDSHAKE_BYTES_MAX` of input.
+- Number: at ssl.max.handshakes, the address with the most handshakes loses its oldest, so it cannot shut others out.
+- CPU: handshakes run in arrival order, and no further one starts after `TURN_NS` of a turn.
+"""
+
+import time
+from collections.abc import Callable
+from typing import Final
+
+from rafka.core.errors import RafkaError
+from rafka.core.events import Connected, Dialled
+from rafka.core.shape import value
+from rafka.core.types import ConnId, MonoNs
+from rafka.io.drivers.sockets import SocketConnection
+from rafka.io.log_output import LogOutput
+from rafka.io.tls.listeners import TlsListeners
+from rafka.io.tls.server_name import server_name_of
+from rafka.io.tls.stream import TlsStream
+from rafka.net.client_warnings import ClientWarnings
+from rafka.tls.failures import explain
+
+TURN_NS: Final = 1_000_000
+BACKLOG: Final = 64
+"""With this many handshakes waiting for the CPU, new clients wait in the kernel's queue."""
+
+
+@value
+class _Accepted:
+    """An incoming handshake. due: its deadline, in monotonic ns."""
+
+    conn: SocketConnection
+    event: Connected
+    address: str
+    due: int
+
+
+class Handshakes:
+    """The handshakes of one engine, which supplies the three outcomes of a step.
+
+    waits: the socket must become ready. completed: with the event for the machine. failed: with a reason.
+    """
+
+    def __init__(
+        self,
+        listeners: TlsListeners,
+        log_output: LogOutput,
+        connections_max: int,
+        *,
+        waits: Callable[[SocketConnection], None],
+        completed: Callable[[SocketConnection, Connected | Dialled], None],
+        failed: Callable[[SocketConnection, str], None],
+    ) -> None:
+        self._listeners = listeners
+        self._log_output = log_output
+        self._count_max = max(1, min(listeners.handshakes_max, connections_max // 2))
+        self._waits, self._completed, self._failed = waits, completed, failed
+        self._accepted: dict[ConnId, _Accepted] = {}
+        """Oldest first, as is each entry of `_by_address`."""
+        self._by_address: dict[str, dict[ConnId, SocketConnection]] = {}
+        self._ready: dict[ConnId, SocketConnection] = {}
+        self._warnings = ClientWarnings()
+        self.due: int | None = None
+        """When `tick` is next needed, in monotonic ns."""
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether clients arrive faster than their handshakes run."""
+        return len(self._ready) >= BACKLOG
+
+    def accept(self, conn: SocketConnection, event: Connected) -> bool:
+        """Begin the handshake of an accepted connection; False if its listener has no TLS."""
+        listener = self._listeners.by_name.get(event.listener)
+        if listener is None:
+            return False
+        if len(self._accepted) >= self._count_max:
+            most = max(self._by_address.values(), key=len)
+            self._fail(next(iter(most.values())), f"{self._count_max} are unfinished (ssl.max.handshakes)")
+        assert listener.contexts.server is not None
+        conn.begin_tls(TlsStream(conn.sock, listener.contexts.server))
+        address, due = (
+            event.peer.rpartition(":")[0],
+            time.monotonic_ns() + self._listeners.timeout_ms * 1_000_000,
+        )
+        self._accepted[conn.id] = _Accepted(conn, event, address, due)
+        self._by_address.setdefault(address, {})[conn.id] = conn
+        if self.due is None:
+            self.due = due
+        return True
+
+    def dial(self, conn: SocketConnection, host: str, kind: str) -> None:
+        """Prepare an outgoing connection for TLS, if its kind of listener has it. The machine limits its time."""
+        listener = self._listeners.by_peer.get(kind)
+        if listener is not None:
+            assert listener.contexts.client is not None
+            try:
+                conn.begin_tls(TlsStream(conn.sock, listener.contexts.client, host.removesuffix(".")))
+            except (ValueError, TypeError, OSError):
+                self._failed(conn, "TLS cannot verify this host name")
+
+    def ready(self, conn: SocketConnection) -> None:
+        """Queue a handshake whose socket is ready."""
+        self._ready[conn.id] = conn
+        self.due = 0
+
+    def forget(self, conn: SocketConnection) -> None:
+        """Drop a handshake that has completed, or whose connection has ended."""
+        self._ready.pop(conn.id, None)
+        accepted = self._accepted.pop(conn.id, None)
+        if accepted is not None:
+            del self._by_address[accepted.address][conn.id]
+            if not self._by_address[accepted.address]:
+                del self._by_address[accepted.address]
+
+    def tick(self, now: int) -> None:
+        """Advance the handshakes that are ready, and end those that are overdue."""
+        until = time.monotonic_ns() + TURN_NS
+        while self._ready:
+            self._step(self._ready.pop(next(iter(self._ready))))
+            if time.monotonic_ns() >= until:
+                break
+        while (oldest := next(iter(self._accepted.values()), None)) is not None and oldest.due <= now:
+            self._fail(
+                oldest.conn, f"it took more than {self._listeners.timeout_ms} ms (ssl.handshake.timeout.ms)"
+            )
+        self.due = 0 if self._ready else None if oldest is None else oldest.due
+
+    def _step(self, conn: SocketConnection) -> None:
+        stream = conn.tls
+        assert stream is not None
+        if conn.is_blocked:  # it is queued again once it is writable
+            return
+        try:
+            event = self._event_of(conn, stream) if stream.handshake() else None
+        except RafkaError as error:
+            self._fail(conn, str(error))
+        except OSError as error:
+            if stream.has_received or conn.id < 0:
+                self._fail(conn, explain(error))
+            else:
+                self._failed(conn, explain(error))
+        else:
+            if event is None:
+                self._waits(conn)
+            else:
+                self.forget(conn)
+                self._completed(conn, event)
+
+    def _event_of(self, conn: SocketConnection, stream: TlsStream) -> Connected | Dialled:
+        """Return the event of a complete handshake. Raises RafkaError if the certificate maps to no user."""
+        if conn.id < 0:
+            return Dialled(conn.id)
+        plain = self._accepted[conn.id].event
+        listener = self._listeners.by_name[plain.listener]
+        principal = listener.principal_of(stream.session.getpeercert(binary_form=True))
+        listener.counters.handshakes += 1
+        server_name = server_name_of(stream.session)
+        return Connected(
+            conn.id, plain.peer, plain.local_host, plain.local_port, plain.listener, principal, server_name
+        )
+
+    def _fail(self, conn: SocketConnection, reason: str) -> None:
+        """End a handshake. The machine logs the failure of an outgoing one."""
+        if (accepted := self._accepted.get(conn.id)) is not None:
+            name, now = accepted.event.listener, MonoNs(time.monotonic_ns())
+            self._listeners.by_name[name].counters.failed_handshakes += 1
+            for note in self._warnings.of(
+                accepted.event.peer, "TLS handshake failed", now, listener=name, reason=reason
+            ):
+                self._log_output(note)
+        self._failed(conn, f"TLS handshake failed: {reason}")

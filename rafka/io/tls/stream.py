@@ -1,0 +1,163 @@
+"""One connection's TLS records, behind the `recv_into` and `send` of a non-blocking socket.
+
+OpenSSL works on memory buffers here, so one system call moves many records; `ssl.SSLSocket` makes two calls for each
+record that it reads. The buffers never shrink, which is why data passes through them in chunks.
+"""
+
+import contextlib
+import errno
+import socket
+import ssl
+from typing import Final
+
+from rafka.core.types import Buffer
+from rafka.tls.failures import explain
+
+CHUNK_BYTES: Final = 64 << 10
+CHUNKS_A_RECEIVE: Final = 4
+"""Bounds the work of one receive, also for records that carry little or no data."""
+HANDSHAKE_CHUNK_BYTES: Final = 16 << 10
+HANDSHAKE_BYTES_MAX: Final = 64 << 10
+UNASKED_BYTES_MAX: Final = 4 << 10
+"""The most alerts and key updates that may wait for the next send."""
+
+
+class TlsStream:
+    """The TLS session of a socket. host: the dialled one; None on an accepted socket.
+
+    has_more: the last receive may have left data, which the poller will not report.
+    """
+
+    __slots__ = (
+        "_handshake_bytes",
+        "_incoming",
+        "_is_buffered",
+        "_outgoing",
+        "_sock",
+        "_unsent",
+        "has_more",
+        "session",
+    )
+
+    def __init__(self, sock: socket.socket, context: ssl.SSLContext, host: str | None = None) -> None:
+        self._sock = sock
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self.session = context.wrap_bio(self._incoming, self._outgoing, host is None, host)
+        self.has_more = False
+        self._unsent = b""
+        """Encrypted bytes that the socket has not taken."""
+        self._is_buffered = True
+        """Whether OpenSSL may hold input that it has not delivered."""
+        self._handshake_bytes = 0
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether encrypted bytes wait for room in the socket."""
+        return bool(self._unsent)
+
+    def handshake(self) -> bool:
+        """Advance the handshake by one receive; return whether it is complete and sent. Raises OSError."""
+        if not self._transmit(self._unsent):
+            return False
+        self.has_more = False
+        with contextlib.suppress(BlockingIOError):
+            data = self._sock.recv(HANDSHAKE_CHUNK_BYTES)
+            if not data:
+                raise ConnectionError(errno.ECONNRESET, "closed by the peer")
+            self._handshake_bytes += self._incoming.write(data)
+            self.has_more = len(data) == HANDSHAKE_CHUNK_BYTES
+        try:
+            self.session.do_handshake()
+        except ssl.SSLWantReadError:
+            if self._handshake_bytes >= HANDSHAKE_BYTES_MAX:
+                raise OSError(errno.EMSGSIZE, f"it is longer than {HANDSHAKE_BYTES_MAX >> 10} KiB") from None
+            self._transmit(self._outgoing.read())
+            return False
+        return self._transmit(self._outgoing.read())
+
+    @property
+    def has_received(self) -> bool:
+        """Whether the peer has sent anything. A load balancer's health check does not."""
+        return self._handshake_bytes > 0
+
+    def recv_into(self, view: memoryview) -> int:
+        """Decrypt into `view`; return the count, 0 at the end of the stream. Raises OSError, BlockingIOError."""
+        if self._outgoing.pending > UNASKED_BYTES_MAX:
+            raise OSError(errno.EPROTO, "TLS: the peer keeps asking for a new handshake")
+        size, count = len(view), 0
+        self.has_more = True
+        try:
+            if self._is_buffered:
+                count = self._decrypt(view, 0, size)
+            for _ in range(CHUNKS_A_RECEIVE):
+                if self._is_buffered:
+                    return count
+                data = self._sock.recv(CHUNK_BYTES)
+                if not data:
+                    return count
+                self._incoming.write(data)
+                count = self._decrypt(view, count, size)
+                if len(data) < CHUNK_BYTES:
+                    self.has_more = self._is_buffered
+                    break
+        except BlockingIOError:
+            self.has_more = False
+        except ssl.SSLError as error:
+            raise OSError(errno.EPROTO, f"TLS: {explain(error)}") from None
+        except ConnectionError:
+            if not count:
+                raise
+        if not count:
+            raise BlockingIOError
+        return count
+
+    def _decrypt(self, view: memoryview, count: int, size: int) -> int:
+        """Decrypt into `view[count:]` until it is full, the input is used up or the peer has closed."""
+        read, incoming = self.session.read, self._incoming
+        try:
+            while True:
+                # With a buffer, `read` returns a count.
+                length: int = read(size - count, view[count:])  # type: ignore[assignment]
+                count += length
+                if count == size or not length:
+                    self._is_buffered = True
+                    return count
+                if not incoming.pending:
+                    break
+        except ssl.SSLWantReadError:  # OpenSSL keeps the start of a record
+            pass
+        self._is_buffered = False
+        return count
+
+    def send(self, data: Buffer) -> int:
+        """Encrypt and send; return the number of bytes taken. Raises OSError, BlockingIOError.
+
+        An encrypted chunk cannot be taken back. If the socket accepts only a part, the chunk's last byte is reported
+        as not taken until the rest has gone out. The caller thus waits for room and retries, as with a plain socket.
+        """
+        taken, size = 0, len(data)
+        if self._unsent:
+            if not self._transmit(self._unsent):
+                raise BlockingIOError
+            taken = 1
+        while taken < size:
+            is_whole = size <= CHUNK_BYTES and not taken
+            taken += self.session.write(data if is_whole else memoryview(data)[taken : taken + CHUNK_BYTES])
+            if not self._transmit(self._outgoing.read()):
+                return taken - 1
+        return taken
+
+    def _transmit(self, encrypted: bytes) -> bool:
+        """Send what the socket takes and keep the rest; return whether it took all."""
+        try:
+            self._unsent = encrypted and encrypted[self._sock.send(encrypted) :]
+        except BlockingIOError:
+            self._unsent = encrypted
+        return not self._unsent
+
+    def close(self) -> None:
+        """Send the closing alert, or that of a failure, if the socket has room."""
+        with contextlib.suppress(OSError):
+            self.session.unwrap()
+        with contextlib.suppress(OSError):
+            self._transmit(self._unsent + self._outgoing.read())
