@@ -19,6 +19,7 @@ CLIENT_DRIVERS = {
         "asynchronous",
         "blocking",
         "drivers/base",
+        "drivers/oauth",
         "on_trio",
         "drivers/thread",
         "drivers/system",

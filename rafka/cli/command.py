@@ -6,6 +6,14 @@ from typing import Any
 import click
 
 BOOTSTRAP_NAMES = ("--bootstrap-server", "--bootstrap-servers", "--broker-list", "--brokers")
+CONFIG_NAMES = (
+    "--producer.config",
+    "--consumer.config",
+    "--security-protocol",
+    "--sasl-mechanism",
+    "-F",
+    "-X",
+)
 ARGUMENT_NAMES = {"--topic": "topic", "-t": "topic", "--group": "group"}
 """Options of Kafka's tools, kcat and rpk that are arguments here."""
 TAKES = {"topic": "topic", "produce": "topic", "consume": "topic", "group": "group"}
@@ -38,6 +46,8 @@ class Command(click.Command):
     def _hint(self, ctx: click.Context, option: str) -> str | None:
         if option in BOOTSTRAP_NAMES and any(one.name == "bootstrap" for one in self.params):
             return "use --bootstrap or -b"
+        if option in CONFIG_NAMES and any(one.name == "command_config" for one in self.params):
+            return "client properties go in a file, with --command-config"
         noun = ARGUMENT_NAMES.get(option)
         has_argument = any(isinstance(one, click.Argument) for one in self.params)
         if noun and has_argument and noun == TAKES.get(ctx.find_root().invoked_subcommand or ""):

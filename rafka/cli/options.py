@@ -12,8 +12,6 @@ from rafka.core.errors import RafkaError
 from rafka.formats.address import full_address
 
 DEFAULT_BOOTSTRAP = "127.0.0.1:9092"
-PROFILE = "rafka.cli.profile"
-"""The key of the requested profile in a click context."""
 
 F = TypeVar("F", bound=Callable[..., object])
 
@@ -21,8 +19,11 @@ F = TypeVar("F", bound=Callable[..., object])
 def suggested(by: str) -> Callable[[click.Context, click.Parameter, str], Any]:
     """Let a function of `suggestions.py` complete a parameter: imported when a shell asks, not at each start."""
 
-    def complete(*question: object) -> Any:
-        return getattr(load("rafka.cli.suggestions"), by)(*question)
+    def complete(ctx: click.Context, *question: object) -> Any:
+        from rafka.cli.network import credentials
+
+        with credentials.using(ctx.meta.get("rafka.security")):
+            return getattr(load("rafka.cli.suggestions"), by)(ctx, *question)
 
     return complete
 
@@ -77,38 +78,35 @@ def read_bootstrap(_ctx: click.Context, _param: click.Parameter, text: str) -> s
         raise click.BadParameter(str(error)) from error
 
 
-def _remember_profile(ctx: click.Context, _param: click.Parameter, name: str | None) -> None:
-    ctx.meta[PROFILE] = name
+def _remember(ctx: click.Context, param: click.Parameter, text: str | None) -> None:
+    ctx.meta[f"rafka.{param.name}"] = text
 
 
-def _bootstrap_of_profile() -> str:
-    """Return the addresses in the profile that was named, or that is in use; without one, the default."""
-    from rafka.cli.profile import store
+def _chosen_bootstrap(ctx: click.Context, param: click.Parameter, text: str | None) -> str:
+    from rafka.cli.network.target import choose_target
 
-    ctx = click.get_current_context()
+    given = None if text is None else read_bootstrap(ctx, param, text)
     try:
-        name = ctx.meta.get(PROFILE) or store.in_use()
-        return store.servers_of(name) if name else DEFAULT_BOOTSTRAP
+        return read_bootstrap(ctx, param, choose_target(ctx, given) or DEFAULT_BOOTSTRAP)
     except RafkaError:
         if ctx.resilient_parsing:  # a shell completes a line
-            return DEFAULT_BOOTSTRAP
+            return given or DEFAULT_BOOTSTRAP
         raise
 
 
-def _chosen_bootstrap(ctx: click.Context, param: click.Parameter, text: str) -> str:
-    """Read the addresses. A typed --profile overrides RAFKA_BOOTSTRAP, or a deletion could hit the wrong cluster."""
-    if ctx.meta.get(PROFILE) and ctx.get_parameter_source("bootstrap") is ParameterSource.ENVIRONMENT:
-        if ctx.get_parameter_source("profile") is ParameterSource.COMMANDLINE:
-            text = _bootstrap_of_profile()
-        elif not ctx.resilient_parsing:
-            click.echo(
-                f"warning: RAFKA_BOOTSTRAP={text} overrides RAFKA_PROFILE={ctx.meta[PROFILE]}", err=True
-            )
-    return read_bootstrap(ctx, param, text)
-
-
 def with_bootstrap(command: F) -> F:
-    """Give a command that talks to a broker `--bootstrap` and `--profile`."""
+    """Give a command that talks to a broker `--bootstrap`, `--profile` and `--command-config`."""
+    config = click.option(
+        "--command-config",
+        envvar="RAFKA_COMMAND_CONFIG",
+        show_envvar=True,
+        type=click.Path(),
+        is_eager=True,
+        expose_value=False,
+        metavar="FILE",
+        callback=_remember,
+        help="Client properties for TLS and SASL, as Java or librdkafka reads them.",
+    )
     profile = click.option(
         "--profile",
         envvar="RAFKA_PROFILE",
@@ -116,7 +114,7 @@ def with_bootstrap(command: F) -> F:
         is_eager=True,
         expose_value=False,
         metavar="NAME",
-        callback=_remember_profile,
+        callback=_remember,
         shell_complete=suggested("profiles"),
         help="Connect to the cluster of this profile.",
     )
@@ -126,10 +124,9 @@ def with_bootstrap(command: F) -> F:
         envvar="RAFKA_BOOTSTRAP",
         show_envvar=True,
         metavar="HOST:PORT",
-        default=_bootstrap_of_profile,
         callback=_chosen_bootstrap,
         help=f"Brokers, separated by commas; by default the profile's, or {DEFAULT_BOOTSTRAP}.",
-    )(profile(command))
+    )(profile(config(command)))
 
 
 def with_broker(command: F) -> F:

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from rafka.client.consumer.partition import ConsumerRecord
     from rafka.client.drivers.factory import make_admin, make_consumer, make_producer, make_share_consumer
     from rafka.client.errors import (
+        AuthenticationFailed,
         BrokerError,
         ClientError,
         Closed,
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
         Fenced,
         LogTruncated,
         NoOffset,
+        NotAuthorized,
         TimedOut,
         TransactionAborted,
         Unanswered,
@@ -49,6 +51,7 @@ if TYPE_CHECKING:
     from rafka.client.reports.topic import TopicStatus
     from rafka.client.reports.transactions import ActiveProducer, TransactionDescription
     from rafka.client.reports.usage import PartitionUsage, TopicUsage
+    from rafka.client.security.settings import ClientSecurity
     from rafka.client.settings import EARLIEST, LATEST
     from rafka.client.share.records import ShareRecord
 else:
@@ -60,7 +63,8 @@ else:
             "consumer.partition": "ConsumerRecord",
             "drivers.factory": "make_admin make_consumer make_producer make_share_consumer",
             "errors": "BrokerError ClientError Closed CommitFailed Fenced LogTruncated NoOffset "
-            "CommitUnknown TransactionAborted TimedOut Unanswered Unsupported",
+            "CommitUnknown TransactionAborted TimedOut Unanswered Unsupported AuthenticationFailed NotAuthorized",
+            "security.settings": "ClientSecurity",
             "offsets": "OffsetAndTimestamp TopicPartition",
             "producer.batches": "Delivery",
             "reports.descriptions": "BrokerAddress ClusterDescription ConfigEntry GroupDescription GroupListing "
@@ -88,10 +92,12 @@ __all__ = [
     "ActiveProducer",
     "Admin",
     "Assigned",
+    "AuthenticationFailed",
     "BrokerAddress",
     "BrokerError",
     "BrokerStatus",
     "ClientError",
+    "ClientSecurity",
     "Closed",
     "ClusterDescription",
     "ClusterHealth",
@@ -109,6 +115,7 @@ __all__ = [
     "Lost",
     "MemberDescription",
     "NoOffset",
+    "NotAuthorized",
     "OffsetAndTimestamp",
     "PartitionDescription",
     "PartitionLag",

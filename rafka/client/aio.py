@@ -9,7 +9,7 @@ async with Consumer("127.0.0.1:9092", "greetings", auto_offset_reset="earliest")
 
 import asyncio
 import socket
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from typing import Unpack, cast
 
@@ -188,6 +188,10 @@ class AsyncioDriver(ClientDriver):
             transport.close()
             if transport.get_write_buffer_size():
                 self._loop.call_later(LINGER_S, transport.abort)
+
+    def _call_from_thread(self, function: Callable[[], None]) -> None:
+        with suppress(RuntimeError):
+            self._loop.call_soon_threadsafe(function)
 
     def _wake(self, waiter: object) -> None:
         cast("asyncio.Event", waiter).set()

@@ -1,6 +1,6 @@
 """The client's exceptions, and the error codes that are retriable."""
 
-from typing import Final
+from typing import Final, Self
 
 from rafka.core.errors import ErrorCode, RafkaError
 
@@ -59,6 +59,15 @@ COORDINATOR_MOVED: Final = frozenset(
     (ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NOT_COORDINATOR, ErrorCode.REQUEST_TIMED_OUT)
 )
 """Find the coordinator again; COORDINATOR_LOAD_IN_PROGRESS means the right one, which needs time."""
+_ACL_HINT: Final = "an administrator finds the missing ACL with `rafka acl explain`"
+DENIED: Final[dict[int, str]] = {
+    ErrorCode.TOPIC_AUTHORIZATION_FAILED: f"not authorized for the topic; {_ACL_HINT}",
+    ErrorCode.GROUP_AUTHORIZATION_FAILED: f"not authorized for the group; {_ACL_HINT}",
+    ErrorCode.CLUSTER_AUTHORIZATION_FAILED: f"not authorized for the cluster; {_ACL_HINT}",
+    ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: f"not authorized for the transactional id; {_ACL_HINT}",
+    ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED: f"not authorized for the delegation token; {_ACL_HINT}",
+}
+"""The message of each authorization failure."""
 
 
 class ClientError(RafkaError):
@@ -75,6 +84,10 @@ class TimedOut(ClientError):
 
 class Unsupported(ClientError):
     """The broker supports no suitable version of a request."""
+
+
+class AuthenticationFailed(ClientError):
+    """The TLS handshake or the login failed for a reason that a retry would not change. The client stays usable."""
 
 
 class Closed(ClientError):
@@ -134,6 +147,11 @@ class BrokerError(ClientError):
     raw_code: the number received, even if it is unknown; message: the broker's text; resource: the name in `about`.
     """
 
+    def __new__(cls, code: int, *_args: object, **_named: object) -> Self:
+        """Choose the subclass by the code, as OSError does."""
+        is_denial = cls is BrokerError and code in DENIED
+        return super().__new__(NotAuthorized if is_denial else cls)  # type: ignore[return-value]
+
     def __init__(
         self, code: int, about: str, message: str | None = None, resource: str | None = None
     ) -> None:
@@ -142,7 +160,11 @@ class BrokerError(ClientError):
         self.about = about
         self.message = message
         self.resource = about if resource is None else resource
-        super().__init__(f"{about}: {message or self.code.name}")
+        super().__init__(f"{about}: {denial(code, message) or message or self.code.name}")
+
+
+class NotAuthorized(BrokerError):
+    """No ACL allows this principal the operation."""
 
 
 class NotThere(BrokerError):
@@ -151,6 +173,14 @@ class NotThere(BrokerError):
 
 class Fenced(BrokerError):
     """Another client has taken over this producer id, `transactional_id` or `group_instance_id`. Close this one."""
+
+
+def denial(code: int, message: str | None) -> str:
+    """Return the message of an authorization failure, with the broker's if that says more; "" for another code."""
+    if code not in DENIED:
+        return ""
+    is_generic = not message or message.lower().endswith("authorization failed.")
+    return DENIED[code] if is_generic else DENIED[code].replace(";", f" ({message});")
 
 
 def known(code: int) -> ErrorCode:

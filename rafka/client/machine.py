@@ -7,7 +7,7 @@ performs the drained outputs, and starts the next turn at an event or at `deadli
 from collections.abc import Callable
 from typing import TypeVar
 
-from rafka.client.errors import Closed
+from rafka.client.errors import ClientError, Closed
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.network.script_runner import ScriptRunner
 from rafka.client.outputs import ClientOutbox, Output, Pending
@@ -46,12 +46,22 @@ class ClientMachine:
         """Handle a closed connection, or a failure to connect."""
         self.cluster.lost(link, now, reason)
 
+    def token_fetched(self, link: int, token: str, now: Now) -> None:
+        """Handle the result of FetchToken."""
+        self.cluster.token_fetched(link, token, now)
+
+    def failed(self, link: int, error: ClientError, now: Now) -> None:
+        """Handle a failure of TLS or of FetchToken. The machine closes the link."""
+        self.cluster.failed(link, error, now)
+
     def tick(self, now: Now) -> None:
         """Do the work that is due. Called once per turn, after the events."""
         self._needs_tick = False
         if not self.is_closed:
             self.cluster.tick(now)
             self.scripts.tick(now)
+            while self.cluster.refusals:
+                self._on_refusal(self.cluster.refusals.popleft())
             self._tick(now)
 
     def drain(self) -> list[Output]:
@@ -85,6 +95,9 @@ class ClientMachine:
     def _must_be_open(self) -> None:
         if self.is_closed:
             raise Closed("the client is closed")
+
+    def _on_refusal(self, error: ClientError) -> None:
+        """Pass a failed login, or a tracked topic without authorization, to callers that wait for no request."""
 
     def _tick(self, now: Now) -> None:
         """Do the subclass's periodic work."""

@@ -11,7 +11,8 @@ go on while the user's task is being cancelled, so that a consumer can still lea
 not wrapped into a group of exceptions.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Unpack, cast
 
 import attrs
@@ -113,6 +114,7 @@ class TrioDriver(ClientDriver):
 
     async def start(self) -> None:
         """Start driving the machine."""
+        self._trio_token = trio.lowlevel.current_trio_token()
         started = trio.Event()
         trio.lowlevel.spawn_system_task(self._run_all, started, name="rafka client")
         with trio.CancelScope(shield=True):
@@ -175,7 +177,7 @@ class TrioDriver(ClientDriver):
                 await self._moved.wait()
             if self._armed <= now().mono:
                 self._armed = NEVER
-                self._guarded_turn()
+                self._guarded(self.turn)
 
     async def _run(self, link: TrioLink, host: str, port: int) -> None:
         reason = "the connection ended"
@@ -195,19 +197,16 @@ class TrioDriver(ClientDriver):
         self._links.pop(link.number, None)
         if not self._links:
             self._all_closed.set()
-        self.machine.lost(link.number, now(), reason)
-        self._guarded_turn()
+        self._guarded(lambda: self.on_closed(link.number, reason))
 
     async def _receive(self, link: TrioLink, stream: trio.SocketStream) -> None:
-        self.machine.connected(link.number, now())
-        self._guarded_turn()
+        self.on_connected(link.number)
         self._nursery.start_soon(self._write, link, stream)
         while True:
             data = await stream.receive_some(RECEIVE_BYTES)
             if not data:
                 return
-            self.machine.received(link.number, memoryview(data), now())
-            self._guarded_turn()
+            self.on_received(link.number, memoryview(data))
 
     async def _write(self, link: TrioLink, stream: trio.SocketStream) -> None:
         try:
@@ -226,10 +225,10 @@ class TrioDriver(ClientDriver):
         except (trio.BrokenResourceError, trio.ClosedResourceError):
             link.scope.cancel()  # the reader reports the closed link
 
-    def _guarded_turn(self) -> None:
+    def _guarded(self, turn: Callable[[], None]) -> None:
         """Take a turn; an error in it must not cancel the user's task."""
         try:
-            self.turn()
+            turn()
         except Exception as error:  # noqa: BLE001 – raised by stop; the closed machine has woken all callers
             self._crash = error
 
@@ -255,6 +254,10 @@ class TrioDriver(ClientDriver):
             known.scope.deadline = trio.current_time() + LINGER_S
         else:
             known.scope.cancel()
+
+    def _call_from_thread(self, function: Callable[[], None]) -> None:
+        with suppress(trio.RunFinishedError):
+            self._trio_token.run_sync_soon(function)
 
     def _wake(self, waiter: object) -> None:
         cast("trio.Event", waiter).set()

@@ -2,7 +2,7 @@
 
 A driver performs the outputs that `drain` returns. It answers Dial with `connected` or `lost`. Transmit and HangUp have
 no answer, and no event of a link follows its HangUp. Settled reports that an awaited result is done. A `lost` link
-needs no HangUp.
+needs no HangUp. FetchToken, which only OAUTHBEARER causes, is answered with `token_fetched` or `failed`.
 """
 
 from typing import Generic, TypeVar
@@ -60,13 +60,20 @@ class HangUp:
 
 
 @value
+class FetchToken:
+    """Get a bearer token for a login on this link."""
+
+    link: int
+
+
+@value
 class Settled:
     """Wake the callers that wait for this result."""
 
     pending: Pending[object]
 
 
-Output = Dial | Transmit | HangUp | Settled
+Output = Dial | Transmit | HangUp | FetchToken | Settled
 
 
 @attrs.define(eq=False)

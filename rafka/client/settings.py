@@ -1,13 +1,19 @@
 """Client settings. Names are Kafka's with underscores, and defaults are Kafka's unless noted."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Final, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Final, Protocol, TypedDict, TypeVar
 
 from rafka.client import offsets
+from rafka.core.config.security.secret import HIDDEN
 from rafka.core.config.setting import nearest
 from rafka.core.errors import ConfigError
 from rafka.core.record.compression import CODEC_NAMES
 from rafka.core.shape import value
+
+if TYPE_CHECKING:
+    from ssl import SSLContext
+
+    from rafka.client.security.settings import ClientSecurity
 
 EARLIEST: Final = offsets.EARLIEST
 LATEST: Final = offsets.LATEST
@@ -36,6 +42,8 @@ class ClientSettings:
     metadata_max_age_ms: int = 300_000
     operation_timeout_ms: int = 60_000
     """How long commits, look-ups and an admin's operations are tried."""
+    security: "ClientSecurity | None" = None
+    """TLS and SASL; None for neither."""
 
 
 @value
@@ -221,7 +229,37 @@ def check_consumer(settings: ConsumerSettings) -> None:
         )
 
 
-class ClientOptions(TypedDict, total=False):
+class FilePath(Protocol):
+    """A path object."""
+
+    def __fspath__(self) -> str: ...
+
+
+class SecurityOptions(TypedDict, total=False):
+    """The usual properties of ClientSecurity, as keywords. They override those in `security`."""
+
+    security: "ClientSecurity | Mapping[str, object] | None"
+    security_protocol: str
+    sasl_mechanism: str
+    sasl_username: str
+    sasl_password: str
+    sasl_tokenauth: bool
+    sasl_oauthbearer_token: str | Callable[[], str]
+    sasl_oauthbearer_token_endpoint_url: str
+    sasl_oauthbearer_client_id: str
+    sasl_oauthbearer_client_secret: str
+    sasl_oauthbearer_scope: str
+    sasl_oauthbearer_extensions: str
+    ssl_ca_location: str | FilePath
+    ssl_certificate_location: str | FilePath
+    ssl_key_location: str | FilePath
+    ssl_key_password: str
+    ssl_keystore_location: str | FilePath
+    ssl_keystore_password: str
+    ssl_context: "SSLContext"
+
+
+class ClientOptions(SecurityOptions, total=False):
     """The fields of ClientSettings, as keywords."""
 
     client_id: str
@@ -309,16 +347,33 @@ def settings_from(
     Raises ConfigError for a name that is neither's.
     """
     general = ClientOptions.__annotations__
+    options = _with_security(options)
     for name, given in options.items():
         if name not in general and name not in names:
-            raise ConfigError(
-                name, str(given), "no such setting", _suggestion(name, sorted({*general, *names}))
-            )
+            shown = str(given) if isinstance(given, int) else HIDDEN  # a text may be a password
+            raise ConfigError(name, shown, "no such setting", _suggestion(name, sorted({*general, *names})))
         if name in NUMBERS and (type(given) is not int or given < 0):
             raise ConfigError(name, str(given), "invalid value", "a whole number, 0 or more")
     ours = {name: given for name, given in options.items() if name in general}
     theirs = {name: given for name, given in options.items() if name not in general}
     return ClientSettings(bootstrap, **ours), kind(**theirs)  # type: ignore[arg-type]  # as the TypedDicts say
+
+
+def _with_security(options: Mapping[str, object]) -> Mapping[str, object]:
+    """Merge all security keywords into `security`."""
+    keywords = {
+        name: one for name, one in options.items() if name.startswith(("security_", "sasl", "ssl", "https"))
+    }
+    base = options.get("security")
+    if not keywords and base is None:
+        return options
+    from rafka.client.security.settings import ClientSecurity
+
+    if base is not None and not isinstance(base, ClientSecurity | Mapping):
+        raise ConfigError("security", HIDDEN, "invalid value", "a dict of properties")
+    if keywords or not isinstance(base, ClientSecurity):
+        base = ClientSecurity(base or {}, keywords)
+    return {name: one for name, one in options.items() if name not in keywords} | {"security": base}
 
 
 def _suggestion(name: str, names: list[str]) -> str:

@@ -21,7 +21,7 @@ from tests.cli.command import CommandLine
 def settings_folder(tmp_path, monkeypatch):
     """Where profiles are, instead of the developer's own."""
     monkeypatch.setattr(click, "get_app_dir", lambda name: str(tmp_path / "settings" / name))
-    for name in ("RAFKA_BOOTSTRAP", "RAFKA_PROFILE"):
+    for name in ("RAFKA_BOOTSTRAP", "RAFKA_PROFILE", "RAFKA_COMMAND_CONFIG"):
         monkeypatch.delenv(name, raising=False)
     return tmp_path / "settings" / "rafka"
 

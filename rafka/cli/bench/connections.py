@@ -5,6 +5,7 @@ Responses are decoded where they were received, so fetched records are not copie
 """
 
 import selectors
+import ssl
 import time
 from collections import deque
 from collections.abc import Iterator
@@ -20,6 +21,8 @@ from rafka.core.errors import RafkaError
 from rafka.core.message import Message, codec
 from rafka.net.frame import SIZE
 
+WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
+
 
 class PipelinedConnection:
     """A connection for requests of one API. sent: the time at which each unanswered request was sent."""
@@ -30,12 +33,18 @@ class PipelinedConnection:
         self.address = wire.address
         self.sent: deque[float] = deque()
         self._socket, self._session = wire.unblock()
+        self._is_encrypted = isinstance(self._socket, ssl.SSLSocket)
         self._selector = selector
         self._unsent: deque[memoryview] = deque()
         self._is_blocked = False
         self._buffer = memoryview(bytearray(response_bytes_max))
         self._start = self._end = 0
         selector.register(self._socket, selectors.EVENT_READ, self)
+
+    @property
+    def has_decrypted_bytes(self) -> bool:
+        """Whether TLS holds bytes that did not fit the buffer. The selector does not report them."""
+        return isinstance(self._socket, ssl.SSLSocket) and self._socket.pending() > 0
 
     def encode(self, request: Message) -> bytes:
         """Return the frame of a request, and expect responses of its API and version from now on."""
@@ -61,7 +70,7 @@ class PipelinedConnection:
                 unsent[0] = unsent[0][self._socket.send(unsent[0]) :]
                 if not unsent[0]:
                     unsent.popleft()
-        except BlockingIOError:
+        except WOULD_BLOCK:
             pass
         except OSError as error:
             raise broken(self.address, error) from error
@@ -79,7 +88,13 @@ class PipelinedConnection:
             if not (received := self._socket.recv_into(buffer[end:])):
                 raise RafkaError(f"{self.address} closed the connection")
             end += received
-        except BlockingIOError:
+            while (
+                self._is_encrypted
+                and end < len(buffer)
+                and (received := self._socket.recv_into(buffer[end:]))
+            ):
+                end += received  # TLS returns one record at a time
+        except WOULD_BLOCK:
             pass
         except OSError as error:
             raise broken(self.address, error) from error
@@ -123,5 +138,7 @@ class PipelinedConnections:
             for key, events in ready:
                 if events & selectors.EVENT_WRITE:
                     key.data.flush()
-                if events & selectors.EVENT_READ and (responses := key.data.receive()):
+                while events & selectors.EVENT_READ and (responses := key.data.receive()):
                     yield key.data, responses
+                    if not key.data.has_decrypted_bytes:
+                        break

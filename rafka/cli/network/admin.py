@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from rafka.cli.network import retry
+from rafka.cli.network import credentials, retry
 from rafka.cli.network.errors import CONTROLLER_HINT, Unavailable
 from rafka.cli.network.pool import ConnectionPool
 from rafka.client.blocking import Admin
@@ -17,11 +17,16 @@ def admin_of(bootstrap: str) -> Iterator[Admin]:
     with (
         suppress(Unavailable),
         ConnectionPool(bootstrap, []),
-    ):  # detects a port that needs TLS, which the library would keep retrying
+    ):  # detects a port that is no broker's, which the library would keep retrying
         pass
     limit_ms = int(max(retry.OUTAGE_S, retry.ANSWER_MIN_S) * 1000)
     try:
-        with Admin(bootstrap, operation_timeout_ms=limit_ms) as admin:
+        with Admin(
+            bootstrap,
+            operation_timeout_ms=limit_ms,
+            client_id=credentials.client_id(),
+            security=credentials.current(),
+        ) as admin:
             yield admin
     except TimedOut as error:
         raise RafkaError(f"{error}; {CONTROLLER_HINT}") from error

@@ -12,9 +12,12 @@ from typing import Self, TypeVar
 
 import click
 
+from rafka.cli.network import credentials
 from rafka.cli.network.errors import CONTROLLER_HINT, Unavailable
 from rafka.cli.network.retry import ANSWER_S, at_most
 from rafka.client.drivers.direct import DirectConnection
+from rafka.client.errors import AuthenticationFailed, Unanswered
+from rafka.client.security.refusals import NEEDS_TLS
 from rafka.core.errors import RafkaError, RemoteProtocolError
 from rafka.core.message import Message
 from rafka.formats.address import split_address
@@ -26,7 +29,8 @@ HANDSHAKE_S = 5.0
 """The timeout for connecting, and for the handshake. Even a starting broker answers that at once."""
 ANSWER_TIMES = 4 / 3
 """The ratio of the socket's timeout to the timeout given to the broker."""
-NO_BROKER = ": is that the port of a broker, without TLS?"
+THROTTLE_NOTICE_S = 5.0
+NO_BROKER = ": is that the port of a broker, {} TLS?"
 
 
 class BrokerConnection:
@@ -40,12 +44,15 @@ class BrokerConnection:
         """
         limit_s = at_most(ANSWER_S) * ANSWER_TIMES if answer_timeout_s is None else answer_timeout_s
         self._answer_timeout_s = limit_s
+        self._security = credentials.current()
         trouble = Unavailable(f"cannot connect to {bootstrap}: is a broker running there?")
         for address, place in addresses_in(bootstrap).items():
             self.address = address
             self._answers = 0
             try:
-                self._direct = DirectConnection(place, "rafka-cli", min(HANDSHAKE_S, limit_s))
+                self._direct = DirectConnection(
+                    place, credentials.client_id(), min(HANDSHAKE_S, limit_s), self._security
+                )
             except socket.gaierror as error:
                 trouble = Unavailable(f"cannot connect to {address}: {_resolver_error(place[0], error)}")
             except (OSError, UnicodeError):  # the latter for an invalid host name
@@ -84,6 +91,8 @@ class BrokerConnection:
 
         waits_for_others: the response depends on other clients, so --retry-for does not shorten its timeout.
         """
+        if (pause_s := self._direct.throttled_s) >= THROTTLE_NOTICE_S:
+            click.echo(f"waiting {pause_s:.0f} s: this client is over its quota at {self.address}", err=True)
         self._direct.socket.settimeout(
             ANSWER_S * ANSWER_TIMES if waits_for_others else self._answer_timeout_s
         )
@@ -95,7 +104,6 @@ class BrokerConnection:
     def unblock(self) -> tuple[socket.socket, ClientSession]:
         """Hand the socket, non-blocking, and the session to a caller that pipelines requests instead of `call`."""
         self._direct.socket.setblocking(False)
-        self._direct.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         return self._direct.socket, self._direct.session
 
     @contextmanager
@@ -104,6 +112,10 @@ class BrokerConnection:
         try:
             yield
             self._answers += 1
+        except AuthenticationFailed as error:
+            raise self._refused(str(error)) from error
+        except Unanswered as error:
+            raise Unavailable(f"{self.address}: {error}") from error
         except EOFError as error:
             raise self._closed() from error
         except TimeoutError as error:
@@ -120,17 +132,21 @@ class BrokerConnection:
             from rafka.cli.network import security
 
             place = split_address(self.address)
-            if self._answers == 0 and security.wants_tls(place):
-                return RafkaError(f"{self.address} wants TLS: {security.NOT_YET}")
-            if self._answers == 1 and (mechanisms := security.sasl_mechanisms(place)):
-                return RafkaError(
-                    f"{self.address} wants a login ({', '.join(mechanisms)}): {security.NOT_YET}"
-                )
+            if not self._direct.session.is_greeted and security.wants_tls(place):
+                return self._refused(NEEDS_TLS)
+            has_login = self._security is not None and self._security.mechanism
+            if self._answers == 1 and not has_login and (why := security.wanted_login(place)):
+                return self._refused(why)
         return Unavailable(f"{self.address} closed the connection{self._port_hint}")
+
+    def _refused(self, why: str) -> AuthenticationFailed:
+        where = " (in a file for --command-config)" if self._security is None else ""
+        return AuthenticationFailed(f"{self.address}: {why}{where}")
 
     @property
     def _port_hint(self) -> str:
-        return "" if self._direct.session.is_ready else NO_BROKER
+        uses_tls = self._security is not None and self._security.uses_tls
+        return "" if self._direct.session.is_greeted else NO_BROKER.format("with" if uses_tls else "without")
 
 
 def broken(address: str, error: OSError) -> Unavailable:

@@ -1,10 +1,11 @@
 """Error codes as sentences for the user, and the codes that commands retry."""
 
+from rafka.client.errors import DENIED, denial
 from rafka.core.errors import ErrorCode, RafkaError
 
 CONTROLLER_HINT = "is a majority of the controllers running?"
 """The hint for a request that needs the active controller and gets no response."""
-PLAIN = {
+PLAIN: dict[int, str] = {
     ErrorCode.OFFSET_OUT_OF_RANGE: "there is no such offset (any more, or yet)",
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "there is no such topic or partition",
     ErrorCode.INVALID_TOPIC_EXCEPTION: "the topic name is invalid: use up to 249 letters, digits, '.', '_' and '-'",
@@ -23,6 +24,8 @@ PLAIN = {
     ErrorCode.CONCURRENT_TRANSACTIONS: "the previous transaction is still ending",
     ErrorCode.TRANSACTIONAL_ID_NOT_FOUND: "there is no such transactional id: see `rafka txn list`",
     ErrorCode.INVALID_PRODUCER_EPOCH: "another producer has taken over the id, or the transaction has timed out",
+    ErrorCode.THROTTLING_QUOTA_EXCEEDED: "this client is over its quota (controller_mutation_rate)",
+    **DENIED,
 }
 """The messages for common error codes, used when the broker sends none."""
 GENERIC_MESSAGE = "This server does not host this topic-partition."
@@ -64,7 +67,7 @@ def error_of(error_code: int, name: str, message: str | None) -> RafkaError:
     """Return the error that `check` raises."""
     kind = Unavailable if error_code in TRANSIENT else RafkaError
     text = None if message == GENERIC_MESSAGE else message
-    return kind(f"{name}: {text or meaning(error_code)}")
+    return kind(f"{name}: {denial(error_code, text) or text or meaning(error_code)}")
 
 
 def check_transient(error_code: int, name: str) -> None:

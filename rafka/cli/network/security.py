@@ -1,23 +1,20 @@
 """Probes that find out whether a listener closed a connection because it requires TLS or SASL.
 
-A listener with SASL answers ApiVersions and closes the connection at the next request. Asked for its mechanisms
-(SaslHandshake), it names them; a listener without SASL answers ILLEGAL_SASL_STATE. A server with TLS that closes a
-connection without an alert still answers the beginning of a TLS handshake.
+A server with TLS that closes a connection without an alert still answers the beginning of a TLS handshake.
 """
 
 import socket
 import ssl
 from contextlib import closing, suppress
 
+from rafka.cli.network import credentials
 from rafka.client.drivers.direct import DirectConnection
-from rafka.core.api.sasl_handshake_request import SaslHandshakeRequest
-from rafka.core.api.sasl_handshake_response import SaslHandshakeResponse
-from rafka.core.errors import ErrorCode, RafkaError
+from rafka.client.security.refusals import missing_login, sasl_probe
+from rafka.core.errors import RafkaError
 
 TIMEOUT_S = 1.0
 TLS_RECORDS = (0x15, 0x16)
 """The first byte of an alert, and of a handshake."""
-NOT_YET = "this version of rafka connects without TLS and SASL only"
 
 
 def wants_tls(place: tuple[str, int]) -> bool:
@@ -37,14 +34,13 @@ def wants_tls(place: tuple[str, int]) -> bool:
         return False
 
 
-def sasl_mechanisms(place: tuple[str, int]) -> list[str]:
-    """Return the mechanisms that a listener with SASL offers; none for one without."""
+def wanted_login(place: tuple[str, int]) -> str:
+    """Return the settings that a listener with SASL needs; "" for one without."""
+    security = credentials.current()
     try:
-        with closing(DirectConnection(place, "rafka-cli", TIMEOUT_S)) as connection:
+        with closing(DirectConnection(place, credentials.client_id(), TIMEOUT_S, security)) as connection:
             connection.handshake()
-            (answer,) = connection.exchange(SaslHandshakeRequest(mechanism=""))
+            (answer,) = connection.exchange(sasl_probe())
     except (OSError, EOFError, RafkaError):
-        return []
-    if not isinstance(answer, SaslHandshakeResponse) or answer.error_code == ErrorCode.ILLEGAL_SASL_STATE:
-        return []
-    return answer.mechanisms
+        return ""
+    return missing_login(answer, security)

@@ -7,6 +7,7 @@ import click
 from rafka.cli.command import CommandGroup
 from rafka.cli.options import DEFAULT_BOOTSTRAP, read_bootstrap, suggested, with_json
 from rafka.cli.profile import store
+from rafka.cli.settings.client import ClientFile, read_command_config, security_of
 from rafka.cli.terminal.output import show_json, show_table
 from rafka.core.errors import RafkaError
 
@@ -23,27 +24,42 @@ from rafka.core.errors import RafkaError
 def profile() -> None:
     """Name clusters, and choose the one that commands talk to.
 
-    The first of these applies: --bootstrap, --profile, RAFKA_BOOTSTRAP, RAFKA_PROFILE, the profile in use.
+    The first of these applies: --bootstrap, --profile, --command-config, RAFKA_BOOTSTRAP, RAFKA_COMMAND_CONFIG,
+    RAFKA_PROFILE, the profile in use.
     """
 
 
 @profile.command(
     short_help="Add a profile for a cluster.",
-    examples=["rafka profile add prod --bootstrap broker-1:9092,broker-2:9092"],
+    examples=[
+        "rafka profile add prod --bootstrap broker-1:9092,broker-2:9092",
+        "rafka profile add hosted --command-config client.properties",
+    ],
 )
 @click.argument("name")
 @click.option(
     "-b",
     "--bootstrap",
-    required=True,
     metavar="HOST:PORT,…",
-    callback=read_bootstrap,
+    callback=lambda ctx, param, text: None if text is None else read_bootstrap(ctx, param, text),
     help="Bootstrap servers; the default port is 9092.",
 )
+@click.option(
+    "--command-config",
+    type=click.Path(),
+    metavar="FILE",
+    help="Copy the addresses and the settings of TLS and SASL from these client properties.",
+)
 @with_json
-def add(*, name: str, bootstrap: str, as_json: bool) -> None:
+def add(*, name: str, bootstrap: str | None, command_config: str | None, as_json: bool) -> None:
     """Add the profile NAME. It is stored in a file that you can edit. No broker is contacted."""
-    path = store.add(name, bootstrap)
+    settings = ClientFile()
+    if command_config is not None:
+        settings = read_command_config(command_config, lambda text: click.echo(f"warning: {text}", err=True))
+        security_of(settings, is_typed=True)
+    if not (bootstrap := bootstrap or settings.servers):
+        raise click.UsageError("give --bootstrap, or --command-config with bootstrap.servers")
+    path = store.add(name, bootstrap, settings)
     if as_json:
         show_json({"name": name, "bootstrap": bootstrap, "file": str(path)})
     else:
@@ -91,7 +107,7 @@ def use(*, name: str | None, is_none: bool, as_json: bool) -> None:
         show_json({"name": name, "bootstrap": servers})
     else:
         click.echo(f"commands talk to {servers} now")
-        for variable in filter(os.environ.get, ("RAFKA_BOOTSTRAP", "RAFKA_PROFILE")):
+        for variable in filter(os.environ.get, ("RAFKA_BOOTSTRAP", "RAFKA_COMMAND_CONFIG", "RAFKA_PROFILE")):
             click.echo(f"warning: {variable} is set and takes precedence in this shell", err=True)
 
 

@@ -15,12 +15,10 @@ from pathlib import Path
 
 import click
 
+from rafka.cli.settings.client import CLIENT_ID, SERVERS, ClientFile, client_file
 from rafka.core.errors import RafkaError
 
 NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._-]{0,99}", re.ASCII)
-SERVERS = "bootstrap.servers"
-PROTOCOL = "security.protocol"
-SECURITY = ("security.", "sasl.", "ssl.")
 
 
 def folder() -> Path:
@@ -63,13 +61,23 @@ def use(name: str | None) -> None:
         _write(folder() / "profile", f"{name}\n")
 
 
-def add(name: str, servers: str) -> Path:
+def add(name: str, servers: str, settings: ClientFile | None = None) -> Path:
     """Write the file of a new profile and return its path. Raises RafkaError if there is one of that name."""
     path = file_of(name)
     if path.exists():
         raise RafkaError(f"there is a profile {name} already: edit {path}, or delete it first")
-    _write(path, f"{SERVERS} = {json.dumps(servers, ensure_ascii=False)}\n")
+    settings = settings or ClientFile()
+    lines = [f"{SERVERS} = {_quoted(servers)}"]
+    lines += [f"{CLIENT_ID} = {_quoted(settings.client_id)}"] if settings.client_id else []
+    for key, text in settings.security.items():  # a key is quoted, because it may be the beginning of another
+        is_path = key.endswith((".location", "file")) and text not in ("", "probe")
+        lines.append(f"{_quoted(key)} = {_quoted(str(Path(text).absolute()) if is_path else text)}")
+    _write(path, "\n".join([*lines, ""]))
     return path
+
+
+def _quoted(text: str) -> str:
+    return json.dumps(text, ensure_ascii=not text.isprintable())
 
 
 def delete(name: str) -> None:
@@ -82,24 +90,23 @@ def delete(name: str) -> None:
         use(None)
 
 
-def servers_of(name: str) -> str:
-    """Return a profile's addresses. Raises RafkaError, naming the file, for unreadable or unsupported settings."""
+def read(name: str) -> ClientFile:
+    """Return a profile's settings. Raises RafkaError, naming the file, for unreadable or unknown settings."""
     path = file_of(name)
     if not path.exists():
         raise _missing(name)
-    settings = _read(path)
-    protocol = settings.pop(PROTOCOL, "PLAINTEXT")
-    secured = [key for key in settings if key.startswith(SECURITY)]
-    if protocol.upper() != "PLAINTEXT" or secured:
-        what = f"{PROTOCOL}={protocol}" if protocol.upper() != "PLAINTEXT" else secured[0]
-        raise RafkaError(f"{path}: {what}: this version of rafka connects without TLS and SASL only")
-    servers = settings.pop(SERVERS, "")
-    if settings:
-        known = f"a profile has {SERVERS} and {PROTOCOL}"
-        raise RafkaError(f"{path}: there is no setting {next(iter(settings))}: {known}")
-    if not servers:
+    found = client_file(str(path), _read(path))
+    if found.unused:
+        known = f"a profile has {SERVERS}, {CLIENT_ID} and the settings of TLS and SASL"
+        raise RafkaError(f"{path}: there is no setting {found.unused[0]}: {known}")
+    if not found.servers:
         raise RafkaError(f'{path} names no broker: it needs a line {SERVERS} = "host:port"')
-    return servers
+    return found
+
+
+def servers_of(name: str) -> str:
+    """Return a profile's addresses. Raises like `read`."""
+    return read(name).servers
 
 
 def _read(path: Path) -> dict[str, str]:

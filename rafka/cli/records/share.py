@@ -7,7 +7,7 @@ from itertools import groupby
 
 import click
 
-from rafka.cli.network import retry
+from rafka.cli.network import credentials, retry
 from rafka.cli.network.errors import Unavailable
 from rafka.cli.records.consumer import WAIT_S
 from rafka.cli.records.output import RecordPrinter
@@ -34,7 +34,12 @@ def read_shared(
 ) -> None:
     """Read until the output is full, or idle for the timeout while it has partitions. Raises RafkaError."""
     consumer = ShareConsumer(
-        bootstrap, *topics, group_id=group, client_id="rafka-cli", share_acknowledgement_mode="explicit"
+        bootstrap,
+        *topics,
+        group_id=group,
+        client_id=credentials.client_id(),
+        security=credentials.current(),
+        share_acknowledgement_mode="explicit",
     )
     with exit_on_sigterm(), consumer:
         wants_hint = sys.stderr.isatty()

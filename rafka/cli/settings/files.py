@@ -10,20 +10,20 @@ from rafka.core.errors import ConfigError, RafkaError
 BYTES_MAX = 1 << 20
 
 
-def read_config(path: str) -> dict[str, str]:
+def read_config(path: str, option: str = "--config") -> dict[str, str]:
     """Read a settings file. Raises ConfigError when it cannot be read or understood."""
     try:
         with open(path, "rb") as file:  # noqa: PTH123 – pathlib costs a start some milliseconds
             data = file.read(BYTES_MAX + 1)
     except OSError as error:
-        raise ConfigError("--config", path, error.strerror or "cannot be read") from error
+        raise ConfigError(option, path, error.strerror or "cannot be read") from error
     if len(data) > BYTES_MAX:
-        raise ConfigError("--config", path, "is larger than 1 MiB, the limit for a settings file")
+        raise ConfigError(option, path, "is larger than 1 MiB, the limit for a settings file")
     suffix = path.rpartition(".")[2].lower()
     try:
         return _parse(_text_of(data, suffix), suffix)
     except (ValueError, RafkaError) as error:
-        raise ConfigError("--config", path, str(error)) from error
+        raise ConfigError(option, path, str(error)) from error
 
 
 def _text_of(data: bytes, suffix: str) -> str:

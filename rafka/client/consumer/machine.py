@@ -23,6 +23,7 @@ from rafka.client.errors import (
     CommitFailed,
     Fenced,
     NoOffset,
+    NotAuthorized,
     is_retriable,
 )
 from rafka.client.group.member import ConsumerMembership
@@ -355,6 +356,11 @@ class ConsumerMachine(ClientMachine):
             if part.error is not None:
                 self._error, part.error = part.error, None
         self._wake_readers()
+
+    def _on_refusal(self, error: ClientError) -> None:
+        topics = {*self._topics, *(place.topic for place in self._assigned)}
+        if not isinstance(error, NotAuthorized) or error.resource in topics:
+            self._error = error
 
     def _due(self) -> MonoNs | None:
         if self._closing is not None:

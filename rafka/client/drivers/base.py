@@ -1,11 +1,20 @@
-"""The base of all drivers: a turn of the event loop, and the dispatch of the machine's outputs."""
+"""The base of all drivers: a turn of the event loop, the dispatch of the machine's outputs, and TLS."""
 
+import threading
 from abc import ABC, abstractmethod
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING
 
+from rafka.client.drivers.security import providers_of
 from rafka.client.drivers.system import now
+from rafka.client.errors import ClientError
 from rafka.client.machine import ClientMachine
-from rafka.client.outputs import Dial, HangUp, Output, Settled, Transmit
-from rafka.core.types import Buffer, MonoNs
+from rafka.client.outputs import Dial, FetchToken, HangUp, Output, Settled, Transmit
+from rafka.core.types import Buffer, MonoNs, Now
+
+if TYPE_CHECKING:
+    from rafka.client.drivers.tls import ClientTlsChannel
 
 NEVER = MonoNs(1 << 62)
 
@@ -18,6 +27,10 @@ class ClientDriver(ABC):
         machine.unsent_bytes = self.unsent_bytes
         self._armed = NEVER
         """The time of the next turn, unless an event comes first."""
+        self._providers = providers_of(machine.settings.security)
+        self._hosts: dict[int, str] = {}
+        """The host of each link that is connecting."""
+        self._channels: dict[int, ClientTlsChannel] = {}
 
     def turn(self) -> None:
         """Tick the machine and perform its outputs.
@@ -45,17 +58,30 @@ class ClientDriver(ABC):
 
     def on_received(self, link: int, data: memoryview) -> None:
         """Handle received bytes."""
-        self.machine.received(link, data, now())
+        channel = self._channels.get(link)
+        if channel is None:
+            self.machine.received(link, data, now())
+        else:
+            if plain := channel.decrypt(data):
+                self.machine.received(link, memoryview(plain), now())
+            self._send(link, b"")
+            if channel.failure is not None:
+                self.machine.failed(link, channel.failure, now())
         self.turn()
 
     def on_connected(self, link: int) -> None:
         """Handle an established connection."""
+        host = self._hosts.pop(link, None)
+        if self._providers.tls is not None and host is not None:
+            self._channels[link] = self._providers.tls.open(host)
         self.machine.connected(link, now())
         self.turn()
 
     def on_closed(self, link: int, reason: str) -> None:
         """Handle a closed connection, or a failure to connect."""
-        self.machine.lost(link, now(), reason)
+        self._hosts.pop(link, None)
+        channel = self._channels.pop(link, None)
+        self.machine.lost(link, now(), reason if channel is None else channel.explain_end(reason))
         self.turn()
 
     @abstractmethod
@@ -65,13 +91,43 @@ class ClientDriver(ABC):
     def _perform(self, output: Output) -> None:
         match output:
             case Transmit(link, data):
-                self._transmit(link, data)
+                self._send(link, data)
             case Settled(pending):
                 self._wake(pending.waiter)
             case Dial(link, host, port):
+                self._hosts[link] = host
                 self._dial(link, host, port)
             case HangUp(link):
+                self._hosts.pop(link, None)
+                self._channels.pop(link, None)
                 self._hang_up(link)
+            case FetchToken(link):
+                threading.Thread(
+                    target=self._fetch_token, args=(link,), name="rafka-token", daemon=True
+                ).start()
+
+    def _send(self, link: int, data: Buffer) -> None:
+        if self._providers.tls is None:
+            self._transmit(link, data)
+        elif link in self._channels and (encrypted := self._channels[link].encrypt(data)):
+            self._transmit(link, encrypted)
+
+    def _fetch_token(self, link: int) -> None:
+        """Get a token, in a thread of its own: a slow identity provider delays no other link."""
+        assert self._providers.tokens is not None
+        try:
+            event = partial(self.machine.token_fetched, link, self._providers.tokens.token())
+        except ClientError as error:
+            event = partial(self.machine.failed, link, error)
+        self._call_from_thread(partial(self._deliver, event))
+
+    def _deliver(self, event: Callable[[Now], None]) -> None:
+        event(now())
+        self.schedule_turn()
+
+    @abstractmethod
+    def _call_from_thread(self, function: Callable[[], None]) -> None:
+        """Run a function where it may use the machine, unless the event loop has ended."""
 
     @abstractmethod
     def _dial(self, link: int, host: str, port: int) -> None:

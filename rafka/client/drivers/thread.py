@@ -10,6 +10,7 @@ import selectors
 import socket
 import threading
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, TypeVar, cast
 
@@ -321,6 +322,10 @@ class ThreadDriver(ClientDriver):
         for link in [link for link in self._links.values() if link.give_up_at <= now().mono]:
             self._drop(link)
             del self._links[link.number]
+
+    def _call_from_thread(self, function: Callable[[], None]) -> None:
+        with self.lock:
+            function()
 
     def _wake(self, waiter: object) -> None:
         cast("threading.Event", waiter).set()

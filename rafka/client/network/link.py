@@ -41,13 +41,14 @@ class LinkState(Enum):
 
     WAITING = "until it may be dialled"
     CONNECTING = "until the broker accepts"
-    HANDSHAKE = "until the broker says what it serves"
+    HANDSHAKE = "until the broker says what it serves, and has accepted the login"
+    PROBING = "until the broker says whether it wants a login"
     READY = "requests go out at once"
 
 
 @attrs.define(eq=False)
 class BrokerLink:
-    """One connection. due: the time to connect (WAITING), or the timeout (CONNECTING, HANDSHAKE)."""
+    """One connection. due: the time to connect (WAITING), or the timeout of the setup."""
 
     number: int
     node: int
@@ -61,6 +62,22 @@ class BrokerLink:
     """The sent requests, oldest first, which is the order of their responses."""
     unsent: list[bytes] = attrs.field(factory=list)
     """Bytes for the next Transmit."""
+    is_logging_in: bool = False
+    throttled_until: MonoNs = MonoNs(0)
+    """The time before which no request is sent; 0 once it has passed."""
+
+    def throttle(self, until: MonoNs, now: Now) -> None:
+        """Pause the link. The broker does too, so that time does not count toward the timeouts of requests."""
+        if (added := until - max(self.throttled_until, now.mono)) > 0:
+            self.throttled_until = until
+            for call in (*self.in_flight, *self.waiting):
+                call.due = MonoNs(call.due + added)
+
+    def enqueue(self, call: InFlightRequest, now: Now) -> None:
+        """Add a request to those that wait."""
+        if self.throttled_until > now.mono:
+            call.due = MonoNs(call.due + self.throttled_until - now.mono)
+        self.waiting.append(call)
 
     def next_due(self) -> MonoNs | None:
         """Return the earliest deadline of the link and its requests."""
@@ -69,4 +86,6 @@ class BrokerLink:
             dues += [call.due for call in self.waiting]
         if self.state is not LinkState.READY:
             dues.append(self.due)
+        if self.throttled_until:
+            dues.append(self.throttled_until)
         return min(dues) if dues else None

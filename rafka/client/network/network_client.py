@@ -11,27 +11,41 @@ Nothing blocks, and only a request's owner is called back. Bytes and time come i
   after another until its deadline.
 - The reconnect delay doubles with each failure up to a limit. Its jitter of ±20 % keeps the clients of a restarted
   broker from arriving together.
+- A refused certificate or login fails the requests that wait for the link, and those for any node, at once.
+- A link sends nothing during a response's throttle time (KIP-219), and logs in again before a request if its session
+  is about to expire (KIP-368).
 - Metadata is fetched when it is old, after `refresh`, and while a tracked topic is missing or lacks a leader.
 """
 
 from collections import deque
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import Final
 
-from rafka.client.errors import Unanswered, Unsupported
+from rafka.client.errors import (
+    DENIED,
+    AuthenticationFailed,
+    BrokerError,
+    ClientError,
+    Unanswered,
+    Unsupported,
+)
 from rafka.client.network.link import BrokerLink, InFlightRequest, LinkState, ResponseHandler
 from rafka.client.network.topology import Topology, metadata_request
-from rafka.client.outputs import ClientOutbox, Dial, HangUp, Transmit
+from rafka.client.outputs import ClientOutbox, Dial, FetchToken, HangUp, Transmit
 from rafka.client.script import GENERAL
+from rafka.client.security.refusals import missing_login, refusal_of, sasl_probe
 from rafka.client.settings import ClientSettings, addresses_of
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import LocalProtocolError, ProtocolError
 from rafka.core.machine import Entropy
 from rafka.core.message import Message
 from rafka.core.types import MonoNs, Now
-from rafka.net.kafka.client_session import ClientSession
+from rafka.net.kafka.client_session import ClientSession, throttle_ms
 
 MS: Final = 1_000_000
+PROBE_AFTER: Final = 3
+"""The number of connections that end at their first request before a new client suspects SASL."""
 
 
 class NetworkClient:
@@ -66,6 +80,17 @@ class NetworkClient:
         self._is_stale = False
         self.failure = ""
         """The last failure to reach a broker, until one answers."""
+        self.refusals: deque[ClientError] = deque()
+        """Failed logins and tracked topics without authorization, for the machine to take."""
+        self.metadata_error: ClientError | None = None
+        """The error of the last Metadata request."""
+        self._unanswered_links: int | None = 0
+        """The connections that have ended at their first request; None once any request was answered."""
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether any link is ready."""
+        return any(link.state is LinkState.READY for link in self._links.values())
 
     # ---- requests ------------------------------------------------------------------------------------
 
@@ -98,8 +123,8 @@ class NetworkClient:
             self.refresh()
             return call
         link = self._by_node.get((node, lane)) or self._new_link(node, lane, now)
-        link.waiting.append(call)
-        self._send_waiting(link)
+        link.enqueue(call, now)
+        self._send_waiting(link, now)
         return call
 
     def cancel(self, call: InFlightRequest) -> None:
@@ -154,19 +179,41 @@ class NetworkClient:
         try:
             answers = link.connection.receive(data)
         except ProtocolError as error:
-            self._end(link, str(error), now, must_hang_up=True)
+            self._violated(link, error, now)
             return
-        if link.state is LinkState.HANDSHAKE and link.connection.is_ready:
-            answers = answers[1:]
-            link.state = LinkState.READY
-            self._failures.pop(link.node, None)
-            self.failure = ""
-            self._send_waiting(link)
-            self._serve_anywhere(now)
+        if link.state is not LinkState.READY:
+            if answers:
+                self._continue_setup(link, answers[0], now)
+            return
         for answer in answers:
+            self._unanswered_links = None
             call = link.in_flight.popleft()
             call.answer = answer
+            if pause_ms := throttle_ms(answer):
+                link.throttle(MonoNs(now.mono + pause_ms * MS), now)
             self._notify(call, now)
+        self._send_waiting(link, now)
+
+    def token_fetched(self, number: int, token: str, now: Now) -> None:
+        """Begin a link's login. token: "" if the mechanism needs none."""
+        link = self._links.get(number)
+        if link is not None and self.settings.security is not None:
+            link.connection.authenticate(self.settings.security.login(token, self.entropy, now.mono))
+            self._send_login(link, now)
+
+    def failed(self, number: int, error: ClientError, now: Now) -> None:
+        """Close a link. AuthenticationFailed ends the requests that wait for it; after other errors they go on."""
+        link = self._links.get(number)
+        if link is None:
+            return
+        if isinstance(error, AuthenticationFailed):
+            refusal = AuthenticationFailed(self._with_address(link, str(error)))
+            refusal.__cause__ = error.__cause__
+            self.refusals.append(refusal)
+            for calls in (link.waiting, self._anywhere):
+                while calls:
+                    self._fail(calls.popleft(), refusal)
+        self._end(link, str(error), now, must_hang_up=True)
 
     def lost(self, number: int, now: Now, reason: str = "the connection ended") -> None:
         """Handle a closed connection, or a failure to connect."""
@@ -216,6 +263,59 @@ class NetworkClient:
         self._tracked.clear()
         self._is_stale = False
 
+    # ---- the setup of a link ---------------------------------------------------------------------------
+
+    def _continue_setup(self, link: BrokerLink, answer: Message, now: Now) -> None:
+        security = self.settings.security
+        if not link.connection.is_ready:
+            self._send_login(link, now)
+        elif link.state is LinkState.PROBING:
+            if why := missing_login(answer, security):
+                self.failed(link.number, AuthenticationFailed(why), now)
+            else:
+                self._unanswered_links = None
+                self._become_ready(link, now)
+        elif link.is_logging_in:
+            self._become_ready(link, now)
+        elif security is not None and security.mechanism:
+            self._log_in(link, now)
+        elif not self._probe(link):
+            self._become_ready(link, now)
+
+    def _probe(self, link: BrokerLink) -> bool:
+        """Ask whether the listener has SASL, if that is suspected; return whether it was asked."""
+        if (self._unanswered_links or 0) >= PROBE_AFTER:
+            with suppress(LocalProtocolError):  # the broker knows no SASL
+                link.unsent.append(link.connection.send(sasl_probe()))
+                link.state = LinkState.PROBING
+        return link.state is LinkState.PROBING
+
+    def _log_in(self, link: BrokerLink, now: Now) -> None:
+        assert self.settings.security is not None
+        link.state, link.is_logging_in = LinkState.HANDSHAKE, True
+        link.due = MonoNs(now.mono + self.settings.request_timeout_ms * MS)
+        if self.settings.security.needs_token:
+            self._out.outputs.append(FetchToken(link.number))
+        else:
+            self.token_fetched(link.number, "", now)
+
+    def _send_login(self, link: BrokerLink, now: Now) -> None:
+        try:
+            link.unsent.append(link.connection.login_request())
+        except ProtocolError as error:
+            self._violated(link, error, now)
+
+    def _become_ready(self, link: BrokerLink, now: Now) -> None:
+        link.state, link.is_logging_in = LinkState.READY, False
+        self._failures.pop(link.node, None)
+        self.failure = ""
+        self._send_waiting(link, now)
+        self._serve_anywhere(now)
+
+    def _violated(self, link: BrokerLink, error: ProtocolError, now: Now) -> None:
+        why = refusal_of(error, self.settings.security)
+        self.failed(link.number, AuthenticationFailed(why) if why else Unanswered(str(error)), now)
+
     # ---- links -----------------------------------------------------------------------------------------
 
     def _new_link(self, node: int, lane: str, now: Now) -> BrokerLink:
@@ -235,13 +335,16 @@ class NetworkClient:
             link.state = LinkState.CONNECTING
             link.due = MonoNs(now.mono + self.settings.connect_timeout_ms * MS)
             self._out.outputs.append(Dial(link.number, *address))
-        elif link.state in (LinkState.CONNECTING, LinkState.HANDSHAKE) and link.due <= now.mono:
+        elif link.state is not LinkState.READY and link.due <= now.mono:
             self._end(link, "the broker does not answer", now, must_hang_up=True)
             return
         for call in link.in_flight:
             if call.due <= now.mono:
                 self._end(link, "the answer did not come in time", now, must_hang_up=True)
                 return
+        if 0 < link.throttled_until <= now.mono:
+            link.throttled_until = MonoNs(0)
+            self._send_waiting(link, now)
         if link.waiting:
             for call in [call for call in link.waiting if call.due <= now.mono]:
                 link.waiting.remove(call)
@@ -255,8 +358,9 @@ class NetworkClient:
         del self._by_node[link.node, link.lane]
         if link.state is not LinkState.READY:
             self._failures[link.node] = self._failures.get(link.node, 0) + 1
-            host, port = self.topology.addresses.get(link.node) or self._bootstrap.get(link.node) or ("", 0)
-            self.failure = f"{host}:{port}: {reason}" if host else reason
+            self.failure = self._with_address(link, reason)
+        elif link.in_flight and self._unanswered_links is not None:
+            self._unanswered_links += 1
         pause = self.backoff_ns(self._failures.get(link.node, 0))
         self._dial_after[link.node] = MonoNs(now.mono + pause)
         for call in link.in_flight:
@@ -270,8 +374,18 @@ class NetworkClient:
             self.refresh()
         self._serve_anywhere(now)
 
-    def _send_waiting(self, link: BrokerLink) -> None:
-        while link.state is LinkState.READY and link.waiting:
+    def _with_address(self, link: BrokerLink, reason: str) -> str:
+        host, port = self.topology.addresses.get(link.node) or self._bootstrap.get(link.node) or ("", 0)
+        return f"{host}:{port}: {reason}" if host else reason
+
+    def _send_waiting(self, link: BrokerLink, now: Now) -> None:
+        if link.state is not LinkState.READY or not link.waiting or link.throttled_until:
+            return
+        if link.connection.is_expiring(now.mono):
+            if not link.in_flight:
+                self._log_in(link, now)
+            return
+        while link.waiting:
             call = link.waiting.popleft()
             if call.is_cancelled:
                 continue
@@ -305,10 +419,10 @@ class NetworkClient:
         general = [link for link in self._links.values() if link.lane == GENERAL]
         ready = [link for link in general if link.state is LinkState.READY]
         if ready:
-            link = min(ready, key=lambda link: len(link.in_flight))
-            link.waiting += self._anywhere
-            self._anywhere.clear()
-            self._send_waiting(link)
+            link = min(ready, key=lambda link: (link.throttled_until, len(link.in_flight)))
+            while self._anywhere:
+                link.enqueue(self._anywhere.popleft(), now)
+            self._send_waiting(link, now)
         elif not general:
             after = {node: self._dial_after.get(node, MonoNs(0)) for node in self._candidates()}
             first = min(after.values())
@@ -340,7 +454,7 @@ class NetworkClient:
     def answered(self, call: InFlightRequest, now: Now) -> None:
         """Handle a Metadata response, or its loss."""
         self._metadata = None
-        answer = call.answer
+        answer, self.metadata_error = call.answer, call.error
         if not isinstance(answer, MetadataResponse) or answer.error_code:
             self._metadata_failures += 1
             self._is_stale = True
@@ -348,8 +462,10 @@ class NetworkClient:
             return
         self.topology.learn(answer)
         self._reuse_bootstrap_links()
+        denied = [topic for topic in answer.topics if topic.error_code in DENIED]
+        self.refusals += (BrokerError(topic.error_code, topic.name or "") for topic in denied)
         topics = self.topology.topics
-        if all(name in topics and topics[name].is_settled for name in self._tracked):
+        if not denied and all(name in topics and topics[name].is_settled for name in self._tracked):
             self._metadata_failures = 0
             self._metadata_old = MonoNs(now.mono + self.settings.metadata_max_age_ms * MS)
         else:
@@ -371,7 +487,7 @@ class NetworkClient:
 
     # ---- owners ------------------------------------------------------------------------------------
 
-    def _fail(self, call: InFlightRequest, error: Unanswered) -> None:
+    def _fail(self, call: InFlightRequest, error: ClientError) -> None:
         call.error = error
         self._failed.append(call)
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 
-from rafka.client.errors import ClientError, check, is_retriable
+from rafka.client.errors import AuthenticationFailed, ClientError, check, is_retriable
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.offsets import OffsetAndTimestamp, TopicPartition, ask_leaders
 from rafka.client.script import Sleep, Steps, persist
@@ -15,7 +15,7 @@ def await_metadata(cluster: NetworkClient, names: Iterable[str]) -> Steps[None]:
     """Wait for the metadata of topics. Raises BrokerError if a fresh response has an error for one."""
     wanted = list(dict.fromkeys(names))
     ours = cluster.track(wanted)
-    heard = cluster.topology.version
+    heard, earlier_error = cluster.topology.version, cluster.metadata_error
     missing = wanted
     looks = 0
     try:
@@ -24,6 +24,9 @@ def await_metadata(cluster: NetworkClient, names: Iterable[str]) -> Steps[None]:
             missing = [name for name in wanted if name not in known or known[name].error]
             if not missing:
                 return
+            error = cluster.metadata_error
+            if isinstance(error, AuthenticationFailed) and error is not earlier_error:
+                raise error
             if looks == 0:
                 cluster.refresh()  # a cached error may be out of date
             for name in missing:

@@ -23,11 +23,13 @@ from rafka.client.errors import (
     GAP,
     MAYBE_WRITTEN,
     RETRIABLE,
+    AuthenticationFailed,
     BrokerError,
     BufferFull,
     ClientError,
     Closed,
     Fenced,
+    NotAuthorized,
     TimedOut,
     known,
 )
@@ -268,6 +270,10 @@ class ProducerMachine(ClientMachine):
             return
         self._next_work = self._next_deadline(now)
 
+    def _on_refusal(self, error: ClientError) -> None:
+        if not self.cluster.is_connected:  # otherwise only the batches for that broker fail
+            self.fail_records(error)
+
     def _due(self) -> MonoNs | None:
         is_at_work = self._busy or self._unplaced or self._buffer.waiters or self._closing is not None
         due = self._next_work if is_at_work else None
@@ -301,6 +307,8 @@ class ProducerMachine(ClientMachine):
             self._identity = id_request.result()
         except TimedOut:
             return  # batches have a time limit of their own
+        except (AuthenticationFailed, NotAuthorized) as error:  # the user or the ACL may yet be added
+            self.fail_records(error)
         except ClientError as error:
             self._end(error)
 
@@ -461,7 +469,7 @@ class ProducerMachine(ClientMachine):
         batch.is_in_doubt = True
         if queue.has_gap and batch.sequence >= 0:  # it follows a gap, so it cannot have been written
             queue.clear_sequence(batch)
-        if isinstance(error, Closed) or self.is_closed:
+        if isinstance(error, Closed | AuthenticationFailed) or self.is_closed:
             self._give_up(queue, batch, error)
         else:
             self._retry(queue, batch, str(error), now)

@@ -221,6 +221,9 @@ class ShareConsumerMachine(ClientMachine):
             self._fetch(now)
         self._was_empty = False
 
+    def _on_refusal(self, error: ClientError) -> None:
+        self._inbox.error = error
+
     def _due(self) -> MonoNs | None:
         dues = [self._member.deadline(), self._rejoin_at, self._poll_deadline]
         dues += [session.retry_at for session in self._sessions.values()]

@@ -38,6 +38,11 @@ _HEADER: Final = Struct(">hhih")
 _BY_REQUEST: Final = {f"{api.name}Request": api for api in APIS.values()}
 
 
+def throttle_ms(response: Message) -> int:
+    """Return the time for which a broker will read no request after this response (KIP-219)."""
+    return max(getattr(response, "throttle_time_ms", 0), 0)
+
+
 class ClientSession:
     """One session with a broker. Any error raised by `receive` or `response` ends it.
 
@@ -62,6 +67,11 @@ class ClientSession:
         self._login: SaslLogin | None = None
         """The login that is under way."""
         self._renew_at: MonoNs | None = None
+
+    @property
+    def is_greeted(self) -> bool:
+        """Whether the ApiVersions response has arrived."""
+        return self._served is not None
 
     @property
     def is_ready(self) -> bool:

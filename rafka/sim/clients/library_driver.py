@@ -15,7 +15,7 @@ from collections.abc import Callable, Generator
 from typing import Any, Protocol, TypeAlias
 
 from rafka.client.machine import ClientMachine
-from rafka.client.outputs import Dial, HangUp, Pending, Settled, Transmit
+from rafka.client.outputs import Dial, FetchToken, HangUp, Pending, Settled, Transmit
 from rafka.core.machine import Address
 from rafka.core.shape import value
 from rafka.core.types import MonoNs, Now, WallMs
@@ -192,6 +192,10 @@ class LibraryClient:
                     self._dialling[link] = (host, port)
                     delay_ns = 1 + self._around(DIAL_NS)
                     self._world.at(self._world.time_ns + delay_ns, self._dial, link)
+                case FetchToken(link):
+                    assert machine.settings.security is not None
+                    assert machine.settings.security.token_callback is not None
+                    machine.token_fetched(link, str(machine.settings.security.token_callback()), self.now)
                 case HangUp(link):
                     self._dialling.pop(link, None)
                     ended = self._links.pop(link, None)

@@ -45,7 +45,7 @@ def test_what_no_host_can_be_called_is_no_broker(host):
     "answer, words",
     [
         (b"HTTP/1.1 400 Bad Request\r\n\r\n", ": an answer of HTTP came, not of Kafka's protocol"),
-        (b"\x15\x03\x03\x00\x02\x02\x46", ": an alert of TLS came: the other end wants TLS"),
+        (b"\x15\x03\x03\x00\x02\x02\x46", ": the listener requires TLS: set security.protocol to SSL"),
         (b"", " closed the connection: is that the port of a broker, without TLS?"),
         (None, " does not answer: is that the port of a broker, without TLS?"),
     ],
@@ -65,8 +65,8 @@ def test_a_listener_that_wants_a_login_says_which(scripted):
     assert (said.exit_code, said.stderr) == (
         1,
         (
-            f"Error: {scripted.bootstrap} wants a login (PLAIN): "
-            "this version of rafka connects without TLS and SASL only\n"
+            f"Error: {scripted.bootstrap}: the listener requires a login: set security.protocol to SASL_PLAINTEXT, "
+            "and sasl.mechanism to PLAIN (in a file for --command-config)\n"
         ),
     )
 
@@ -86,7 +86,7 @@ def test_a_server_that_closes_without_a_word_is_asked_whether_it_wants_tls():
         address = f"127.0.0.1:{listener.getsockname()[1]}"
         said = CliRunner().invoke(rafka, ["topic", "list", "--bootstrap", address])
         thread.join()
-    assert f"Error: {address} wants TLS" in said.stderr
+    assert f"Error: {address}: the listener requires TLS" in said.stderr
 
 
 def test_an_unknown_host_is_called_that(monkeypatch):

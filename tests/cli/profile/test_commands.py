@@ -88,8 +88,6 @@ def test_a_file_is_read_as_people_save_it(settings_folder, text, encoding):
         ("bootstrap.servers = a:1", 'a line reads bootstrap.servers = "host:port"'),
         ("", "names no broker"),
         ('bootstrap.server = "a:1"', "there is no setting bootstrap.server"),
-        ('bootstrap.servers = "a:1"\nsecurity.protocol = "SSL"', "without TLS and SASL only"),
-        ('bootstrap.servers = "a:1"\nsasl.username = "me"', "sasl.username: this version"),
     ],
 )
 def test_what_cannot_be_obeyed_is_refused_with_the_file_named(settings_folder, text, words):

@@ -10,7 +10,7 @@ from rafka.client.machine import ClientMachine
 from rafka.client.network.link import InFlightRequest
 from rafka.client.network.network_client import MS
 from rafka.client.outputs import Dial, HangUp, Transmit
-from rafka.client.settings import ClientSettings, addresses_of
+from rafka.client.settings import ClientSettings, SecurityOptions, addresses_of
 from rafka.core.api.describe_cluster_request import DescribeClusterRequest
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.metadata_request import MetadataRequest
@@ -265,6 +265,7 @@ def test_the_keywords_are_the_fields_of_the_settings():
         return {name: kind for name, kind in cls.__annotations__.items() if name != "bootstrap_servers"}
 
     general = fields(ClientSettings)
+    general |= SecurityOptions.__annotations__
     assert ClientOptions.__annotations__.keys() == general.keys()
     assert ProducerOptions.__annotations__.keys() == general.keys() | fields(ProducerSettings).keys()
     assert ConsumerOptions.__annotations__.keys() == general.keys() | fields(ConsumerSettings).keys()

@@ -1,0 +1,78 @@
+"""The settings of a command as a client: from --command-config, a profile and environment variables."""
+
+import os
+import re
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, NamedTuple
+
+from rafka.core.errors import ConfigError, RafkaError
+
+if TYPE_CHECKING:
+    from rafka.client.security.settings import ClientSecurity
+
+SERVERS = "bootstrap.servers"
+CLIENT_ID = "client.id"
+VARIABLES = ("RAFKA_SECURITY_", "RAFKA_SASL_", "RAFKA_SSL_", "RAFKA_HTTPS_")
+PLAIN_NAMES = ("acks", "retries", "debug", "partitioner", "log_level")
+"""The client properties without a dot."""
+
+
+class ClientFile(NamedTuple):
+    """A file of client settings. security: its properties for TLS and SASL; unused: the names of all others."""
+
+    path: str = ""
+    servers: str = ""
+    client_id: str = ""
+    security: Mapping[str, str] = {}
+    unused: tuple[str, ...] = ()
+
+    def __repr__(self) -> str:
+        return f"ClientFile({self.path!r})"
+
+
+def client_file(path: str, settings: Mapping[str, str]) -> ClientFile:
+    """Sort the settings of a file."""
+    rest = dict(settings)
+    servers, client_id = (
+        rest.pop(SERVERS, None) or rest.pop("metadata.broker.list", ""),
+        rest.pop(CLIENT_ID, ""),
+    )
+    security = {}
+    if rest:
+        from rafka.client.security.properties import is_security
+
+        security = {name: rest.pop(name) for name in list(rest) if is_security(name)}
+    return ClientFile(path, re.sub(r"\b\w+://", "", servers), client_id, security, tuple(rest))
+
+
+def read_command_config(path: str, warn: Callable[[str], None]) -> ClientFile:
+    """Read the properties of a Java or librdkafka client. Raises RafkaError."""
+    from rafka.cli.settings.files import read_config
+
+    found = client_file(
+        path, {name: text.strip() for name, text in read_config(path, "--command-config").items()}
+    )
+    for name in found.unused:
+        # Such a line is not shown, because it may be a part of a key or a password.
+        if name not in PLAIN_NAMES and not re.fullmatch(r"[a-z]+(\.[a-z0-9_-]+)+", name):
+            raise RafkaError(
+                f"{path} has a line that is no client setting: write name=value, "
+                "and end a line with \\ if its value continues on the next"
+            )
+    if found.unused:
+        warn(f"{path}: commands do not use {', '.join(found.unused)}")
+    return found
+
+
+def security_of(file: ClientFile, *, is_typed: bool) -> "ClientSecurity | None":
+    """Combine a file with the environment, which wins unless the file was typed. Raises RafkaError."""
+    variables = [name for name, text in os.environ.items() if name.startswith(VARIABLES) and text]
+    if not variables and not file.security:
+        return None
+    from rafka.client.security.settings import ClientSecurity
+
+    environment = {name.removeprefix("RAFKA_"): os.environ[name] for name in variables}
+    try:
+        return ClientSecurity(*((environment, file.security) if is_typed else (file.security, environment)))
+    except ConfigError as error:
+        raise RafkaError(f"{', '.join(filter(None, [file.path, *sorted(variables)]))}: {error}") from error

@@ -1,0 +1,33 @@
+"""The TLS context and the token source of a `ClientSecurity`. Their modules are imported only if they are needed."""
+
+from typing import TYPE_CHECKING
+from weakref import WeakKeyDictionary
+
+if TYPE_CHECKING:
+    from rafka.client.security.settings import ClientSecurity
+
+
+class SecurityProviders:
+    """tls: None without TLS; tokens: None without OAUTHBEARER. Raises ConfigError."""
+
+    def __init__(self, security: "ClientSecurity | None") -> None:
+        self.tls = None
+        self.tokens = None
+        if security is not None and security.uses_tls:
+            from rafka.client.drivers.tls import TlsConnector
+
+            self.tls = TlsConnector(security)
+        if security is not None and security.needs_token:
+            from rafka.client.drivers.oauth import TokenSource
+
+            self.tokens = TokenSource(security)
+
+
+_SHARED: "WeakKeyDictionary[ClientSecurity, SecurityProviders]" = WeakKeyDictionary()
+
+
+def providers_of(security: "ClientSecurity | None") -> SecurityProviders:
+    """Return the providers that all connections with these settings share. Raises ConfigError."""
+    if security is None:
+        return SecurityProviders(None)
+    return _SHARED.get(security) or _SHARED.setdefault(security, SecurityProviders(security))

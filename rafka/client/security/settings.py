@@ -1,0 +1,155 @@
+"""A client's validated TLS and SASL settings.
+
+A setting that the protocol or the mechanism would not use is refused: a password beside PLAINTEXT means that the user
+expects a protection that is not there.
+"""
+
+import re
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from rafka.client.security import properties as names
+from rafka.core.config.security.listeners import PLAINTEXT, PROTOCOLS, TLS_PROTOCOLS
+from rafka.core.config.security.secret import HIDDEN
+from rafka.core.errors import ConfigError
+from rafka.core.machine import Entropy
+from rafka.core.security.sasl.client import SaslCredentials, SaslLogin
+from rafka.core.security.sasl.scram import SCRAM_MECHANISMS
+from rafka.core.types import MonoNs
+
+OAUTHBEARER: Final = "OAUTHBEARER"
+MECHANISMS: Final = ("PLAIN", *SCRAM_MECHANISMS, OAUTHBEARER)
+ALTERNATIVES: Final = (
+    (names.PASSWORD_NAMES, (names.BEARER,), names.ENDPOINT_NAMES),
+    ((names.CONTEXT,), tuple(names.TLS_SETTINGS)),
+    (("ssl.truststore.location",), ("ssl.truststore.certificates",)),
+    (("ssl.keystore.location",), ("ssl.keystore.key",), ("ssl.key.location",)),
+    (("ssl.keystore.location",), ("ssl.keystore.certificate.chain",), ("ssl.certificate.location",)),
+)
+"""In each row, the ways to give one thing."""
+_EXTENSION: Final = re.compile(r"\s*(?!auth=)([A-Za-z]+)=([ -~]+)")
+
+
+class ClientSecurity:
+    """Properties of Java's or librdkafka's client; those of a later source win. Raises ConfigError.
+
+    mechanism: "" without SASL. properties: the text settings, by the names in `properties.py`.
+    """
+
+    def __init__(self, *sources: "Mapping[str, object] | ClientSecurity") -> None:
+        self._given: dict[str, object] = {}
+        for source in sources:
+            self._override(source._given if isinstance(source, ClientSecurity) else names.translate(source))  # noqa: SLF001
+        texts = dict(self._given)
+        self.ssl_context = texts.pop(names.CONTEXT, None)
+        self.token_callback: Callable[[], object] | None = None
+        if callable(token := texts.get(names.BEARER)):
+            self.token_callback = token
+            del texts[names.BEARER]
+        self.properties = {name: _text(name, content) for name, content in texts.items()}
+        self.protocol = self._choice(names.PROTOCOL, PROTOCOLS, PLAINTEXT)
+        for name in self._given:
+            if not _applies(name, self.protocol):
+                wanted = " or ".join(one for one in reversed(PROTOCOLS) if _applies(name, one))
+                raise ConfigError(
+                    names.PROTOCOL, self.protocol, f"does not use {name}", f"set it to {wanted}"
+                )
+        self.uses_tls = self.protocol in TLS_PROTOCOLS
+        self.mechanism = self._choice(names.MECHANISM, MECHANISMS, "") if "SASL" in self.protocol else ""
+        self.needs_token = self.mechanism == OAUTHBEARER
+        if self.mechanism:
+            self._check_credentials()
+        self._extensions = self._read_extensions()
+
+    def __repr__(self) -> str:
+        return f"<ClientSecurity {self.protocol} {self.mechanism}".rstrip() + ">"
+
+    def login(self, token: str, entropy: Entropy, now: MonoNs) -> SaslLogin:
+        """Begin a login. token: the bearer token, if the mechanism needs one."""
+        user, secret = self.properties.get(names.USERNAME, ""), self.properties.get(names.PASSWORD, token)
+        return SaslLogin(SaslCredentials(self.mechanism, user, secret, self._extensions), entropy, now)
+
+    @property
+    def advice(self) -> str:
+        """The things to check after a broker has refused the credentials."""
+        if self.needs_token:
+            return "check the token's expiry, issuer and audience"
+        if self.is_set(names.IS_DELEGATED):
+            return "check the delegation token's id, HMAC and expiry"
+        return (
+            f"check that the user {self.properties[names.USERNAME]!r} has this password for {self.mechanism}"
+        )
+
+    def is_set(self, name: str) -> bool:
+        """Return a boolean setting. Raises ConfigError."""
+        return self._choice(name, ("TRUE", "FALSE"), "FALSE") == "TRUE"
+
+    def _override(self, later: Mapping[str, object]) -> None:
+        """Add a source, and drop the earlier settings that it makes obsolete."""
+        obsolete = {names.IS_DELEGATED, names.EXTENSIONS} if names.USERNAME in later else set()
+        for ways in ALTERNATIVES:
+            used = {way: name for way in ways for name in way if name in later}
+            if len(used) > 1:
+                one, other, *_ = used.values()
+                raise ConfigError(one, HIDDEN, f"excludes {other}", "remove one")
+            obsolete.update(name for way in ways if used and way not in used for name in way)
+        protocol = str(later.get(names.PROTOCOL, "SASL_SSL")).upper()
+        kept = {
+            name: one
+            for name, one in self._given.items()
+            if name not in obsolete and _applies(name, protocol)
+        }
+        self._given = {**kept, **later}
+
+    def _choice(self, name: str, choices: tuple[str, ...], default: str) -> str:
+        text = self.properties.get(name, default).strip()
+        if text.upper() not in choices:
+            why = "not supported" if text else "a value is required"
+            # More than a word may be a password: a file with all settings on one line gives that.
+            raise ConfigError(
+                name, text if re.fullmatch(r"[\w-]*", text) else HIDDEN, why, " or ".join(choices)
+            )
+        return text.upper()
+
+    def _check_credentials(self) -> None:
+        needed: tuple[str, ...]
+        allowed: tuple[str, ...]
+        if not self.needs_token:
+            needed = (names.USERNAME, names.PASSWORD)
+            allowed = needed if self.mechanism == "PLAIN" else names.PASSWORD_NAMES
+        elif names.ENDPOINT in self._given or names.CLIENT_ID in self._given:
+            is_file = self.properties.get(names.ENDPOINT, "").startswith("file:")
+            needed = () if is_file else (names.ENDPOINT, names.CLIENT_ID, names.CLIENT_SECRET)
+            allowed = (names.EXTENSIONS, *names.ENDPOINT_NAMES)
+        else:
+            needed, allowed = (names.BEARER,), (names.BEARER, names.EXTENSIONS)
+        for name in needed:
+            if name not in self._given:
+                other = f" or {names.ENDPOINT}" if name == names.BEARER else ""
+                raise ConfigError(names.MECHANISM, self.mechanism, f"needs {name}{other}")
+        for name in self._given:
+            if name.startswith("sasl.") and name not in (names.MECHANISM, *allowed):
+                raise ConfigError(names.MECHANISM, self.mechanism, f"does not use {name}", "remove one")
+
+    def _read_extensions(self) -> tuple[tuple[str, str], ...]:
+        if self.is_set(names.IS_DELEGATED):
+            return (("tokenauth", "true"),)
+        extensions = []
+        for part in filter(None, re.split(r"(?<!\\),", self.properties.get(names.EXTENSIONS, ""))):
+            if (found := _EXTENSION.fullmatch(part)) is None:
+                raise ConfigError(names.EXTENSIONS, HIDDEN, "invalid", "name=value,… with letters as names")
+            extensions.append((found[1], found[2].replace(r"\,", ",")))
+        return tuple(extensions)
+
+
+def _applies(name: str, protocol: str) -> bool:
+    return name == names.PROTOCOL or name.partition(".")[0].upper() in protocol.strip().split("_")
+
+
+def _text(name: str, content: object) -> str:
+    if not isinstance(content, str | int) and not hasattr(content, "__fspath__"):
+        raise ConfigError(name, HIDDEN, f"is of type {type(content).__name__}", "pass a str")
+    text = str(content)
+    if re.search("[\0\ud800-\udfff]", text):
+        raise ConfigError(name, HIDDEN, "has a NUL character, or is not UTF-8")
+    return text
