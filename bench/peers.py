@@ -7,13 +7,14 @@ import socket
 import subprocess
 import sys
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 
 
 class Rafka:
-    def __init__(self, temp: Path, flush: str, driver: str) -> None:
+    def __init__(self, temp: Path, flush: str, driver: str, settings: Sequence[str] = ()) -> None:
         ready = temp / "ready"
         command = [
             sys.executable,
@@ -35,6 +36,7 @@ class Rafka:
             "--log-level",
             "warning",
         ]
+        command += [word for one in settings for word in ("--set", one)]
         self.process = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.DEVNULL)
         deadline = time.monotonic() + 30
         while not ready.exists():
@@ -68,12 +70,12 @@ class Nodes:
 
 
 class Kafka:
-    def __init__(self, peers: Path, flush: str, brokers: int) -> None:
+    def __init__(self, peers: Path, flush: str, brokers: int, settings: Sequence[str] = ()) -> None:
         self.peers = peers
         port = free_ports(2 if brokers == 1 else 10 * brokers)
         self.name = f"kafka-bench-{port}"
         command = [str(peers / "kafka-start"), "--port", str(port), "--name", self.name]
-        command += ["--brokers", str(brokers)]
+        command += ["--brokers", str(brokers), *(word for one in settings for word in ("--set", one))]
         if flush == "fsync":
             command += ["--set", "log.flush.interval.messages=1"]
         said = subprocess.run(command, check=True, capture_output=True, text=True).stdout.split()

@@ -60,7 +60,7 @@ class Case:
         self.machine = MetricsServer(
             Silence(), KafkaProtocol({18: (0, 4)}), Answers(), ("h", 1), clock=lambda: self.mono
         )
-        assert self.turn() == [Listen("h", 1, LISTEN_TOKEN)]
+        assert self.turn() == [Listen("h", 1, LISTEN_TOKEN, "metrics")]
         self.turn(Listening(LISTEN_TOKEN, "h", 1))
 
     def turn(self, *events: Event) -> list[Effect]:

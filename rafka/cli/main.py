@@ -46,6 +46,7 @@ GROUPS = (
         "cluster": "rafka.cli.cluster.commands:cluster",
         "doctor": "rafka.cli.node.doctor:doctor",
         "format": "rafka.cli.node.storage:format_",
+        "tls": "rafka.cli.node.tls:tls",
         "random-uuid": "rafka.cli.node.storage:random_uuid",
         "log": "rafka.cli.node.log:log",
     },

@@ -125,7 +125,9 @@ def _open(path: str, settings: Settings, notes: LogOutput) -> DataDir:
 def _prepare(directory: DataDir, settings: Settings, notes: LogOutput) -> None:
     """Do the work between locking the data directory and the node's first turn."""
     for one in settings.listeners:
-        if not (one.host in ("localhost", "::1") or one.host.startswith("127.")):
+        client_auth = settings.of_listener(one.name, "ssl.client.auth") or ""
+        is_open = one.protocol == "PLAINTEXT" or (one.protocol == "SSL" and client_auth.lower() != "required")
+        if is_open and not (one.host in ("localhost", "::1") or one.host.startswith("127.")):
             notes(Note("warning", "no authentication", {"listener": one.name, "why": UNAUTHENTICATED}))
     set_aside(directory.path)
     if is_full(directory.path):

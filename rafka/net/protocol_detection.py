@@ -7,7 +7,7 @@ Sources: RFC 8446, section 5.1 (a TLS record begins with its type and the versio
 METHODS = ("GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH", "PRI")
 """HTTP methods. PRI begins an HTTP/2 connection."""
 TLS = {
-    b"\x15\x03": "an alert of TLS came: the other end wants TLS, which is not spoken here",
+    b"\x15\x03": "an alert of TLS came: the other end wants TLS, which this end is not set up for",
     b"\x16\x03": "a handshake of TLS came, where Kafka's protocol is spoken in plain (security.protocol=PLAINTEXT)",
 }
 

@@ -13,6 +13,8 @@ A worker that dies is restarted. If it never served, all workers stop, and its l
 worker stops last, since a controlled shutdown needs the controller. Each line of log output names its worker.
 """
 
+import contextlib
+import json
 import os
 import signal
 import socket
@@ -31,6 +33,7 @@ import click
 from rafka.cli.main import main
 from rafka.core.config.advertised import with_advertised_hosts
 from rafka.core.config.quorum import BOOTSTRAP, BROKER, CLUSTER_ID, CONTROLLER_NAMES, OFFSETS_REPLICAS, ROLES
+from rafka.core.config.security.listeners import override_name
 from rafka.core.config.setting import entries
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError, RafkaError
@@ -141,17 +144,21 @@ class Workers:
         worker.ready.unlink(missing_ok=True)
         command = [sys.executable, "-c", BEGIN, "run", "--data-dir", str(worker.directory)]
         command += ["--ready-file", str(worker.ready), *self._options]
-        for name, text in worker.settings.items():
-            command += ["--set", f"{name}={text}"]
         environment = {name: text for name, text in os.environ.items() if name not in OWN_VARIABLES}
         worker.process = subprocess.Popen(  # noqa: S603 – this Python, with our own arguments
             command,
-            stdin=subprocess.DEVNULL,
+            stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.PIPE,
             env=environment,
             start_new_session=True,  # a terminal's Ctrl-C is for this process, which ends them in order
         )
+        assert worker.process.stdin is not None
+        with (
+            contextlib.suppress(BrokenPipeError),
+            worker.process.stdin as pipe,
+        ):  # `ps` must not show passwords
+            pipe.write(json.dumps(worker.settings).encode())
         threading.Thread(target=self._watch, args=(worker, worker.process), daemon=True).start()
 
     def _watch(self, worker: Worker, process: subprocess.Popen[bytes]) -> None:
@@ -178,6 +185,7 @@ def begin() -> None:
         import ctypes
 
         ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
+    sys.argv += [f"--set={name}={text}" for name, text in json.load(sys.stdin).items()]
     main()
 
 
@@ -194,12 +202,38 @@ def plan(base: Settings, count: int) -> list[dict[str, str]]:
         controller = f"127.0.0.1:{last + count if last else free_port()}"
         given["listeners"] += f",CONTROLLER://{controller}"
         given |= {ROLES: "broker,controller", CONTROLLER_NAMES: "CONTROLLER", BOOTSTRAP: controller}
+        given = _controller_security(base) | given | _protocol_map(base)
         given.setdefault(OFFSETS_REPLICAS, "1")
         given = with_advertised_hosts(given, socket.getfqdn)
     plans = [_of_worker(given, base.node_id, place) for place in range(count)]
     for one in plans:
         Settings.from_pairs(one)
     return plans
+
+
+def _controller_security(base: Settings) -> dict[str, str]:
+    """Return the settings that protect the added controller listener like the listener for replication."""
+    model = base.membership.inter_broker
+    prefix, protocol = override_name("", model), base.security_protocol(model)
+    own = {
+        name.removeprefix(prefix): text for name, text in base.revealed().items() if name.startswith(prefix)
+    }
+    if protocol.endswith("SSL"):
+        own["ssl.endpoint.identification.algorithm"] = ""  # certificates rarely name 127.0.0.1
+    found = {override_name(name, "CONTROLLER"): text for name, text in own.items()}
+    if mechanism := base.given.get("sasl.mechanism.inter.broker.protocol"):
+        found["sasl.mechanism.controller.protocol"] = mechanism
+    return found
+
+
+def _protocol_map(base: Settings) -> dict[str, str]:
+    """Return the protocol map with the added controller listener, unless the default one fits."""
+    name, protocol = "listener.security.protocol.map", base.security_protocol(base.membership.inter_broker)
+    if name not in base.given and protocol == "PLAINTEXT":
+        return {}
+    known = entries((base.of_listener("", name) or "").upper())
+    is_mapped = any(one.startswith("CONTROLLER:") for one in known)
+    return {} if is_mapped else {name: ",".join([*known, f"CONTROLLER:{protocol}"])}
 
 
 def _of_worker(given: dict[str, str], node_id: int, place: int) -> dict[str, str]:

@@ -4,10 +4,11 @@ Source: the documentation of `java.util.Properties.load`.
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 _BLANKS = " \t\f"
 _ENTRY = r"((?:\\.|[^\\=: \t\f])*+)[ \t\f]*[=:]?[ \t\f]*(.*)"
+_UNSAFE = r"\\|[^ -~]|^ "
 _ESCAPES = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 
 
@@ -23,6 +24,16 @@ def read_properties(text: str) -> dict[str, str]:
             why = f"line {number} has a malformed \\u escape: write a backslash as \\\\, or / in a path"
             raise ValueError(why) from None
     return found
+
+
+def write_properties(entries: Mapping[str, str]) -> str:
+    """Return a file in ASCII that Java reads as these entries. The names must need no escapes."""
+    return "".join(f"{name}={re.sub(_UNSAFE, _escaped, text)}\n" for name, text in entries.items())
+
+
+def _escaped(character: re.Match[str]) -> str:
+    units = character[0].encode("utf-16-be", "surrogatepass").hex(" ", 2).split()
+    return r"\\" if character[0] == "\\" else "".join(rf"\u{unit}" for unit in units)
 
 
 def _logical_lines(text: str) -> Iterator[tuple[int, str]]:

@@ -1,0 +1,98 @@
+"""`rafka tls`: certificates for development."""
+
+import click
+
+from rafka.cli.command import CommandGroup
+from rafka.cli.options import with_json
+from rafka.cli.terminal.output import show_json, show_plain
+
+_BROKER_COMMENT = "# The listener of --listen is named PLAINTEXT. This map gives it the protocol SSL.\n"
+
+
+@click.group(cls=CommandGroup, short_help="Make certificates for development.", examples=["rafka tls init"])
+def tls() -> None:
+    """Make certificates for development and tests."""
+
+
+@tls.command(
+    short_help="Make an authority, and server and client certificates.",
+    examples=["rafka tls init", "rafka tls init certs --host kafka.test --client alice --client bob"],
+)
+@click.argument("directory", type=click.Path(file_okay=False), default="tls")
+@click.option(
+    "--host",
+    "hosts",
+    multiple=True,
+    metavar="HOST",
+    help="A name or address of the brokers, besides localhost. Repeatable.",
+)
+@click.option(
+    "--client",
+    "clients",
+    multiple=True,
+    default=["client"],
+    metavar="NAME",
+    help="Make a certificate for User:CN=NAME. Repeatable.",
+    show_default=True,
+)
+@click.option(
+    "--days",
+    type=click.IntRange(1, 3650),
+    default=365,
+    metavar="N",
+    show_default=True,
+    help="The lifetime of new certificates.",
+)
+@click.option("--renew", is_flag=True, help="Replace certificates that are still valid.")
+@with_json
+def init(
+    *, directory: str, hosts: tuple[str, ...], clients: tuple[str, ...], days: int, renew: bool, as_json: bool
+) -> None:
+    """Write an authority, certificates and settings files to DIRECTORY, by default ./tls.
+
+    Run it again to add hosts or clients. The authority and the settings files stay, and a certificate that expires
+    within 30 days is replaced.
+    """
+    import shlex
+    from pathlib import Path
+
+    from rafka.core.config.properties import write_properties
+    from rafka.tls.authority import SERVER_NAME, init_directory, replace_file
+
+    files = init_directory(directory, hosts, clients, days, renew=renew)
+    roles = {
+        files.ca: "the authority's certificate, for everyone to trust",
+        files.ca_key: "the authority's key: keep it private",
+        files.server: "the brokers' key and certificate",
+    } | {files.client(name): f"the key and certificate of User:CN={name}" for name in clients}
+    broker = {
+        "listener.security.protocol.map": "PLAINTEXT:SSL,SSL:SSL,CONTROLLER:SSL",
+        "ssl.client.auth": "required",
+    }
+    settings = {SERVER_NAME: broker | files.server_settings()}
+    settings |= {name: {"security.protocol": "SSL"} | files.client_settings(name) for name in clients}
+    written = list(files.written)
+    for name, properties in settings.items():
+        path = files.path / f"{name}.properties"
+        roles[path] = (
+            "settings for a broker" if name == SERVER_NAME else "settings for rafka and Java clients"
+        )
+        if not path.exists():
+            text = (_BROKER_COMMENT if name == SERVER_NAME else "") + write_properties(properties)
+            replace_file(path, text.encode(), 0o644)
+            written.append(path)
+    if as_json:
+        show_json(
+            [{"file": str(path), "written": path in written, "content": role} for path, role in roles.items()]
+        )
+        return
+    show_plain(
+        [
+            ("wrote" if path in written else "kept", str(Path(directory, path.name)), role)
+            for path, role in roles.items()
+        ]
+    )
+    server, client = (
+        shlex.quote(str(Path(directory, f"{name}.properties"))) for name in (SERVER_NAME, clients[0])
+    )
+    click.echo(f"\nNext:\n  rafka run --config {server}\n  rafka topic list --command-config {client}")
