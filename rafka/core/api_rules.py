@@ -1,6 +1,7 @@
 """Every API that a node serves, with the rules for its requests.
 
-To serve another API, add a row here and a handler to its family. `node/node.py` names the handler of each family, and
+To serve another API, add a row here, a handler to its family, and its rights to
+`node/security/authorization/rules.py`. `node/node.py` names the handler of each family, and
 `node/router.py` runs the checks that the rules ask for. Keys, versions and listener types come from Kafka's message
 definitions (`api/table.py`).
 """
@@ -128,8 +129,8 @@ _TABLE: Final = {
         "DeleteTopics": EXCLUSIVE | FORWARDED,
         "InitProducerId": EXCLUSIVE,
         "DescribeAcls": CONCURRENT,
-        "CreateAcls": EXCLUSIVE,
-        "DeleteAcls": EXCLUSIVE,
+        "CreateAcls": EXCLUSIVE | FORWARDED,
+        "DeleteAcls": EXCLUSIVE | FORWARDED,
         "DescribeConfigs": CONCURRENT,
         "AlterConfigs": EXCLUSIVE | FORWARDED,
         "CreatePartitions": EXCLUSIVE | FORWARDED,

@@ -63,7 +63,7 @@ class ClientIdentity:
 
 
 FORWARDED_CLIENT: Final = ClientIdentity(ClientListener("", 0), "")
-"""The sender of a request in an Envelope. The envelope's principal and address are not read."""
+"""A client without a connection to this node. An Envelope adds the principal and the address."""
 
 
 def identify(event: Connected, settings: Settings, ports: Sequence[int]) -> ClientIdentity:

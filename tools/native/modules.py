@@ -8,7 +8,7 @@ MODULES = {
     "core/log/read": "index_cache offsets search segment_reader tail time_scan",
     "core/node": "node partition_events partitions purgatory router",
     "core/node/replicas": "alter_partition fetcher manager",
-    "core/node/requests": "fetch produce",
+    "core/node/requests": "fetch fetch_results produce",
     "core/node/validation": "backlog sampler validator",
     "core/record": "batch stream validate varint",
     "core/replication": "fetch_session follower idle_partitions isr leader partition throttle",

@@ -11,6 +11,7 @@ from rafka.core.config.coordinators import COORDINATOR_ROWS
 from rafka.core.config.cordoned import CORDONED
 from rafka.core.config.group_protocols import GROUP_PROTOCOL_SETTINGS
 from rafka.core.config.quorum import ROWS, address_of
+from rafka.core.config.security.authorization import AUTHORIZATION_ROWS
 from rafka.core.config.security.listeners import PROTOCOLS
 from rafka.core.config.security.quotas import QUOTA_ROWS
 from rafka.core.config.security.tls import TLS_ROWS
@@ -422,5 +423,6 @@ BROKER_SETTINGS: dict[str, Setting] = table(
     *QUOTA_ROWS,
     *ROWS,
     *TLS_ROWS,
+    *AUTHORIZATION_ROWS,
 )
 """Broker settings by name, topic defaults first."""

@@ -31,6 +31,11 @@ from rafka.core.config.quorum import (
     static_voters,
 )
 from rafka.core.config.resolve import Layers, log_config
+from rafka.core.config.security.authorization import (
+    AuthorizationSettings,
+    authorization_settings,
+    authorization_warnings,
+)
 from rafka.core.config.security.listeners import (
     BROKER_PEER,
     CONTROLLER_PEER,
@@ -155,7 +160,7 @@ class Settings:
         }
         given |= dict.fromkeys(secrets, HIDDEN)
         check_flush(given)
-        warnings += check_group_protocols(given)
+        warnings += check_group_protocols(given) + authorization_warnings(given)
         if is_clustered(given):
             if (
                 list(map(str, static_voters(given))) != [given.get("node.id")]
@@ -221,6 +226,11 @@ class Settings:
             self.peer_listener, (BROKER_PEER, CONTROLLER_PEER) if self.membership.is_clustered else ()
         )
         return accepted, [name for name in peers if self.security_protocol(name) in TLS_PROTOCOLS]
+
+    @property
+    def authorization(self) -> AuthorizationSettings:
+        """The settings of the authorizer."""
+        return authorization_settings(self.given)
 
     def number(self, name: str) -> int:
         """Return a numeric setting that has no field, by Kafka's name; 0 if it is unset."""

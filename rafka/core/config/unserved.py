@@ -31,9 +31,6 @@ _REFUSED = {
     sasl. delegation.token. connection.failed.authentication.delay.ms=100 connections.max.reauth.ms=0
     principal.builder.class
     """,
-    "this broker does not authorize requests": """
-    super.users= authorizer.class.name=
-    """,
     "this broker has no tiered storage": """
     remote. follower.fetch.last.tiered.offset.enable=false remote.log.storage.system.enable=false
     """,

@@ -1,16 +1,15 @@
-"""Authorized operations, as bit fields of Kafka's `AclOperation`. Every client may perform every operation."""
+"""Authorized operations as bit fields. Handlers report every operation, and an authorizer amends their responses."""
 
+from collections.abc import Iterable
 from typing import Final
 
-READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE, CLUSTER_ACTION = range(3, 10)
-DESCRIBE_CONFIGS, ALTER_CONFIGS, IDEMPOTENT_WRITE = range(10, 13)
+from rafka.core.security.acl.model import OPERATIONS, AclOperation, ResourceType
 
 
-def _bits(*operations: int) -> int:
+def operation_bits(operations: Iterable[AclOperation]) -> int:
+    """Return the bit field of distinct operations."""
     return sum(1 << operation for operation in operations)
 
 
-ON_TOPIC: Final = _bits(READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS)
-ON_CLUSTER: Final = _bits(
-    CREATE, ALTER, DESCRIBE, CLUSTER_ACTION, DESCRIBE_CONFIGS, ALTER_CONFIGS, IDEMPOTENT_WRITE
-)
+ON_TOPIC: Final = operation_bits(OPERATIONS[ResourceType.TOPIC])
+ON_CLUSTER: Final = operation_bits(OPERATIONS[ResourceType.CLUSTER])

@@ -30,6 +30,7 @@ from rafka.core.message import Message
 from rafka.core.metadata.features import ELR_FEATURE
 from rafka.core.metadata.opaque_records import CONFIG, QUOTA, OpaqueRecords, apply_opaque, config_key
 from rafka.core.metadata.topics.names import unified
+from rafka.core.security.acl.index import AclIndex
 from rafka.core.shape import value
 from rafka.core.stored.broker_registration_change_record import BrokerRegistrationChangeRecord
 from rafka.core.stored.clear_elr_record import ClearElrRecord
@@ -225,6 +226,7 @@ class Image:
     """The end of each broker's last block. Only the requesting process needs it, so snapshots omit it."""
     carried: OpaqueRecords = attrs.field(factory=dict)
     """Records that this version ignores but preserves for other nodes."""
+    acls: AclIndex = attrs.field(factory=AclIndex, eq=False)
     colliding: dict[str, list[str]] = attrs.field(factory=dict)
     """Topics whose names have a dot or an underscore, by the name with all dots made underscores."""
     applied: int = 0
@@ -335,6 +337,7 @@ class Image:
         fold = _FOLDS.get(record.__class__)
         if fold is None:
             apply_opaque(self.carried, record)
+            self.acls.apply(record, self.offset)
             if getattr(record, "API_KEY", None) == QUOTA:
                 self.changes.quotas = self.changes.is_unseen = True
         else:

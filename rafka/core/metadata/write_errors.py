@@ -9,8 +9,10 @@ from typing import Protocol
 from rafka.core.api import APIS
 from rafka.core.api.alter_client_quotas_response import AlterClientQuotasResponse
 from rafka.core.api.alter_configs_response import AlterConfigsResponse
+from rafka.core.api.create_acls_response import CreateAclsResponse
 from rafka.core.api.create_partitions_response import CreatePartitionsResponse
 from rafka.core.api.create_topics_response import CreatableTopicResult, CreateTopicsResponse
+from rafka.core.api.delete_acls_response import DeleteAclsResponse
 from rafka.core.api.delete_topics_response import DeleteTopicsResponse
 from rafka.core.api.elect_leaders_response import ElectLeadersResponse
 from rafka.core.api.find_coordinator_response import Coordinator, FindCoordinatorResponse
@@ -51,7 +53,10 @@ def refused(body: object, records: Sequence[Message], code: ErrorCode) -> object
         case DeleteTopicsResponse():
             for deleted in body.responses:
                 deleted.error_code, deleted.error_message = _entry_error(deleted, code)
-        case CreatePartitionsResponse():
+        case DeleteAclsResponse():
+            for one in body.filter_results:
+                one.error_code, one.error_message, one.matching_acls = code, _message(code), []
+        case CreatePartitionsResponse() | CreateAclsResponse():
             for extended in body.results:
                 extended.error_code, extended.error_message = _entry_error(extended, code)
         case AlterConfigsResponse() | IncrementalAlterConfigsResponse():

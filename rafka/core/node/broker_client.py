@@ -26,7 +26,7 @@ from rafka.core.types import ConnId, MonoNs, Now, Ticket, Token
 LOCAL_CONN: Final = ConnId(-(1 << 62) - 1)
 """Below the ids of the forwarder's virtual connections."""
 LOCAL_TIMEOUT_MS: Final = 30_000
-_THIS_BROKER: Final = ClientIdentity(ClientListener("", 0), "")
+_THIS_BROKER: Final = ClientIdentity(ClientListener("", 0), "127.0.0.1")
 _CHANNELS: Final = {
     api: channel
     for channel in (

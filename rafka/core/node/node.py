@@ -57,7 +57,7 @@ from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.requests.quorum import QuorumHandler
 from rafka.core.node.requests.telemetry import TelemetryHandler
 from rafka.core.node.router import CheckChain, RequestHandler, Router
-from rafka.core.node.security.stages import RequestStages
+from rafka.core.node.security.stages import RequestStages, StageOrder
 from rafka.core.node.share.routes import ShareRoutes
 from rafka.core.node.shutdown import Shutdown
 from rafka.core.node.startup import Stage, Startup
@@ -71,6 +71,7 @@ from rafka.core.types import MonoNs, NodeId, Now, Uuid
 
 if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
+    from rafka.core.node.security.authorization.stage import AuthorizationStage
 
 _DISK_EVENTS = frozenset(get_args(DiskEvent))
 
@@ -158,11 +159,14 @@ class Node:
 
     def _add_routes(self) -> None:
         """Name the handler of each family of requests, and the checks before them."""
+        self.authorization = self._authorization() if self.settings.authorization.is_enabled else None
         self.telemetry = TelemetryHandler(self.out, self.image, self.entropy, self.coordinators.codecs)
         self.quotas = QuotaPublisher(self.router.stages, self.control, self._route_held)
         quorum = QuorumHandler(self.quorum, self.member)
         transactions = TransactionRoutes(self.coordinators, self.produces, self.settings)
-        shares = ShareRoutes(self.coordinators, self.settings, self.purgatory, self.events)
+        shares = ShareRoutes(
+            self.coordinators, self.settings, self.purgatory, self.events, self.fetches.access
+        )
         handlers: dict[Family, RequestHandler] = {
             Family.PRODUCE: self.produces.handle,
             Family.FETCH: self.fetches.handle,
@@ -194,6 +198,19 @@ class Node:
             chain = [*cluster.chain(), *chain]
         self.router.add(rules, handlers, chain)
         self.served.update(served_versions(self.router.routes))
+
+    def _authorization(self) -> "AuthorizationStage":
+        """Add the authorizer's stage, and give it to the handlers whose requests wait."""
+        from rafka.core.node.security.authorization.stage import AuthorizationStage
+
+        router = self.router
+        stage = AuthorizationStage(
+            router.stages, router.clients, self.quorum, self.settings, self.produces.errors
+        )
+        router.stages.add(StageOrder.AUTHORIZATION, stage)
+        self.produces.authorization = self.control.authorization = stage
+        self.fetches.access = stage.records
+        return stage
 
     def _member(self) -> "ClusterMembership":
         """Build the parts that only a node in a cluster has."""
@@ -274,7 +291,7 @@ class Node:
         if self.router.is_holding or self.shutdown.has_begun or request.api_key not in self.router.routes:
             return False
         if self.member is not None and RULES[request.api_key].has(FORWARDED):
-            self.member.forwarder.forward(request, "127.0.0.1", now)
+            self.member.forwarder.forward(request, client if self.authorization is None else None, now)
         else:
             _, handler = self.router.routes[request.api_key]
             handler(request, client, now)

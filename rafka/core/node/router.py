@@ -75,7 +75,7 @@ class Router:
         return False
 
     def route(self, request: Requested, now: Now) -> None:
-        """Serve a request, or hold it until `open`. A request without a connection came out of an Envelope."""
+        """Serve a request, or hold it until `open`."""
         client = self.clients.get(request.conn)
         if client is None:
             client = FORWARDED_CLIENT.with_client_id(request.client_id)

@@ -147,8 +147,13 @@ def broker_heartbeat(
     broker = context.image.brokers.get(request.broker_id)
     if broker is None or broker.epoch != request.broker_epoch:
         return ControllerResult(BrokerHeartbeatResponse(error_code=ErrorCode.STALE_BROKER_EPOCH), [])
-    heartbeats.heard((broker.node_id, broker.epoch), request.current_metadata_offset, now.mono)
-    before, after = _state_of(broker), _next_state(request, broker, context.image, heartbeats)
+    incarnation, offset = (broker.node_id, broker.epoch), request.current_metadata_offset
+    acls_at = context.image.acls.changed_at if context.settings.authorization.is_enabled else -1
+    if acls_at < 0 or heartbeats.follows_acls(incarnation, offset, acls_at) or broker.fenced:
+        heartbeats.heard(incarnation, offset, now.mono)
+    is_caught_up = offset >= max(broker.registered_at, acls_at)
+    before = _state_of(broker)
+    after = _next_state(request, broker, context.image, heartbeats, is_caught_up=is_caught_up)
     draft = Draft(context.image)
     _transition(draft, broker, before, after)
     _report_directories(draft, request, context.image)
@@ -157,7 +162,7 @@ def broker_heartbeat(
     elif after is BrokerControlState.ACTIVE:
         heartbeats.returned(broker.node_id)
     body = BrokerHeartbeatResponse(
-        is_caught_up=request.current_metadata_offset >= broker.registered_at,
+        is_caught_up=is_caught_up,
         is_fenced=after in (BrokerControlState.FENCED, BrokerControlState.SHUTDOWN_NOW),
         should_shut_down=after is BrokerControlState.SHUTDOWN_NOW,
     )
@@ -191,7 +196,12 @@ def _state_of(broker: BrokerImage) -> BrokerControlState:
 
 
 def _next_state(
-    request: BrokerHeartbeatRequest, broker: BrokerImage, image: Image, heartbeats: Heartbeats
+    request: BrokerHeartbeatRequest,
+    broker: BrokerImage,
+    image: Image,
+    heartbeats: Heartbeats,
+    *,
+    is_caught_up: bool,
 ) -> BrokerControlState:
     """Return the broker's next state. A broker without an online directory is fenced."""
     want_fence = request.want_fence or broker.is_covered_by(request.offline_log_dirs)
@@ -199,7 +209,6 @@ def _next_state(
         case BrokerControlState.FENCED:
             if request.want_shut_down:
                 return BrokerControlState.SHUTDOWN_NOW
-            is_caught_up = request.current_metadata_offset >= broker.registered_at
             return BrokerControlState.ACTIVE if is_caught_up and not want_fence else BrokerControlState.FENCED
         case BrokerControlState.ACTIVE:
             if want_fence:

@@ -21,7 +21,16 @@ class Heartbeats:
     A plain class: every node makes one when it starts, and a class of attrs costs a millisecond.
     """
 
-    __slots__ = ("_away", "_clocks", "_contacts", "_leave_at", "_offsets", "_stopped", "session_timeout_ms")
+    __slots__ = (
+        "_acls_due",
+        "_away",
+        "_clocks",
+        "_contacts",
+        "_leave_at",
+        "_offsets",
+        "_stopped",
+        "session_timeout_ms",
+    )
 
     def __init__(self, session_timeout_ms: int) -> None:
         self.session_timeout_ms = session_timeout_ms
@@ -29,6 +38,8 @@ class Heartbeats:
         """The time of each broker's last heartbeat, oldest first."""
         self._offsets: dict[Incarnation, int] = {}
         """The metadata offset that each broker has reached."""
+        self._acls_due: dict[Incarnation, int] = {}
+        """The last change of the ACLs at each broker's last heartbeat that counted."""
         self._clocks: dict[Incarnation, tuple[int, int]] = {}
         """Each broker's clock reading, and the controller's at that time; see `clock_majority.py`."""
         self._leave_at: dict[Incarnation, int] = {}
@@ -42,6 +53,7 @@ class Heartbeats:
         """Reset on becoming the active controller. Unfenced brokers are presumed alive."""
         self._contacts.clear()
         self._offsets.clear()
+        self._acls_due.clear()
         self._clocks.clear()
         self._leave_at.clear()
         self._stopped.clear()
@@ -74,6 +86,16 @@ class Heartbeats:
         self._contacts.pop(incarnation, None)  # move it to the end
         self._contacts[incarnation] = now
         self._offsets[incarnation] = metadata_offset
+
+    def follows_acls(self, incarnation: Incarnation, metadata_offset: int, changed_at: int) -> bool:
+        """Return whether a broker has the ACLs of its previous heartbeat; if so, expect the current ones next.
+
+        Only then does a heartbeat count, so a broker applies a change within two sessions or is fenced.
+        """
+        if metadata_offset < self._acls_due.get(incarnation, -1):
+            return False
+        self._acls_due[incarnation] = changed_at
+        return True
 
     def read_clock(self, incarnation: Incarnation, reading: int, own: int) -> None:
         """Record a broker's clock reading. own: the controller's reading."""
@@ -120,6 +142,7 @@ class Heartbeats:
     def _forget(self, incarnation: Incarnation) -> None:
         self._contacts.pop(incarnation, None)
         self._offsets.pop(incarnation, None)
+        self._acls_due.pop(incarnation, None)
         self._clocks.pop(incarnation, None)
         self._leave_at.pop(incarnation, None)
         self._stopped.pop(incarnation, None)

@@ -15,7 +15,6 @@ Source: Kafka's `ForwardingManager`, `EnvelopeUtils`, `RequestChannel.Request.bu
 
 from collections import deque
 from collections.abc import Iterator, Mapping
-from ipaddress import ip_address
 from typing import Final
 
 import attrs
@@ -28,6 +27,7 @@ from rafka.core.api.envelope_response import EnvelopeResponse
 from rafka.core.api.request_header import RequestHeader
 from rafka.core.api.response_header import ResponseHeader
 from rafka.core.api_rules import CONCURRENT, FORWARDED, RULES
+from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Effect, Reply
 from rafka.core.errors import ErrorCode, LocalProtocolError, RemoteProtocolError, code_of
 from rafka.core.events import Answered, PeerEvent, Requested
@@ -35,24 +35,23 @@ from rafka.core.machine import Address, Outbox
 from rafka.core.message import Message, codec, decode, encode
 from rafka.core.node import channels
 from rafka.core.node.cluster.barrier import Barrier
+from rafka.core.node.cluster.envelope_sender import envelope_from
 from rafka.core.node.cluster.forward_errors import unanswered
 from rafka.core.node.reporter import ControllerLocator
-from rafka.core.stored.default_principal_data import DefaultPrincipalData
 from rafka.core.types import ConnId, MonoNs, Now, Token
 
 MS: Final = 1_000_000
 TIMEOUT_MS: Final = channels.ENVELOPES.timeout_ms
 FIRST_CONN: Final = ConnId(-(1 << 62))
 """Ids of virtual connections count up from here; those of outgoing connections count down from -1."""
-PRINCIPAL: Final = DefaultPrincipalData(type="User", name="ANONYMOUS")
 
 
 @attrs.define(eq=False)
 class _Forwarded:
-    """A client's request that is being forwarded. request: its envelope. until: its deadline."""
+    """A client's request that is being forwarded. request: its envelope, if it needs one. until: its deadline."""
 
     event: Requested
-    request: EnvelopeRequest
+    request: Message
     until: MonoNs
 
 
@@ -91,14 +90,18 @@ class Forwarder:
 
     # ---- at the broker -----------------------------------------------------------------------------
 
-    def forward(self, event: Requested, client_host: str, now: Now) -> None:
-        """Forward a request to the active controller. The client gets a response or an error within its timeout."""
+    def forward(self, event: Requested, client: ClientIdentity | None, now: Now) -> None:
+        """Forward a request to the active controller. The client gets a response or an error within its timeout.
+
+        client: None sends the node's own request without an envelope, so that it has the principal of the connection.
+        """
+        assert isinstance(event.body, Message)
         assert RULES[event.api_key].has(FORWARDED)
         timeout_ms = getattr(event.body, "timeout_ms", TIMEOUT_MS)
         if not 0 < timeout_ms <= TIMEOUT_MS:
             timeout_ms = TIMEOUT_MS
         try:
-            envelope = _envelope(event, client_host)
+            envelope = event.body if client is None else _envelope(event, client)
         except LocalProtocolError as error:
             self.out.note(
                 "error", "request cannot be forwarded", api=APIS[event.api_key].name, reason=str(error)
@@ -145,9 +148,10 @@ class Forwarder:
         if forwarded is None:
             return  # the request went to a previous controller
         body = event.body if isinstance(event, Answered) else None
-        assert body is None or isinstance(body, EnvelopeResponse)
-        if body is None or body.error_code == ErrorCode.NOT_CONTROLLER:
+        if body is None or ErrorCode.NOT_CONTROLLER in error_codes(body):
             self._retry_later(forwarded, now)
+        elif not isinstance(body, EnvelopeResponse):
+            self._release(forwarded.event, body, now)
         elif body.error_code:
             self._refuse(forwarded.event, code_of(body.error_code))
         else:
@@ -162,7 +166,9 @@ class Forwarder:
             self._retry_later(forwarded, now)
             return
         left_ms = -(-(forwarded.until - now.mono) // MS)
-        self._asked[channels.ENVELOPES.send(self.out, self, address, forwarded.request, left_ms)] = forwarded
+        is_wrapped = isinstance(forwarded.request, EnvelopeRequest)
+        channel = channels.ENVELOPES if is_wrapped else channels.BROKER_REQUESTS
+        self._asked[channel.send(self.out, self, address, forwarded.request, left_ms)] = forwarded
 
     def _retry_later(self, forwarded: _Forwarded, now: Now) -> None:
         if not self._waiting:
@@ -183,8 +189,11 @@ class Forwarder:
             self.out.note("error", "forwarded answer not understood", api=APIS[key].name)
             self._refuse(event, ErrorCode.UNKNOWN_SERVER_ERROR)
             return
+        self._release(event, body, now)
+
+    def _release(self, event: Requested, body: Message, now: Now) -> None:
         reply = Reply(event.conn, event.correlation, body)
-        if self.barrier is None or RULES[key].has(CONCURRENT):
+        if self.barrier is None or RULES[event.api_key].has(CONCURRENT):
             self.out.effects.append(reply)
         else:
             self.barrier.hold(reply, now)
@@ -266,7 +275,7 @@ class Forwarder:
         return Reply(outer.conn, outer.correlation, answer)
 
 
-def _envelope(event: Requested, client_host: str) -> EnvelopeRequest:
+def _envelope(event: Requested, client: ClientIdentity) -> EnvelopeRequest:
     header = RequestHeader(
         request_api_key=event.api_key,
         request_api_version=event.api_version,
@@ -276,9 +285,7 @@ def _envelope(event: Requested, client_host: str) -> EnvelopeRequest:
     assert isinstance(event.body, Message)
     data = encode(header, request_header_version(event.api_key, event.api_version))
     data += encode(event.body, event.api_version)
-    principal = bytes(2) + encode(PRINCIPAL, 0)  # prefixed with its version
-    address = ip_address(client_host.partition("%")[0]).packed
-    return EnvelopeRequest(request_data=data, request_principal=principal, client_host_address=address)
+    return envelope_from(client, data)
 
 
 def _decode_response(data: bytes, key: int, version: int, correlation: int) -> Message | None:

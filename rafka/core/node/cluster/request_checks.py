@@ -9,13 +9,16 @@ import attrs
 
 from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest
 from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
-from rafka.core.api_rules import DISCOVERY, FORWARDED, RULES, Family
+from rafka.core.api.envelope_request import EnvelopeRequest
+from rafka.core.api.envelope_response import EnvelopeResponse
+from rafka.core.api_rules import DISCOVERY, FORWARDED, RULES, ApiRule, Family
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.quorum import BROKER, CONTROLLER
 from rafka.core.effects import Close, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.metadata.configs.alter_configs import wrong_with_own_cordon
+from rafka.core.node.cluster.envelope_sender import sender_of
 from rafka.core.node.cluster.forward_errors import unanswered
 from rafka.core.node.cluster.membership import ClusterMembership
 from rafka.core.node.router import CheckChain, Router
@@ -35,15 +38,25 @@ class ClusterChecks:
             (self._close_if_isolated, lambda rule: rule.has(DISCOVERY)),
             (self._close_on_wrong_listener, lambda rule: len(rule.api.listeners) == 1),
             (self._track_liveness, lambda rule: rule.api.name in ("BrokerHeartbeat", "BrokerRegistration")),
-            (self._forward, lambda rule: rule.has(FORWARDED)),
-            (self._refuse_unless_active, lambda rule: rule.has(FORWARDED)),
+            (self._forward, self._is_forwarded),
+            (self._refuse_unless_active, self._is_forwarded),
         )
 
     def handle_envelope(self, event: Requested, _client: ClientIdentity, now: Now) -> None:
         """Route the request inside an Envelope."""
-        inner = self.member.forwarder.unwrap(event)
-        if inner is not None:
-            self.router.route(inner, now)
+        assert isinstance(event.body, EnvelopeRequest)
+        sender = sender_of(event.body)
+        if isinstance(sender, ErrorCode):
+            self.member.out.effects.append(
+                Reply(event.conn, event.correlation, EnvelopeResponse(error_code=sender))
+            )
+        elif (inner := self.member.forwarder.unwrap(event)) is not None:
+            self.router.dispatch(inner, sender.with_client_id(inner.client_id), now)
+
+    def _is_forwarded(self, rule: ApiRule) -> bool:
+        """Without an authorizer, a node itself answers that ACLs are disabled."""
+        is_disabled = rule.api.name.endswith("Acls") and not self.member.settings.authorization.is_enabled
+        return rule.has(FORWARDED) and not is_disabled
 
     def _close_if_isolated(self, event: Requested, client: ClientIdentity, _now: Now) -> bool:
         isolation = self.member.isolation
@@ -75,7 +88,7 @@ class ClusterChecks:
             return False
         wrong = wrong_with_own_cordon(event.body, self.member.quorum.image)
         if wrong is None:
-            self.member.forwarder.forward(event, client.host, now)
+            self.member.forwarder.forward(event, client, now)
             return True
         refusal: Any = unanswered(event.api_key, event.api_version, event.body, wrong.code)
         for result in refusal.responses:

@@ -25,6 +25,7 @@ from rafka.core.replication.partition import Partition
 from rafka.core.types import MonoNs, Now
 
 if TYPE_CHECKING:
+    from rafka.core.node.security.authorization.stage import AuthorizationStage
     from rafka.core.quota.limit import MutationAllowance
 
 PAUSE_NS = 100_000_000
@@ -60,6 +61,7 @@ class ControllerRuntime:
     """The error with which the start-up records failed."""
     allowance_of: "Callable[[Requested, ClientIdentity, Now], MutationAllowance | None] | None" = None
     """Set once the node has quotas."""
+    authorization: "AuthorizationStage | None" = None
     _is_deciding: bool = False
     _line: deque[tuple[Requested, ClientIdentity]] = attrs.field(factory=deque)
     _boot: Decision[Message] | None = None
@@ -189,7 +191,9 @@ class ControllerRuntime:
             return
         line, self._line = self._line, deque()
         for event, client in line:
-            self.handle(event, client, now)
+            admitted = event if self.authorization is None else self.authorization.readmit(event, client, now)
+            if admitted is not None:
+                self.handle(admitted, client, now)
         self._arm(now)
 
     def _decide(self, decision: Decision[Message], now: Now) -> None:

@@ -50,16 +50,23 @@ from rafka.core.log.segment import BatchLocation
 from rafka.core.machine import Outbox, bind
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
+from rafka.core.node.requests.fetch_results import (
+    records_size,
+    refused_partition,
+    topic_entry,
+    with_diverging_epoch,
+)
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
 from rafka.core.replication.fetch_session import FetchContext, FetchSessions, SessionKey
 from rafka.core.replication.idle_partitions import IdlePartition
 from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.replication.throttle import Throttle
 from rafka.core.script import StartedScript, run
-from rafka.core.types import ZERO_UUID, ConnId, FileSlice, Now, Ticket, Uuid
+from rafka.core.types import ConnId, FileSlice, Now, Ticket, Uuid
 
 if TYPE_CHECKING:
     from rafka.core.node.requests.replica_selector import RackAwareSelector
+    from rafka.core.node.security.authorization.records import RecordAccess
 
 IDS_FROM = 13
 READ_COMMITTED = 1
@@ -106,7 +113,7 @@ class DelayedFetch:
         self.lookups: dict[SessionKey, StartedScript[BatchLocation | ErrorCode]] = {}
         self.until_ns = until_ns
         self.missing: dict[SessionKey, None] | None = None
-        """The partitions that were missing on arrival; None before the first attempt."""
+        """The partitions that were missing or denied on arrival; None before the first attempt."""
         self.ticket = Ticket(0)
         """Non-zero while the fetch is parked."""
         self.waits_in: list[Partition] = []
@@ -135,6 +142,7 @@ class FetchHandler:
     hints: LeaderHints
     nearest: "RackAwareSelector | None" = None
     """The selector of preferred read replicas, if one is configured."""
+    access: "RecordAccess | None" = None
     errors: Counter[int] = attrs.field(factory=Counter)
     """How often each error code was in an answer."""
     throttle: Throttle = attrs.field(init=False)
@@ -254,17 +262,24 @@ class FetchHandler:
         room = min(max(fetch.request.max_bytes, 0), self.bytes_max)
         idle, broker_epoch = fetch.context.idle, fetch.request.replica_state.replica_epoch
         counted = now if is_first_look else None
-        for key, wanted in fetch.context.partitions.items():
+        keys, access = fetch.context.partitions, self.access
+        denied = (
+            None
+            if access is None
+            else access.fetch_refusals(fetch.conn, keys, now, is_follower=fetch.replica_id >= 0)
+        )
+        for key, wanted in keys.items():
+            denial = denied.get(key[0]) if denied else None
             rest = idle.get(key)
             if rest is not None:
-                if rest.is_unchanged(broker_epoch, counted):
+                if denial is None and rest.is_unchanged(broker_epoch, counted):
                     continue
                 del idle[key]
-            partition = self._partition(key)
+            partition = self._partition(key) if denial is None else denial
             if missing and isinstance(partition, Partition):
                 missing.pop(key, None)  # it exists now, so a later error ends the wait
             if isinstance(partition, ErrorCode):
-                data = _refused(wanted.partition, partition)
+                data = refused_partition(wanted.partition, partition)
                 if is_first_look and partition is not ErrorCode.NOT_LEADER_OR_FOLLOWER:
                     missing[key] = None
             elif fetch.replica_id >= 0:
@@ -274,7 +289,7 @@ class FetchHandler:
             has_news = data.error_code != 0 or data.diverging_epoch.epoch != -1
             taken.is_urgent = taken.is_urgent or (has_news and key not in missing)
             taken.rows.append((key, data))
-            taken.size_bytes += _size_of(data)
+            taken.size_bytes += records_size(data)
         if taken.size_bytes and taken.size_bytes >= room:
             taken.is_urgent = True  # more than max_bytes can never come, whatever min_bytes says
         return taken
@@ -305,14 +320,14 @@ class FetchHandler:
         if refusal is not None:
             if refusal is ErrorCode.OFFSET_OUT_OF_RANGE and _may_exist_elsewhere(partition, wanted, taken.at):
                 refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
-            return _refused(wanted.partition, refusal)
+            return refused_partition(wanted.partition, refusal)
         data = _answer_for(partition, wanted)
         if fetch.request.isolation_level == READ_COMMITTED:
             data.aborted_transactions = []
         if end < 0 and wanted.last_fetched_epoch >= 0:
             diverging_epoch = partition.diverging_epoch(wanted.last_fetched_epoch, wanted.fetch_offset)
             if diverging_epoch is not None:
-                return _diverged(data, diverging_epoch)
+                return with_diverging_epoch(data, diverging_epoch)
         if end < 0:
             end = data.high_watermark if data.aborted_transactions is None else data.last_stable_offset
             if self.nearest is not None:
@@ -325,7 +340,7 @@ class FetchHandler:
             return data
         place = log.find(wanted.fetch_offset) or self._place(fetch, key, partition, wanted)
         if isinstance(place, ErrorCode):
-            return _refused(wanted.partition, partition.read_refusal(place))
+            return refused_partition(wanted.partition, partition.read_refusal(place))
         if place is not None:
             is_first = taken.size_bytes == 0
             bytes_max = min(wanted.partition_max_bytes, room)
@@ -355,7 +370,7 @@ class FetchHandler:
         """Return written records to a follower. now: None if this fetch has already been counted."""
         leading = partition.leading
         if leading is None:
-            return _refused(wanted.partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+            return refused_partition(wanted.partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
         epoch = wanted.current_leader_epoch
         state = fetch.request.replica_state
         refusal = partition.epoch_refusal(epoch) or leading.refusal(
@@ -364,12 +379,12 @@ class FetchHandler:
         if refusal is None and wanted.last_fetched_epoch >= 0:
             diverging_epoch = partition.diverging_epoch(wanted.last_fetched_epoch, wanted.fetch_offset)
             if diverging_epoch is not None:
-                return _diverged(_answer_for(partition, wanted), diverging_epoch)
+                return with_diverging_epoch(_answer_for(partition, wanted), diverging_epoch)
             if partition.is_unproven(wanted.last_fetched_epoch, wanted.fetch_offset):
                 refusal = ErrorCode.OFFSET_OUT_OF_RANGE
         refusal = refusal or _refusal(partition, wanted)
         if refusal is not None:
-            return _refused(wanted.partition, refusal)
+            return refused_partition(wanted.partition, refusal)
         if now is not None:
             node_id, start = fetch.replica_id, wanted.log_start_offset
             has_moved = leading.fetched(node_id, state.replica_epoch, wanted.fetch_offset, start, now)
@@ -411,7 +426,7 @@ class FetchHandler:
                 self.errors[data.error_code] += 1
                 if data.error_code in HINTED and fetch.version >= HINTS_FROM:
                     self._hint(key, data, hinted)
-            size_bytes, has_parted = _size_of(data), data.diverging_epoch.epoch != -1
+            size_bytes, has_parted = records_size(data), data.diverging_epoch.epoch != -1
             if size_bytes and isinstance(partition := self._partition(key), Partition):
                 self._given(fetch, key, partition.log, size_bytes, taken.at)
                 if fetch.replica_id < 0:
@@ -428,7 +443,7 @@ class FetchHandler:
                 has_parted=has_parted,
             )
             if told or data.preferred_read_replica != NO_NODE:
-                _topic_of(topics, key).partitions.append(data)
+                topic_entry(topics, key).partitions.append(data)
             if not (size_bytes or data.error_code or has_parted) and context.remembers(key):
                 self._mark_idle(fetch, key)
         self._forget(fetch)
@@ -478,6 +493,8 @@ class FetchHandler:
         self._of_conn.setdefault(fetch.conn, {})[fetch] = None
         idle = fetch.context.idle
         for key in fetch.context.partitions:
+            if fetch.missing and key in fetch.missing:
+                continue
             rest = idle.get(key)
             partition = self._partition(key) if rest is None else rest.partition
             if isinstance(partition, Partition):
@@ -557,38 +574,3 @@ def _aborted(log: Log, offset: int, piece: FileSlice, end: int) -> list[AbortedT
     return [
         AbortedTransaction(producer_id=producer_id, first_offset=first) for producer_id, first, _ in found
     ]
-
-
-def _diverged(data: PartitionData, diverging_epoch: tuple[int, int] | ErrorCode) -> PartitionData:
-    """Report the diverging epoch, or the error for an epoch that this log never had."""
-    if isinstance(diverging_epoch, ErrorCode):
-        return _refused(data.partition_index, diverging_epoch)
-    data.diverging_epoch = EpochEndOffset(epoch=diverging_epoch[0], end_offset=diverging_epoch[1])
-    return data
-
-
-def _refused(index: int, code: ErrorCode) -> PartitionData:
-    data = PartitionData(partition_index=index, error_code=code, high_watermark=-1, records=b"")
-    if code not in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID):
-        data.aborted_transactions = None  # Kafka sends an empty list only for unknown topics
-    return data
-
-
-def _size_of(data: PartitionData) -> int:
-    records = data.records
-    if not isinstance(records, list):
-        return 0
-    size_bytes = 0
-    for piece in records:  # cheaper than `sum` over a generator
-        if isinstance(piece, FileSlice):
-            size_bytes += piece.length
-    return size_bytes
-
-
-def _topic_of(topics: list[FetchableTopicResponse], key: SessionKey) -> FetchableTopicResponse:
-    """Return the entry of a partition's topic; partitions of one topic that follow each other share it."""
-    name = key[0] if isinstance(key[0], str) else ""
-    topic_id = ZERO_UUID if isinstance(key[0], str) else key[0]
-    if not topics or topics[-1].topic != name or topics[-1].topic_id != topic_id:
-        topics.append(FetchableTopicResponse(topic=name, topic_id=topic_id))  # type: ignore[arg-type]
-    return topics[-1]

@@ -18,6 +18,7 @@ Kafka's `ReplicaManager.appendRecords` and `LogValidator`.
 
 from collections import Counter
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 import attrs
 
@@ -60,6 +61,9 @@ from rafka.core.record.crc32c import summed
 from rafka.core.record.validate import BatchRejection
 from rafka.core.replication.partition import Partition
 from rafka.core.types import ConnId, Now, Ticket
+
+if TYPE_CHECKING:
+    from rafka.core.node.security.authorization.stage import AuthorizationStage
 
 HINTS_FROM = 10
 ADMIN_CLIENT_ID = "__admin_client"
@@ -157,6 +161,7 @@ class ProduceHandler:
     hints: LeaderHints
     errors: Counter[int] = attrs.field(factory=Counter)
     """How often each error code was given to a partition."""
+    authorization: "AuthorizationStage | None" = None
     _cohorts: dict[Partition, Cohort] = attrs.field(factory=dict)
     """The cohorts that may still grow in this turn."""
     _is_sent_on: bool = False
@@ -276,7 +281,22 @@ class ProduceHandler:
     def resume(self, now: Now) -> None:
         """Continue with the requests whose validation began in an earlier turn."""
         for event, validated in self.backlog.resume(now):
-            self._admit(event, validated, now)
+            self._admit(event, self.still_allowed(event, validated, now), now)
+
+    def still_allowed(self, event: Requested, validated: list[Validated], now: Now) -> list[Validated]:
+        """Reject the batches whose right was withdrawn while their request waited."""
+        refusals = (
+            None if self.authorization is None else self.authorization.records.write_refusals(event, now)
+        )
+        if not refusals:
+            return validated
+        assert isinstance(event.body, ProduceRequest)
+        topics = event.body.topic_data
+        codes = [refusals.get(one.name or one.topic_id) for one in topics for _ in one.partition_data]
+        return [
+            batch if code is None else (None, None, BatchRejection(code, ""))
+            for batch, code in zip(validated, codes, strict=True)
+        ]
 
     def _admit(self, event: Requested, validated: list[Validated], now: Now) -> None:
         assert isinstance(event.body, ProduceRequest)

@@ -7,8 +7,8 @@
 Sources: KIP-932, KIP-1206, KIP-1222; Kafka's `KafkaApis.handleShareFetchRequest`, `DelayedShareFetch`.
 """
 
-from collections.abc import Mapping
-from typing import Final
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Final
 
 import attrs
 
@@ -37,6 +37,9 @@ from rafka.core.share.acknowledgements import AnyAcknowledgementBatch, acknowled
 from rafka.core.share.partition import FetchBudget, ShareError
 from rafka.core.share.session import CLOSING_EPOCH, OPENING_EPOCH, ShareSession
 from rafka.core.types import ConnId, MonoNs, Now, Ticket, TopicIdPartition
+
+if TYPE_CHECKING:
+    from rafka.core.node.security.authorization.records import RecordAccess
 
 STORE_TIMEOUT_NS: Final = 10_000_000_000
 """How long a request waits for the share coordinator or the disk; well below a client's request timeout."""
@@ -82,8 +85,14 @@ class ShareFetchHandler:
     """Serves both APIs. bytes_max: fetch.max.bytes."""
 
     def __init__(
-        self, context: ShareContext, partitions: Partitions, purgatory: Purgatory, bytes_max: int
+        self,
+        context: ShareContext,
+        partitions: Partitions,
+        purgatory: Purgatory,
+        bytes_max: int,
+        access: "RecordAccess | None",
     ) -> None:
+        self._access = access
         self.context = context
         self.manager = SharePartitionManager(context, partitions, LeaderHints(context.image), self._wake)
         self._purgatory = purgatory
@@ -160,13 +169,13 @@ class ShareFetchHandler:
 
     def _update_partitions(self, delayed: DelayedShareRequest, request: ShareFetchRequest, now: Now) -> None:
         session = delayed.session
-        for key in [
-            (topic.topic_id, one.partition_index) for topic in request.topics for one in topic.partitions
-        ]:
+        keys = [(topic.topic_id, one.partition_index) for topic in request.topics for one in topic.partitions]
+        denied = self._denied(delayed, keys, now)
+        for key in keys:
             if key in session.partitions:
                 continue
             session.partitions[key] = True
-            leader = self.manager.find(session.group_id, key)
+            leader = denied.get(key[0]) or self.manager.find(session.group_id, key)
             if (
                 isinstance(leader, SharePartitionLeader)
                 and leader.share is not None
@@ -179,14 +188,27 @@ class ShareFetchHandler:
             for index in forgotten.partitions:
                 session.partitions.pop((forgotten.topic_id, index), None)
 
+    def _denied(
+        self, delayed: DelayedShareRequest, keys: Iterable[TopicIdPartition], now: Now
+    ) -> dict[str | bytes, ShareError]:
+        """Return the errors of the topics that the client may not read now."""
+        if self._access is None:
+            return {}
+        return {
+            topic: ShareError(code)
+            for topic, code in self._access.share_refusals(delayed.event, keys, now).items()
+        }
+
     # ---- acknowledgements --------------------------------------------------------------------------
 
     def _acknowledge(self, delayed: DelayedShareRequest, request: _Request, now: Now) -> None:
         session = delayed.session
-        for key, batches in _acknowledgements(request).items():
+        acknowledged = _acknowledgements(request)
+        denied = self._denied(delayed, acknowledged, now)
+        for key, batches in acknowledged.items():
             outcome = delayed.outcomes[key] = ShareOutcome()
             ranges = acknowledged_ranges(batches, may_renew=request.is_renew_ack)
-            leader = self.manager.find(session.group_id, key)
+            leader = denied.get(key[0]) or self.manager.find(session.group_id, key)
             if ranges is None:
                 outcome.acknowledged = ShareError(
                     ErrorCode.INVALID_REQUEST, "The acknowledgements are malformed."
@@ -252,9 +274,10 @@ class ShareFetchHandler:
             session.first_partition = first = (session.first_partition + 1) % len(keys)
             keys = keys[first:] + keys[:first]
         delayed.sources, sizes = {}, {}
+        denied = self._denied(delayed, keys, now)
         for key in keys:
             error = None if earlier is None else earlier[key].persister.error
-            leader = error or self.manager.load(session.group_id, key, now)
+            leader = denied.get(key[0]) or error or self.manager.load(session.group_id, key, now)
             size = leader if isinstance(leader, ShareError) else leader.prepare(fetch.max_records)
             if isinstance(size, ShareError):
                 delayed.outcomes.setdefault(key, ShareOutcome()).fetched = size

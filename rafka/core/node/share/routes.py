@@ -1,6 +1,6 @@
 """A node's entry to share fetches and to the share coordinator. Each is imported for its first request."""
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import attrs
 
@@ -14,6 +14,9 @@ from rafka.core.node.partition_events import PartitionEvents
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.types import Now
 
+if TYPE_CHECKING:
+    from rafka.core.node.security.authorization.records import RecordAccess
+
 
 @attrs.define(eq=False, repr=False)
 class ShareRoutes:
@@ -23,6 +26,7 @@ class ShareRoutes:
     settings: Settings
     purgatory: Purgatory
     events: PartitionEvents
+    access: "RecordAccess | None"
 
     def __attrs_post_init__(self) -> None:
         self.coordinators.declare(SHARE_GROUP_STATE, self._coordinator)
@@ -40,7 +44,7 @@ class ShareRoutes:
             node = self.coordinators
             context = ShareContext(node.out, node.image, node.brokers, node.codecs)
             self.events.shares = ShareFetchHandler(
-                context, node.partitions, self.purgatory, self.settings.fetch_max_bytes
+                context, node.partitions, self.purgatory, self.settings.fetch_max_bytes, self.access
             )
         self.events.shares.handle(event, now)
 

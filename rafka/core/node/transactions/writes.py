@@ -1,7 +1,7 @@
 """The two requests that write transactional records, Produce and TxnOffsetCommit, while they are verified."""
 
 from collections.abc import Mapping
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import attrs
 
@@ -22,6 +22,9 @@ from rafka.core.record.marker import ProducerIdAndEpoch
 from rafka.core.record.validate import BatchRejection
 from rafka.core.replication.partition import Partition
 from rafka.core.types import Now
+
+if TYPE_CHECKING:
+    from rafka.core.node.security.authorization.stage import AuthorizationStage
 
 _ABORTABLE_PRODUCE: Final = 11
 _ADDING_PRODUCE: Final = 12
@@ -70,7 +73,7 @@ class TransactionalWrites:
             coordinators.handle(OFFSETS_TOPIC, event, client, now)  # it is refused, and nothing is written
             return
         producer = ProducerIdAndEpoch(request.producer_id, request.producer_epoch)
-        waiter = _WaitingCommit(coordinators, event, client, partition)
+        waiter = _WaitingCommit(coordinators, event, client, partition, self._produces.authorization)
         adds = event.api_version >= _ADDING_COMMIT
         self._verifier.verify(
             Verification(request.transactional_id, producer, [partition], adds, waiter), now
@@ -112,7 +115,7 @@ class _WaitingProduce:
                 if rejection.error_code in (ErrorCode.NOT_ENOUGH_REPLICAS, ErrorCode.NOT_LEADER_OR_FOLLOWER):
                     partition.log.producers.refused(header, now.wall)
                 self.validated[index] = partition, header, rejection
-        self.handler.serve(self.event, self.validated, now)
+        self.handler.serve(self.event, self.handler.still_allowed(self.event, self.validated, now), now)
 
     def _rejection(
         self, partition: Partition, header: Header, code: ErrorCode | None
@@ -143,6 +146,7 @@ class _WaitingCommit:
     event: Requested
     client: ClientIdentity
     partition: Partition
+    authorization: "AuthorizationStage | None"
 
     def verified(self, errors: Mapping[Partition, ErrorCode], now: Now) -> None:
         groups, code = self.coordinators.find(OFFSETS_TOPIC), errors.get(self.partition)
@@ -150,7 +154,10 @@ class _WaitingCommit:
         if self.coordinators.partitions.of_log(self.partition.log) is None:
             groups.refuse(self.event, ErrorCode.NOT_COORDINATOR)
         elif code is None:
-            groups.handle(self.event, self.client, now)
+            stage = self.authorization
+            admitted = self.event if stage is None else stage.readmit(self.event, self.client, now)
+            if admitted is not None:
+                groups.handle(admitted, self.client, now)
         else:
             groups.refuse(
                 self.event,

@@ -76,6 +76,20 @@ class AclPermission(_Code):
     ALLOW = 3
 
 
+OPERATIONS: Final = {
+    kind: tuple(AclOperation[name] for name in names.split())
+    for kind, names in {
+        ResourceType.TOPIC: "READ WRITE CREATE DELETE ALTER DESCRIBE DESCRIBE_CONFIGS ALTER_CONFIGS",
+        ResourceType.GROUP: "READ DELETE DESCRIBE DESCRIBE_CONFIGS ALTER_CONFIGS",
+        ResourceType.CLUSTER: "CREATE ALTER DESCRIBE CLUSTER_ACTION DESCRIBE_CONFIGS ALTER_CONFIGS IDEMPOTENT_WRITE",
+        ResourceType.TRANSACTIONAL_ID: "WRITE DESCRIBE TWO_PHASE_COMMIT",
+        ResourceType.DELEGATION_TOKEN: "DESCRIBE",
+        ResourceType.USER: "CREATE_TOKENS DESCRIBE_TOKENS",
+    }.items()
+}
+"""The operations that exist on each type of resource."""
+
+
 class Acl(NamedTuple):
     """One rule. principal: such as `User:alice`; host: `*`, an IP address or a CIDR range."""
 

@@ -14,6 +14,7 @@ from rafka.core.api.describe_quorum_response import DescribeQuorumResponse, Node
 from rafka.core.api.envelope_request import EnvelopeRequest
 from rafka.core.api.envelope_response import EnvelopeResponse
 from rafka.core.api_rules import FORWARDED, keys_with
+from rafka.core.client_identity import ClientIdentity, ClientListener
 from rafka.core.effects import Ask, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Answered, Requested, Unanswered
@@ -57,7 +58,7 @@ class Scene:
 
     def request(self, body, version=7, correlation=3, host="10.1.2.3"):
         event = Requested(CLIENT, correlation, body.API_KEY, version, "me", body)
-        self.broker.forward(event, host, self.now)
+        self.broker.forward(event, ClientIdentity(ClientListener("", 0), host), self.now)
         self.look()
 
     def inner(self):

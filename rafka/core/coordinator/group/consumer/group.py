@@ -73,6 +73,10 @@ class ConsumerGroup:
 
     # Caches, which are not stored.
     patterns: dict[str, TopicPattern] = attrs.field(factory=dict)
+    subscribers: dict[str, tuple[str, str]] = attrs.field(factory=dict)
+    """With an authorizer: the principal and host of each member with a pattern, from its last heartbeat."""
+    authorized_at: int = -1
+    """The last change of the ACLs that `resolved` reflects."""
     refreshed_at: int = -1
     """The store's metadata epoch at which `metadata_hash` and `resolved` were last found to be current."""
 

@@ -16,6 +16,7 @@ from rafka.core.client_identity import ClientIdentity
 from rafka.core.coordinator.group.classic import Group, GroupState
 from rafka.core.coordinator.group.consumer.group import CONSUMER, FIRST_EPOCH, ConsumerGroup
 from rafka.core.coordinator.group.consumer.migration import fence, upgrade
+from rafka.core.coordinator.group.consumer.pattern_access import note_subscriber
 from rafka.core.coordinator.group.consumer.reconciliation import (
     CurrentAssignment,
     by_topic,
@@ -66,7 +67,10 @@ def answer_heartbeat(
     group = change.group
     group.patterns |= patterns
     before = group.assignment(member_id)
-    change.subscribe(member_id, _updated(group.members.get(member_id), request, client), owned)
+    member = _updated(group.members.get(member_id), request, client)
+    if member.subscribed_topic_regex:
+        note_subscriber(group, member_id, client, store.image)
+    change.subscribe(member_id, member, owned)
     after = group.assignment(member_id)
     response = ConsumerGroupHeartbeatResponse(
         member_id=member_id,

@@ -14,6 +14,7 @@ from typing import Final
 
 from rafka.core.coordinator.group.consumer.assignors import ASSIGNORS, MemberSubscription
 from rafka.core.coordinator.group.consumer.group import CONSUMER, ConsumerGroup
+from rafka.core.coordinator.group.consumer.pattern_access import visible_matches
 from rafka.core.coordinator.group.consumer.reconciliation import (
     CurrentAssignment,
     by_topic,
@@ -154,7 +155,9 @@ class GroupTransition:
             except GroupError:
                 continue  # Apache Kafka accepted it as coordinator: its stored topics stay
             budget = pattern.step(budget)
-            if not pattern.untried and (topics := sorted(pattern.matches)) != group.resolved.get(regex):
+            if pattern.untried:
+                continue
+            if (topics := visible_matches(group, regex, pattern.matches, image)) != group.resolved.get(regex):
                 changed[regex] = ConsumerGroupRegularExpressionValue(
                     topics=topics, version=image.offset, timestamp=self.update.now.wall
                 )

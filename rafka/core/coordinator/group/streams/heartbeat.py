@@ -64,7 +64,7 @@ class StreamsHeartbeat:
         delay = self._update_target()
         before, after = group.tasks_of(self._member_id), self._reconcile(owned)
         store.set_timer(group, (SESSION, self._member_id), config.streams_session_timeout_ms, self._update)
-        create_missing(group, store, self._update)
+        create_missing(group, store, client, self._update)
         if self._request.shutdown_application:
             group.request_shutdown(self._member_id)
         endpoints_epoch, endpoints = endpoints_of(group, store.image)

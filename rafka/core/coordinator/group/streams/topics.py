@@ -1,9 +1,11 @@
 """Connects a streams group to the cluster's topics: follows their changes, and creates its internal topics."""
 
+from functools import partial
 from typing import Final
 
 from rafka.core.api.create_topics_request import CreateTopicsRequest
 from rafka.core.api.create_topics_response import CreateTopicsResponse
+from rafka.core.client_identity import ClientIdentity
 from rafka.core.coordinator.group.modern.store import GroupStore
 from rafka.core.coordinator.group.rebalance import GroupUpdate
 from rafka.core.coordinator.group.streams.group import StreamsGroup
@@ -16,6 +18,9 @@ from rafka.core.coordinator.group.streams.topology import (
 from rafka.core.coordinator.shard import ShardCall, ShardDecision
 from rafka.core.errors import ErrorCode, code_of
 from rafka.core.message import Message
+from rafka.core.metadata.image import Image
+from rafka.core.security.acl.authorizer import authorizer_of
+from rafka.core.security.acl.model import CLUSTER_NAME, AclOperation, ResourceType
 from rafka.core.shape import value
 from rafka.core.types import Now
 
@@ -39,15 +44,29 @@ def configured_topology(group: StreamsGroup, store: GroupStore) -> ConfiguredTop
     return group.configured
 
 
-def create_missing(group: StreamsGroup, store: GroupStore, update: GroupUpdate) -> None:
-    """Ask the controller for the missing internal topics, unless that was just done."""
+def create_missing(
+    group: StreamsGroup, store: GroupStore, client: ClientIdentity, update: GroupUpdate
+) -> None:
+    """Ask the controller for the missing internal topics, unless that was just done or the client may not."""
     missing = configured_topology(group, store).missing
     if not missing:
         group.creation_error = ""
+    elif denied := _not_creatable([one.name for one in missing], client, store.image):
+        group.creation_error = f"Unauthorized to CREATE on topics {summarized(denied)}."
     elif not store.has_timer(group, _BACKOFF):
         store.set_timer(group, _BACKOFF, _BACKOFF_MS, update)
         request = CreateTopicsRequest(topics=list(missing), timeout_ms=_TIMEOUT_MS)
         update.calls.append(ShardCall(store.image.node_id, request, _InternalTopicCreation(group)))
+
+
+def _not_creatable(names: list[str], client: ClientIdentity, image: Image) -> list[str]:
+    authorizer = authorizer_of(image.acls, image.static)
+    if authorizer is None:
+        return []
+    may_create = partial(authorizer.allows, client.principal, client.host, AclOperation.CREATE)
+    if may_create(ResourceType.CLUSTER, CLUSTER_NAME):
+        return []
+    return [name for name in names if not may_create(ResourceType.TOPIC, name)]
 
 
 @value

@@ -1,0 +1,43 @@
+"""Keeps hidden topics out of subscriptions by regular expression.
+
+A pattern resolves to the topics that all its subscribers may describe, and again after each change of the ACLs.
+"""
+
+from collections.abc import Iterable
+
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.security.authorization import AUTHORIZER
+from rafka.core.coordinator.group.consumer.group import ConsumerGroup
+from rafka.core.metadata.image import Image
+from rafka.core.security.acl.authorizer import authorizer_of
+from rafka.core.security.acl.model import AclOperation, ResourceType
+
+
+def note_subscriber(group: ConsumerGroup, member_id: str, client: ClientIdentity, image: Image) -> None:
+    """Take the heartbeat of a member with a pattern, and have the patterns resolved if their rights may differ."""
+    if not image.static.get(AUTHORIZER):
+        return
+    identity = client.principal, client.host
+    if (group.subscribers.get(member_id), group.authorized_at) != (identity, image.acls.changed_at):
+        group.subscribers = {key: one for key, one in group.subscribers.items() if key in group.members}
+        group.subscribers[member_id] = identity
+        group.authorized_at, group.refreshed_at = image.acls.changed_at, -1
+
+
+def visible_matches(group: ConsumerGroup, regex: str, matches: Iterable[str], image: Image) -> list[str]:
+    """Return the topics of a pattern, sorted. A new coordinator keeps the stored ones until a subscriber is heard."""
+    authorizer = authorizer_of(image.acls, image.static)
+    if authorizer is None:
+        return sorted(matches)
+    identities = {
+        identity
+        for member_id, identity in group.subscribers.items()
+        if member_id in group.members and group.members[member_id].subscribed_topic_regex == regex
+    }
+    if not identities:
+        return group.resolved.get(regex, [])
+    return sorted(
+        name
+        for name in matches
+        if all(authorizer.allows(*one, AclOperation.DESCRIBE, ResourceType.TOPIC, name) for one in identities)
+    )

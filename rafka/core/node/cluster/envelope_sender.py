@@ -1,0 +1,37 @@
+"""The principal and the address that an Envelope carries. Source: Kafka's `DefaultKafkaPrincipalBuilder`."""
+
+from ipaddress import ip_address
+from typing import Final
+
+from rafka.core.api.envelope_request import EnvelopeRequest
+from rafka.core.client_identity import FORWARDED_CLIENT, ClientIdentity
+from rafka.core.errors import ErrorCode, RemoteProtocolError
+from rafka.core.message import decode, encode
+from rafka.core.stored.default_principal_data import DefaultPrincipalData
+
+_VERSION: Final = bytes(2)
+
+
+def envelope_from(client: ClientIdentity, request_data: bytes) -> EnvelopeRequest:
+    """Wrap a client's encoded request. Raises: LocalProtocolError."""
+    kind, _, name = client.principal.partition(":")
+    return EnvelopeRequest(
+        request_data=request_data,
+        request_principal=_VERSION + encode(DefaultPrincipalData(type=kind, name=name), 0),
+        client_host_address=ip_address(client.host.partition("%")[0]).packed,
+    )
+
+
+def sender_of(envelope: EnvelopeRequest) -> ClientIdentity | ErrorCode:
+    """Return the client on whose behalf an Envelope was sent."""
+    data = bytes(envelope.request_principal or b"")
+    if not data.startswith(_VERSION):
+        return ErrorCode.PRINCIPAL_DESERIALIZATION_FAILURE
+    try:
+        principal = decode(DefaultPrincipalData, 0, data[len(_VERSION) :])
+        host = str(ip_address(bytes(envelope.client_host_address)))
+    except RemoteProtocolError:
+        return ErrorCode.PRINCIPAL_DESERIALIZATION_FAILURE
+    except ValueError:
+        return ErrorCode.INVALID_REQUEST
+    return ClientIdentity(FORWARDED_CLIENT.listener, host, f"{principal.type}:{principal.name}")

@@ -1,0 +1,47 @@
+"""The parts of a Fetch response that need no log."""
+
+from rafka.core.api.fetch_response import (
+    EpochEndOffset,
+    FetchableTopicResponse,
+    PartitionData,
+)
+from rafka.core.errors import ErrorCode
+from rafka.core.replication.fetch_session import SessionKey
+from rafka.core.types import ZERO_UUID, FileSlice
+
+
+def with_diverging_epoch(data: PartitionData, diverging_epoch: tuple[int, int] | ErrorCode) -> PartitionData:
+    """Report the diverging epoch, or the error for an epoch that this log never had."""
+    if isinstance(diverging_epoch, ErrorCode):
+        return refused_partition(data.partition_index, diverging_epoch)
+    data.diverging_epoch = EpochEndOffset(epoch=diverging_epoch[0], end_offset=diverging_epoch[1])
+    return data
+
+
+def refused_partition(index: int, code: ErrorCode) -> PartitionData:
+    """Return a partition's error."""
+    data = PartitionData(partition_index=index, error_code=code, high_watermark=-1, records=b"")
+    if code not in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID):
+        data.aborted_transactions = None  # Kafka sends an empty list only for unknown topics
+    return data
+
+
+def records_size(data: PartitionData) -> int:
+    """Return the bytes of a partition's records."""
+    records = data.records
+    if not isinstance(records, list):
+        return 0
+    size_bytes = 0
+    for piece in records:  # cheaper than `sum` over a generator
+        if isinstance(piece, FileSlice):
+            size_bytes += piece.length
+    return size_bytes
+
+
+def topic_entry(topics: list[FetchableTopicResponse], key: SessionKey) -> FetchableTopicResponse:
+    """Return the entry of a partition's topic; partitions of one topic that follow each other share it."""
+    name = key[0] if isinstance(key[0], str) else ""
+    topic_id = ZERO_UUID if isinstance(key[0], str) else key[0]
+    if not topics or topics[-1].topic != name or topics[-1].topic_id != topic_id:
+        topics.append(FetchableTopicResponse(topic=name, topic_id=topic_id))  # type: ignore[arg-type]
+    return topics[-1]

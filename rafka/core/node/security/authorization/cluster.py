@@ -1,0 +1,70 @@
+"""The rules of the APIs for the cluster, settings and delegation tokens. Each function is an `AccessStep`."""
+
+from typing import Any, Final
+
+from rafka.core.message.base import replaced
+from rafka.core.metadata.decision import INT32_MIN, Refusal
+from rafka.core.metadata.image import GROUP, TOPIC
+from rafka.core.node.quorum.config import is_replica_fetch
+from rafka.core.node.security.authorization import rights
+from rafka.core.node.security.authorization.access import AccessRight, RequestAccess
+from rafka.core.security.acl.model import CLUSTER_NAME, AclOperation, ResourceType
+
+_CONFIG_RESOURCES: Final = {TOPIC: ResourceType.TOPIC, GROUP: ResourceType.GROUP}
+"""Every other resource with settings belongs to the cluster."""
+
+
+def metadata_log(access: RequestAccess, body: Any) -> Any:
+    """Let only nodes fetch from a controller."""
+    if access.client.listener.is_controller or is_replica_fetch(access.request):
+        access.require(rights.CLUSTER_ACTION)
+    return body
+
+
+def describe(access: RequestAccess, body: Any) -> Any:
+    """Let everyone find the brokers, and only administrators the controllers (KIP-919)."""
+    if access.client.listener.is_controller:
+        access.require(rights.ALTER_CLUSTER)
+    return body
+
+
+def operations(access: RequestAccess, response: Any) -> Any:
+    """Report the authorized operations on the cluster, if they were asked for."""
+    if response.cluster_authorized_operations == INT32_MIN:
+        return response
+    bits = access.operations(ResourceType.CLUSTER) if access.may(rights.DESCRIBE_CLUSTER) else 0
+    return replaced(response, cluster_authorized_operations=bits)
+
+
+def configs(operation: AclOperation, access: RequestAccess, body: Any) -> Any:
+    """Withhold the resources whose settings the client may not describe or alter."""
+
+    def check(resource: Any) -> Refusal | None:
+        kind = _CONFIG_RESOURCES.get(resource.resource_type, ResourceType.CLUSTER)
+        name = CLUSTER_NAME if kind is ResourceType.CLUSTER else resource.resource_name
+        return access.refusal(AccessRight(operation, kind), name)
+
+    return access.withhold(body, check)
+
+
+def create_token(access: RequestAccess, body: Any) -> Any:
+    """Require CreateTokens on the owner of a token, unless that is the client (KIP-373)."""
+    owner = f"{body.owner_principal_type}:{body.owner_principal_name}"
+    if body.owner_principal_name and owner != access.client.principal:
+        access.require(rights.CREATE_TOKENS, owner)
+    return body
+
+
+def visible_tokens(access: RequestAccess, response: Any) -> Any:
+    """List the tokens that the client owns, has requested, may renew, or may describe."""
+
+    def is_visible(token: Any) -> bool:
+        owner, *renewers = (f"{one.principal_type}:{one.principal_name}" for one in (token, *token.renewers))
+        requester = f"{token.token_requester_principal_type}:{token.token_requester_principal_name}"
+        return (
+            access.client.principal in (owner, requester, *renewers)
+            or access.holds(rights.DESCRIBE_TOKEN, token.token_id)
+            or access.holds(rights.DESCRIBE_TOKENS, owner)
+        )
+
+    return replaced(response, tokens=list(filter(is_visible, response.tokens)))

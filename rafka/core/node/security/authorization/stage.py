@@ -1,0 +1,239 @@
+"""The stage that applies the rule of each API to its requests and their responses.
+
+A handler gets only the items that the client may use, so it does the same for a hidden topic as for a missing one:
+nothing. A forwarded request is authorized by the controller, for the principal in its Envelope.
+
+A right that is withdrawn while a request waits no longer serves it. Records are checked as they are read or appended
+(`records.py`), other writes pass `readmit` after a wait, and other reads are checked again as their response leaves.
+"""
+
+from collections import Counter
+from typing import Any, Final
+
+import attrs
+
+from rafka.core.api_rules import API_KEYS, CONCURRENT, FORWARDED, RULES, Family
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.settings import Settings
+from rafka.core.effects import Close, Reply
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
+from rafka.core.machine import Outbox
+from rafka.core.message.base import replaced
+from rafka.core.metadata.decision import Refusal
+from rafka.core.node.broker_client import LOCAL_CONN
+from rafka.core.node.quorum.raft_manager import RaftManager
+from rafka.core.node.security.authorization import rights
+from rafka.core.node.security.authorization.access import AccessPolicy, RequestAccess, RequestDeniedError
+from rafka.core.node.security.authorization.records import RecordAccess
+from rafka.core.node.security.authorization.rules import ACCESS_RULES
+from rafka.core.node.security.refusals import array_of
+from rafka.core.node.security.stages import RequestStages
+from rafka.core.plain_produce import PRODUCE, PlainProduce
+from rafka.core.security.acl.authorizer import Authorizer
+from rafka.core.security.acl.decision import AccessDecision, DefaultRule
+from rafka.core.security.acl.model import CLUSTER_NAME
+from rafka.core.types import ConnId, Now
+
+_RULES: Final = {key: ACCESS_RULES[rule.api.name] for key, rule in RULES.items()}
+_WAITING_READS: Final = {API_KEYS["DescribeTransactions"]} | {
+    key
+    for key, rule in RULES.items()
+    if rule.has(CONCURRENT) and rule.family in (Family.GROUP, Family.PARTITION)
+}
+_LOG_PERIOD_NS: Final = 60_000_000_000
+_LOGGED_MAX: Final = 20
+"""The distinct denials that are logged in a period."""
+_LOGGED_LENGTH_MAX: Final = 300
+
+
+class AuthorizationStage:
+    """The `RequestStage` of a node with an authorizer. produce_errors: the Produce handler's counts by code."""
+
+    def __init__(
+        self,
+        stages: RequestStages,
+        clients: dict[ConnId, ClientIdentity],
+        quorum: RaftManager,
+        settings: Settings,
+        produce_errors: Counter[int],
+    ) -> None:
+        self._stages = stages
+        self._quorum = quorum
+        self._acls = quorum.image.acls
+        self._produce_errors = produce_errors
+        self.policy = AccessPolicy(
+            Authorizer(self._acls, settings.authorization), quorum.image, settings, self._report
+        )
+        self.records = RecordAccess(self.policy, clients)
+        self._grants = self.records.grants
+        self._logged: dict[tuple[str, ...], None] = {}
+        self._logged_until = 0
+
+    def is_node(self, client: ClientIdentity) -> bool:
+        """Return whether a client has ClusterAction. The decision is not reported."""
+        return self.policy.decide(client, "", rights.CLUSTER_ACTION, CLUSTER_NAME).is_allowed
+
+    def allows_plain(self, produce: PlainProduce, client: ClientIdentity, now: Now) -> bool:
+        """See `RequestStage`. A topic's first produce takes the general path, which fills the cache."""
+        grants, head = self._grants.get(produce.conn), produce.head
+        return (
+            grants is not None
+            and (head.topic or head.topic_id) in grants.writable
+            and grants.client is client
+            and grants.changed_at == self._acls.changed_at
+            and now.wall < grants.until_ms
+        )
+
+    def admit(self, request: Requested, client: ClientIdentity, now: Now) -> Requested | None:
+        """See `RequestStage`."""
+        if request.api_key == PRODUCE and self._is_cached(request, client, now):
+            return request
+        if client.is_forwarded:
+            if request.conn >= 0:
+                return None  # its connection has ended, and with it the knowledge of its principal
+        elif (
+            RULES[request.api_key].has(FORWARDED)
+            and self._quorum.has_peers
+            and not client.listener.is_controller
+        ):
+            return request
+        self.policy.is_loaded = self.policy.is_loaded or self._quorum.is_current
+        return self._authorize(RequestAccess(self.policy, request, client, now))
+
+    def readmit(self, request: Requested, client: ClientIdentity, now: Now) -> Requested | None:
+        """Like `admit`, for a write that has waited."""
+        if request.conn == LOCAL_CONN:
+            return request
+        return self._authorize(RequestAccess(self.policy, request, client, now))
+
+    def disconnected(self, conn: ConnId) -> None:
+        """See `RequestStage`."""
+        self.records.disconnected(conn)
+
+    def _is_cached(self, produce: Requested, client: ClientIdentity, now: Now) -> bool:
+        body: Any = produce.body
+        grants = self._grants.get(produce.conn)
+        if grants is None or grants.client is not client:
+            return False
+        if grants.changed_at != self._acls.changed_at or now.wall >= grants.until_ms:
+            return False
+        for topic in body.topic_data:
+            if (topic.name or topic.topic_id) not in grants.writable:
+                return False
+        return (
+            body.transactional_id is None
+            or (rights.WRITE_TRANSACTION, body.transactional_id) in grants.others
+        )
+
+    def _authorize(self, access: RequestAccess) -> Requested | None:
+        request = access.request
+        key, rule = request.api_key, _RULES[request.api_key]
+        body: Any = request.body
+        try:
+            for step in rule.before:
+                body = step(access, body)
+        except RequestDeniedError as denied:
+            self._refuse(access, denied)
+            return None
+        if access.withheld and not self.policy.is_loaded:
+            self._refuse(access, RequestDeniedError(_not_loaded(key)))
+            return None
+        if key == PRODUCE:
+            self.records.remember(request.conn, access.granted, access.now)
+            self._count(access.withheld)
+        if rule.after or access.withheld or key in _WAITING_READS:
+            self._stages.amend(
+                request, _ResponseFilter(access, self._acls.changed_at, self._stages.out).apply
+            )
+        if body is request.body:
+            return request
+        if body is None or not (
+            rule.needs_handler or getattr(body, array_of(type(body), request.api_version))
+        ):
+            self._reply(request, RULES[key].api.response())
+            return None
+        return Requested(request.conn, request.correlation, key, request.api_version, request.client_id, body)
+
+    def _refuse(self, access: RequestAccess, denied: RequestDeniedError) -> None:
+        request = access.request
+        refusal = denied.refusal if self.policy.is_loaded else _not_loaded(request.api_key)
+        response: Any = denied.response or access.errors(refusal).response(request.body)
+        self._reply(request, response)
+        if request.api_key == PRODUCE:
+            self._count(response.responses)
+        if _wants_no_response(request):
+            self._stages.out.effects.append(_closing(request))
+
+    def _reply(self, request: Requested, response: object) -> None:
+        body = None if _wants_no_response(request) else response
+        self._stages.out.effects.append(Reply(request.conn, request.correlation, body))
+
+    def _count(self, topics: list[Any]) -> None:
+        self._produce_errors.update(one.error_code for topic in topics for one in topic.partition_responses)
+
+    def _report(self, decision: AccessDecision, now: Now) -> None:
+        for observer in self._stages.decision_observers:
+            observer(decision, now)
+        if not decision.is_allowed:
+            self._log(decision, now)
+
+    def _log(self, denial: AccessDecision, now: Now) -> None:
+        if now.mono >= self._logged_until:
+            self._logged, self._logged_until = {}, now.mono + _LOG_PERIOD_NS
+        if len(self._logged) >= _LOGGED_MAX:
+            return
+        advice = (
+            "; a node's principal belongs in super.users" if denial.rule is DefaultRule.NOT_LOADED else ""
+        )
+        fields = {
+            "principal": denial.client.principal,
+            "host": denial.client.host,
+            "operation": denial.operation.label,
+            "resource": f"{denial.resource_type.label}:{denial.name[:_LOGGED_LENGTH_MAX]}",
+            "reason": f"{denial.rule}{advice}",
+        }
+        if (key := tuple(fields.values())) not in self._logged:
+            self._logged[key] = None
+            self._stages.out.note("info", "access denied", api=denial.api, **fields)
+
+
+@attrs.define(eq=False, repr=False)
+class _ResponseFilter:
+    """The `Amendment` of one request. changed_at: the state of the ACLs that admitted it."""
+
+    access: RequestAccess
+    changed_at: int
+    out: Outbox
+
+    def apply(self, response: Any, now: Now) -> object:
+        access, request = self.access, self.access.request
+        if response is None:
+            self.out.effects.append(_closing(request))
+            return None
+        access.now = now
+        if request.api_key in _WAITING_READS and access.policy.image.acls.changed_at != self.changed_at:
+            granted, access.granted = access.granted, {}
+            for right, name in granted:
+                if not access.may(right, name):
+                    return access.errors(right.refusal).response(request.body)
+        for step in _RULES[request.api_key].after:
+            response = step(access, response)
+        if not access.withheld or getattr(response, "error_code", 0):
+            return response
+        field = array_of(type(response), request.api_version)
+        return replaced(response, **{field: [*getattr(response, field), *access.withheld]})
+
+
+def _not_loaded(api_key: int) -> Refusal:
+    """Return an error after which the sender retries: a denial would stop a broker that may yet be allowed."""
+    is_for_controller = RULES[api_key].family in (Family.CONTROLLER, Family.ENVELOPE, Family.QUORUM_ADMIN)
+    return Refusal(ErrorCode.NOT_CONTROLLER if is_for_controller else ErrorCode.UNKNOWN_SERVER_ERROR)
+
+
+def _wants_no_response(request: Requested) -> bool:
+    return getattr(request.body, "acks", None) == 0
+
+
+def _closing(request: Requested) -> Close:
+    return Close(request.conn, "acks=0 produce refused by the authorizer")

@@ -1,0 +1,136 @@
+"""The rules of the APIs that describe, create and delete topics. Each function is an `AccessStep`."""
+
+from functools import partial
+from typing import Any
+
+from rafka.core.api.describe_topic_partitions_request import TopicRequest
+from rafka.core.errors import ErrorCode
+from rafka.core.message.base import replaced
+from rafka.core.metadata.decision import Refusal
+from rafka.core.node.security.authorization import rights
+from rafka.core.node.security.authorization.access import RequestAccess, RequestDeniedError
+from rafka.core.security.acl.model import ResourceType
+from rafka.core.types import ZERO_UUID
+
+
+def metadata(access: RequestAccess, body: Any) -> Any:
+    """Withhold the topics that the client may not describe, and the missing ones that it may not create."""
+    if not body.topics:
+        return body
+    by_id = [topic for topic in body.topics if topic.topic_id != ZERO_UUID]
+    if access.request.api_version < 12 and (by_id or any(topic.name is None for topic in body.topics)):
+        raise RequestDeniedError(refusal := Refusal(ErrorCode.INVALID_REQUEST), _unusable(access, refusal))
+    asked = {one.topic_id: replaced(one, name=None) for one in by_id} or {
+        one.name: one for one in body.topics
+    }
+    creates = body.allow_auto_topic_creation and access.policy.settings.auto_create_topics_enable
+
+    def check(topic: Any) -> Refusal | None:
+        refusal = access.refusal(rights.DESCRIBE_TOPIC, topic)
+        if refusal or by_id or not creates or topic.name in access.policy.image.topics:
+            return refusal
+        return _creation(access, topic)
+
+    return access.withhold(replaced(body, topics=list(asked.values())), check)
+
+
+def _unusable(access: RequestAccess, refusal: Refusal) -> Any:
+    """Versions 10 and 11 can encode ids and null names, but support neither."""
+    response = access.errors(refusal).response(access.request.body)
+    for topic in response.topics:
+        topic.name = topic.name or ""
+    return response
+
+
+def visible_metadata(access: RequestAccess, response: Any) -> Any:
+    """Hide topics from a listing of all, and report the authorized operations."""
+    asked: Any = access.request.body
+    if not asked.topics:
+        response = replaced(response, topics=access.visible(rights.DESCRIBE_TOPIC, response.topics))
+    elif access.request.api_version == 0:  # to this version, a request without topics asks for all
+        names = {one.name for one in asked.topics} - {one.name for one in access.withheld}
+        response = replaced(response, topics=[one for one in response.topics if one.name in names])
+    return topic_operations(access, response) if asked.include_topic_authorized_operations else response
+
+
+def topic_operations(access: RequestAccess, response: Any) -> Any:
+    """Report the authorized operations of each topic."""
+    topics = [
+        replaced(one, topic_authorized_operations=access.operations(ResourceType.TOPIC, one.name or ""))
+        for one in response.topics
+    ]
+    return replaced(response, topics=topics)
+
+
+def describe_partitions(access: RequestAccess, body: Any) -> Any:
+    """Name the visible topics in the request, so that neither the size of a page nor its cursor betrays another."""
+    cursor, asked = body.cursor, {topic.name for topic in body.topics}
+    if cursor is not None and (cursor.partition_index < 0 or (asked and cursor.topic_name not in asked)):
+        raise RequestDeniedError(Refusal(ErrorCode.INVALID_REQUEST))
+    first = "" if cursor is None else cursor.topic_name
+    topics = [
+        TopicRequest(name=name) for name in sorted(asked or access.policy.image.topics) if name >= first
+    ]
+    if asked:
+        body = access.withhold(replaced(body, topics=topics), partial(access.refusal, rights.DESCRIBE_TOPIC))
+    else:
+        body = replaced(body, topics=access.visible(rights.DESCRIBE_TOPIC, topics))
+    if not body.topics:
+        return None
+    return body if body.topics[0].name == first else replaced(body, cursor=None)
+
+
+def create(access: RequestAccess, body: Any) -> Any:
+    """Withhold the topics that the client may not create."""
+    return access.withhold(body, partial(_creation, access))
+
+
+def _creation(access: RequestAccess, topic: Any) -> Refusal | None:
+    is_allowed = access.may_instead(rights.CREATE_CLUSTER, rights.CREATE_TOPIC, topic.name)
+    return None if is_allowed else rights.CREATE_TOPIC.refusal
+
+
+def hide_created_configs(access: RequestAccess, response: Any) -> Any:
+    """Show the settings of a new topic only to a client that may describe them (KIP-525)."""
+    code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    topics = [
+        one
+        if one.error_code or access.holds(rights.DESCRIBE_TOPIC_CONFIGS, one.name)
+        else replaced(one, topic_config_error_code=code, num_partitions=-1, replication_factor=-1, configs=[])
+        for one in response.topics
+    ]
+    return replaced(response, topics=topics)
+
+
+def delete(access: RequestAccess, body: Any) -> Any:
+    """Withhold the topics that the client may not delete. With Describe it learns their names and existence."""
+
+    def check(topic: Any) -> Refusal | None:
+        is_named = isinstance(topic, str) or topic.name is not None
+        if is_named == (getattr(topic, "topic_id", ZERO_UUID) != ZERO_UUID):
+            return Refusal(ErrorCode.INVALID_REQUEST, "A topic needs either a name or an id.")
+        name = access.name_of(topic)
+        if name is None:
+            return Refusal(ErrorCode.UNKNOWN_TOPIC_ID)
+        is_allowed = access.may_instead(rights.DELETE_CLUSTER, rights.DELETE_TOPIC, name)
+        if not (access.holds(rights.DELETE_CLUSTER) or access.holds(rights.DESCRIBE_TOPIC, name)):
+            return access.refusal(rights.DESCRIBE_TOPIC, name) if is_allowed else rights.DELETE_TOPIC.refusal
+        if is_allowed:
+            return None
+        exists = name in access.policy.image.topics
+        return rights.DELETE_TOPIC.refusal if exists else Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+
+    body = access.withhold(body, check)
+    for result in access.visible(rights.DESCRIBE_TOPIC, access.withheld):
+        result.name = result.name or access.name_of(result)
+    return body
+
+
+def leader_epochs(access: RequestAccess, body: Any) -> Any:
+    """Serve a follower for every topic, and a consumer for those that it may describe."""
+
+    def check(topic: Any) -> Refusal | None:
+        is_allowed = access.may_instead(rights.CLUSTER_ACTION, rights.DESCRIBE_TOPIC, topic.topic)
+        return None if is_allowed else rights.DESCRIBE_TOPIC.refusal
+
+    return access.withhold(body, check)

@@ -1,0 +1,130 @@
+"""Error responses for any request or any item of one, derived from the schemas.
+
+A response repeats the shape of its request down to the first struct that has an error code. Each struct on the way
+copies the fields that identify it. Source: `getErrorResponse` of Kafka's requests.
+"""
+
+from collections.abc import Callable, Iterable
+from functools import cache
+from typing import Any, Final
+
+from rafka.core.api import APIS
+from rafka.core.errors import ErrorCode
+from rafka.core.message import Message
+from rafka.core.message.field import fields_of
+
+_NAMES: Final = (
+    "name",
+    "topic",
+    "topic_name",
+    "group_id",
+    "transactional_id",
+    "key",
+    "user",
+    "resource_name",
+)
+_INDEXES: Final = ("partition_index", "partition", "index", "partition_id")
+_SOURCES: Final = {
+    **dict.fromkeys(_NAMES, _NAMES),
+    **dict.fromkeys(_INDEXES, _INDEXES),
+    **{field: (field,) for field in ("topic_id", "resource_type", "producer_id")},
+}
+"""The identifying fields of a result, each with the fields of a request's item that may hold its value."""
+_CODES: Final = ("error_code", "partition_error_code")
+_ABSENT: Final[dict[str, dict[str, object]]] = {
+    "Produce": {"base_offset": -1},
+    "Fetch": {"high_watermark": -1, "records": b""},
+    "DeleteRecords": {"low_watermark": -1},
+    "OffsetFetch": {"committed_offset": -1},
+    "FindCoordinator": {"node_id": -1, "port": -1},
+    "InitProducerId": {"producer_epoch": -1},
+    "DescribeShareGroupOffsets": {"start_offset": -1},
+    "DescribeClientQuotas": {"entries": None},
+}
+"""The fields that do not have their default in a refusal."""
+_ALSO_PER_ITEM: Final = (
+    "ElectLeaders",
+    "AlterPartitionReassignments",
+    "DescribeUserScramCredentials",
+)
+"""Clients of these APIs may look only at the items, although the response has an error code."""
+_ITEMS: Final[dict[str, Callable[[Any], Iterable[object]]]] = {
+    "AlterReplicaLogDirs": lambda body: [topic for one in body.dirs for topic in one.topics],
+    "AlterUserScramCredentials": lambda body: sorted(
+        {one.name for one in (*body.deletions, *body.upsertions)}
+    ),
+}
+"""The requests whose results do not correspond to their first array."""
+
+
+class ErrorResults:
+    """Builds the results that report one error, in one version of an API."""
+
+    def __init__(self, api_key: int, version: int, code: ErrorCode, message: str | None = None) -> None:
+        self._version = version
+        self._api = APIS[api_key]
+        self._values = {
+            **dict.fromkeys(_CODES, code),
+            "error_message": message,
+            **_ABSENT.get(self._api.name, {}),
+        }
+
+    def response(self, body: object) -> Any:
+        """Return the response that refuses a whole request."""
+        kind = self._api.response
+        response = self._blank(kind)
+        if not self._has_code(kind) or self._api.name in _ALSO_PER_ITEM:
+            self._add_results(response, _ITEMS.get(self._api.name, self._items_of)(body))
+        return response
+
+    def result(self, kind: type[Message], item: Any) -> Any:
+        """Return the result for an item of the request: a struct, a name or a partition index."""
+        result = self._blank(kind)
+        for field in _fields(kind, self._version):
+            if field in (_NAMES if isinstance(item, str) else _INDEXES) and not isinstance(item, Message):
+                setattr(result, field, item)
+            elif field == "entity":
+                entity: Any = struct_of(kind, field)
+                result.entity = [
+                    entity(entity_type=one.entity_type, entity_name=one.entity_name) for one in item.entity
+                ]
+            elif isinstance(item, Message):
+                for source in filter(item.__slots__.__contains__, _SOURCES.get(field, ())):
+                    setattr(result, field, getattr(item, source))
+        if not self._has_code(kind):
+            self._add_results(result, self._items_of(item))
+        return result
+
+    def _blank(self, kind: type[Message]) -> Any:
+        present = _fields(kind, self._version)
+        return kind(**{field: content for field, content in self._values.items() if field in present})
+
+    def _has_code(self, kind: type[Message]) -> bool:
+        return any(field in _fields(kind, self._version) for field in _CODES)
+
+    def _items_of(self, struct: Any) -> Iterable[object]:
+        return getattr(struct, array_of(type(struct), self._version)) or ()
+
+    def _add_results(self, parent: Message, items: Iterable[object]) -> None:
+        field = array_of(type(parent), self._version)
+        kind = struct_of(type(parent), field)
+        setattr(parent, field, [self.result(kind, item) for item in items])
+
+
+@cache
+def array_of(kind: type[Message], version: int) -> str:
+    """Return the field with the items of a request, a response or a struct: its first array but for `brokers`."""
+    present = _fields(kind, version)
+    return next(
+        row[0] for row in kind.SCHEMA if row[1].startswith("[]") and row[0] in present and row[0] != "brokers"
+    )
+
+
+def struct_of(kind: type[Message], field: str) -> type[Message]:
+    """Return the class of the structs in a field."""
+    return next(row[2] for row in kind.SCHEMA if row[0] == field and row[2] is not None)
+
+
+@cache
+def _fields(kind: type[Message], version: int) -> tuple[str, ...]:
+    return tuple(field.name for field in fields_of(kind, version) if field.present)

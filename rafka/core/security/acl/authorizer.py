@@ -1,0 +1,129 @@
+"""Decides whether a principal may perform an operation on a resource. The first line that applies decides:
+
+    the principal is a super user                        allowed
+    an ACL denies it                                     denied
+    an ACL allows it, or an operation that implies it    allowed
+    no ACL of any principal covers the resource          allow.everyone.if.no.acl.found
+    otherwise                                            denied
+
+Source: KIP-801, KIP-679; Kafka's `StandardAuthorizerData`, `Authorizer.authorizeByResourceType`, `AclEntry`.
+"""
+
+from collections.abc import Mapping
+from functools import lru_cache
+from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
+from typing import Final
+
+from rafka.core.config.security.authorization import AuthorizationSettings, authorization_settings
+from rafka.core.security.acl.decision import DefaultRule
+from rafka.core.security.acl.index import AclIndex
+from rafka.core.security.acl.model import (
+    EVERY_USER,
+    WILDCARD,
+    Acl,
+    AclOperation,
+    AclPermission,
+    PatternType,
+    ResourceType,
+)
+from rafka.core.shape import value
+
+IMPLIED: Final = {
+    AclOperation.READ: AclOperation.DESCRIBE,
+    AclOperation.WRITE: AclOperation.DESCRIBE,
+    AclOperation.DELETE: AclOperation.DESCRIBE,
+    AclOperation.ALTER: AclOperation.DESCRIBE,
+    AclOperation.ALTER_CONFIGS: AclOperation.DESCRIBE_CONFIGS,
+}
+"""Allowing a key also allows its value. Denying it does not deny its value."""
+_UNUSED_SUFFIX: Final = "\0"
+"""Makes a name that has a given prefix, and no ACL of its own."""
+
+Ruling = tuple[bool, Acl | DefaultRule]
+"""Whether the operation is allowed, and by which rule."""
+
+
+@value
+class Authorizer:
+    """Decides from the current content of `acls`."""
+
+    acls: AclIndex
+    settings: AuthorizationSettings
+
+    def decide(
+        self, principal: str, host: str, operation: AclOperation, kind: ResourceType, name: str
+    ) -> Ruling:
+        """Decide an operation on one resource, whether or not it exists."""
+        if principal in self.settings.super_users:
+            return True, DefaultRule.SUPER_USER
+        allowing, is_covered = None, False
+        for by_principal in self.acls.covering(kind, name):
+            is_covered = True
+            for acls in filter(None, (by_principal.get(principal), by_principal.get(EVERY_USER))):
+                for acl in acls.values():
+                    if governs(acl, operation) and host_matches(acl.host, host):
+                        if acl.permission != AclPermission.ALLOW:
+                            return False, acl
+                        allowing = allowing or acl
+        if allowing is not None:
+            return True, allowing
+        if self.settings.allows_everyone and not is_covered:
+            return True, DefaultRule.NO_ACL_FOUND
+        return False, DefaultRule.NOT_ALLOWED
+
+    def allows(
+        self, principal: str, host: str, operation: AclOperation, kind: ResourceType, name: str
+    ) -> bool:
+        """Like `decide`, without the rule."""
+        return self.decide(principal, host, operation, kind, name)[0]
+
+    def allows_any(self, principal: str, host: str, operation: AclOperation, kind: ResourceType) -> bool:
+        """Return whether the operation is allowed on any resource of a type."""
+        names = (
+            acl.name + _UNUSED_SUFFIX if acl.pattern_type == PatternType.PREFIXED else acl.name
+            for owner in (principal, EVERY_USER)
+            for acl in self.acls.by_principal.get(owner, {}).values()
+            if acl.resource_type == kind and governs(acl, operation)
+        )
+        return self.allows(principal, host, operation, kind, _UNUSED_SUFFIX) or any(
+            self.allows(principal, host, operation, kind, name) for name in names
+        )
+
+
+def authorizer_of(acls: AclIndex, given: Mapping[str, str]) -> Authorizer | None:
+    """Return the authorizer that a node's settings ask for, if any."""
+    settings = authorization_settings(given)
+    return Authorizer(acls, settings) if settings.is_enabled else None
+
+
+def governs(acl: Acl, operation: AclOperation) -> bool:
+    """Return whether an ACL allows or denies an operation."""
+    return acl.operation in (operation, AclOperation.ALL) or (
+        acl.permission == AclPermission.ALLOW and IMPLIED.get(acl.operation) == operation
+    )
+
+
+def host_matches(pattern: str, host: str) -> bool:
+    """Return whether the host of an ACL covers a client's address, however either is spelled."""
+    return pattern in (WILDCARD, host) or _is_in_range(pattern, host)
+
+
+def network_of(pattern: str) -> IPv4Network | IPv6Network | None:
+    """Parse an IP address or a CIDR range; None if it is neither."""
+    _, slash, length = pattern.partition("/")
+    try:
+        return None if slash and not length.isdecimal() else ip_network(pattern, strict=False)
+    except ValueError:
+        return None
+
+
+@lru_cache(maxsize=4096)
+def _is_in_range(pattern: str, host: str) -> bool:
+    network = network_of(pattern)
+    try:
+        address = ip_address(host)
+    except ValueError:
+        return False
+    if isinstance(address, IPv6Address):
+        address = address.ipv4_mapped or address  # an IPv4 client of a dual-stack listener
+    return network is not None and address in network

@@ -1,0 +1,184 @@
+"""The rights that Kafka documents for each API, a valid request of each, and users who have or lack these rights."""
+
+from rafka.core.api import APIS
+from rafka.core.api.create_acls_request import AclCreation, CreateAclsRequest
+from rafka.core.api.delete_acls_request import DeleteAclsFilter, DeleteAclsRequest
+from rafka.core.api_rules import API_KEYS
+from rafka.core.config.security.authorization import STANDARD_AUTHORIZER
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Connected
+from rafka.core.message import Message
+from rafka.core.security.acl.model import (
+    CLUSTER_NAME,
+    OPERATIONS,
+    Acl,
+    AclFilter,
+    AclOperation,
+    AclPermission,
+    ResourceType,
+)
+from rafka.core.security.acl.wire import acl_fields, filter_fields
+from rafka.sim.protocol.requests import NAME, RequestBuilder
+from rafka.sim.random_streams import RandomStream
+from tests.core.node.world import PORT, Client, World
+
+SETTINGS = {"authorizer.class.name": STANDARD_AUTHORIZER, "super.users": "User:ANONYMOUS"}
+RIGHTS = {
+    f"{kind.label}.{one.label}": (one, kind) for kind, operations in OPERATIONS.items() for one in operations
+}
+_TABLE = {
+    "": """ApiVersions GetTelemetrySubscriptions PushTelemetry ListGroups ListTransactions DescribeCluster SaslHandshake
+        SaslAuthenticate RenewDelegationToken ExpireDelegationToken DescribeDelegationToken""",
+    "Topic.Write": "Produce",
+    "Topic.Read": "Fetch DescribeProducers",
+    "Topic.Describe": "ListOffsets Metadata DescribeTopicPartitions OffsetForLeaderEpoch",
+    "Topic.Create": "CreateTopics",
+    "Topic.Delete": "DeleteRecords DeleteTopics",
+    "Topic.Alter": "CreatePartitions",
+    "Topic.DescribeConfigs": "DescribeConfigs",
+    "Topic.AlterConfigs": "AlterConfigs IncrementalAlterConfigs",
+    "Group.Read": "JoinGroup SyncGroup Heartbeat LeaveGroup StreamsGroupTopologyDescriptionUpdate ShareAcknowledge",
+    "Group.Read Topic.Describe": "ConsumerGroupHeartbeat ShareGroupHeartbeat StreamsGroupHeartbeat",
+    "Group.Read Topic.Read": "OffsetCommit AlterShareGroupOffsets ShareFetch",
+    "Group.Describe": "FindCoordinator DescribeGroups ConsumerGroupDescribe ShareGroupDescribe StreamsGroupDescribe",
+    "Group.Describe Topic.Describe": "OffsetFetch DescribeShareGroupOffsets",
+    "Group.Delete": "DeleteGroups",
+    "Group.Delete Topic.Read": "OffsetDelete DeleteShareGroupOffsets",
+    "TransactionalId.Write": "InitProducerId EndTxn",
+    "TransactionalId.Write Topic.Write": "AddPartitionsToTxn",
+    "TransactionalId.Write Group.Read": "AddOffsetsToTxn",
+    "TransactionalId.Write Group.Read Topic.Read": "TxnOffsetCommit",
+    "TransactionalId.Describe": "DescribeTransactions",
+    "User.CreateTokens": "CreateDelegationToken",
+    "Cluster.Describe": """DescribeAcls DescribeLogDirs DescribeQuorum ListPartitionReassignments
+        DescribeUserScramCredentials""",
+    "Cluster.DescribeConfigs": "DescribeClientQuotas ListConfigResources",
+    "Cluster.AlterConfigs": "AlterClientQuotas",
+    "Cluster.Alter": """CreateAcls DeleteAcls AlterReplicaLogDirs ElectLeaders AlterPartitionReassignments
+        UpdateFeatures AlterUserScramCredentials UnregisterBroker UnregisterController AddRaftVoter RemoveRaftVoter""",
+    "Cluster.ClusterAction": """WriteTxnMarkers Vote BeginQuorumEpoch EndQuorumEpoch FetchSnapshot UpdateRaftVoter
+        Envelope AlterPartition BrokerRegistration BrokerHeartbeat AllocateProducerIds ControllerRegistration
+        AssignReplicasToDirs InitializeShareGroupState ReadShareGroupState WriteShareGroupState DeleteShareGroupState
+        ReadShareGroupStateSummary""",
+}
+NEEDED = {api: tuple(rights.split()) for rights, apis in _TABLE.items() for api in apis.split()}
+_FIELDS = {
+    "Produce.transactional_id": None,
+    **dict.fromkeys(("transactional_id", "v3_and_below_transactional_id", "owner_principal_name"), NAME),
+    **{f"{kind}GroupDescribe.group_ids": ("absent",) for kind in ("Consumer", "Share", "Streams")},
+    **{f"{api}.group_id": "offsets" for api in ("OffsetCommit", "OffsetDelete")},
+    **{f"{kind}Registration.cluster_id": "another" for kind in ("Broker", "Controller")},
+    **dict.fromkeys(("resource_type_filter", "permission_type", "operation"), 2),
+    **dict.fromkeys(("pattern_type_filter", "resource_pattern_type"), 3),
+    "ShareAcknowledge.member_id": "stranger",
+    "OffsetFetch.member_id": None,
+    "owner_principal_type": "User",
+    "transactional_ids": (NAME,),
+    "include_topic_authorized_operations": True,
+    "include_cluster_authorized_operations": True,
+    "include_authorized_operations": True,
+    "validate_only": True,
+    "Metadata.allow_auto_topic_creation": False,
+}
+DENIALS = {code for code in ErrorCode if code.name.endswith("AUTHORIZATION_FAILED")}
+
+
+def needed(api, version, *, on_controller=False):
+    if (api == "AddPartitionsToTxn" and version >= 4) or (api == "Fetch" and on_controller):
+        return ("Cluster.ClusterAction",)
+    return ("Cluster.Alter",) if api == "DescribeCluster" and on_controller else NEEDED[api]
+
+
+def request_of(api, version, topic_id, **fields):
+    known = {**_FIELDS, "topic_id": topic_id, **fields}
+    return RequestBuilder(APIS[API_KEYS[api]], version, known, RandomStream(0, "valid"), 0).build()
+
+
+def acl(user, right, name="*", **more):
+    operation, kind = RIGHTS[right]
+    return Acl(
+        f"User:{user}", operation, kind, CLUSTER_NAME if kind is ResourceType.CLUSTER else name, **more
+    )
+
+
+def only(rights):
+    """The user who has these rights on all resources, and no others."""
+    return "_".join(["only", *rights]).replace(".", "")
+
+
+def without(right):
+    """The user who has every right but one."""
+    return f"without_{right}".replace(".", "")
+
+
+def users():
+    """Return the ACLs by user."""
+    sets = [
+        tuple(one for one in rights if one != lost) for rights in NEEDED.values() for lost in (*rights, None)
+    ]
+    found = {only(rights): [acl(only(rights), one) for one in rights] for rights in (*sets, *zip(RIGHTS))}
+    for right in RIGHTS:
+        everything = {acl(without(right), one)._replace(operation=AclOperation.ALL) for one in RIGHTS}
+        found[without(right)] = [
+            *sorted(everything),
+            acl(without(right), right, permission=AclPermission.DENY),
+        ]
+    return found
+
+
+def creation(*acls):
+    return CreateAclsRequest(
+        creations=[AclCreation(**acl_fields(one, "resource_pattern_type")) for one in acls]
+    )
+
+
+def deletion(*acls):
+    return DeleteAclsRequest(filters=[DeleteAclsFilter(**filter_fields(AclFilter(*one))) for one in acls])
+
+
+def leaves(content, path=""):
+    """Yield the path and the value of every field of a message."""
+    if isinstance(content, Message):
+        for field in content.__slots__:
+            yield from leaves(getattr(content, field), f"{path}.{field}")
+    elif isinstance(content, list):
+        for one in content:
+            yield from leaves(one, path)
+    else:
+        yield path, content
+
+
+def denials(response):
+    codes = (
+        one for path, one in leaves(response) if path.endswith("error_code") and "topic_config" not in path
+    )
+    return {ErrorCode(code).name.removesuffix("_AUTHORIZATION_FAILED") for code in codes if code in DENIALS}
+
+
+class AclWorld(World):
+    """A broker with an authorizer. A connection without a user is the administrator's."""
+
+    def __init__(self, **settings):
+        small = {
+            f"{one}.num.partitions": "1" for one in ("transaction.state.log", "share.coordinator.state.topic")
+        }
+        super().__init__(**SETTINGS, **small, **{"group_initial_rebalance_delay_ms": "0", **settings})
+
+    def login(self, user, host="127.0.0.1"):
+        conn = 1 + len(self.clients)
+        client = self.clients[conn] = Client(self, conn)
+        self.server.handle(
+            Connected(conn, f"{host}:50000", "127.0.0.1", PORT, principal=f"User:{user}"), self.now
+        )
+        return client
+
+    def grant(self, *acls):
+        assert not any(one.error_code for one in self.connect().ask(creation(*acls)).results)
+
+    def withdraw(self, *acls):
+        assert all(one.matching_acls for one in self.connect().ask(deletion(*acls)).filter_results)
+
+    def start_coordinators(self):
+        for key_type, key in enumerate(("g", "t", "g:AAAAAAAAAAAAAAAAAAAAAg:0")):
+            request = request_of("FindCoordinator", 6, None, key_type=key_type, coordinator_keys=(key,))
+            assert not self.connect().ask(request).coordinators[0].error_code
