@@ -32,6 +32,7 @@ GROUPS = (
         "group": "rafka.cli.group.commands:group",
         "txn": "rafka.cli.txn.commands:txn",
         "broker": "rafka.cli.broker.commands:broker",
+        "quota": "rafka.cli.quota.commands:quota",
         "profile": "rafka.cli.profile.commands:profile",
     },
     {

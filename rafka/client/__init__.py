@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from rafka.client.reports.health import ClusterHealth
     from rafka.client.reports.lag import GroupLag, PartitionLag
     from rafka.client.reports.quorum import QuorumReplica, QuorumStatus
+    from rafka.client.reports.quotas import ClientQuota
     from rafka.client.reports.replication import UnhealthyPartition
     from rafka.client.reports.topic import TopicStatus
     from rafka.client.reports.transactions import ActiveProducer, TransactionDescription
@@ -78,6 +79,7 @@ else:
             "reports.health": "ClusterHealth",
             "reports.lag": "GroupLag PartitionLag",
             "reports.quorum": "QuorumReplica QuorumStatus",
+            "reports.quotas": "ClientQuota",
             "reports.replication": "UnhealthyPartition",
             "reports.topic": "TopicStatus",
             "reports.usage": "PartitionUsage TopicUsage",
@@ -97,6 +99,7 @@ __all__ = [
     "BrokerError",
     "BrokerStatus",
     "ClientError",
+    "ClientQuota",
     "ClientSecurity",
     "Closed",
     "ClusterDescription",

@@ -59,6 +59,7 @@ if TYPE_CHECKING:
     from rafka.client.reports.health import ClusterHealth
     from rafka.client.reports.lag import GroupLag
     from rafka.client.reports.quorum import QuorumStatus
+    from rafka.client.reports.quotas import ClientQuota
     from rafka.client.reports.topic import TopicStatus
     from rafka.client.reports.transactions import ActiveProducer, TransactionDescription
 
@@ -184,6 +185,22 @@ class AdminMachine(ClientMachine):
             check_exists(result.error_code, name, result.error_message)
 
         return self.run(persist(once), now, f"altering the configs of {name}")
+
+    def describe_client_quotas(
+        self, matching: Mapping[str, str | None], now: Now
+    ) -> "Pending[list[ClientQuota]]":
+        """Return the quotas of all entities, or of those with these names, such as {"user": "alice"}."""
+        from rafka.client.reports.quotas import list_quotas
+
+        return self.run(persist(lambda: list_quotas(matching)), now, "describing quotas")
+
+    def alter_client_quotas(
+        self, entity: Mapping[str, str | None], changes: Mapping[str, float | None], now: Now
+    ) -> Pending[None]:
+        """Set quotas atomically. The name None is a type's default entity; the value None removes a quota."""
+        from rafka.client.reports.quotas import alter_quotas
+
+        return self.run(persist(lambda: alter_quotas(entity, changes)), now, "altering quotas")
 
     def _at_resource(self, kind: int, name: str, request: Message, answer: type[R]) -> Steps[R]:
         """Send a request about a broker to that broker, and one about a topic to any broker."""

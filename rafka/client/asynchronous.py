@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from rafka.client.reports.health import ClusterHealth
     from rafka.client.reports.lag import GroupLag
     from rafka.client.reports.quorum import QuorumStatus
+    from rafka.client.reports.quotas import ClientQuota
     from rafka.client.reports.topic import TopicStatus
     from rafka.client.reports.transactions import ActiveProducer, TransactionDescription
     from rafka.client.share.machine import ShareConsumerMachine  # noqa: F401 – a base class names it
@@ -467,6 +468,18 @@ class Admin(AsyncClient[admin.AdminMachine]):
     ) -> None:
         """Set configs atomically. None resets a config to its default."""
         await self._result(self.machine.alter_configs(name, changes, now(), kind=kind))
+
+    async def describe_client_quotas(
+        self, matching: Mapping[str, str | None] | None = None
+    ) -> "list[ClientQuota]":
+        """Return the quotas of all entities, or of those with these names, such as {"user": "alice"}."""
+        return await self._result(self.machine.describe_client_quotas(matching or {}, now()))
+
+    async def alter_client_quotas(
+        self, entity: Mapping[str, str | None], changes: Mapping[str, float | None]
+    ) -> None:
+        """Set quotas atomically. The name None is a type's default entity; the value None removes a quota."""
+        await self._result(self.machine.alter_client_quotas(entity, changes, now()))
 
     async def delete_records(self, before: Mapping[TopicPartition, int]) -> dict[TopicPartition, int]:
         """Delete the records before these offsets (-1: all); return the new log start offsets."""

@@ -54,6 +54,7 @@ if TYPE_CHECKING:
     from rafka.client.reports.health import ClusterHealth
     from rafka.client.reports.lag import GroupLag
     from rafka.client.reports.quorum import QuorumStatus
+    from rafka.client.reports.quotas import ClientQuota
     from rafka.client.reports.topic import TopicStatus
     from rafka.client.reports.transactions import ActiveProducer, TransactionDescription
     from rafka.client.share.machine import ShareConsumerMachine  # noqa: F401 – a base class names it
@@ -470,6 +471,16 @@ class Admin(BlockingClient[admin.AdminMachine]):
     def alter_configs(self, name: str, changes: Mapping[str, str | None], kind: int = admin.TOPIC) -> None:
         """Set configs atomically. None resets a config to its default."""
         self._wait(lambda: self.machine.alter_configs(name, changes, now(), kind=kind))
+
+    def describe_client_quotas(self, matching: Mapping[str, str | None] | None = None) -> "list[ClientQuota]":
+        """Return the quotas of all entities, or of those with these names, such as {"user": "alice"}."""
+        return self._wait(lambda: self.machine.describe_client_quotas(matching or {}, now()))
+
+    def alter_client_quotas(
+        self, entity: Mapping[str, str | None], changes: Mapping[str, float | None]
+    ) -> None:
+        """Set quotas atomically. The name None is a type's default entity; the value None removes a quota."""
+        self._wait(lambda: self.machine.alter_client_quotas(entity, changes, now()))
 
     def delete_records(self, before: Mapping[TopicPartition, int]) -> dict[TopicPartition, int]:
         """Delete the records before these offsets (-1: all); return the new log start offsets."""

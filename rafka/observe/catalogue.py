@@ -164,6 +164,32 @@ TRUNCATED_PUSHES = Metric(
     "rafka_client_truncated_pushes_total", COUNTER, "Pushes of which some series were dropped at a limit."
 )
 
+QUOTA_RATE = Metric(
+    "rafka_quota_limit_units",
+    GAUGE,
+    "A quota per second, in bytes, seconds of request time, partitions or connections.",
+    ("entity", "quota"),
+)
+QUOTA_USED = Metric(
+    "rafka_quota_used_units_total",
+    COUNTER,
+    "Use of a quota, by all clients that it applies to.",
+    ("entity", "quota"),
+)
+QUOTA_THROTTLES = Metric(
+    "rafka_quota_throttles_total", COUNTER, "Waits that a quota has imposed.", ("entity", "quota")
+)
+QUOTA_THROTTLE_TIME = Metric(
+    "rafka_quota_throttle_seconds_total",
+    COUNTER,
+    "Length of the waits that a quota has imposed.",
+    ("entity", "quota"),
+)
+MUTED_CONNECTIONS = Metric("rafka_quota_muted_connections", GAUGE, "Connections that wait for a quota.")
+RATE_REFUSED = Metric(
+    "rafka_quota_refused_connections_total", COUNTER, "Connections closed at a connection rate."
+)
+
 CPU = Metric("process_cpu_seconds_total", COUNTER, "User and system CPU time.")
 MEMORY = Metric("process_resident_memory_bytes", GAUGE, "Resident memory.")
 VIRTUAL = Metric("process_virtual_memory_bytes", GAUGE, "Virtual memory.")

@@ -21,6 +21,7 @@ from rafka.observe.node import (
     put_transactions,
 )
 from rafka.observe.page import Page, wants_openmetrics
+from rafka.observe.quotas import put_quotas
 from rafka.observe.readiness import unready
 from rafka.observe.share_groups import put_share_groups
 from rafka.observe.tally import CodecCounters, Tally
@@ -89,6 +90,7 @@ class Pages:
         put_transactions(page, self._node)
         put_share_groups(page, self._node)
         put_clients(page, self._node, now)
+        put_quotas(page, self._node)
         for metric, number in process:
             page.one(metric, number)
         return page

@@ -13,7 +13,7 @@ from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopi
 from rafka.core.api.fetch_response import FetchResponse
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.config.settings import Settings
-from rafka.core.effects import Ask, Listen, Note, Reply, Stop, Write
+from rafka.core.effects import Ask, Listen, Mute, Note, Reply, Stop, Write
 from rafka.core.errors import ErrorCode
 from rafka.core.events import (
     Answered,
@@ -153,6 +153,8 @@ class Host:
                 self.node.handle(Listening(effect.token, effect.host, effect.port), self.now)
             case Note():
                 self.notes.append((effect.name, effect.fields))
+            case Mute():
+                pass  # each request has a connection of its own
             case Stop():
                 self.stopped = effect.code
             case _:

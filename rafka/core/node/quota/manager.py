@@ -26,8 +26,10 @@ from rafka.core.quota.entity import (
     QuotaEntity,
     candidates,
     canonical_address,
+    entity_text,
 )
 from rafka.core.quota.limit import ClientLimit, QuotaUsage
+from rafka.core.tenant.names import tenant_name
 
 BROKER: Final = "broker"
 TENANT: Final = "tenant"
@@ -79,6 +81,16 @@ class QuotaManager:
     def broker_limits(self) -> list[ClientLimit]:
         """Return the limit on all new connections, if there is one."""
         return self._limits(((BROKER, str(self.image.node_id)),), CONNECTION_RATE, None)
+
+    def usage_by_name(self) -> dict[tuple[str, str], QuotaUsage]:
+        """Return the counters by the text of their entity, and their key."""
+        named: dict[tuple[str, str], QuotaUsage] = {}
+        for (entity, key), usage in self.usage.items():
+            parts = tuple(
+                (kind, tenant_name(name or "") if kind == TENANT else name) for kind, name in entity
+            )
+            named[entity_text(parts), key] = usage
+        return named
 
     def _limits(self, entity: QuotaEntity, key: str, owner: Hashable) -> list[ClientLimit]:
         """Return the limit that an entity sets, or none."""
