@@ -41,6 +41,8 @@ class ClientIdentity:
     port: int = 0
     software: tuple[str, str] = ("unknown", "unknown")
     """The name and version of its library, from ApiVersions (KIP-511)."""
+    by_token: bool = False
+    """Whether it has logged in with a delegation token."""
 
     @property
     def is_forwarded(self) -> bool:
@@ -54,12 +56,22 @@ class ClientIdentity:
 
     def with_client_id(self, client_id: str | None) -> "ClientIdentity":
         """Return the identity for a request with another client id."""
-        return ClientIdentity(self.listener, self.host, self.principal, client_id, self.port, self.software)
+        return ClientIdentity(
+            self.listener, self.host, self.principal, client_id, self.port, self.software, self.by_token
+        )
 
     def with_software(self, name: str, version: str) -> "ClientIdentity":
         """Return the identity after an ApiVersions request that names the client's library."""
         software = name[:_SOFTWARE_LENGTH_MAX], version[:_SOFTWARE_LENGTH_MAX]
-        return ClientIdentity(self.listener, self.host, self.principal, self.client_id, self.port, software)
+        return ClientIdentity(
+            self.listener, self.host, self.principal, self.client_id, self.port, software, self.by_token
+        )
+
+    def with_login(self, principal: str, *, by_token: bool) -> "ClientIdentity":
+        """Return the identity after a SASL login."""
+        return ClientIdentity(
+            self.listener, self.host, principal, self.client_id, self.port, self.software, by_token
+        )
 
 
 FORWARDED_CLIENT: Final = ClientIdentity(ClientListener("", 0), "")

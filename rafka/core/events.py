@@ -174,7 +174,26 @@ class Terminated:
     signal: str
 
 
+@value
+class KeysFetched:
+    """The issuer of a listener's bearer tokens has published these keys. document: a JSON Web Key Set."""
+
+    listener: str
+    document: str
+
+
+@value
+class TokenFetched:
+    """The node has a new bearer token for its logins at a kind of peer."""
+
+    peer: str
+    bearer: str
+
+    def __repr__(self) -> str:
+        return f"TokenFetched({self.peer!r})"
+
+
 DiskEvent = Written | Synced | Loaded | Done | Listed | Measured | Failed
 NetEvent = Listening | Connected | Dialled | Received | Filled | Disconnected
 PeerEvent = Answered | Unanswered
-Event = DiskEvent | NetEvent | Requested | PlainProduce | PeerEvent | Terminated
+Event = DiskEvent | NetEvent | Requested | PlainProduce | PeerEvent | Terminated | KeysFetched | TokenFetched

@@ -19,6 +19,7 @@ from rafka import core, net
 from rafka.core.config.advertised import with_advertised_hosts
 from rafka.core.config.cordoned import ALL, CORDONED, wrong_with_cordon
 from rafka.core.config.quorum import BROKER, CLUSTER_ID, EVERYWHERE
+from rafka.core.config.security.sasl import INITIAL_USERS
 from rafka.core.config.setting import entries
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Note
@@ -35,7 +36,7 @@ from rafka.io.entropy import SystemEntropy
 from rafka.io.log_output import LogOutput, open_log_output
 from rafka.io.storage.datadir import DataDir, is_full, need_unused, open_data_dir
 from rafka.io.storage.headroom import set_aside
-from rafka.net.assembly import limits_of, peers_factory_of, protocol_of
+from rafka.net.assembly import add_sasl, limits_of, peers_factory_of, protocol_of
 from rafka.net.kafka.session import KafkaProtocol
 from rafka.net.server import Server
 
@@ -47,6 +48,8 @@ DEFAULT_DATA_DIR = "./data"
 FREED_S = 2.0
 """How long a killed broker may still hold its address: the kernel tears down its io_uring after the process."""
 UNAUTHENTICATED = "anyone who can reach this listener can read, write and delete all data"
+JWT_MODULE = "rafka.core.security.sasl.jwt"
+"""It needs large libraries, and a node that uses it imports it at the start."""
 CODECS = ("cramjam", "zstandard")
 
 
@@ -148,7 +151,8 @@ def import_all() -> None:
 
     for package in (core, net):
         for found in walk_packages(package.__path__, f"{package.__name__}."):
-            import_module(found.name)
+            if found.name != JWT_MODULE:
+                import_module(found.name)
 
 
 @value
@@ -175,7 +179,8 @@ def _serve(
     if record is None:
         node = Node(settings, identity, SystemEntropy(), codecs)
         server = serving(node, settings)
-        return driver.run(_with_metrics(server, server, driver, choice.name), identity.data_dir, tls)
+        machine = with_oauth(server, node)
+        return driver.run(_with_metrics(machine, server, driver, choice.name), identity.data_dir, tls)
     from rafka.io.recorder import RecordingVolumeFull, begin
 
     try:
@@ -188,7 +193,7 @@ def _serve(
     try:
         node = Node(settings, identity, recorder.entropy, codecs)
         server = serving(node, settings)
-        machine = recorder.around(server)
+        machine = with_oauth(recorder.around(server), node)
         return driver.run(_with_metrics(machine, server, driver, choice.name), identity.data_dir, tls)
     finally:
         recorder.close()
@@ -245,7 +250,18 @@ def tls_of(settings: Settings) -> "TlsListeners | None":
 def serving(node: Node, settings: Settings) -> Server[KafkaProtocol]:
     """Wrap a node in Kafka sessions and peer connections, with the limits of its settings."""
     peers_factory = peers_factory_of(settings, node.identity.node_id, node.entropy)
-    return Server(node, protocol_of(node.served), limits_of(settings), peers_factory=peers_factory)
+    server = Server(node, protocol_of(node.served), limits_of(settings), peers_factory=peers_factory)
+    add_sasl(server, node)
+    return server
+
+
+def with_oauth(machine: Machine, node: Node) -> Machine:
+    """Wrap a broker's machine in the fetcher of keys and tokens, if it uses OAUTHBEARER. Raises: ConfigError."""
+    if node.authentication is None or not node.authentication.uses_oauth:
+        return machine
+    from rafka.io.oauth import OAuthRefresher
+
+    return OAuthRefresher(machine, node.settings, node.authentication)
 
 
 class StartupReporter:
@@ -313,7 +329,12 @@ def settings_of(
         # Paths may be relative to the working directory, but are later compared in absolute form.
         paths = (one if one == ALL else os.path.abspath(one) for one in entries(given[CORDONED]))
         given[CORDONED] = ",".join(paths)
-    return Settings.from_pairs(with_advertised_hosts(given, socket.getfqdn))
+    settings = Settings.from_pairs(with_advertised_hosts(given, socket.getfqdn))
+    if settings.uses_sasl or INITIAL_USERS in settings.given:
+        from rafka.core.security.sasl.settings import check_sasl
+
+        check_sasl(settings, SystemEntropy())
+    return settings
 
 
 def _check_codecs() -> None:

@@ -9,9 +9,10 @@ from rafka.core.machine import Entropy
 from rafka.core.plain_produce import PRODUCE
 from rafka.net.kafka import fetch, produce, share_fetch
 from rafka.net.kafka.session import FETCH, KafkaProtocol
-from rafka.net.server import Limits, PeersFactory
+from rafka.net.server import Limits, PeersFactory, Server
 
 if TYPE_CHECKING:
+    from rafka.core.node.node import Node
     from rafka.net.peers import Peers
 
 
@@ -54,3 +55,17 @@ def peers_factory_of(settings: Settings, node_id: int, entropy: Entropy) -> Peer
 def peers_of(settings: Settings, node_id: int, entropy: Entropy) -> "Peers":
     """Return the connections to other nodes: none yet."""
     return peers_factory_of(settings, node_id, entropy).peers()
+
+
+def add_sasl(server: Server[KafkaProtocol], node: "Node") -> None:
+    """Make a new server require the logins that the node's settings ask for, and log in at its peers."""
+    authentication = node.authentication
+    if authentication is None:
+        return
+    from rafka.net.kafka.sasl import SaslProtocol
+
+    for name, listener in authentication.listeners.items():
+        server.listener_protocols[name] = SaslProtocol(server.protocol, listener, authentication)
+    if authentication.logins:
+        server.peers = server.peers or peers_of(node.settings, node.identity.node_id, node.entropy)
+        server.peers.logins = authentication.logins

@@ -3,9 +3,11 @@
 Requests with the same address and lane share a connection; `core/node/channels.py` names the lanes. A lane's states:
 
     disconnected   the first request connects, and ApiVersions is sent as soon as the connection is established
-    connecting     requests wait for the ApiVersions response, at most `setup_ms_max`
+    connecting     requests wait for the ApiVersions response and the SASL login, if any, at most `setup_ms_max`
     ready          requests are sent in order, `in_flight_max` at a time; responses arrive in the same order
     backoff        after a failure: requests fail at once, and no connection is attempted
+
+A lane whose SASL session is about to expire waits for its responses, and is connecting again until it has logged in.
 
 A failure is the end of a connection that has outstanding requests or never became ready. All its requests, sent or
 not, are Unanswered. A connection ends when the driver reports so, when the setup times out, when a response is too
@@ -31,9 +33,12 @@ from collections.abc import Hashable
 import attrs
 
 from rafka.core.effects import Ask, Close, Dial, Effect, Fill, Note, Send
-from rafka.core.errors import LocalProtocolError, RemoteProtocolError
+from rafka.core.errors import LocalProtocolError, LoginRefused, RemoteProtocolError
 from rafka.core.events import Answered, Dialled, Disconnected, Filled, PeerEvent, Received, Unanswered
 from rafka.core.machine import Alarms, Entropy, Timeouts
+from rafka.core.message import Message
+from rafka.core.node.channels import SASL_PROBE
+from rafka.core.security.sasl.client import SaslCredentials, SaslLogin
 from rafka.core.shape import value
 from rafka.core.types import ConnId, MonoNs, Now, Ticket, Token
 from rafka.net.kafka.client_session import RESPONSE_BYTES_MAX, ClientSession
@@ -86,6 +91,8 @@ class _Lane:
     """The reason of the last failure."""
     dial_at: MonoNs = MonoNs(0)
     """The end of the backoff."""
+    listener: str = ""
+    """The kind of listener that the connection goes to."""
 
     @property
     def is_ready(self) -> bool:
@@ -111,6 +118,8 @@ class Peers:
     entropy: Entropy
     limits: PeerLimits = attrs.field(factory=PeerLimits)
     lanes: dict[LaneKey, _Lane] = attrs.field(factory=dict)
+    logins: dict[str, SaslCredentials] = attrs.field(factory=dict)
+    """This node's credentials, by the kind of listener."""
     has_effects: bool = False
     dialled: int = 0
     """The number of connection attempts. `failed` counts those that ended in a failure."""
@@ -136,6 +145,9 @@ class Peers:
         if lane.conn == NO_CONNECTION and now.mono < lane.dial_at:
             self._refuse(ask, f"{_label(lane)} is not tried again yet: {lane.failed}")
             return
+        if self._needs_login(ask.listener, ask.lane) and not self.logins[ask.listener].secret:
+            self._refuse(ask, "this node has no bearer token yet")
+            return
         if len(lane.waiting) >= self.limits.waiting_max:
             self._refuse(ask, f"{len(lane.waiting)} requests wait for {_label(lane)} already")
             return
@@ -146,7 +158,7 @@ class Peers:
         if lane.conn == NO_CONNECTION:
             self._dial(lane, ask.listener, now)
         elif lane.session.is_ready:
-            self._send(lane)
+            self._send(lane, now)
 
     def handle(self, event: Dialled | Received | Filled | Disconnected, now: Now) -> list[PeerEvent]:
         """Handle an event of an outgoing connection. Return the results of the requests that it completes."""
@@ -228,7 +240,8 @@ class Peers:
             assert not lane.in_flight, "no request is sent before the ApiVersions response"
         else:
             is_full = len(lane.in_flight) == self.limits.in_flight_max
-            assert is_full or not lane.waiting, "requests wait only at the in-flight limit"
+            may_renew = bool(lane.in_flight) and lane.listener in self.logins
+            assert is_full or may_renew or not lane.waiting, "requests wait only at the limit, or for a login"
 
     @property
     def unanswered(self) -> int:
@@ -265,9 +278,18 @@ class Peers:
         lane.conn = conn = ConnId(self._last_conn)
         lane.session = self._session(lane.key)
         self._conns[conn] = lane
-        self._alarms.set(lane.key, MonoNs(now.mono + self.limits.setup_ms_max * MS))
+        lane.listener = listener
+        self._begin_setup(lane, now)
         self._effect(Dial(conn, lane.key[0], lane.key[1], listener))
         self._effect(Send(conn, [lane.session.greet()]))
+
+    def _needs_login(self, listener: str, lane_name: str) -> bool:
+        return listener in self.logins and lane_name != SASL_PROBE.lane
+
+    def _begin_setup(self, lane: _Lane, now: Now) -> None:
+        self._alarms.set(lane.key, MonoNs(now.mono + self.limits.setup_ms_max * MS))
+        if self._needs_login(lane.listener, lane.key[2]):
+            lane.session.authenticate(SaslLogin(self.logins[lane.listener], self.entropy, now.mono))
 
     def _close(self, lane: _Lane, reason: str, now: Now) -> None:
         """Close a connection from this side."""
@@ -321,8 +343,13 @@ class Peers:
 
     # ---- requests and responses ----------------------------------------------------------------------
 
-    def _send(self, lane: _Lane) -> None:
+    def _send(self, lane: _Lane, now: Now) -> None:
         """Send waiting requests, up to the in-flight limit."""
+        if self.logins and lane.waiting and lane.session.is_expiring(now.mono):
+            if not lane.in_flight:
+                self._begin_setup(lane, now)
+                self._effect(Send(lane.conn, [lane.session.login_request()]))
+            return
         while lane.waiting and len(lane.in_flight) < self.limits.in_flight_max:
             ask = lane.waiting.popleft()
             try:
@@ -343,12 +370,16 @@ class Peers:
             for frame in whole:
                 self._answered(lane, frame, now)
         except RemoteProtocolError as error:
-            self._note("warning", "protocol violation", lane, reason=str(error))
-            self._close(lane, f"protocol violation: {error}", now)
+            name = "login refused" if isinstance(error, LoginRefused) else "protocol violation"
+            if not isinstance(error, LoginRefused) or lane.failed != f"{name}: {error}" or not lane.failures:
+                self._note("warning", name, lane, reason=str(error))
+            self._close(lane, f"{name}: {error}", now)
             return
-        if lane.is_ready:  # otherwise the ApiVersions response is still incomplete
-            self._send(lane)
-        if frames.is_mid_frame:
+        if lane.key[2] == SASL_PROBE.lane and lane.is_ready:
+            self._close(lane, "the probe is answered", now)
+        if lane.is_ready:  # otherwise the ApiVersions response or the login is incomplete
+            self._send(lane, now)
+        if frames.is_mid_frame and lane.conn != NO_CONNECTION:
             buffer = frames.wanted()
             if buffer is not None:
                 self._effect(Fill(lane.conn, buffer))
@@ -358,12 +389,21 @@ class Peers:
         version, body = lane.session.response(frame)
         lane.active = now.mono
         if not was_ready:
+            if not lane.is_ready:
+                self._effect(Send(lane.conn, [lane.session.login_request()]))
+                return
+            while (
+                lane.key[2] == SASL_PROBE.lane and lane.waiting
+            ):  # Kafka allows one ApiVersions before a login
+                self._complete(lane.waiting.popleft(), version, body)
             self._alarms.clear(lane.key)
             if lane.failures:
                 self._note("info", "peer reached", lane, failures=lane.failures)
             lane.failures = 0
             return
-        ask = lane.in_flight.popleft()
+        self._complete(lane.in_flight.popleft(), version, body)
+
+    def _complete(self, ask: Ask, version: int, body: Message) -> None:
         self._finish(ask)
         self._answers.append(Answered(ask.token, version, body))
 

@@ -20,7 +20,7 @@ from rafka.core.machine import Machine
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.node.startup import CANNOT_START, SERVING
 from rafka.core.types import MonoNs, Now, WallMs
-from rafka.io.broker import serving, tls_of
+from rafka.io.broker import serving, tls_of, with_oauth
 from rafka.io.drivers.interfaces import Poller
 from rafka.io.drivers.selection import choose
 from rafka.io.entropy import SystemEntropy
@@ -105,6 +105,7 @@ class Runner:
             server.protocol.has_plain = False  # faults look into every request
             server.node = wrap(self._node)
             self._harness = Harness(server, clock)
+            self._machine = with_oauth(self._harness, self._node)
             self._driver = choice.driver(self._note)
         except BaseException:
             found.close()
@@ -160,7 +161,7 @@ class Runner:
     def _run(self) -> None:
         try:
             with contextlib.closing(self._directory):
-                self._driver.run(self._harness, self._directory.path, self._tls)
+                self._driver.run(self._machine, self._directory.path, self._tls)
         except BaseException as error:  # noqa: BLE001 – raised again in the test's thread
             self._error = error
         with self._changed:

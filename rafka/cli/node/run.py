@@ -1,6 +1,6 @@
 """`rafka run`: collect options and settings, and pass them to the broker, which validates them."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from importlib.util import find_spec
@@ -13,6 +13,7 @@ from rafka.cli.command import Command
 from rafka.cli.lazy import load
 from rafka.cli.options import refuse_idle, with_settings
 from rafka.cli.settings.sources import read_settings, with_config
+from rafka.core.config.security.sasl import INITIAL_USERS
 from rafka.core.errors import ConfigError, RafkaError
 from rafka.formats.address import split_address
 
@@ -52,6 +53,16 @@ def _record_bytes(_ctx: click.Context, _param: click.Parameter, count: int) -> i
             f"with {count} bytes a recording soon ends: give it {RECORD_BYTES_MIN} at least"
         )
     return count
+
+
+def with_add_scram(purpose: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """Return the option --add-scram, in the form of Kafka's kafka-storage."""
+    return click.option(
+        "--add-scram",
+        multiple=True,
+        metavar="CREDENTIAL",
+        help=f"{purpose} Written as 'SCRAM-SHA-256=[name=alice,password=secret]'.",
+    )
 
 
 @click.command(
@@ -133,6 +144,7 @@ def _record_bytes(_ctx: click.Context, _param: click.Parameter, count: int) -> i
     show_default="1 GiB",
     help="The size limit of the recording; at least 100 MB.",
 )
+@with_add_scram("A user to store if there is no SCRAM user yet.")
 @click.pass_context
 def run(  # noqa: PLR0913 – one parameter for each option
     ctx: click.Context,
@@ -151,6 +163,7 @@ def run(  # noqa: PLR0913 – one parameter for each option
     workers: int,
     record: str | None,
     record_bytes: int,
+    add_scram: tuple[str, ...],
 ) -> None:
     """Run a broker until SIGTERM or Ctrl-C."""
     if record is None:
@@ -163,6 +176,8 @@ def run(  # noqa: PLR0913 – one parameter for each option
         check_address("--metrics-listen", metrics_listen, needs_host=False)
         if settings.setdefault(METRICS_LISTEN, metrics_listen) != metrics_listen:
             raise ConfigError(METRICS_LISTEN, settings[METRICS_LISTEN], "contradicts --metrics-listen")
+    if add_scram:
+        settings[INITIAL_USERS] = " ".join((settings.get(INITIAL_USERS, ""), *add_scram))
     broker: BrokerLauncher = (
         load_broker() if workers == 1 else load("rafka.cli.node.workers").Workers(workers)
     )

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from rafka.cli.command import Command
-from rafka.cli.node.run import read_pairs
+from rafka.cli.node.run import read_pairs, with_add_scram
 from rafka.cli.options import with_json, with_settings
 from rafka.cli.settings.sources import read_settings, with_config
 from rafka.cli.terminal.output import show_json
@@ -18,6 +18,7 @@ from rafka.core.errors import ConfigError
 
 if TYPE_CHECKING:
     from rafka.core.config.settings import Settings
+    from rafka.core.message import Message
     from rafka.core.raft.voters import VoterSet
     from rafka.core.types import Uuid
 
@@ -57,6 +58,7 @@ DEFAULT_DATA_DIR = "./data"
 @click.option(
     "--ignore-formatted", is_flag=True, help="Succeed if the directory is already formatted for this node."
 )
+@with_add_scram("A first user of a new cluster; the same on each initial controller.")
 @with_json
 def format_(  # noqa: PLR0913 – one parameter for each option
     *,
@@ -69,6 +71,7 @@ def format_(  # noqa: PLR0913 – one parameter for each option
     initial_controllers: str | None,
     no_initial_controllers: bool,
     ignore_formatted: bool,
+    add_scram: tuple[str, ...],
     as_json: bool,
 ) -> None:
     """Format an empty data directory for a node of a cluster, and set the first voters.
@@ -96,6 +99,7 @@ def format_(  # noqa: PLR0913 – one parameter for each option
         raise click.UsageError(
             "this node joins a cluster: give its id with --cluster-id (it is in meta.properties of each data directory)"
         )
+    users = _first_users(add_scram, is_first_voter=bool(standalone or initial_controllers))
     if standalone:
         voters = only_voter(settings, directory_id)
     cluster = cluster_id or uuid_text(random_uuid())
@@ -105,7 +109,7 @@ def format_(  # noqa: PLR0913 – one parameter for each option
         cluster = found.cluster_id
     else:
         format_data_dir(
-            path, cluster, settings.node_id, directory_id, formatted(voters, int(time.time() * 1000))
+            path, cluster, settings.node_id, directory_id, formatted(voters, int(time.time() * 1000), users)
         )
     if as_json:
         show_json({"data_dir": path, "cluster_id": cluster, "node_id": settings.node_id})
@@ -130,6 +134,17 @@ def random_uuid(*, as_json: bool) -> None:
         show_json({"uuid": drawn})
     else:
         click.echo(drawn)
+
+
+def _first_users(values: tuple[str, ...], *, is_first_voter: bool) -> "list[Message]":
+    from rafka.core.security.sasl.credentials import parse_add_scram
+    from rafka.io.entropy import SystemEntropy
+
+    if values and not is_first_voter:
+        click.echo(
+            "--add-scram does nothing on a node that joins: the first voters supply the users", err=True
+        )
+    return [parse_add_scram(one, SystemEntropy()) for one in values]
 
 
 def _add_options(

@@ -14,6 +14,7 @@ from rafka.core.config.quorum import ROWS, address_of
 from rafka.core.config.security.authorization import AUTHORIZATION_ROWS
 from rafka.core.config.security.listeners import PROTOCOLS
 from rafka.core.config.security.quotas import QUOTA_ROWS
+from rafka.core.config.security.sasl import SASL_ROWS
 from rafka.core.config.security.tls import TLS_ROWS
 from rafka.core.config.setting import INT32_MAX, ConfigType, Setting, entries, table
 from rafka.core.config.throttled import (
@@ -423,6 +424,7 @@ BROKER_SETTINGS: dict[str, Setting] = table(
     *QUOTA_ROWS,
     *ROWS,
     *TLS_ROWS,
+    *SASL_ROWS,
     *AUTHORIZATION_ROWS,
 )
 """Broker settings by name, topic defaults first."""

@@ -15,6 +15,7 @@ from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.group_protocols import check_group_protocols
 from rafka.core.config.log import LogConfig
 from rafka.core.config.quorum import (
+    BROKER,
     CONTROLLER,
     EVERYWHERE,
     INTER_BROKER,
@@ -45,6 +46,12 @@ from rafka.core.config.security.listeners import (
     TLS_PROTOCOLS,
     override_name,
     override_of,
+)
+from rafka.core.config.security.sasl import (
+    ENABLED_MECHANISMS,
+    INITIAL_USERS,
+    JAAS_CONFIG,
+    wrong_with_mechanism,
 )
 from rafka.core.config.security.secret import HIDDEN, Secret
 from rafka.core.config.security.tls import METRICS_PROTOCOL, tls_warnings
@@ -191,6 +198,7 @@ class Settings:
             **fields,
         )
         _check_listener_security(settings)
+        _check_sasl(settings)
         return settings
 
     def revealed(self) -> dict[str, str]:
@@ -210,6 +218,17 @@ class Settings:
     def security_protocol(self, listener: str) -> str:
         """Return the protocol of a listener, of this node or of one that it dials."""
         return _protocol_map(self.given).get(listener, PLAINTEXT)
+
+    def has_sasl(self, listener: str) -> bool:
+        """Whether a listener, of this node or of one that it dials, requires a login."""
+        return self.security_protocol(listener).startswith("SASL")
+
+    @property
+    def uses_sasl(self) -> bool:
+        """Whether this node accepts or makes logins."""
+        return any(
+            map(self.has_sasl, (*(one.name for one in self.listeners), *self.membership.controller_names))
+        )
 
     def peer_listener(self, kind: str) -> str:
         """Return the name of the listener that an `Ask` or `Dial` goes to; "" for a pure controller's probe."""
@@ -353,6 +372,27 @@ def _check_listener_security(settings: Settings) -> None:
         raise ConfigError(INTER_BROKER_PROTOCOL, wanted, why, f"set only {INTER_BROKER}")
 
 
+def _check_sasl(settings: Settings) -> None:
+    """Refuse settings that make a broker look as if it asked for logins. Raises: ConfigError."""
+    for key, text in settings.given.items():
+        if not key.endswith((ENABLED_MECHANISMS, JAAS_CONFIG, INITIAL_USERS)):
+            continue
+        hint = "give a listener the protocol SASL_SSL or SASL_PLAINTEXT"
+        override = override_of(key, BROKER_SETTINGS)
+        if override is not None and not settings.has_sasl(override.listener.upper()):
+            raise ConfigError(key, text, f"the listener {override.listener.upper()} has no SASL", hint)
+        if BROKER in settings.membership.roles and not settings.uses_sasl:
+            raise ConfigError(key, text, "no listener has SASL", hint)
+    for key, text in settings.given.items():
+        override = override_of(key, BROKER_SETTINGS)
+        if (
+            override is not None
+            and override.mechanism
+            and (wrong := wrong_with_mechanism(override.mechanism))
+        ):
+            raise ConfigError(key, text, wrong)
+
+
 def _protocol_map(given: Mapping[str, str]) -> dict[str, str]:
     protocols = dict(
         entry.upper().split(":", 1)
@@ -391,8 +431,6 @@ def _listener(key: str, text: str, protocols: Mapping[str, str]) -> Listener:
         raise ConfigError(
             key, text, f"{name} is not in listener.security.protocol.map", f"add {name}:PLAINTEXT"
         )
-    if protocol.startswith("SASL"):
-        raise ConfigError(key, text, f"this broker does not speak {protocol}", "use PLAINTEXT")
     return Listener(name.upper(), host[1:-1] if bracketed else host, int(port), protocol)
 
 

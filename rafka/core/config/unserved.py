@@ -27,14 +27,18 @@ _REFUSED = {
     security.providers= ssl.engine.factory.class= ssl.keymanager.algorithm=SunX509 ssl.provider=
     ssl.secure.random.implementation= ssl.trustmanager.algorithm=PKIX
     """,
-    "this broker does not authenticate clients": """
-    sasl. delegation.token. connection.failed.authentication.delay.ms=100 connections.max.reauth.ms=0
-    principal.builder.class
+    "GSSAPI (Kerberos) is not supported": """
+    sasl.kerberos.
+    """,
+    "a node gets its own token by a client secret or from a file": """
+    sasl.oauthbearer.assertion.
     """,
     "this broker has no tiered storage": """
     remote. follower.fetch.last.tiered.offset.enable=false remote.log.storage.system.enable=false
     """,
     "this broker loads no classes": """
+    principal.builder.class=org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder
+    sasl.client.callback.handler.class= sasl.login.class= sasl.oauthbearer.jwt.retriever.class=
     alter.config.policy.class.name= client.quota.callback.class= config.providers=
     create.topic.policy.class.name= group.streams.topology.description.plugin.class=
     """,
@@ -68,6 +72,12 @@ _REFUSED = {
 }
 
 _HARMLESS = {
+    "a node renews its own token on a fixed schedule": """
+    sasl.login.connect.timeout.ms sasl.login.read.timeout.ms sasl.login.refresh. sasl.login.retry.
+    """,
+    "the scope of a token grants nothing": """
+    sasl.oauthbearer.scope.claim.name
+    """,
     "key stores are reloaded when their files change, whatever names the new certificate has": """
     ssl.allow.dn.changes ssl.allow.san.changes
     """,

@@ -35,6 +35,10 @@ Schema = tuple[SchemaRow, ...]
 
 NEVER: Final = 0x7FFF
 """The FLEXIBLE_FROM of a message that has no flexible version."""
+SECRET_FIELDS: Final = frozenset(
+    ("auth_bytes", "hmac", "salt", "salted_password", "server_key", "stored_key")
+)
+"""The fields that the text of a message leaves out."""
 
 
 class Unset:
@@ -65,7 +69,10 @@ class Message:  # noqa: PLW1641  # no hash: see its docstring
         return all(getattr(self, name) == getattr(other, name) for name in self.__slots__)
 
     def __repr__(self) -> str:
-        fields = ", ".join(f"{name}={getattr(self, name)!r}" for name in self.__slots__)
+        fields = ", ".join(
+            f"{name}=[hidden]" if name in SECRET_FIELDS else f"{name}={getattr(self, name)!r}"
+            for name in self.__slots__
+        )
         return f"{self.__class__.__name__}({fields})"
 
 

@@ -22,6 +22,7 @@ from rafka.core.api.find_coordinator_response import FindCoordinatorResponse
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.security.sasl import INITIAL_USERS
 from rafka.core.config.settings import Listener, Settings
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
@@ -74,7 +75,14 @@ _HANDLERS: Final[dict[str, Callable[[Any, ControllerContext], ControllerResult] 
     "ListPartitionReassignments": ("partitions.reassignments", "list_partition_reassignments"),
     "AlterClientQuotas": ("configs.client_quotas", "alter_client_quotas"),
     "DescribeClientQuotas": ("configs.client_quotas", "describe_client_quotas"),
-    "DescribeUserScramCredentials": ("listings.scram", "describe_user_scram_credentials"),
+    "DescribeUserScramCredentials": ("credentials.scram_users", "describe_user_scram_credentials"),
+    "AlterUserScramCredentials": ("credentials.scram_users", "alter_user_scram_credentials"),
+    "CreateDelegationToken": ("credentials.delegation_tokens", "create_token"),
+    "RenewDelegationToken": ("credentials.delegation_tokens", "renew_token"),
+    "ExpireDelegationToken": ("credentials.delegation_tokens", "expire_token"),
+    "DescribeDelegationToken": ("credentials.delegation_tokens", "describe_tokens"),
+    "SaslHandshake": ("credentials.late_logins", "sasl_handshake"),
+    "SaslAuthenticate": ("credentials.late_logins", "sasl_authenticate"),
     "AlterPartition": ("partitions.alter_partition", "alter_partition"),
     "UpdateFeatures": ("update_features", "update_features"),
     "UnregisterBroker": ("nodes.brokers", "unregister_broker"),
@@ -116,6 +124,8 @@ class Controller:
     voters: tuple[int, ...] = ()
     wanted: list[Message] = attrs.field(factory=list)
     replaced: tuple[int, ...] = ()
+    bootstrap_users: list[Message] = attrs.field(factory=list)
+    """The credentials with which the data directory was formatted."""
     heartbeats: Heartbeats = attrs.field(init=False)
     _balance_at: int | None = None
     _unclean_at: int | None = None
@@ -146,15 +156,25 @@ class Controller:
         Raises: RafkaError if the log was written by a version that this one does not understand.
         """
         advertised = listeners or self.settings.advertised_listeners or self.settings.listeners
-        return Decision(boot_records(self.image, self.settings, self.entropy, self.directory, advertised), [])
+        records = boot_records(self.image, self.settings, self.entropy, self.directory, advertised)
+        return Decision([*records, *self._initial_users()], [])
 
     def found(self) -> Decision[Message]:
         """Decide the first records of a cluster of several nodes."""
-        return Decision(cluster_records(self.settings), [])
+        return Decision([*cluster_records(self.settings), *self.bootstrap_users, *self._initial_users()], [])
 
-    def upgrade(self) -> Decision[Message]:
-        """Decide the feature levels that a sole voter raises by itself."""
-        return Decision(upgrade_records(self.image, self.settings), [])
+    def upgrade(self, *, is_sole: bool) -> Decision[Message]:
+        """Decide what a new leader adds to a cluster: the initial users and, as the sole voter, feature levels."""
+        levels = upgrade_records(self.image, self.settings) if is_sole else []
+        return Decision([*levels, *self._initial_users()], [])
+
+    def _initial_users(self) -> Sequence[Message]:
+        if INITIAL_USERS not in self.settings.given:
+            return ()
+        from rafka.core.metadata.credentials.lookup import scram_credentials
+        from rafka.core.security.sasl.credentials import initial_users
+
+        return () if scram_credentials(self.image) else initial_users(self.settings, self.entropy)
 
     def handle(
         self, event: Requested, client: ClientIdentity, now: Now, allowance: "MutationAllowance | None" = None
@@ -177,6 +197,8 @@ class Controller:
             is_active=self.is_active,
             leader_id=self.leader_id,
             voters=self.voters,
+            client=client,
+            wall_ms=now.wall,
             allowance=allowance,
         )
         if not self.is_active and "broker" not in APIS[event.api_key].listeners:

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
+from rafka.core.client_identity import FORWARDED_CLIENT, ClientIdentity
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import Entropy
@@ -49,6 +50,8 @@ class ControllerContext:
     is_active: bool = True
     leader_id: int = -1
     voters: tuple[int, ...] = ()
+    client: ClientIdentity = FORWARDED_CLIENT
+    wall_ms: int = 0
     allowance: "MutationAllowance | None" = None
 
     def may_mutate(self, partitions: int) -> bool:

@@ -1,8 +1,7 @@
-"""Metadata that this version preserves but does not enforce: ACLs, credentials, tokens, quotas, some
-settings.
+"""Metadata that the image keeps as records: ACLs, credentials, tokens, quotas, and settings that are unknown here.
 
-Other nodes may enforce it, and may start from a snapshot that this node wrote. The latest record of each
-entity is therefore kept verbatim until a record removes the entity.
+The latest record of each entity is kept verbatim until a record removes the entity. Other nodes may start from a
+snapshot that this node wrote, and may understand more of it.
 
 Source: Kafka's `AclsImage`, `ScramImage`, `DelegationTokenImage`, `ClientQuotasImage`, `ConfigurationsImage`.
 """

@@ -9,6 +9,7 @@ from typing import Protocol
 from rafka.core.api import APIS
 from rafka.core.api.alter_client_quotas_response import AlterClientQuotasResponse
 from rafka.core.api.alter_configs_response import AlterConfigsResponse
+from rafka.core.api.alter_user_scram_credentials_response import AlterUserScramCredentialsResponse
 from rafka.core.api.create_acls_response import CreateAclsResponse
 from rafka.core.api.create_partitions_response import CreatePartitionsResponse
 from rafka.core.api.create_topics_response import CreatableTopicResult, CreateTopicsResponse
@@ -56,7 +57,7 @@ def refused(body: object, records: Sequence[Message], code: ErrorCode) -> object
         case DeleteAclsResponse():
             for one in body.filter_results:
                 one.error_code, one.error_message, one.matching_acls = code, _message(code), []
-        case CreatePartitionsResponse() | CreateAclsResponse():
+        case AlterUserScramCredentialsResponse() | CreatePartitionsResponse() | CreateAclsResponse():
             for extended in body.results:
                 extended.error_code, extended.error_message = _entry_error(extended, code)
         case AlterConfigsResponse() | IncrementalAlterConfigsResponse():

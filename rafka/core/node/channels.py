@@ -72,6 +72,8 @@ BARRIER: Final = Channel("barrier", CONTROLLER, ("ApiVersions",), timeout_ms=1_0
 # To a broker.
 REPLICA_FETCH: Final = Channel("replica", INTER_BROKER, ("Fetch", "ListOffsets"))
 LIVENESS_PROBE: Final = Channel("knocking", INTER_BROKER, ("ApiVersions",))
+SASL_PROBE: Final = Channel("sasl-probe", INTER_BROKER, ("ApiVersions",))
+"""Probes a SASL listener without a login, which a controller may lack: each probe has its own connection."""
 ISOLATION_PROBE: Final = Channel("isolation", INTER_BROKER, ("ApiVersions",), timeout_ms=1_000)
 TRANSACTION_PARTITIONS: Final = Channel(
     "txn-partitions", INTER_BROKER, ("AddPartitionsToTxn",), timeout_ms=10_000

@@ -23,9 +23,11 @@ from rafka.core.events import (
     DiskEvent,
     Event,
     Failed,
+    KeysFetched,
     Listening,
     Requested,
     Terminated,
+    TokenFetched,
     Unanswered,
 )
 from rafka.core.log.log import Log
@@ -71,6 +73,7 @@ from rafka.core.types import MonoNs, NodeId, Now, Uuid
 
 if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
+    from rafka.core.node.security.authentication import Authentication
     from rafka.core.node.security.authorization.stage import AuthorizationStage
 
 _DISK_EVENTS = frozenset(get_args(DiskEvent))
@@ -162,6 +165,7 @@ class Node:
         self.authorization = self._authorization() if self.settings.authorization.is_enabled else None
         self.telemetry = TelemetryHandler(self.out, self.image, self.entropy, self.coordinators.codecs)
         self.quotas = QuotaPublisher(self.router.stages, self.control, self._route_held)
+        self.authentication = self._authentication() if self.settings.uses_sasl else None
         quorum = QuorumHandler(self.quorum, self.member)
         transactions = TransactionRoutes(self.coordinators, self.produces, self.settings)
         shares = ShareRoutes(
@@ -211,6 +215,11 @@ class Node:
         self.produces.authorization = self.control.authorization = stage
         self.fetches.access = stage.records
         return stage
+
+    def _authentication(self) -> "Authentication":
+        from rafka.core.node.security.authentication import Authentication
+
+        return Authentication(self.out, self.settings, self.image, self.router, self.entropy)
 
     def _member(self) -> "ClusterMembership":
         """Build the parts that only a node in a cluster has."""
@@ -267,6 +276,8 @@ class Node:
                     self.quotas.stage.connected(event.conn, self.router.clients[event.conn], now)
             case Disconnected():
                 self.router.disconnected(event.conn)
+                if self.authentication is not None:
+                    self.authentication.clear_alarm(event.conn)
                 self.produces.backlog.disconnected(event.conn)
                 self.fetches.disconnected(event.conn)
                 if self.events.shares is not None:
@@ -277,6 +288,8 @@ class Node:
             case Listening():
                 self.out.owners.pop(event.token, None)
                 self.startup.listening(event, now)
+            case KeysFetched() | TokenFetched() if self.authentication is not None:
+                self.authentication.fetched(event, now)
             case Terminated():
                 self._terminated(event, now)
             case _:

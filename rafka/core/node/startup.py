@@ -46,6 +46,7 @@ from rafka.core.machine import Outbox
 from rafka.core.metadata.image import NO_LEADER, TopicImage
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.partitions import Partitions, directory_of
+from rafka.core.node.quorum.config import BOOTSTRAP_FILE
 from rafka.core.node.quorum.config import DIRECTORY as METADATA_DIRECTORY
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.restart.clean_shutdown import NO_EPOCH, take_clean_shutdown
@@ -176,6 +177,14 @@ class Startup:
             yield from _take_over(listed.entries)
         except StorageError as error:
             return f"the files of the last shutdown cannot be read or removed: {error}"
+        for entry in listed.entries:
+            if entry.name == BOOTSTRAP_FILE and self.member is not None:
+                from rafka.core.node.security.bootstrap_users import read_bootstrap_users
+
+                users = yield from read_bootstrap_users(entry)
+                if isinstance(users, str):
+                    return users
+                self.control.controller.bootstrap_users = users
         found = yield from self.control.quorum.load()
         if isinstance(found, str):
             return found

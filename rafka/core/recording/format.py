@@ -47,6 +47,7 @@ from rafka.core.events import (
     Event,
     Failed,
     Filled,
+    KeysFetched,
     Listed,
     Listening,
     Loaded,
@@ -54,6 +55,7 @@ from rafka.core.events import (
     Received,
     Synced,
     Terminated,
+    TokenFetched,
     Written,
 )
 from rafka.core.record.crc32c import crc32c
@@ -88,7 +90,18 @@ ANSWERS: dict[type, int] = {Written: WRITTEN, Synced: SYNCED, Done: DONE}
 _ANSWERED: dict[int, type[Written | Synced | Done]] = {WRITTEN: Written, SYNCED: Synced, DONE: Done}
 _OTHERS: dict[str, type] = {
     kind.__name__: kind
-    for kind in (Connected, Dialled, Disconnected, Listed, Listening, Measured, Failed, Terminated)
+    for kind in (
+        Connected,
+        Dialled,
+        Disconnected,
+        Listed,
+        Listening,
+        Measured,
+        Failed,
+        Terminated,
+        KeysFetched,
+        TokenFetched,
+    )
 }
 
 

@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from struct import Struct
 from struct import error as StructError  # noqa: N812  # an exception by its usual spelling
+from typing import Protocol
 
 from rafka.core.api import APIS, request_header_version, response_header_version
 from rafka.core.api_rules import API_KEYS
@@ -23,7 +24,7 @@ from rafka.core.message import Message, codec, decode_prefix, encode
 from rafka.core.message.wire import skip_tags
 from rafka.core.plain_produce import PLAIN_FROM, PRODUCE, PlainProduce
 from rafka.core.types import ConnId, FileSlice, MonoNs, Piece
-from rafka.net.frame import MANY, SIZE, Frames
+from rafka.net.frame import MANY, SIZE, Frames, frame_of
 from rafka.net.kafka.meter import Meter
 from rafka.net.kafka.plain_produce import PrefixCache, ProduceTemplate
 from rafka.net.kafka.request_order import RequestOrder
@@ -44,6 +45,13 @@ Decoder = Callable[[int, memoryview], Message]
 """From a version and a request's body to the request."""
 Encoder = Callable[[int, Message], Sequence[Piece]]
 """From a version and a response to the pieces of its body."""
+
+
+class Authenticator(Protocol):
+    """Sees each frame of a SASL connection before it is decoded; `sasl.py` implements it."""
+
+    def takes(self, frame: memoryview) -> bool:
+        """Handle a frame, unless it is a request for the node."""
 
 
 class _Dialect:
@@ -182,6 +190,7 @@ class KafkaSession:
         "_protocol",
         "_slots",
         "admission",
+        "authenticator",
         "frames",
         "has_answers",
         "now",
@@ -190,6 +199,7 @@ class KafkaSession:
     def __init__(self, conn: ConnId, protocol: KafkaProtocol, frame_bytes_max: int) -> None:
         self.frames = Frames(frame_bytes_max)
         self.admission = RequestOrder()
+        self.authenticator: Authenticator | None = None
         self._conn = conn
         self._protocol = protocol
         self._count = 0
@@ -220,6 +230,20 @@ class KafkaSession:
     def filled(self) -> list[ClientRequest]:
         """Take back the buffer that `frames.wanted` lent, now full; otherwise like receive."""
         return self._requests(self.frames.filled())
+
+    def decode(self, frame: memoryview) -> Requested:
+        """Decode a SASL request that the authenticator answers. Raises: RemoteProtocolError."""
+        authenticator, self.authenticator = self.authenticator, None
+        try:
+            request = self._requests([frame])[0]
+        finally:
+            self.authenticator = authenticator
+        assert isinstance(request, Requested)
+        return request
+
+    def reserve(self, api_key: int) -> int:
+        """Queue the response slot of an undecoded frame, and return its correlation. Its answer is bare bytes."""
+        return self._queue(self._protocol.speak(api_key, 0), 0)
 
     def answer(self, correlation: int, body: object) -> Sequence[ClientRequest]:
         """Take a response (None for acks=0), and return the held requests that it releases.
@@ -299,6 +323,8 @@ class KafkaSession:
         requests: list[ClientRequest] = []
         dialect_of = self._protocol.dialect
         for frame in frames:
+            if self.authenticator is not None and self.authenticator.takes(frame):
+                continue
             try:
                 api_key, version, correlation_id, id_length = _HEADER.unpack_from(frame, 0)
             except StructError:
@@ -333,11 +359,16 @@ class KafkaSession:
             found = plains.read(frame, id_length)
             assert found is not None, "a cached layout matches its own frame"
             return self._plain(dialect, correlation_id, found)
+        return Requested(
+            self._conn, self._queue(dialect, correlation_id), dialect.key, version, client_id, body
+        )
+
+    def _queue(self, dialect: _Dialect, correlation_id: int) -> int:
         self._count = count = self._count + 1
         slot = _Slot(dialect, correlation_id, self.now)
         self._order.append(slot)
         self._slots[count] = slot
-        return Requested(self._conn, count, dialect.key, version, client_id, body)
+        return count
 
     def _plain(
         self, dialect: _Dialect, correlation_id: int, found: tuple[ProduceTemplate, memoryview]
@@ -370,7 +401,9 @@ class KafkaSession:
 
 def _framed(slot: _Slot | _PlainSlot, body: object) -> list[Piece]:
     """Encode a response with its size and header. The first piece is a buffer."""
-    assert isinstance(body, Message), "an answer is a message or None"
+    if not isinstance(body, Message):
+        assert isinstance(body, bytes), "an answer is a message, a bare SASL message or None"
+        return [frame_of(body)]
     dialect = slot.dialect
     head = dialect.head
     if dialect.encode is None:

@@ -51,6 +51,7 @@ ADDED: AddedFields = {
     ClientSession: lambda: {"_login": None, "_renew_at": None},
     DelayedFetch: lambda: {"lookups": {}},  # a snapshot has no running script
     DelayedProduce: lambda: {"acks": -1},
+    KafkaSession: lambda: {"authenticator": None},
     Log: lambda: {
         "transactions": None,
         "points": RecoveryPoints(),

@@ -288,5 +288,5 @@ def test_a_lone_node_raises_the_coordinator_features_unless_it_is_held_back():
 
 
 def test_a_sole_voter_raises_nothing_while_another_node_is_registered():
-    assert Cluster([1]).controller.upgrade().records == []
-    assert len(Cluster([]).controller.upgrade().records) == len(COORDINATOR_LEVELS)
+    assert Cluster([1]).controller.upgrade(is_sole=True).records == []
+    assert len(Cluster([]).controller.upgrade(is_sole=True).records) == len(COORDINATOR_LEVELS)

@@ -80,7 +80,7 @@ def test_all_are_worked_at_in_order_and_none_beside_a_write_before_it(
 def test_only_reads_and_group_membership_let_later_requests_pass() -> None:
     served = [APIS[key] for key in World().node.served if key not in WRITES and key != PRODUCE]
     names = {api.name for api in served if "broker" in api.listeners}
-    assert {name for name in names if not name.startswith(("Describe", "List"))} == {
+    assert {name for name in names if not name.startswith(("Describe", "List", "Sasl"))} == {
         "ApiVersions",
         "GetTelemetrySubscriptions",
         "PushTelemetry",

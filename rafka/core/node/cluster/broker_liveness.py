@@ -18,6 +18,7 @@ import attrs
 
 from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
+from rafka.core.config.security.sasl import SASL_PROTOCOL_IDS
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import Alarm, Outbox
 from rafka.core.metadata.controller import Controller
@@ -96,5 +97,7 @@ class BrokerLiveness:
         if address is not None and incarnation not in self._asked.values():
             request = ApiVersionsRequest(client_software_name="rafka", client_software_version="1")
             timeout_ms = self.controller.heartbeats.session_timeout_ms
-            token = channels.LIVENESS_PROBE.send(self.out, self, address, request, timeout_ms)
+            has_sasl = any(one.security_protocol in SASL_PROTOCOL_IDS for one in broker.endpoints)
+            channel = channels.SASL_PROBE if has_sasl else channels.LIVENESS_PROBE
+            token = channel.send(self.out, self, address, request, timeout_ms)
             self._asked[token] = incarnation

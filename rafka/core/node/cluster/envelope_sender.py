@@ -17,7 +17,8 @@ def envelope_from(client: ClientIdentity, request_data: bytes) -> EnvelopeReques
     kind, _, name = client.principal.partition(":")
     return EnvelopeRequest(
         request_data=request_data,
-        request_principal=_VERSION + encode(DefaultPrincipalData(type=kind, name=name), 0),
+        request_principal=_VERSION
+        + encode(DefaultPrincipalData(type=kind, name=name, token_authenticated=client.by_token), 0),
         client_host_address=ip_address(client.host.partition("%")[0]).packed,
     )
 
@@ -34,4 +35,9 @@ def sender_of(envelope: EnvelopeRequest) -> ClientIdentity | ErrorCode:
         return ErrorCode.PRINCIPAL_DESERIALIZATION_FAILURE
     except ValueError:
         return ErrorCode.INVALID_REQUEST
-    return ClientIdentity(FORWARDED_CLIENT.listener, host, f"{principal.type}:{principal.name}")
+    return ClientIdentity(
+        FORWARDED_CLIENT.listener,
+        host,
+        f"{principal.type}:{principal.name}",
+        by_token=principal.token_authenticated,
+    )

@@ -1,7 +1,7 @@
 """The files of a newly formatted data directory in a cluster, and the quorum configuration from the settings.
 
     meta.properties                                                   cluster and node id (io/storage/datadir.py)
-    bootstrap.checkpoint                                              the initial feature levels
+    bootstrap.checkpoint                                              the initial feature levels and SCRAM users
     __cluster_metadata-0/00000000000000000000-0000000000.checkpoint   the initial voters, if any are given
 
 Both checkpoints are snapshots in Kafka's format. A node without the second starts as an observer, and can become a
@@ -17,9 +17,10 @@ from rafka.core.config.quorum import CONTROLLER
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError
 from rafka.core.machine import Address
+from rafka.core.message import Message
 from rafka.core.metadata.bootstrap_records import FIRST_LEVELS
 from rafka.core.metadata.records import encode
-from rafka.core.node.quorum.config import DIRECTORY, QuorumConfig, alone
+from rafka.core.node.quorum.config import BOOTSTRAP_FILE, DIRECTORY, QuorumConfig, alone
 from rafka.core.raft.messages import SnapshotId
 from rafka.core.raft.settings import MS, RaftSettings
 from rafka.core.raft.storage.files import snapshot_file
@@ -29,7 +30,6 @@ from rafka.core.raft.voters import NO_VOTERS, ReplicaKey, Voter, VoterEndpoint, 
 from rafka.core.stored.feature_level_record import FeatureLevelRecord
 from rafka.core.types import Uuid
 
-BOOTSTRAP_FILE: Final = "bootstrap.checkpoint"
 FIRST_VOTERS_FILE: Final = snapshot_file(DIRECTORY, SnapshotId(0, 0))
 OPTION: Final = "--initial-controllers"
 _VOTER = re.compile(r"(\d{1,10})@(\[[^\]]+\]|[^:\[\]]+):(\d{1,5}):([A-Za-z0-9_-]{22})")
@@ -64,10 +64,10 @@ def _voter(text: str, listener: str) -> Voter:
     return Voter(ReplicaKey(int(found[1]), directory), (VoterEndpoint(listener, host, int(found[3])),))
 
 
-def formatted(voters: VoterSet, wall_ms: int) -> dict[str, bytes]:
+def formatted(voters: VoterSet, wall_ms: int, users: Iterable[Message] = ()) -> dict[str, bytes]:
     """Return the files of a new directory, by name. voters: the initial voters; empty for an observer."""
     levels = [encode(FeatureLevelRecord(name=name, feature_level=n)) for name, n in FIRST_LEVELS.items()]
-    files = {BOOTSTRAP_FILE: _snapshot(levels, NO_VOTERS, wall_ms)}
+    files = {BOOTSTRAP_FILE: _snapshot([*levels, *map(encode, users)], NO_VOTERS, wall_ms)}
     if len(voters):
         files[FIRST_VOTERS_FILE] = _snapshot([], voters, wall_ms)
     return files

@@ -13,6 +13,7 @@ from rafka.core.types import File, Uuid
 METADATA_TOPIC: Final = "__cluster_metadata"
 METADATA_TOPIC_ID: Final = Uuid(bytes(15) + b"\1")
 """The id that Kafka reserves for the metadata topic."""
+BOOTSTRAP_FILE = "bootstrap.checkpoint"
 DIRECTORY: Final = File(f"{METADATA_TOPIC}-0")
 
 

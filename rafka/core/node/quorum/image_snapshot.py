@@ -1,10 +1,11 @@
 """Converts between the metadata image and a Raft snapshot (KIP-630)."""
 
+from rafka.core.message import Message
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.records import decode, encode
 from rafka.core.metadata.snapshot import records_of_image, restore
 from rafka.core.raft.messages import SnapshotId
-from rafka.core.raft.storage.records import read_snapshot, snapshot_bytes
+from rafka.core.raft.storage.records import ParsedSnapshot, read_snapshot, snapshot_bytes
 from rafka.core.raft.voters import VoterSet
 from rafka.core.record.builder import records_of
 
@@ -18,7 +19,11 @@ def encode_image(image: Image, epoch: int, voters: VoterSet, *, contained_ms: in
 def restore_image(image: Image, snapshot: SnapshotId, data: bytes) -> int:
     """Restore the image from a snapshot, and return its last covered timestamp. Raises: CorruptRecord."""
     read = read_snapshot(data)
-    values = [one.value for view, _ in read.batches for one in records_of(view) if one.value is not None]
-    records = [message for value in values if (message := decode(value)) is not None]
-    restore(image, records, snapshot.end_offset - 1)
+    restore(image, snapshot_records(read), snapshot.end_offset - 1)
     return read.contained_ms
+
+
+def snapshot_records(read: ParsedSnapshot) -> list[Message]:
+    """Return the known records of a snapshot. Raises: CorruptRecord."""
+    values = [one.value for view, _ in read.batches for one in records_of(view) if one.value is not None]
+    return [message for value in values if (message := decode(value)) is not None]

@@ -14,6 +14,7 @@ import attrs
 
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.security.sasl import SIGNING_KEY, SWEEP_INTERVAL
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.machine import Decision, Outbox
@@ -127,8 +128,10 @@ class ControllerRuntime:
         """Become the active controller; in a new cluster, first commit its metadata.version."""
         if self.image.features or not self.quorum.has_peers:
             self.controller.activate(now)
-            if self.quorum.has_peers and self.quorum.is_alone and not self._is_deciding:
-                self._decide(self.controller.upgrade(), now)
+            if self.quorum.has_peers and not self._is_deciding:
+                self._decide(self.controller.upgrade(is_sole=self.quorum.is_alone), now)
+            if SIGNING_KEY in self.controller.settings.given:
+                self.out.alarms.set(self._sweep_tokens, MonoNs(now.mono + PAUSE_NS))
         elif not self._is_deciding:
             self._decide(self.controller.found(), now)
 
@@ -155,6 +158,20 @@ class ControllerRuntime:
             if decision is not None:
                 self._decide(decision, now)
         self._arm(now)
+
+    def _sweep_tokens(self, now: Now) -> None:
+        """Remove expired delegation tokens, for as long as this controller is active."""
+        from rafka.core.metadata.credentials.delegation_tokens import SWEEP_MAX, expired_token_removals
+
+        if not self._is_active:
+            return
+        pause_ns = PAUSE_NS
+        if self.is_settled:
+            removals = expired_token_removals(self.image, now.wall)
+            self._decide(Decision(removals, []), now)
+            if len(removals) < SWEEP_MAX:
+                pause_ns = self.controller.settings.number(SWEEP_INTERVAL) * 1_000_000
+        self.out.alarms.set(self._sweep_tokens, MonoNs(now.mono + pause_ns))
 
     def _log_replacements(self) -> None:
         before, self._replaced = self._replaced, self.controller.replaced

@@ -1,0 +1,163 @@
+"""The settings of SASL and of delegation tokens. `core/security/sasl/settings.py` checks them as a whole.
+
+Sources: `SaslConfigs`, `BrokerSecurityConfigs` and `DelegationTokenManagerConfigs` of Kafka 4.4.
+"""
+
+from typing import Any, Final
+
+from rafka.core.config.setting import Check, ConfigType, Setting, entries
+
+PLAIN: Final = "PLAIN"
+OAUTHBEARER: Final = "OAUTHBEARER"
+MECHANISMS: Final = (PLAIN, "SCRAM-SHA-256", "SCRAM-SHA-512", OAUTHBEARER)
+SASL_PROTOCOL_IDS: Final = (2, 3)
+"""The numbers of SASL_PLAINTEXT and SASL_SSL in a registration."""
+
+ENABLED_MECHANISMS: Final = "sasl.enabled.mechanisms"
+JAAS_CONFIG: Final = "sasl.jaas.config"
+INITIAL_USERS: Final = "sasl.scram.initial.users"
+BROKER_MECHANISM: Final = "sasl.mechanism.inter.broker.protocol"
+CONTROLLER_MECHANISM: Final = "sasl.mechanism.controller.protocol"
+RECEIVE_SIZE: Final = "sasl.server.max.receive.size"
+LOGIN_TIMEOUT: Final = "sasl.server.timeout.ms"
+FAILURE_DELAY: Final = "connection.failed.authentication.delay.ms"
+REAUTH: Final = "connections.max.reauth.ms"
+OAUTH: Final = "sasl.oauthbearer."
+"""The prefix of the settings of OAUTHBEARER."""
+SIGNING_KEY: Final = "delegation.token.secret.key"
+MAX_LIFETIME: Final = "delegation.token.max.lifetime.ms"
+RENEW_PERIOD: Final = "delegation.token.expiry.time.ms"
+SWEEP_INTERVAL: Final = "delegation.token.expiry.check.interval.ms"
+
+
+def _mechanisms(text: str) -> str | None:
+    for name in entries(text.upper()) or ("an empty value",):
+        if name not in MECHANISMS:
+            wrong = "GSSAPI (Kerberos)" if name == "GSSAPI" else name
+            return f"{wrong} is not supported: use {', '.join(MECHANISMS[:-1])} or {MECHANISMS[-1]}"
+    return None
+
+
+def wrong_with_mechanism(text: str) -> str | None:
+    """Return the error in the name of one mechanism, or None."""
+    return "must name one mechanism" if "," in text else _mechanisms(text)
+
+
+def _url(text: str) -> str | None:
+    is_known = text.lower().startswith(("https://", "http://", "file:"))
+    return None if is_known else "must begin with https://, http:// or file:"
+
+
+def _builtin(*names: str) -> Check:
+    """Return a check that accepts those of Kafka's classes whose work this broker does."""
+    wrong = f"this broker loads no classes; only Kafka's own {' and '.join(names)} can be named"
+
+    def check(text: str) -> str | None:
+        package, _, name = text.rpartition(".")
+        return None if package.startswith("org.apache.kafka.common.security.") and name in names else wrong
+
+    return check
+
+
+def _row(name: str, kind: ConfigType, default: str | None, text: str, **bounds: Any) -> Setting:
+    """Return a setting that a listener or one of its mechanisms may override."""
+    return Setting(name, kind, default, text, per_listener=True, per_mechanism=True, **bounds)
+
+
+def _oauth(name: str, kind: ConfigType, default: str | None, text: str, **bounds: Any) -> Setting:
+    return _row(OAUTH + name, kind, default, text, **bounds)
+
+
+_STRING, _LONG, _BOOLEAN = ConfigType.STRING, ConfigType.LONG, ConfigType.BOOLEAN
+_BUILT_IN: Final = "Accepted if it names Kafka's own class."
+
+SASL_ROWS: Final = (
+    Setting(
+        ENABLED_MECHANISMS,
+        ConfigType.LIST,
+        "SCRAM-SHA-256,SCRAM-SHA-512",
+        "The mechanisms that a SASL listener offers.",
+        check=_mechanisms,
+        per_listener=True,
+    ),
+    _row(JAAS_CONFIG, ConfigType.PASSWORD, None, "The users of PLAIN, and this node's login at other nodes."),
+    Setting(
+        INITIAL_USERS,
+        ConfigType.PASSWORD,
+        None,
+        "Values of --add-scram, which a controller stores if the cluster has no SCRAM user. Rafka's own.",
+    ),
+    Setting(
+        BROKER_MECHANISM,
+        _STRING,
+        None,
+        "The mechanism for connections to brokers; unset: the first that their listener offers.",
+        check=wrong_with_mechanism,
+    ),
+    Setting(
+        CONTROLLER_MECHANISM,
+        _STRING,
+        None,
+        "The mechanism for connections to controllers; unset: the first that their listener offers.",
+        check=wrong_with_mechanism,
+    ),
+    Setting(
+        RECEIVE_SIZE, ConfigType.INT, "65536", "The largest request before a login.", low=1, per_listener=True
+    ),
+    Setting(
+        LOGIN_TIMEOUT,
+        ConfigType.INT,
+        "10000",
+        "The time limit of a login. Rafka's own.",
+        low=1,
+        per_listener=True,
+    ),
+    Setting(FAILURE_DELAY, ConfigType.INT, "100", "The delay before a failed login is answered.", low=0),
+    _row(REAUTH, _LONG, "0", "The time after which a connection must log in again; 0: no limit.", low=0),
+    _row(
+        "sasl.server.callback.handler.class",
+        _STRING,
+        None,
+        _BUILT_IN,
+        check=_builtin("OAuthBearerValidatorCallbackHandler"),
+    ),
+    _row(
+        "sasl.login.callback.handler.class",
+        _STRING,
+        None,
+        _BUILT_IN,
+        check=_builtin("OAuthBearerLoginCallbackHandler"),
+    ),
+    _oauth(
+        "jwt.validator.class",
+        _STRING,
+        None,
+        _BUILT_IN,
+        check=_builtin("DefaultJwtValidator", "BrokerJwtValidator"),
+    ),
+    _oauth("jwks.endpoint.url", _STRING, None, "The address of the issuer's public keys.", check=_url),
+    _oauth("jwks.endpoint.refresh.ms", _LONG, "3600000", "How often the keys are fetched.", low=1),
+    _oauth("jwks.endpoint.retry.backoff.ms", _LONG, "100", "The first delay after a failed fetch.", low=1),
+    _oauth("jwks.endpoint.retry.backoff.max.ms", _LONG, "10000", "The longest such delay.", low=1),
+    _oauth("expected.issuer", _STRING, None, "The required `iss` claim."),
+    _oauth("expected.audience", ConfigType.LIST, "", "The `aud` claim must have one of these values."),
+    _oauth("allow.unverified.issuer", _BOOLEAN, "false", "Whether the expected issuer may be unset."),
+    _oauth("allow.unverified.audience", _BOOLEAN, "false", "Whether the expected audience may be unset."),
+    _oauth("sub.claim.name", _STRING, "sub", "The claim that holds the user's name."),
+    _oauth("clock.skew.seconds", ConfigType.INT, "30", "The tolerance for the times in a token.", low=0),
+    _oauth("token.endpoint.url", _STRING, None, "The source of this node's own token.", check=_url),
+    _oauth("client.credentials.client.id", _STRING, None, "This node's id at the issuer."),
+    _oauth(
+        "client.credentials.client.secret", ConfigType.PASSWORD, None, "This node's secret at the issuer."
+    ),
+    _oauth("scope", _STRING, None, "The scope that this node requests for its token."),
+    Setting(
+        SIGNING_KEY,
+        ConfigType.PASSWORD,
+        None,
+        "The key of delegation tokens, the same on all nodes; unset: they are disabled.",
+    ),
+    Setting(MAX_LIFETIME, _LONG, "604800000", "The age beyond which a token cannot be renewed.", low=1),
+    Setting(RENEW_PERIOD, _LONG, "86400000", "The time after which a token needs renewal.", low=1),
+    Setting(SWEEP_INTERVAL, _LONG, "3600000", "How often expired tokens are removed.", low=1),
+)

@@ -1,0 +1,153 @@
+"""A node's part in SASL: it has the credentials, and gives a connection its principal.
+
+`net/kafka/sasl.py` runs the exchanges. It calls this object directly, not through the router, because the outcome of
+one frame decides whether the next may be decoded. Only a node that uses SASL imports this module.
+"""
+
+from base64 import b64encode
+from collections import Counter
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+import attrs
+
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.security.sasl import OAUTHBEARER, PLAIN
+from rafka.core.config.settings import Settings
+from rafka.core.events import KeysFetched, TokenFetched
+from rafka.core.machine import Alarm, Entropy, Outbox
+from rafka.core.metadata.credentials.lookup import has_expired, scram_credential, token_by_id
+from rafka.core.metadata.image import Image
+from rafka.core.node.router import Router
+from rafka.core.security.sasl.client import SaslCredentials
+from rafka.core.security.sasl.credentials import password_record, signing_key, token_hmac
+from rafka.core.security.sasl.login import LoginDeferred, LoginFailure, ServerMechanism, Subject
+from rafka.core.security.sasl.scram import SCRAM_MECHANISMS, ScramMechanism
+from rafka.core.security.sasl.server import OAuthBearerServer, PlainServer, ScramServer
+from rafka.core.security.sasl.settings import SaslListener, peer_credentials, sasl_listeners
+from rafka.core.stored.user_scram_credential_record import UserScramCredentialRecord
+from rafka.core.types import ConnId, MonoNs, Now, WallMs
+
+if TYPE_CHECKING:
+    from rafka.core.security.sasl.jwt import JwtValidator
+
+NONCE_BYTES: Final = 18
+DERIVED_MAX: Final = 10_000
+FailureObserver = Callable[[ClientIdentity, str, str, Now], None]
+"""Takes the client, mechanism and reason of a refused login."""
+
+
+class Authentication:
+    """The SASL state of one node. Raises ConfigError.
+
+    logins: this node's own credentials, by the kind of peer. outcomes: counts by listener, mechanism and outcome.
+    """
+
+    def __init__(
+        self, out: Outbox, settings: Settings, image: Image, router: Router, entropy: Entropy
+    ) -> None:
+        self.out = out
+        self.router = router
+        self.listeners = sasl_listeners(settings)
+        self.logins = peer_credentials(settings)
+        self.outcomes: Counter[tuple[str, str, str]] = Counter()
+        self.failure_observers: list[FailureObserver] = []
+        self.validators: dict[str, JwtValidator] = {}
+        self._entropy = entropy
+        self._users: dict[tuple[str, str], ScramDirectory] = {}
+        self._alarms: dict[ConnId, Alarm] = {}
+        for listener in self.listeners.values():
+            for name, mechanism in listener.mechanisms.items():
+                if mechanism.jwt is not None:
+                    from rafka.core.security.sasl import jwt
+
+                    self.validators[listener.name] = jwt.JwtValidator(mechanism.jwt)
+                elif name != PLAIN:
+                    self._users[listener.name, name] = ScramDirectory(
+                        SCRAM_MECHANISMS[name], mechanism.passwords, settings, image, router, entropy
+                    )
+
+    @property
+    def uses_oauth(self) -> bool:
+        """Whether this node needs keys or tokens from an issuer."""
+        return bool(self.validators) or any(one.mechanism == OAUTHBEARER for one in self.logins.values())
+
+    def exchange(self, listener: SaslListener, mechanism: str) -> ServerMechanism:
+        """Begin an exchange of a mechanism that the listener offers."""
+        if mechanism == PLAIN:
+            return PlainServer(listener.mechanisms[PLAIN].passwords)
+        if mechanism == OAUTHBEARER:
+            return OAuthBearerServer(self.validators[listener.name].validate)
+        users = self._users[listener.name, mechanism]
+        return ScramServer(users.scram, users, self._entropy.bytes(NONCE_BYTES).hex())
+
+    def time_at(self, mono: MonoNs) -> Now:
+        """Add the wall time to a session's monotonic time."""
+        last = self.router.stages.now
+        return Now(mono, WallMs(last.wall + (mono - last.mono) // 1_000_000))
+
+    def authenticated(self, conn: ConnId, subject: Subject) -> None:
+        """Give a connection the identity that its first login has proven."""
+        client = self.router.clients[conn]
+        self.router.connected(conn, client.with_login(subject.principal, by_token=subject.by_token))
+
+    def set_alarm(self, conn: ConnId, alarm: Alarm, at: int) -> None:
+        """Replace the alarm of a connection."""
+        self.clear_alarm(conn)
+        self._alarms[conn] = alarm
+        self.out.alarms.set(alarm, MonoNs(at))
+
+    def clear_alarm(self, conn: ConnId) -> None:
+        """Drop the alarm of a connection that has logged in or has ended."""
+        if conn in self._alarms:
+            self.out.alarms.clear(self._alarms.pop(conn))
+
+    def fetched(self, event: KeysFetched | TokenFetched, now: Now) -> None:
+        """Take an issuer's keys, or this node's own bearer token."""
+        if isinstance(event, KeysFetched):
+            self.validators[event.listener].update(event.document, now)
+        else:
+            self.logins[event.peer] = SaslCredentials(OAUTHBEARER, "", event.bearer)
+
+
+@attrs.define(eq=False, repr=False)
+class ScramDirectory:
+    """The `ScramUsers` of one listener and mechanism: those of its settings, the stored ones, and delegation tokens."""
+
+    scram: ScramMechanism
+    passwords: dict[str, str]
+    settings: Settings
+    image: Image
+    router: Router
+    entropy: Entropy
+    _derived: dict[tuple[str, str], UserScramCredentialRecord] = attrs.field(factory=dict)
+    """By name and password, so that a client cannot make the broker repeat the derivation."""
+
+    def find(self, name: str, now: Now, *, is_token: bool) -> tuple[UserScramCredentialRecord, Subject]:
+        """Return the credential of a user or token id. Raises LoginFailure or LoginDeferred."""
+        if not is_token and name in self.passwords:
+            return self._derive(name, self.passwords[name]), Subject(f"User:{name}")
+        if self.router.is_holding:
+            raise LoginDeferred("this node is starting, and does not have the stored users yet")
+        if is_token:
+            return self._token(name, now)
+        stored = scram_credential(self.image, name, self.scram.number)
+        if stored is None:
+            raise LoginFailure("the user has no credential for this mechanism")
+        return stored, Subject(f"User:{name}")
+
+    def _token(self, token_id: str, now: Now) -> tuple[UserScramCredentialRecord, Subject]:
+        key, token = signing_key(self.settings), token_by_id(self.image, token_id)
+        if not key or token is None:
+            raise LoginFailure("unknown delegation token" if key else "delegation tokens are disabled")
+        if has_expired(token, now.wall):
+            raise LoginFailure(f"the delegation token of {token.owner} has expired")
+        credential = self._derive(token_id, b64encode(token_hmac(key, token_id)).decode())
+        return credential, Subject(token.owner, by_token=True, expires_ms=token.expiration_timestamp)
+
+    def _derive(self, name: str, password: str) -> UserScramCredentialRecord:
+        if (name, password) not in self._derived:
+            if len(self._derived) == DERIVED_MAX:
+                del self._derived[next(iter(self._derived))]
+            self._derived[name, password] = password_record(name, password, self.scram, self.entropy)
+        return self._derived[name, password]

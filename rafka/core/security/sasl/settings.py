@@ -1,0 +1,192 @@
+"""A node's SASL configuration: what each listener accepts, and how the node logs in at other nodes.
+
+Source: Kafka's `ChannelBuilders`, `JaasContext` and `BrokerJwtValidator`.
+"""
+
+from typing import Final
+
+import attrs
+
+from rafka.core.config.quorum import BROKER
+from rafka.core.config.security import sasl as names
+from rafka.core.config.security.listeners import BROKER_PEER, CONTROLLER_PEER, override_name
+from rafka.core.config.security.sasl import JAAS_CONFIG, OAUTH, OAUTHBEARER, PLAIN
+from rafka.core.config.security.secret import HIDDEN
+from rafka.core.config.setting import entries
+from rafka.core.config.settings import Settings
+from rafka.core.errors import ConfigError
+from rafka.core.machine import Entropy
+from rafka.core.security.sasl.client import SaslCredentials
+from rafka.core.security.sasl.credentials import initial_users
+from rafka.core.security.sasl.jaas import parse_jaas
+from rafka.core.shape import value
+
+_MODULES: Final = {
+    PLAIN: "org.apache.kafka.common.security.plain.PlainLoginModule",
+    "SCRAM": "org.apache.kafka.common.security.scram.ScramLoginModule",
+    OAUTHBEARER: "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule",
+}
+_USER: Final = "user_"
+
+
+@value
+class JwtSettings:
+    """The rules for bearer tokens. issuer, audiences: empty if they are not checked."""
+
+    issuer: str
+    audiences: tuple[str, ...]
+    subject_claim: str
+    skew_s: int
+
+
+@attrs.frozen
+class MechanismSettings:
+    """One mechanism of a listener. passwords: of the users in its JAAS configuration."""
+
+    reauth_ms: int
+    passwords: dict[str, str] = attrs.field(repr=False)
+    jwt: JwtSettings | None
+
+
+@value
+class SaslListener:
+    """A listener whose clients must log in."""
+
+    name: str
+    mechanisms: dict[str, MechanismSettings]
+    receive_bytes_max: int
+    timeout_ms: int
+    failure_delay_ms: int
+
+
+@attrs.frozen
+class MechanismScope:
+    """Reads the settings that apply to one mechanism of one listener."""
+
+    settings: Settings
+    listener: str
+    mechanism: str
+
+    def text(self, name: str) -> str:
+        """Return a setting's value; "" if it is unset."""
+        return self.settings.of_listener(self.listener, name, self.mechanism) or ""
+
+    def error(self, name: str, why: str, hint: str = "") -> ConfigError:
+        """Return the error for a setting that is missing or is a secret."""
+        shown = HIDDEN if self.text(name) else ""
+        return ConfigError(override_name(name, self.listener, self.mechanism), shown, why, hint)
+
+    def jaas_options(self) -> dict[str, str]:
+        """Return the options of the login module. Raises ConfigError."""
+        text = self.text(JAAS_CONFIG)
+        if not text:
+            return {}
+        entry = parse_jaas(text, override_name(JAAS_CONFIG, self.listener, self.mechanism))
+        module = _MODULES[self.mechanism.partition("-")[0]]
+        if entry.module not in (module, module.rpartition(".")[2]):
+            raise self.error(JAAS_CONFIG, f"{self.mechanism} needs the login module {module}")
+        return entry.options
+
+
+def check_sasl(settings: Settings, entropy: Entropy) -> None:
+    """Raise the ConfigError that a node with these settings would meet."""
+    sasl_listeners(settings)
+    peer_credentials(settings)
+    initial_users(settings, entropy)
+
+
+def sasl_listeners(settings: Settings) -> dict[str, SaslListener]:
+    """Return this node's SASL listeners by name. Raises ConfigError."""
+    return {
+        one.name: _listener(settings, one.name) for one in settings.listeners if settings.has_sasl(one.name)
+    }
+
+
+def peer_scopes(settings: Settings) -> dict[str, MechanismScope]:
+    """Return the listeners at which this node logs in, by the kind of peer. Raises ConfigError."""
+    if not settings.membership.is_clustered:
+        return {}
+    kinds = {CONTROLLER_PEER: names.CONTROLLER_MECHANISM}
+    if BROKER in settings.membership.roles:
+        kinds[BROKER_PEER] = names.BROKER_MECHANISM
+    scopes = {}
+    for kind, setting in kinds.items():
+        listener = settings.peer_listener(kind)
+        if settings.has_sasl(listener):
+            offered = _enabled(settings, listener)
+            mechanism = settings.given.get(setting, offered[0]).upper()
+            if mechanism not in offered and any(one.name == listener for one in settings.listeners):
+                why = f"the listener {listener} does not offer it"
+                raise ConfigError(setting, mechanism, why, f"add it to {names.ENABLED_MECHANISMS}")
+            scopes[kind] = MechanismScope(settings, listener, mechanism)
+    return scopes
+
+
+def peer_credentials(settings: Settings) -> dict[str, SaslCredentials]:
+    """Return this node's logins by the kind of peer. A bearer token is empty until it is fetched."""
+    return {kind: _credentials(scope) for kind, scope in peer_scopes(settings).items()}
+
+
+def _credentials(scope: MechanismScope) -> SaslCredentials:
+    options = scope.jaas_options()
+    why = f"this node needs a login for the listener {scope.listener} of other nodes"
+    if scope.mechanism == OAUTHBEARER:
+        if not scope.text(name := f"{OAUTH}token.endpoint.url"):
+            raise scope.error(name, why)
+        return SaslCredentials(OAUTHBEARER, "", "")
+    if not options.get("username") or not options.get("password"):
+        raise scope.error(JAAS_CONFIG, why, 'add username="…" password="…"')
+    return SaslCredentials(scope.mechanism, options["username"], options["password"])
+
+
+def _enabled(settings: Settings, listener: str) -> tuple[str, ...]:
+    return entries(MechanismScope(settings, listener, "").text(names.ENABLED_MECHANISMS).upper())
+
+
+def _listener(settings: Settings, name: str) -> SaslListener:
+    scope = MechanismScope(settings, name, "")
+    return SaslListener(
+        name,
+        {one: _mechanism(MechanismScope(settings, name, one)) for one in _enabled(settings, name)},
+        int(scope.text(names.RECEIVE_SIZE)),
+        int(scope.text(names.LOGIN_TIMEOUT)),
+        settings.number(names.FAILURE_DELAY),
+    )
+
+
+def _mechanism(scope: MechanismScope) -> MechanismSettings:
+    jwt = _jwt(scope) if scope.mechanism == OAUTHBEARER else None
+    return MechanismSettings(int(scope.text(names.REAUTH)), _passwords(scope), jwt)
+
+
+def _passwords(scope: MechanismScope) -> dict[str, str]:
+    options = scope.jaas_options()
+    users = {name.removeprefix(_USER): text for name, text in options.items() if name.startswith(_USER)}
+    if not all(users.values()):
+        raise scope.error(JAAS_CONFIG, "a user's password is empty")
+    if scope.mechanism == PLAIN:
+        if not users:
+            hint = f'set it to: {_MODULES[PLAIN]} required user_alice="her password";'
+            raise scope.error(JAAS_CONFIG, "PLAIN has no users", hint)
+        return users
+    if scope.mechanism == OAUTHBEARER or scope.listener not in scope.settings.membership.controller_names:
+        return {}  # as in Kafka, only PLAIN reads user_ options here
+    # Stored SCRAM users are unknown until the quorum has formed, which itself needs logins.
+    if options.get("username") and options.get("password"):
+        users.setdefault(options["username"], options["password"])
+    return users
+
+
+def _jwt(scope: MechanismScope) -> JwtSettings:
+    if not scope.text(name := f"{OAUTH}jwks.endpoint.url"):
+        raise scope.error(name, "OAUTHBEARER needs the issuer's keys", "unsigned tokens are never accepted")
+    for claim in ("issuer", "audience"):
+        name, waiver = f"{OAUTH}expected.{claim}", f"{OAUTH}allow.unverified.{claim}"
+        if not scope.text(name) and scope.text(waiver) != "true":
+            raise scope.error(name, f"a token of any {claim} would be accepted", f"set it, or {waiver}=true")
+    return JwtSettings(
+        scope.text(f"{OAUTH}expected.issuer"),
+        entries(scope.text(f"{OAUTH}expected.audience")),
+        scope.text(f"{OAUTH}sub.claim.name"),
+        int(scope.text(f"{OAUTH}clock.skew.seconds")),
+    )

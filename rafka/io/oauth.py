@@ -1,0 +1,215 @@
+"""Fetches the issuers' public keys and this node's own bearer tokens, and hands them to the machine as events.
+
+Each fetch runs in a thread, so a slow issuer delays no turn. After a failure the last result stays in use, and the
+fetch is repeated with a growing delay. The wrapper is outside the flight recorder, which records the events.
+"""
+
+import json
+import time
+import urllib.request
+from base64 import urlsafe_b64decode
+from contextlib import closing
+from http.client import HTTPException
+from queue import SimpleQueue
+from threading import Thread
+from typing import Protocol
+
+import attrs
+
+from rafka.client.drivers.oauth import TokenSource
+from rafka.client.drivers.tls import context_from
+from rafka.client.security.settings import ClientSecurity
+from rafka.core.config.security.sasl import JAAS_CONFIG, OAUTH, OAUTHBEARER
+from rafka.core.config.settings import Settings
+from rafka.core.effects import Effect, Note
+from rafka.core.errors import RafkaError
+from rafka.core.events import Event, KeysFetched, TokenFetched
+from rafka.core.machine import Machine
+from rafka.core.node.security.authentication import Authentication
+from rafka.core.security.sasl.jwt import JwtValidator, signature_keys
+from rafka.core.security.sasl.settings import MechanismScope, peer_scopes
+from rafka.core.types import MonoNs, Now
+
+MS = 1_000_000
+POLL_MS = 20
+"""How often the loop looks for the result of a running fetch."""
+TIMEOUT_S = 10
+DOCUMENT_BYTES_MAX = 1 << 20
+RENEW_MS_MIN, RENEW_MS_MAX = 500, 300_000
+OWN_TOKEN_SETTINGS = (
+    "token.endpoint.url",
+    "client.credentials.client.id",
+    "client.credentials.client.secret",
+    "scope",
+)
+
+
+class IssuerResource(Protocol):
+    """Something that is fetched again and again. failure: the name of the log line."""
+
+    scope: MechanismScope
+    failure: str
+
+    def fetch(self) -> tuple[Event, int]:
+        """Block until the result is there; return it with the milliseconds until the next fetch."""
+
+
+class JwksResource:
+    """The keys for one listener. The ssl.* options of its login module apply to HTTPS. Raises ConfigError."""
+
+    failure = "issuer's keys not fetched"
+
+    def __init__(self, scope: MechanismScope) -> None:
+        self.scope = scope
+        self._url = scope.text(f"{OAUTH}jwks.endpoint.url")
+        self._opener = urllib.request.OpenerDirector()  # it follows no redirect, which could drop TLS
+        if self._url.lower().startswith("https:"):
+            self._opener.add_handler(urllib.request.ProxyHandler())
+            self._opener.add_handler(
+                urllib.request.HTTPSHandler(context=context_from(scope.jaas_options(), ""))
+            )
+        else:
+            self._opener.add_handler(urllib.request.HTTPHandler())
+            self._opener.add_handler(urllib.request.FileHandler())
+
+    def fetch(self) -> tuple[Event, int]:
+        """Fetch the keys. A set without keys is valid: the issuer has withdrawn them."""
+        content, until = bytearray(), time.monotonic() + TIMEOUT_S
+        with closing(self._opener.open(self._url, timeout=TIMEOUT_S)) as response:
+            if response.status not in (200, None):  # a file has none
+                raise ValueError(f"the issuer answered with status {response.status}")
+            while part := response.read1(DOCUMENT_BYTES_MAX):
+                content += part
+                if len(content) > DOCUMENT_BYTES_MAX or time.monotonic() > until:
+                    raise ValueError(
+                        f"the document takes more than {DOCUMENT_BYTES_MAX} bytes or {TIMEOUT_S} s"
+                    )
+        document = content.decode(json.detect_encoding(content))
+        signature_keys(document)
+        return KeysFetched(self.scope.listener, document), int(
+            self.scope.text(f"{OAUTH}jwks.endpoint.refresh.ms")
+        )
+
+
+class BearerResource:
+    """The node's token for one kind of peer. Raises ConfigError."""
+
+    failure = "own token not fetched"
+
+    def __init__(self, peer: str, scope: MechanismScope) -> None:
+        self.scope = scope
+        self._peer = peer
+        names = (JAAS_CONFIG, *(OAUTH + name for name in OWN_TOKEN_SETTINGS))
+        given = {name: text for name in names if (text := scope.text(name))}
+        given |= {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": OAUTHBEARER}
+        self._source = TokenSource(ClientSecurity(given))
+
+    def fetch(self) -> tuple[Event, int]:
+        """Get a token, and ask again after a third of its remaining life."""
+        token = self._source.token()
+        try:
+            left_ms = int(
+                (json.loads(urlsafe_b64decode(token.split(".")[1] + "=="))["exp"] - time.time()) * 1000
+            )
+        except (ValueError, LookupError, TypeError, OverflowError):
+            raise ValueError("the token is not a JWT with an expiry") from None
+        return TokenFetched(self._peer, token), min(max(left_ms // 3, RENEW_MS_MIN), RENEW_MS_MAX)
+
+
+@attrs.define(eq=False)
+class _Refresh:
+    """The schedule of one resource. validator: may ask for an early fetch."""
+
+    resource: IssuerResource
+    validator: JwtValidator | None = None
+    due: int = 0
+    failures: int = 0
+    is_running: bool = False
+    results: SimpleQueue[tuple[Event, int] | str] = attrs.field(factory=SimpleQueue)
+
+    @property
+    def next_at(self) -> int:
+        is_wanted = self.validator is not None and self.validator.wants_keys
+        return 0 if is_wanted and not (self.is_running or self.failures) else self.due
+
+    @property
+    def backoff_ms(self) -> int:
+        text, name = self.resource.scope.text, f"{OAUTH}jwks.endpoint.retry.backoff"
+        return min(int(text(f"{name}.ms")) << min(self.failures, 30), int(text(f"{name}.max.ms")))
+
+    def run(self) -> None:
+        result: tuple[Event, int] | str = "an internal error"
+        try:
+            result = self.resource.fetch()
+        except (OSError, ValueError, HTTPException, RafkaError) as error:
+            result = str(getattr(error, "reason", error))
+        finally:
+            self.results.put(result)
+
+
+class OAuthRefresher:
+    """A broker's machine, supplied with keys and tokens. Raises ConfigError."""
+
+    def __init__(self, machine: Machine, settings: Settings, authentication: Authentication) -> None:
+        self._machine = machine
+        self._notes: list[Effect] = []
+        self._refreshes = [
+            _Refresh(JwksResource(MechanismScope(settings, listener, OAUTHBEARER)), validator)
+            for listener, validator in authentication.validators.items()
+        ]
+        self._refreshes += [
+            _Refresh(BearerResource(peer, scope))
+            for peer, scope in peer_scopes(settings).items()
+            if scope.mechanism == OAUTHBEARER
+        ]
+
+    def handle(self, event: Event, now: Now) -> None:
+        """Pass an event on."""
+        self._machine.handle(event, now)
+
+    def tick(self, now: Now) -> None:
+        """Start and finish fetches, and tick the machine."""
+        for refresh in self._refreshes:
+            if refresh.next_at <= now.mono:
+                refresh.due = now.mono + self._advance(refresh, now) * MS
+        self._machine.tick(now)
+
+    def drain(self) -> list[Effect]:
+        """Return the turn's effects."""
+        if not self._notes:
+            return self._machine.drain()
+        notes, self._notes = self._notes, []
+        return notes + self._machine.drain()
+
+    def deadline(self) -> MonoNs | None:
+        """Return the earliest deadline of the machine and the fetches."""
+        due = self._machine.deadline()
+        for refresh in self._refreshes:
+            due = MonoNs(refresh.next_at if due is None else min(due, refresh.next_at))
+        return due
+
+    def _advance(self, refresh: _Refresh, now: Now) -> int:
+        """Take the next step of a fetch; return the milliseconds until the one after it."""
+        if not refresh.is_running:
+            refresh.is_running = True
+            Thread(target=refresh.run, name="oauth", daemon=True).start()
+        if refresh.results.empty():
+            return POLL_MS
+        result, refresh.is_running = refresh.results.get(), False
+        listener = refresh.resource.scope.listener
+        if isinstance(result, str):
+            if not refresh.failures:  # once per outage
+                self._notes.append(
+                    Note("error", refresh.resource.failure, {"listener": listener, "reason": result})
+                )
+            delay_ms = refresh.backoff_ms
+            refresh.failures += 1
+            return delay_ms
+        if refresh.failures:
+            self._notes.append(
+                Note("info", "issuer reached", {"listener": listener, "failures": refresh.failures})
+            )
+        refresh.failures = 0
+        event, delay_ms = result
+        self._machine.handle(event, now)
+        return delay_ms
