@@ -164,6 +164,16 @@ TRUNCATED_PUSHES = Metric(
     "rafka_client_truncated_pushes_total", COUNTER, "Pushes of which some series were dropped at a limit."
 )
 
+LOGINS = Metric(
+    "rafka_sasl_logins_total",
+    COUNTER,
+    "SASL logins, and sessions that ended for lack of a new one.",
+    ("listener", "mechanism", "result"),
+)
+JWKS_AGE = Metric(
+    "rafka_sasl_jwks_age_seconds", GAUGE, "Time since the issuer's keys were last fetched.", ("listener",)
+)
+
 QUOTA_RATE = Metric(
     "rafka_quota_limit_units",
     GAUGE,
