@@ -181,7 +181,9 @@ def _serve(
         server = serving(node, settings)
         machine = with_oauth(server, node)
         return driver.run(_with_metrics(machine, server, driver, choice.name), identity.data_dir, tls)
-    from rafka.io.recorder import RecordingVolumeFull, begin
+    from rafka.io.recorder import begin
+    from rafka.io.recording_files import RecordingVolumeFull
+    from rafka.io.recording_secrets import SecretDetector, key_path
 
     try:
         recorder = begin(
@@ -193,7 +195,8 @@ def _serve(
     try:
         node = Node(settings, identity, recorder.entropy, codecs)
         server = serving(node, settings)
-        machine = with_oauth(recorder.around(server), node)
+        detector = SecretDetector(node.image, server.protocol, key_path(settings, record.directory))
+        machine = with_oauth(recorder.around(server, detector), node)
         return driver.run(_with_metrics(machine, server, driver, choice.name), identity.data_dir, tls)
     finally:
         recorder.close()

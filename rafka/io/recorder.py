@@ -10,24 +10,20 @@ the frozen machine, so it can be replayed without earlier ones. A machine cannot
 segment then keeps growing, displacing all others if necessary. At three quarters of `bytes_max` the recording pauses
 until the machine can be frozen.
 
+A recording that holds secrets is encrypted. If they appear in a plain one, its segments are deleted, and it continues
+encrypted from the next frozen machine.
+
 A recording error never stops the broker: it ends the recording, with a note.
 """
 
-import contextlib
-import errno
-import os
-import re
-import threading
 from collections.abc import Callable, Mapping
-from io import BytesIO
-from queue import SimpleQueue
 from struct import Struct, pack
 
 import attrs
 
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Effect, Fill, Note, Stop
-from rafka.core.errors import DISK_FULL, RafkaError
+from rafka.core.errors import ConfigError
 from rafka.core.events import Disconnected, Event, Filled, Received
 from rafka.core.machine import Entropy, Machine
 from rafka.core.node.node import NodeIdentity
@@ -39,31 +35,33 @@ from rafka.core.recording.format import (
     BYTES,
     DATA,
     DRAWN,
-    END,
     ENDED,
     FILLED,
     FROZEN,
     NUMBER_DATA,
     RAISED,
     RECEIVED,
-    SUFFIX,
     TURN,
     TURN_HEAD,
     RecordingHeader,
-    block_head,
     event_bytes,
-    file_name,
     header_bytes,
 )
 from rafka.core.recording.frozen import FreezeError, freeze
 from rafka.core.types import Buffer, ConnId, MonoNs, Now, WallMs
 from rafka.io.clock import now as read_clock
-from rafka.io.storage.files import BINARY
+from rafka.io.entropy import SystemEntropy
+from rafka.io.recording_files import (
+    BUFFER_BYTES,
+    BlockBuffer,
+    SegmentFiles,
+    SegmentWriter,
+    new_buffer,
+    unusable,
+)
+from rafka.io.recording_secrets import SecretDetector, key_path, load_key, needs_encryption, replayed_secrets
 
 BYTES_MAX = 1 << 30
-BYTES_MIN = 1 << 20
-SHARE = 8
-SEGMENT_BYTES_MAX = 64 << 20
 OVERRUN = 2
 REST = 50
 """The minimum time between two freezes, in multiples of a freeze's duration, while the segment has space."""
@@ -71,25 +69,11 @@ FROZEN_SHARE = 4
 """The minimum size of a segment, in multiples of its frozen machine."""
 TRIES = 16
 """Attempts to freeze per segment length."""
-BUFFER_BYTES = 1 << 20
-"""Large writes are cheaper: a quarter of this size costs a third more."""
-BUFFERS = 4
-LARGE = 4
-"""A buffer that a long turn has grown beyond this multiple of its size is not reused."""
+ENCRYPTED = "recording encrypted"
 FLUSH_NS = 50_000_000
 TURNS = [Struct(f"<BqqI{count}I") for count in range(256)]
 """The layout of a turn entry, by its number of effects."""
-HAS_PWRITEV = hasattr(os, "pwritev")
-BlockBuffer = BytesIO
-"""A reusable buffer. BytesIO appends faster than a bytearray or memoryview, whose slices are objects."""
-WriterTask = tuple[BlockBuffer] | tuple[int, bytes, int]
-"""A buffer to write up to its position; or a new segment's number, header and required space."""
 _number_data = NUMBER_DATA.pack
-NAME = re.compile(r"(\d{6,})-(\d{8,})" + re.escape(SUFFIX))
-
-
-class RecordingVolumeFull(RafkaError):
-    """The volume of the recording is full. The broker starts without recording."""
 
 
 class RecordedEntropy:
@@ -114,171 +98,9 @@ class RecordedEntropy:
         return drawn
 
 
-class SegmentFiles:
-    """The segment files of a directory. The oldest are deleted when the total exceeds `bytes_max`.
-
-    A new segment overwrites the one that it displaces, whose pages are already in memory: new pages double the cost
-    of a write. After a kill, old bytes are never mistaken for new ones: a block's data and an `END` are written
-    before its header, and a file gets its name last.
-
-    Raises RafkaError when the directory cannot be used, at construction; OSError later.
-    """
-
-    def __init__(self, directory: str, bytes_max: int) -> None:
-        self.directory = directory
-        self.bytes_max = max(bytes_max, BYTES_MIN)
-        self.segment_bytes = min(self.bytes_max // SHARE, SEGMENT_BYTES_MAX)
-        self.size = 0
-        """Size of the active segment."""
-        self._old_size = 0
-        """Size of the file that the active segment overwrites."""
-        self._fd = -1
-        self._name = ""
-        """File name of the active segment; "" until it is renamed."""
-        self._spare = os.path.join(directory, "spare")
-        try:
-            os.makedirs(directory, exist_ok=True)
-            self._lock = os.open(os.path.join(directory, "lock"), os.O_RDWR | os.O_CREAT | BINARY, 0o644)
-        except OSError as error:
-            raise _unusable(directory, error) from error
-        try:
-            _lock(self._lock)
-            self._sizes = self._found()
-        except OSError as error:
-            os.close(self._lock)
-            raise RafkaError(
-                f"another broker records into {directory}; choose another with --record"
-            ) from error
-        self.life = 1 + max((int(name.partition("-")[0]) for name in self._sizes), default=0)
-
-    def _found(self) -> dict[str, int]:
-        names = sorted(name for name in os.listdir(self.directory) if NAME.fullmatch(name))
-        return {name: os.path.getsize(os.path.join(self.directory, name)) for name in names}
-
-    def begin(self, segment: int, head: bytes, need: int) -> None:
-        """Begin the next segment, and make room for `need` bytes."""
-        self._end_segment()
-        if need > self.bytes_max:
-            raise OSError(errno.EFBIG, f"--record-bytes {self.bytes_max} are too few: a segment needs {need}")
-        self._make_room(need, keeps=True)
-        self._fd = os.open(self._spare, os.O_WRONLY | os.O_CREAT | BINARY, 0o644)
-        self._old_size = os.fstat(self._fd).st_size
-        if self._old_size > need:
-            os.ftruncate(self._fd, need)
-            self._old_size = need
-        self._write(0, [head, END] if self._old_size else [head])
-        self.size = len(head)
-        self._name = file_name(self.life, segment)
-        os.rename(self._spare, os.path.join(self.directory, self._name))
-
-    def block(self, part: memoryview) -> None:
-        """Append one block that holds these bytes."""
-        head = block_head(part)
-        if self.size < self._old_size:
-            self._write(self.size + len(head), [part, END])
-            self._write(self.size, [head])
-        else:
-            self._write(self.size, [head, part])
-        self.size += len(head) + len(part)
-        self._make_room(max(self.size, self._old_size))
-
-    def _make_room(self, room: int, *, keeps: bool = False) -> None:
-        """Delete the oldest segments until `room` bytes are free. keeps: keep the last of them for overwriting."""
-        while self._sizes and sum(self._sizes.values()) > self.bytes_max - room:
-            oldest = next(iter(self._sizes))
-            del self._sizes[oldest]
-            path = os.path.join(self.directory, oldest)
-            with contextlib.suppress(FileNotFoundError):
-                os.replace(path, self._spare) if keeps else os.unlink(path)
-
-    def _write(self, position: int, parts: list[Buffer]) -> None:
-        wanted = sum(map(len, parts))
-        if HAS_PWRITEV:
-            written = os.pwritev(self._fd, parts, position)
-        else:
-            os.lseek(self._fd, position, os.SEEK_SET)
-            written = os.write(self._fd, b"".join(parts))
-        if written < wanted:
-            raise OSError(errno.ENOSPC, "the volume is full, or the process may write no more")
-
-    def _end_segment(self) -> None:
-        if self._fd >= 0:
-            if self._old_size:
-                os.ftruncate(self._fd, self.size)
-            os.close(self._fd)
-            self._fd = -1
-            if self._name:
-                self._sizes[self._name] = self.size
-                self._name = ""
-
-    def close(self) -> None:
-        """Close the descriptors."""
-        self._end_segment()
-        if self._lock >= 0:
-            os.close(self._lock)
-            self._lock = -1
-
-
-class SegmentWriter:
-    """A thread that writes buffers to files, so that the broker's turns do not wait for the page cache.
-
-    There are `BUFFERS` buffers. When all are queued, the caller blocks. failed: the error that ended writing.
-    """
-
-    def __init__(self, files: SegmentFiles) -> None:
-        self.failed: OSError | None = None
-        self._files = files
-        self._tasks: SimpleQueue[WriterTask | None] = SimpleQueue()
-        self._free: SimpleQueue[BlockBuffer] = SimpleQueue()
-        for _ in range(BUFFERS - 1):
-            self._free.put(new_buffer())
-        self._thread = threading.Thread(target=self._run, name="flight recorder", daemon=True)
-        self._thread.start()
-
-    def block(self, room: BlockBuffer) -> BlockBuffer:
-        """Queue a buffer, to be written up to its position; return a free one."""
-        self._tasks.put((room,))
-        return self._free.get()
-
-    def begin(self, segment: int, head: bytes, need: int) -> None:
-        """Start a new segment."""
-        self._tasks.put((segment, head, need))
-
-    def finish(self) -> None:
-        """Write all queued buffers and end the thread."""
-        self._tasks.put(None)
-        self._thread.join()
-
-    def _run(self) -> None:
-        while (task := self._tasks.get()) is not None:
-            try:
-                if self.failed is None:
-                    self._perform(task)
-            except OSError as error:
-                self.failed = error
-            if len(task) == 1:
-                room = task[0]
-                if room.tell() > LARGE * BUFFER_BYTES:
-                    room = new_buffer()
-                room.seek(0)
-                self._free.put(room)
-
-    def _perform(self, task: WriterTask) -> None:
-        if len(task) == 1:
-            with task[0].getbuffer() as whole, whole[: task[0].tell()] as part:
-                self._files.block(part)
-        else:
-            self._files.begin(*task)
-
-
 def _discard(entry: Buffer) -> int:
     """Discard an entry after the recording has ended."""
     return len(entry)
-
-
-def new_buffer() -> BlockBuffer:
-    """Allocate a buffer at its full size."""
-    return BytesIO(bytes(BUFFER_BYTES))
 
 
 class FlightRecorder:
@@ -309,6 +131,8 @@ class FlightRecorder:
         self._rest_until = 0
         self._is_on = True
         self._is_paused = False
+        self._detector: SecretDetector | None = None
+        self._has_segment = True
         files.begin(1, header_bytes(header), OVERRUN * files.segment_bytes)
         self._writer = SegmentWriter(files)
 
@@ -319,8 +143,9 @@ class FlightRecorder:
         self._quiet_at = 0
         """The buffer position after the last turn. If it is unchanged, no input has arrived since."""
 
-    def around(self, machine: Machine) -> Machine:
+    def around(self, machine: Machine, detector: SecretDetector | None = None) -> Machine:
         """Return the machine that the driver is to run."""
+        self._detector = None if self._header.secrets else detector
         self._machine = machine
         self._handle, self._tick, self._drain = machine.handle, machine.tick, machine.drain
         return self
@@ -441,6 +266,8 @@ class FlightRecorder:
     def _flush(self) -> None:
         """Hand the buffer to the writer, and switch to a free one."""
         self._flush_at = None
+        if self._detector is not None and self._is_on and self._detector.has_found():
+            self._restart_encrypted(self._detector.key)
         at = self._tell()
         if self._is_paused:
             self._size += at  # still counted, to trigger the next attempt to freeze
@@ -457,6 +284,23 @@ class FlightRecorder:
             return
         self._size += at + BLOCK.size
         self._take(self._writer.block(self._room))
+
+    def _restart_encrypted(self, key: str) -> None:
+        """Delete the plain segments, and pause until the machine can be frozen."""
+        self._detector, self._is_paused, self._has_segment = None, True, False
+        self._try_at = self._rest_until = 0
+        self._writer.finish()
+        try:
+            self._files.discard_life()
+            cipher = self._files.cipher = load_key(key)
+        except (OSError, ConfigError) as error:
+            self._disable()
+            self._notes(Note("error", "recording ended", {"turn": self.turn_number, "why": str(error)}))
+            return
+        self._writer = SegmentWriter(self._files)
+        self._header = attrs.evolve(self._header, secrets=cipher.encrypt_settings({}, SystemEntropy()))  # type: ignore[misc]
+        why = "it held credentials, so its plain files were deleted"
+        self._notes(Note("warning", ENCRYPTED, {"key": key, "why": why}))
 
     def _disable(self) -> None:
         """Discard all further entries."""
@@ -491,14 +335,14 @@ class FlightRecorder:
         try:
             frozen = freeze(self._machine, self.entropy)
         except FreezeError as reason:
-            self._try_at = self._size + self._span // TRIES
+            self._try_at = self._size + (self._span // TRIES if self._has_segment else 1)
             if self._size >= self._files.bytes_max * 3 // 4 and not self._is_paused:
                 self._is_paused = True
                 self._notes(
                     Note("warning", "recording paused", {"turn": self.turn_number, "why": str(reason)})
                 )
             return
-        self._is_paused = False
+        self._is_paused, self._has_segment = False, True
         ended = read_clock().mono
         self._rest_until = ended + REST * (ended - began)
         header = self._header = attrs.evolve(  # type: ignore[misc]  # a value is an attrs class
@@ -529,6 +373,15 @@ def begin(
 ) -> FlightRecorder:
     """Start recording a new run. about: see the versions in the header. Raises: RafkaError, RecordingVolumeFull."""
     files = SegmentFiles(directory, bytes_max)
+    secrets = ""
+    if needs_encryption(settings):
+        try:
+            files.cipher = load_key(key := key_path(settings, directory))
+        except ConfigError:
+            files.close()
+            raise
+        secrets = files.cipher.encrypt_settings(replayed_secrets(settings), SystemEntropy())
+        notes(Note("info", ENCRYPTED, {"key": key}))
     header = RecordingHeader(
         rafka=about.get("rafka", ""),
         source=about.get("source", ""),
@@ -540,6 +393,7 @@ def begin(
         frozen=False,
         wall_ms=read_clock().wall,
         settings=dict(settings.given),
+        secrets=secrets,
         identity={
             "node_id": identity.node_id,
             "cluster_id": identity.cluster_id,
@@ -551,19 +405,4 @@ def begin(
         return FlightRecorder(files, header, entropy, notes)
     except OSError as error:
         files.close()
-        raise _unusable(directory, error) from error
-
-
-def _unusable(directory: str, error: OSError) -> RafkaError:
-    why = error.strerror or str(error)
-    kind = RecordingVolumeFull if error.errno in DISK_FULL else RafkaError
-    return kind(f"cannot record into {directory}: {why}; choose another with --record")
-
-
-def _lock(fd: int) -> None:
-    """Lock a file for this process, or raise OSError."""
-    try:
-        import fcntl
-    except ImportError:  # not a Unix
-        return
-    fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        raise unusable(directory, error) from error

@@ -10,8 +10,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from rafka.core.recording.format import SUFFIX, RecordingHeader, header_bytes, read_header, stream_of
-from rafka.io import recorder
-from rafka.io.recorder import OVERRUN, SegmentFiles
+from rafka.io import recording_files
+from rafka.io.recorder import OVERRUN
+from rafka.io.recording_files import SegmentFiles
 
 BYTES_MAX = 1 << 20
 
@@ -77,7 +78,7 @@ def test_a_process_killed_in_any_write_leaves_what_it_had_written_before(first, 
         kill(files)
         files = SegmentFiles(directory, BYTES_MAX)
         with pytest.MonkeyPatch.context() as patch, suppress(Killed):
-            patch.setattr(recorder.os, "pwritev", Kernel(at, share).pwritev)
+            patch.setattr(recording_files.os, "pwritev", Kernel(at, share).pwritev)
             write(files, second, told)
         kill(files)
         found = {}

@@ -41,7 +41,8 @@ from rafka.core.types import ConnId, File, FileSlice, MonoNs, Now, Token, WallMs
 from rafka.io.broker import RecordingOptions, StartupReporter, _serve
 from rafka.io.drivers.selection import DriverChoice
 from rafka.io.entropy import SystemEntropy
-from rafka.io.recorder import BUFFER_BYTES, FLUSH_NS, FlightRecorder, SegmentFiles
+from rafka.io.recorder import FLUSH_NS, FlightRecorder
+from rafka.io.recording_files import BUFFER_BYTES, SegmentFiles
 from rafka.sim.world.broker import IDENTITY
 
 HEADER = RecordingHeader(

@@ -97,6 +97,7 @@ def _range(_ctx: click.Context, _param: click.Parameter, text: str | None) -> ra
 @click.option(
     "--out", default=".", show_default=True, help="With --fork: the directory for a failure's folder."
 )
+@click.option("--key", metavar="FILE", help="The key of an encrypted recording.  [default: DIRECTORY.key]")
 @click.option("--any-code", is_flag=True, help="Replay a recording made by another version of Rafka.")
 @with_json
 @click.pass_context
@@ -105,6 +106,7 @@ def replay(  # noqa: PLR0913 – one parameter for each option
     *,
     directory: str,
     life: int | None,
+    key: str | None,
     until: tuple[int | None, int | None],
     show: range,
     check: bool,
@@ -133,7 +135,7 @@ def replay(  # noqa: PLR0913 – one parameter for each option
         refuse_idle(ctx, OF_FORKS, "--fork")
     try:
         chances = _profile(profile)
-        chain = life_in(directory, life)
+        chain = life_in(directory, life, key)
         _compare(chain.header, any_code=any_code)
         run = Replay(chain, check)
         turns = _shown(run.turns(until_turn=until[0], until_ms=until[1]), show, as_json=as_json)

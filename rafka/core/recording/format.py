@@ -11,6 +11,8 @@ a file `LIFE-SEGMENT.flight`, both decimal and zero-padded so that names sort by
         u32 length, u32 crc32c of the bytes that follow, u32 crc32c of these eight, then a part of the stream of entries
     or twelve zero bytes instead of a block: the rest is stale content of a reused file
 
+If the header has `secrets`, each block's part is encrypted (`cipher.py`).
+
 The process may be killed at any byte, so a life may end with an incomplete block or with those zeros; that is not
 damage. Any other checksum mismatch is. Nothing is synced, so a power failure may damage the newest segment. Entries
 span blocks. An entry is a type byte, followed by:
@@ -32,6 +34,7 @@ its segment, 1 being the first of a life.
 """
 
 import json
+from collections.abc import Callable
 from struct import Struct
 from struct import error as StructError  # noqa: N812  # an exception by its usual spelling
 
@@ -137,6 +140,8 @@ class RecordingHeader:
     wall_ms: int
     settings: dict[str, str]
     identity: dict[str, str | int]
+    secrets: str = ""
+    """The encrypted secret settings; empty if the segment is not encrypted."""
 
 
 def file_name(life: int, segment: int) -> str:
@@ -146,7 +151,10 @@ def file_name(life: int, segment: int) -> str:
 
 def header_bytes(header: RecordingHeader) -> bytes:
     """Write the start of a segment."""
-    text = json.dumps(attrs.asdict(header), sort_keys=True).encode()  # type: ignore[arg-type]  # a value is an attrs class
+    fields = attrs.asdict(header)  # type: ignore[arg-type]  # a value is an attrs class
+    if not header.secrets:
+        del fields["secrets"]
+    text = json.dumps(fields, sort_keys=True).encode()
     return MAGIC + START.pack(VERSION, len(text), crc32c(text)) + text
 
 
@@ -340,7 +348,9 @@ def block_head(part: memoryview) -> bytes:
     return summed + _U32.pack(crc32c(summed))
 
 
-def stream_of(data: memoryview, at: int) -> tuple[memoryview, bool]:
+def stream_of(
+    data: memoryview, at: int, decrypt: Callable[[Buffer], bytes] | None = None
+) -> tuple[memoryview, bool]:
     """Join the blocks of a segment from byte `at`; give the stream, and whether it may have been cut short.
 
     Raises: Damaged.
@@ -360,7 +370,10 @@ def stream_of(data: memoryview, at: int) -> tuple[memoryview, bool]:
         part = data[end : end + length]
         if crc32c(part) != crc:
             raise Damaged(at, _joined(parts))
-        parts.append(part)
+        try:
+            parts.append(part if decrypt is None else memoryview(decrypt(part)))
+        except RecordingError:
+            raise Damaged(at, _joined(parts)) from None
         at = end + length
     return _joined(parts), False
 

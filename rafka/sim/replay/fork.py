@@ -302,7 +302,11 @@ def fork_at(turns: Iterable[tuple[RecordedTurn, list[Effect]]], replay: Replay, 
 
 
 def _need_alone(node: Node) -> None:
-    """Raise RecordingError for a node that depends on other nodes, which its recording does not contain."""
+    """Raise RecordingError for a node that depends on other nodes, which its recording lacks, or has SASL."""
+    if node.settings.uses_sasl:
+        raise RecordingError(
+            "simulated clients have no logins for this node: it can be replayed, but not forked"
+        )
     own, quorum = node.identity.node_id, node.quorum
     needs_voters = quorum.has_peers and not quorum.is_alone
     if needs_voters or any(broker != own for broker in node.image.brokers):

@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from hashlib import blake2b
+from os.path import abspath
 from pathlib import Path
 from struct import pack
 
@@ -27,6 +28,7 @@ from rafka.core.errors import RafkaError
 from rafka.core.events import Disconnected, Filled, Received
 from rafka.core.machine import Entropy
 from rafka.core.node.node import Node, NodeIdentity
+from rafka.core.recording.cipher import KEY_FILE_BYTES_MAX, KEY_SUFFIX, RecordingCipher
 from rafka.core.recording.digest import digests, effect_text
 from rafka.core.recording.format import (
     SUFFIX,
@@ -85,6 +87,7 @@ class Chain:
 
     segments: list[RecordingSegment]
     unreadable: str = ""
+    cipher: RecordingCipher | None = None
 
     @property
     def header(self) -> RecordingHeader:
@@ -92,17 +95,34 @@ class Chain:
         return self.segments[0].header
 
 
-def life_in(directory: str, life: int | None = None) -> Chain:
-    """Find one life in a recording, the last by default. Raises: RecordingError."""
+def life_in(directory: str, life: int | None = None, key: str | None = None) -> Chain:
+    """Find one life in a recording, the last by default. key: its key file, if it has one. Raises: RecordingError."""
     files = _files_in(directory)
     segments = files.get(max(files) if life is None else life)
     if segments is None:
         raise RecordingError(f"{directory} holds no life {life}, but {', '.join(map(str, sorted(files)))}")
     if _is_readable(segments):
-        return _chained(segments)
+        chain = _chained(segments)
+        return _unlocked(chain, key or abspath(directory) + KEY_SUFFIX) if chain.header.secrets else chain  # noqa: PTH100 – as the recorder does
     others = [str(other) for other, them in sorted(files.items()) if _is_readable(them)]
     hint = f"; readable: --life {' or '.join(others)}" if others else ""
     raise RecordingError(f"{segments[0]}{hint}")
+
+
+def _unlocked(chain: Chain, key: str) -> Chain:
+    """Return an encrypted life with its cipher, and with the secret settings in its headers."""
+    try:
+        with Path(key).open("rb") as file:
+            cipher = RecordingCipher(file.read(KEY_FILE_BYTES_MAX))
+        for segment in chain.segments:
+            segment.header.settings.update(cipher.decrypt_settings(segment.header.secrets))
+    except OSError as error:
+        raise RecordingError(
+            f"the recording is encrypted, and its key {key} cannot be read ({error.strerror}): name it with --key"
+        ) from None
+    except RecordingError as error:
+        raise RecordingError(f"the key {key} {error}") from None
+    return Chain(chain.segments, chain.unreadable, cipher)
 
 
 def _files_in(directory: str) -> dict[int, list[RecordingSegment | RecordingError]]:
@@ -275,7 +295,8 @@ class Replay:
         except OSError as error:
             raise RecordingError(f"{segment.path}: {error.strerror}") from error
         try:
-            stream, is_cut = stream_of(data, segment.start)
+            cipher = self.chain.cipher
+            stream, is_cut = stream_of(data, segment.start, None if cipher is None else cipher.decrypt)
         except Damaged as damage:
             stream, is_cut = damage.before, False
             self._damage = str(damage)
@@ -321,6 +342,10 @@ class Replay:
         server = load(snapshot, self.chance)
         if not isinstance(server, Server) or not isinstance(server.node, Node):
             raise RecordingError("not a broker")
+        if self.chain.cipher is not None:  # a snapshot hides the secrets of its settings
+            object.__setattr__(
+                server.node.settings, "secrets", Settings.from_pairs(self.chain.header.settings).secrets
+            )
         self.broker = _checked(server, server.node)
         self._lent = _lent_by(server)
 

@@ -24,6 +24,7 @@ FAILURE_DELAY: Final = "connection.failed.authentication.delay.ms"
 REAUTH: Final = "connections.max.reauth.ms"
 OAUTH: Final = "sasl.oauthbearer."
 """The prefix of the settings of OAUTHBEARER."""
+RECORDING_KEY: Final = "recording.key.location"
 SIGNING_KEY: Final = "delegation.token.secret.key"
 MAX_LIFETIME: Final = "delegation.token.max.lifetime.ms"
 RENEW_PERIOD: Final = "delegation.token.expiry.time.ms"
@@ -156,6 +157,12 @@ SASL_ROWS: Final = (
         ConfigType.PASSWORD,
         None,
         "The key of delegation tokens, the same on all nodes; unset: they are disabled.",
+    ),
+    Setting(
+        RECORDING_KEY,
+        _STRING,
+        None,
+        "The key file that encrypts a flight recording; unset: DIR.key, if it holds secrets. Rafka's own.",
     ),
     Setting(MAX_LIFETIME, _LONG, "604800000", "The age beyond which a token cannot be renewed.", low=1),
     Setting(RENEW_PERIOD, _LONG, "86400000", "The time after which a token needs renewal.", low=1),

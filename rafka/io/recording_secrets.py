@@ -1,0 +1,87 @@
+"""Decides when a flight recording must be encrypted, and provides its key."""
+
+import contextlib
+import os
+
+from rafka.core.api_rules import API_KEYS
+from rafka.core.config.security.sasl import RECORDING_KEY
+from rafka.core.config.settings import Settings
+from rafka.core.errors import ConfigError
+from rafka.core.metadata.credentials.lookup import scram_credentials
+from rafka.core.metadata.image import Image
+from rafka.core.recording.cipher import KEY_BYTES, KEY_FILE_BYTES_MAX, KEY_SUFFIX, RecordingCipher
+from rafka.core.recording.format import RecordingError
+from rafka.net.kafka.session import KafkaProtocol
+
+SECRET_APIS = tuple(
+    API_KEYS[name]
+    for name in (
+        "SaslAuthenticate",
+        "AlterUserScramCredentials",
+        "RenewDelegationToken",
+        "ExpireDelegationToken",
+    )
+)
+
+
+def replayed_secrets(settings: Settings) -> dict[str, str]:
+    """Return the secret settings that the core reads. Those of TLS never reach it, and are never recorded."""
+    return {
+        name: secret.reveal()
+        for name, secret in settings.secrets.items()
+        if "sasl." in name or name.startswith("delegation.")
+    }
+
+
+def needs_encryption(settings: Settings) -> bool:
+    """Whether the settings show that a node's input will hold secrets."""
+    return settings.uses_sasl or RECORDING_KEY in settings.given or bool(replayed_secrets(settings))
+
+
+def key_path(settings: Settings, directory: str) -> str:
+    """Return the key file for a recording's directory."""
+    return settings.given.get(RECORDING_KEY) or os.path.abspath(directory) + KEY_SUFFIX
+
+
+def load_key(path: str) -> RecordingCipher:
+    """Read a key file, after creating it for its owner alone if it is missing. Raises ConfigError."""
+    try:
+        if not os.path.exists(path):
+            _create_key(path)
+        with open(path, "rb") as file:
+            return RecordingCipher(file.read(KEY_FILE_BYTES_MAX))
+    except OSError as error:
+        hint = "this recording needs a key: name a writable file outside its directory"
+        raise ConfigError(RECORDING_KEY, path, error.strerror or str(error), hint) from None
+    except RecordingError as error:
+        raise ConfigError(RECORDING_KEY, path, str(error), "name a new file to get a new key") from None
+
+
+def _create_key(path: str) -> None:
+    fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    try:
+        with open(fd, "wb") as file:
+            file.write(f"{os.urandom(KEY_BYTES).hex()}\n".encode())
+            file.flush()
+            os.fsync(fd)
+    except OSError:
+        with contextlib.suppress(OSError):
+            os.unlink(path)
+        raise
+
+
+class SecretDetector:
+    """Notices credentials on a node without SASL, such as one that is being prepared for it. key: a path."""
+
+    def __init__(self, image: Image, protocol: KafkaProtocol, key: str) -> None:
+        self.key = key
+        self._image = image
+        self._protocol = protocol
+        self._offset = -1
+
+    def has_found(self) -> bool:
+        """Whether a request or the metadata has brought a secret."""
+        if any(key in self._protocol.meters for key in SECRET_APIS):
+            return True
+        seen, self._offset = self._offset, self._image.offset
+        return seen != self._offset and bool(scram_credentials(self._image))
