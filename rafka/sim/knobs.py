@@ -8,6 +8,7 @@ import attrs
 
 from rafka.core.record.compression import GZIP, LZ4, NONE, SNAPPY, ZSTD
 from rafka.core.shape import value
+from rafka.sim.authentication.settings import sasl_settings
 from rafka.sim.random_streams import RandomStream
 
 SEQUENCES = 1 << 31
@@ -172,6 +173,8 @@ class Knobs:
     """The members of a group that mixes the consumer and the classic protocol, with topics of its own; never drawn."""
     stream_threads: int = 0
     """The members of a streams group, which has topics of its own; never drawn."""
+    logins: int = 0
+    """The clients of a SASL listener, which the nodes also use among themselves; never drawn."""
     probes: bool = False
     """Whether every listener is sent every API in every version, with valid and invalid input; never drawn."""
     is_beyond: bool = False
@@ -205,6 +208,7 @@ class Knobs:
             **(_TRANSACTION_SETTINGS if self.transactors else {}),
             **(_CONSUMER_SETTINGS if self.group_consumers else {}),
             **(_STREAMS_SETTINGS if self.stream_threads else {}),
+            **(sasl_settings("PLAINTEXT://127.0.0.1:9092", "127.0.0.1") if self.logins else {}),
             **(_PROBE_SETTINGS if self.probes else {}),
             **(_SHARE_SETTINGS if self.share_consumers else {}),
         }

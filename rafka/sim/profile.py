@@ -6,6 +6,7 @@
     sound-disks    default, but disks can only be slow
     storage        default's disk and power, and disks that damage bytes: loss is excused there, false data never is
     consumer-groups  default, with a group of both protocols: see consumer_groups/oracle.py
+    authentication default, with SASL between nodes and clients that log in: see authentication/client.py
     streams        default, with a streams group in place of most other clients: see streams/oracle.py
     transactions   default, with transactional producers in place of most other clients: see transactions/oracle.py
     beyond-budget  everything, and disks that lie about syncs
@@ -86,6 +87,12 @@ PROFILES: Mapping[str, Profile] = {
             "has_admin": False,
             "compacts": False,
         },
+    ),
+    "authentication": Profile(
+        "authentication",
+        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        flush_os=0.0,
+        knobs={"logins": 3, "producers": 1, "readers": 0, "groups": 0, "topics": 1, "has_admin": False},
     ),
     "streams": Profile(
         "streams",

@@ -48,6 +48,7 @@ Profiles:
   transactions     transactional producers and read_committed consumers
   consumer-groups  a group that mixes both consumer protocols
   share            the consumers of a share group
+  authentication   logins with wrong passwords and expiring tokens
   streams          the members of a streams group
   pipeline         an exactly-once application
   FILE.toml        your own profile

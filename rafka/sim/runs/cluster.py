@@ -25,6 +25,7 @@ from rafka.core.types import Now, Uuid
 from rafka.net.assembly import peers_of, protocol_of
 from rafka.net.compression import Compression
 from rafka.net.server import Limits
+from rafka.sim.authentication.settings import sasl_settings
 from rafka.sim.chaos.budget import minority
 from rafka.sim.chaos.stale_metadata import StaleMetadataFaults
 from rafka.sim.clients.library import FETCH_WAIT_MS, LibraryReader
@@ -173,6 +174,8 @@ class ReplicatedRun(MultiHostRun):
                 self.knobs.replacement_ms if replicas < self.knobs.nodes else -1
             ),
         }
+        if self.knobs.logins:
+            pairs |= sasl_settings(pairs["listeners"], address)
         pairs |= self._node_settings(number)
         beyond = {**self.knobs.beyond(), "replica.fetch.max.bytes": str(self.knobs.copy_bytes)}
         return beyond_bounds(Settings.from_pairs(pairs), beyond)

@@ -13,6 +13,7 @@ import attrs
 
 from rafka.core.api.create_topics_request import CreatableTopic
 from rafka.core.node.node import Node
+from rafka.sim.authentication.workload import AuthenticationWorkload
 from rafka.sim.chaos.nemesis import Nemesis
 from rafka.sim.clients.admin import set_up, topics_of
 from rafka.sim.clients.compaction import KeyedReader, keyed_of
@@ -48,7 +49,12 @@ FATAL_FAULTS = ("disk.full", "disk.eio-write", "disk.eio-sync", "disk.eio-read",
 
 Wrap = Callable[[Boot], Boot]
 OptionalWorkload = (
-    ConsumerGroupWorkload | PipelineWorkload | ShareWorkload | StreamsWorkload | TransactionWorkload
+    AuthenticationWorkload
+    | ConsumerGroupWorkload
+    | PipelineWorkload
+    | ShareWorkload
+    | StreamsWorkload
+    | TransactionWorkload
 )
 """A workload with its own topics and oracle."""
 
@@ -94,6 +100,8 @@ class Run:
             self.workloads.append(ConsumerGroupWorkload(self.world, self.shared, chance.fork("consumers")))
         if self.knobs.stream_threads:
             self.workloads.append(StreamsWorkload(self.world, self.shared, chance.fork("streams")))
+        if self.knobs.logins:
+            self.workloads.append(AuthenticationWorkload(self.world, self.shared, chance.fork("logins")))
         if self.knobs.copiers:
             self.workloads.append(PipelineWorkload(self.world, self.shared, chance.fork("pipeline")))
         if self.knobs.transactors:

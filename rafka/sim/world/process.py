@@ -22,7 +22,7 @@ from rafka.core.effects import (
     Stop,
     Unread,
 )
-from rafka.core.events import Connected, Dialled, Disconnected, Event, Listening, Terminated
+from rafka.core.events import Connected, Dialled, Disconnected, Event, KeysFetched, Listening, Terminated
 from rafka.core.machine import Entropy, Machine
 from rafka.core.shape import value
 from rafka.core.types import ConnId, MonoNs, Now
@@ -189,6 +189,10 @@ class SimProcess:
 
     def dial_finished(self, event: Dialled | Disconnected) -> None:
         """Deliver the result of a Dial."""
+        self._report(event)
+
+    def fetched(self, event: KeysFetched) -> None:
+        """Deliver an issuer's keys."""
         self._report(event)
 
     def terminate(self) -> None:

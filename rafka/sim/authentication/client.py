@@ -1,0 +1,162 @@
+"""A client that tries logins at one broker, and checks each outcome. A lost connection proves nothing.
+
+AU1  a wrong credential is never accepted, and a connection without a login is never served
+AU2  a valid password is never refused, not even by a broker that is starting
+AU3  a session ends with its token and with connections.max.reauth.ms, and no later request is served
+AU4  a broker that has applied the removal of a user never accepts it again
+AU5  without faults, a request that outlasts its session is answered
+"""
+
+from base64 import b64encode
+
+import attrs
+
+from rafka.core.api.alter_user_scram_credentials_request import (
+    AlterUserScramCredentialsRequest,
+    ScramCredentialDeletion,
+    ScramCredentialUpsertion,
+)
+from rafka.core.api.create_delegation_token_request import CreateDelegationTokenRequest
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.metadata_request import MetadataRequest
+from rafka.core.metadata.credentials.lookup import scram_credential
+from rafka.core.node.node import Node
+from rafka.core.security.sasl.client import SaslCredentials, SaslLogin
+from rafka.core.security.sasl.scram import ITERATIONS_MIN, SCRAM_MECHANISMS
+from rafka.core.types import MonoNs, Uuid
+from rafka.sim.authentication.issuer import SimIssuer
+from rafka.sim.authentication.settings import SCRAM, SESSION_MS, USER
+from rafka.sim.clients.scripted_client import DropConnection, Wait, WorkloadScript, WorkloadSubscript, ask
+from rafka.sim.oracles.ledger import Ledger, Violation
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.world.host import Host
+
+BY_PLAIN, BY_SCRAM = SaslCredentials("PLAIN", *USER), SaslCredentials(SCRAM, *USER)
+ROUNDING_MS = 2
+
+
+def node_on(host: Host) -> Node | None:
+    """Return the node that runs on a host, if one does."""
+    node = getattr(host.process and host.process.machine, "core", None)
+    return node if isinstance(node, Node) else None
+
+
+@attrs.define(eq=False)
+class LoginClient:
+    """The scripts of one client. topic_id: of an empty topic; has_steady_clock: whether no fault moves wall clocks."""
+
+    host: Host
+    topic_id: Uuid
+    issuer: SimIssuer
+    ledger: Ledger
+    chance: RandomStream
+    has_steady_clock: bool
+
+    def wrong_credential(self) -> WorkloadScript:
+        """Try a credential that was never valid, also to renew a session."""
+        forged = SimIssuer(self.chance).token(USER[0], 1 << 42)
+        mechanism, secret = self.chance.one_of(("PLAIN", "wrong"), (SCRAM, "wrong"), ("OAUTHBEARER", forged))
+        if self.chance.happens(0.3):
+            yield from self._log_in(BY_PLAIN)
+        response = yield from self._log_in(SaslCredentials(mechanism, USER[0], secret))
+        if response is not None:
+            self._check("AU1", response.error_code, f"accepts a wrong credential by {mechanism}")
+        self._check("AU1", not (yield from self._is_served()), "serves a connection without a login")
+
+    def valid_password(self) -> WorkloadScript:
+        """Log in, perhaps twice, and perhaps stay beyond the session."""
+        credentials = self.chance.one_of(BY_PLAIN, BY_SCRAM)
+        for _ in range(self.chance.one_of(1, 2)):
+            if (response := (yield from self._log_in(credentials))) is None:
+                return
+            self._check(
+                "AU2", not response.error_code, f"refuses a valid password by {credentials.mechanism}"
+            )
+        if self.chance.happens(0.2):
+            yield from self._outlast(response.session_lifetime_ms, SESSION_MS)
+
+    def bearer_token(self) -> WorkloadSubscript:
+        """Use a bearer token that expires soon, or just has. Return like `_outlast`."""
+        if self.host.process is None:
+            return None
+        expires_ms = self.host.process.now.wall + self.chance.one_of(-1, 5, 200, 600)
+        credentials = SaslCredentials("OAUTHBEARER", "", self.issuer.token(USER[0], expires_ms))
+        return (yield from self._use_token(credentials, expires_ms))
+
+    def delegation_token(self) -> WorkloadScript:
+        """Create a token that expires soon, and use it."""
+        yield from self._log_in(BY_PLAIN)
+        token = yield from ask(CreateDelegationTokenRequest(max_lifetime_ms=self.chance.one_of(5, 300, 3000)))
+        yield DropConnection()
+        if token is not None and not token.error_code:
+            credentials = SaslCredentials(
+                SCRAM, token.token_id, b64encode(token.hmac).decode(), (("tokenauth", "true"),)
+            )
+            yield from self._use_token(credentials, token.expiry_timestamp_ms)
+
+    def removed_user(self) -> WorkloadScript:
+        """Create a user, let it remove itself, and try it again."""
+        name, scram = self.chance.bytes(8).hex(), SCRAM_MECHANISMS[SCRAM]
+        credentials = SaslCredentials(SCRAM, name, name)
+        upsertion = ScramCredentialUpsertion(
+            name=name, mechanism=scram.number, iterations=ITERATIONS_MIN, salt=b"salt"
+        )
+        upsertion.salted_password = scram.salted_password(name, upsertion.salt, ITERATIONS_MIN)
+        yield from self._log_in(BY_PLAIN)
+        yield from ask(AlterUserScramCredentialsRequest(upsertions=[upsertion]))
+        yield DropConnection()
+        response = yield from self._log_in(credentials)
+        if response is None or response.error_code:
+            return
+        deletion = ScramCredentialDeletion(name=name, mechanism=scram.number)
+        yield from ask(AlterUserScramCredentialsRequest(deletions=[deletion]))
+        yield DropConnection()
+        node = node_on(self.host)
+        if (
+            node is not None
+            and not node.router.is_holding
+            and not scram_credential(node.image, name, scram.number)
+        ):
+            yield Wait(self.chance.one_of(0, 500))
+            if (response := (yield from self._log_in(credentials))) is not None:
+                self._check("AU4", response.error_code, "accepts a user whose removal it has applied")
+
+    def _use_token(self, credentials: SaslCredentials, expires_ms: int) -> WorkloadSubscript:
+        process = self.host.process
+        left_ms = SESSION_MS if process is None else expires_ms - process.now.wall + ROUNDING_MS
+        response = yield from self._log_in(credentials)
+        if response is None or response.error_code:
+            return None
+        if process is not self.host.process or not self.has_steady_clock:
+            left_ms = SESSION_MS
+        return (yield from self._outlast(response.session_lifetime_ms, min(left_ms, SESSION_MS)))
+
+    def _outlast(self, lifetime_ms: int, limit_ms: int) -> WorkloadSubscript:
+        """Fetch until the session has ended, then ask again. Return its lifetime and the fetch's success."""
+        self._check("AU3", 0 < lifetime_ms <= limit_ms, f"grants {lifetime_ms} ms where {limit_ms} are left")
+        topic = FetchTopic(topic_id=self.topic_id, partitions=[FetchPartition(partition_max_bytes=1)])
+        began_ns = self.host.world.time_ns
+        response = yield from ask(FetchRequest(max_wait_ms=lifetime_ms + 50, min_bytes=1, topics=[topic]))
+        yield Wait(max(0, lifetime_ms + 1 - (self.host.world.time_ns - began_ns) / 1_000_000))
+        self._check(
+            "AU3", not (yield from self._is_served()), "serves a request after the end of its session"
+        )
+        return lifetime_ms, response is not None
+
+    def _log_in(self, credentials: SaslCredentials) -> WorkloadSubscript:
+        """Return the last response of a login; None if the connection was lost."""
+        login = SaslLogin(credentials, self.chance, MonoNs(0))
+        while login.request is not None:
+            response = yield from ask(login.request)
+            if response is None or response.error_code:
+                break
+            login.answered(response, is_renewal=False)
+        return response
+
+    def _is_served(self) -> WorkloadSubscript:
+        return (yield from ask(MetadataRequest(topics=[]))) is not None
+
+    def _check(self, invariant: str, holds: object, otherwise: str) -> None:
+        self.ledger.count(invariant)
+        if not holds:
+            raise Violation(invariant, f"{self.host.name} {otherwise}")

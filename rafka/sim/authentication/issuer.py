@@ -1,0 +1,26 @@
+"""A simulated OAuth issuer. It signs by Ed25519, whose signatures are deterministic."""
+
+import json
+
+from rafka.core.machine import Entropy
+from rafka.sim.authentication.settings import ISSUER, LISTENER
+
+
+class SimIssuer:
+    """An issuer with one key. All use the same key id, so one is a forger for the others. jwks: its document."""
+
+    def __init__(self, entropy: Entropy) -> None:
+        from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+        from joserfc import jwk
+
+        self._key = jwk.OKPKey.import_key(
+            Ed25519PrivateKey.from_private_bytes(entropy.bytes(32)), {"kid": "key"}
+        )
+        self.jwks = json.dumps({"keys": [self._key.as_dict(private=False)]})
+
+    def token(self, subject: str, expires_ms: int) -> str:
+        """Sign a token."""
+        from joserfc import jwt
+
+        claims = {"iss": ISSUER, "aud": LISTENER, "sub": subject, "iat": 0, "exp": expires_ms / 1000}
+        return jwt.encode({"alg": "Ed25519", "kid": "key"}, claims, self._key, algorithms=["Ed25519"])

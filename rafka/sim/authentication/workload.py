@@ -1,0 +1,101 @@
+"""The logins of a run: clients that try all kinds of credentials, and an issuer whose keys arrive late."""
+
+from collections.abc import Callable
+from functools import partial
+
+from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
+from rafka.core.events import KeysFetched
+from rafka.core.types import ZERO_UUID
+from rafka.sim.authentication.client import LoginClient, node_on
+from rafka.sim.authentication.issuer import SimIssuer
+from rafka.sim.authentication.settings import LISTENER, PORT, SESSION_MS
+from rafka.sim.clients.broker_route import BrokerRoute, RoutedClients
+from rafka.sim.clients.scripted_client import MS, DropConnection, SimClient, Wait, WorkloadScript
+from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.faults import KINDS
+from rafka.sim.oracles.ledger import Violation
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.world.host import Host
+from rafka.sim.world.world import World
+
+TOPIC = "logins"
+AMPLE_MS = 100
+"""Without faults, a request arrives within this time after a login."""
+
+
+class AuthenticationWorkload:
+    """The clients of the SASL listeners."""
+
+    def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
+        self._world = world
+        self._shared = shared
+        self._chance = chance.fork("issuer")
+        self._issuer = SimIssuer(self._chance)
+        self._clients = RoutedClients(world, chance)
+        self._topic_id = ZERO_UUID
+
+    def set_up(self) -> None:
+        """Start the issuer, and the client that creates the topic."""
+        self._supply_keys(None)
+        self._clients.start("logins-set-up", self._set_up, timeout_ms=0)
+
+    def factories(self) -> dict[str, Callable[[], SimClient]]:
+        """Return the function that starts the next incarnation of each client."""
+        names = [f"login-{number}" for number in range(self._shared.knobs.logins)]
+        return {name: partial(self._clients.start, name, self._try_all, 2 * SESSION_MS) for name in names}
+
+    def drain(self) -> None:
+        """Start a client whose token expires in mid-request, at every broker."""
+        self._clients.start("last-login", self._outlast_tokens, timeout_ms=0)
+
+    def _supply_keys(self, _: None) -> None:
+        for host in self._world.hosts:
+            node = node_on(host)
+            if (
+                host.process
+                and node
+                and node.authentication
+                and node.authentication.validators[LISTENER].wants_keys
+            ):
+                host.process.fetched(KeysFetched(LISTENER, self._issuer.jwks))
+        self._world.at(self._world.time_ns + self._chance.one_of(20, 300) * MS, self._supply_keys, None)
+
+    def _set_up(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        topic = CreatableTopic(name=TOPIC, num_partitions=1, replication_factor=-1)
+        while (found := (yield from route.to_leader(TOPIC, 0))) is None:
+            yield from route.ask(CreateTopicsRequest(topics=[topic]))
+        self._topic_id = found.topic_id
+
+    def _client_at(self, host: Host, route: BrokerRoute, chance: RandomStream) -> LoginClient:
+        route.client.address = host.address, PORT
+        is_steady = not any(
+            self._world.book.is_on(name) for name, kind in KINDS.items() if kind.group == "clock"
+        )
+        return LoginClient(host, self._topic_id, self._issuer, self._shared.ledger, chance, is_steady)
+
+    def _try_all(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        while not self._shared.is_over:
+            yield Wait(chance.below(200))
+            one = self._client_at(chance.one_of(*self._world.hosts), route, chance)
+            yield from chance.one_of(
+                one.wrong_credential,
+                one.valid_password,
+                one.bearer_token,
+                one.delegation_token,
+                one.removed_user,
+            )()
+            yield DropConnection()
+
+    def _outlast_tokens(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        for host in self._world.hosts:
+            lifetime_ms, is_answered, process = 0, False, None
+            while lifetime_ms < AMPLE_MS or process is not host.process:
+                yield DropConnection()
+                yield Wait(AMPLE_MS)
+                process = host.process
+                lifetime_ms, is_answered = (
+                    yield from self._client_at(host, route, chance).bearer_token()
+                ) or (0, False)
+            self._shared.ledger.count("AU5")
+            if not is_answered:
+                raise Violation("AU5", f"{host.name} drops a fetch whose token expires while it waits")
