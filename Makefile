@@ -20,7 +20,7 @@ help:
 	@echo "make check   lint, and the tests nearest to the files that differ from HEAD (or from SINCE=commit)"
 	@echo "make test    lint, types, import contracts, the tests that need only Python, and simulations"
 	@echo "make test-fast   make fast, then tests and simulations on the compiled modules"
-	@echo "make test-peers  tests with Java, Go, Node.js, Rust and kcat, and installations by pip, uv and pipx"
+	@echo "make test-peers  tests with Java, Go, Node.js, Rust, kcat and Chromium, and installations by pip, uv and pipx"
 	@echo "make test-python PYTHON=python3.15   a broker, a simulation and the core's tests on another Python"
 
 # An environment whose Python is too old, or gone, is recreated.
@@ -41,7 +41,7 @@ $(BIN)/python:
 # The stamps make a second start free: pip runs again only when pyproject.toml has changed.
 $(VENV)/.runs: pyproject.toml | $(BIN)/python
 	@echo "installing what running needs into $(VENV)" >&2
-	@$(BIN)/python -m pip install --quiet --editable . >&2
+	@$(BIN)/python -m pip install --quiet --editable '.[web]' >&2
 	@$(BIN)/python -m compileall -q rafka >&2
 	@touch $@
 
@@ -65,7 +65,7 @@ lint: setup
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-NEEDS_PEERS := jvm or matrix or install
+NEEDS_PEERS := jvm or matrix or install or browser
 test check test-peers test-python: export RAFKA_PURE := 1
 # Three workers keep two cores busy, because many tests wait for processes.
 test: lint
