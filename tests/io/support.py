@@ -247,7 +247,7 @@ class SimulatedDriver:
         self._count += 1
         heappush(self._due, (time_ns, self._count, action, subject))
 
-    def run(self, machine: Scenario, data_dir: str) -> int:
+    def run(self, machine: Scenario, data_dir: str, tls=None) -> int:
         answers: list[Event] = []
         storage = DiskScheduler(self.disk, self, self._chance, TICK_NS, answers.append)
         for turn in range(MANY_TURNS):
@@ -269,13 +269,13 @@ class SimulatedDriver:
 
 
 def play(
-    driver: str, script: Callable[[Scenario], Script], data_dir: os.PathLike[str], seed: int = 0
+    driver: str, script: Callable[[Scenario], Script], data_dir: os.PathLike[str], seed: int = 0, tls=None
 ) -> Scenario:
     """Run a script under a driver; give the scenario with all that happened. seed: of the simulated ones."""
     scenario = Scenario(script)
     scenario.runner = runner = made(driver, scenario, seed)
     try:
-        code = runner.run(scenario, os.fspath(data_dir))
+        code = runner.run(scenario, os.fspath(data_dir), tls)
     finally:
         scenario.close()
     assert code == scenario.code

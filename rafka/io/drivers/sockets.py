@@ -27,7 +27,8 @@ SENDFILE_MIN = 32 * 1024
 """Below this size, one read and one send cost less than sendfile with a separate header."""
 GATHER_MAX = 64
 GATHER_BYTES_MAX = 256 * 1024
-TLS_GATHER_BYTES = 64 * 1024
+TLS_GATHER_BYTES = 126 * 1024
+"""With the records' overhead, this still fits two of the kernel's 64 KiB packets."""
 TURN_BYTES = (1 << 20) + (64 << 10)
 """Bytes that one connection may send, or receive into a Fill, in one turn: a default fetch with its headers."""
 
@@ -150,7 +151,7 @@ class SocketConnection:
         try:
             if len(outgoing) == 1:
                 only = outgoing[0]
-                if not isinstance(only, Slice) and len(only) <= TURN_BYTES:
+                if not isinstance(only, Slice) and len(only) <= TURN_BYTES and self.tls is None:
                     return self._send_one(only)  # the common case: one small response
             while outgoing:
                 if share <= 0:
@@ -167,7 +168,7 @@ class SocketConnection:
         return SENT
 
     def _send_one(self, buffer: Buffer) -> int:
-        sent = self.stream.send(buffer)
+        sent = self.sock.send(buffer)
         self.unsent -= sent
         if sent == len(buffer):
             self.outgoing.clear()

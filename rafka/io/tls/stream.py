@@ -132,20 +132,18 @@ class TlsStream:
     def send(self, data: Buffer) -> int:
         """Encrypt and send; return the number of bytes taken. Raises OSError, BlockingIOError.
 
-        An encrypted chunk cannot be taken back. If the socket accepts only a part, the chunk's last byte is reported
-        as not taken until the rest has gone out. The caller thus waits for room and retries, as with a plain socket.
+        All of `data` is encrypted at once, so the caller bounds its size. Encrypted bytes cannot be taken back: if the
+        socket accepts only a part, the last byte is reported as not taken until the rest has gone out. The caller thus
+        waits for room and retries, as with a plain socket.
         """
-        taken, size = 0, len(data)
+        size = len(data)
         if self._unsent:
             if not self._transmit(self._unsent):
                 raise BlockingIOError
-            taken = 1
-        while taken < size:
-            is_whole = size <= CHUNK_BYTES and not taken
-            taken += self.session.write(data if is_whole else memoryview(data)[taken : taken + CHUNK_BYTES])
-            if not self._transmit(self._outgoing.read()):
-                return taken - 1
-        return taken
+            data = memoryview(data)[1:]
+        while data and (count := self.session.write(data)) < len(data):
+            data = memoryview(data)[count:]
+        return size if self._transmit(self._outgoing.read()) else size - 1
 
     def _transmit(self, encrypted: bytes) -> bool:
         """Send what the socket takes and keep the rest; return whether it took all."""

@@ -1,0 +1,115 @@
+"""Which stores a listener uses, when it takes new ones, and when it warns."""
+
+import os
+import ssl
+import time
+
+import pytest
+
+from rafka.core.config.settings import Settings
+from rafka.core.errors import ConfigError
+from rafka.io.tls.listeners import DAY_S, TlsListener
+from rafka.tls.authority import AUTHORITY_DAYS, LOCAL_HOSTS, issue, new_authority
+from rafka.tls.contexts import client_context
+from tests.tls.support import AUTHORITY, SERVER, certificate_text, handshake, inline, key_text
+
+NEWER = issue(AUTHORITY, "CN=newer", LOCAL_HOSTS)
+
+
+def listener_of(settings, name="SSL"):
+    return TlsListener(Settings.from_pairs(settings), name, accepts=True, dials=True)
+
+
+def served(listener):
+    return handshake(client_context(inline()), listener.contexts.server).getpeercert()["subject"][0][0][1]
+
+
+def checked(listener, times=3, now=None):
+    return [
+        note.fields.get("why", note.name)
+        for _ in range(times)
+        for note in listener.reload(now or time.time())
+    ]
+
+
+def write(directory, key, certificate):
+    for name, text in (("key", key_text(key)), ("certificate", certificate_text(certificate))):
+        (directory / name).write_text(text)
+        os.utime(directory / name, (0, 0))  # only the content tells
+
+
+@pytest.fixture
+def listener(tmp_path):
+    write(tmp_path, SERVER, SERVER)
+    return listener_of(
+        inline() | {f"ssl.{name}.location": str(tmp_path / name) for name in ("key", "certificate")}
+    )
+
+
+def test_only_a_matching_pair_that_has_stopped_changing_is_taken(listener, tmp_path):
+    assert checked(listener) == []
+    write(tmp_path, SERVER, NEWER)
+    (error,) = checked(listener)
+    assert "no certificate that matches" in error
+    write(tmp_path, NEWER, NEWER)
+    assert (checked(listener, 1), served(listener)) == ([], "server")
+    assert (checked(listener), served(listener)) == (["certificates reloaded"], "newer")
+    assert listener.counters.failed_reloads == 1
+
+
+@pytest.mark.parametrize(
+    ("pair", "why"),
+    [
+        (issue(AUTHORITY, "CN=old", LOCAL_HOSTS, days=-0.5), "has expired"),
+        (issue(new_authority(), "CN=foreign", LOCAL_HOSTS), "cannot connect to each other"),
+        (None, "No such file"),
+    ],
+)
+def test_an_unusable_store_leaves_the_old_one_in_use(listener, tmp_path, pair, why):
+    write(tmp_path, pair, pair) if pair else (tmp_path / "key").unlink()
+    (error,) = checked(listener)
+    assert why in error
+    assert served(listener) == "server"
+
+
+def test_a_certificate_from_the_future_is_taken_when_its_time_comes(listener, tmp_path):
+    write(tmp_path, NEWER, NEWER)
+    assert "not valid yet" in checked(listener, now=time.time() - 2 * DAY_S)[0]
+    assert checked(listener) == ["certificates reloaded"]
+
+
+def test_expiry_is_logged_daily_from_30_days_before(listener):
+    end = listener.counters.expires_at
+    notes = [
+        note
+        for days in (31, 30, 29.5, 29, 0.5, 0, -0.5)
+        for note in listener.check_expiry(end - days * DAY_S)
+    ]
+    assert [(one.level, one.fields["days"]) for one in notes] == [
+        ("warning", 30),
+        ("warning", 29),
+        ("warning", 0),
+        ("error", 0),
+    ]
+
+
+def test_an_authority_that_expires_first_sets_the_date():
+    listener = listener_of(inline(issue(AUTHORITY, "CN=long", LOCAL_HOSTS, AUTHORITY_DAYS + 9)))
+    assert listener.counters.expires_at == AUTHORITY.chain[0].not_valid_after_utc.timestamp()
+
+
+def test_a_listeners_own_store_replaces_a_general_one_of_another_form():
+    own = {f"listener.name.ssl.{name}": text for name, text in inline(NEWER).items()}
+    assert served(listener_of({"ssl.keystore.location": "missing"} | own)) == "newer"
+    with pytest.raises(ConfigError, match=r"^listener\.name\.ssl\.ssl\.keystore\.location=missing"):
+        listener_of(inline(SERVER) | {"listener.name.ssl.ssl.keystore.location": "missing"})
+
+
+def test_sasl_ssl_asks_for_certificates_only_by_its_own_setting_and_takes_no_principal_from_them():
+    general = listener_of(inline(SERVER) | {"ssl.client.auth": "required"}, "SASL_SSL")
+    own = listener_of(inline(SERVER) | {"listener.name.sasl_ssl.ssl.client.auth": "required"}, "SASL_SSL")
+    assert (general.contexts.server.verify_mode, own.contexts.server.verify_mode) == (
+        ssl.CERT_NONE,
+        ssl.CERT_REQUIRED,
+    )
+    assert own.principal_of(ssl.PEM_cert_to_DER_cert(certificate_text(SERVER))) == ""
