@@ -12,14 +12,16 @@ from tests.clients.support import until
 class RestartableBroker:
     """Successive processes of one broker, each with its own file of log output.
 
-    Every life uses the same data directory and the same port, so clients find it again.
+    Every life uses the same data directory and the same port, so clients find it again. config: a file that
+    has the listeners.
     """
 
-    def __init__(self, directory: Path, settings: dict[str, str]) -> None:
+    def __init__(self, directory: Path, settings: dict[str, str], config: Path | None = None) -> None:
         self.directory = directory
         self.count = 0
         self.address = f"127.0.0.1:{steady_port()}"
         self._words = [word for name, text in settings.items() for word in ("--set", f"{name}={text}")]
+        self._config = config
         self._ready = directory / "ready"
         self._process: subprocess.Popen[bytes] | None = None
 
@@ -33,7 +35,8 @@ class RestartableBroker:
         self.count += 1
         self._ready.unlink(missing_ok=True)
         command = [sys.executable, "-m", "rafka", "run", "--data-dir", str(self.directory / "data")]
-        command += ["--listen", self.address, "--ready-file", str(self._ready), "--driver", driver]
+        command += ["--listen", self.address] if self._config is None else ["--config", str(self._config)]
+        command += ["--ready-file", str(self._ready), "--driver", driver]
         with self.log_output.open("wb") as output:
             self._process = subprocess.Popen(command + self._words, stdout=output, stderr=subprocess.STDOUT)
 

@@ -11,6 +11,7 @@ from cryptography.hazmat.primitives.serialization import (
     pkcs12,
 )
 
+from fuzz import stores
 from rafka.core.errors import ConfigError
 from rafka.tls.authority import as_pem, new_authority
 from rafka.tls.contexts import client_context, server_context
@@ -77,6 +78,11 @@ def test_an_unusable_store_is_refused_with_the_cause(why, tmp_path):
     with pytest.raises(ConfigError, match=why) as error:
         server_context(stored(tmp_path, "keystore", REFUSED[why], "mistyped"))
     assert "mistyped" not in str(error.value)
+
+
+def test_damaged_stores_subjects_and_rules_are_read_or_refused():
+    for seed in range(200):
+        stores.attack(seed)
 
 
 def test_text_with_escaped_line_breaks_on_a_system_without_memory_files(monkeypatch):

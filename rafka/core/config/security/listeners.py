@@ -15,6 +15,7 @@ PLAINTEXT: Final = "PLAINTEXT"
 PROTOCOLS: Final = (PLAINTEXT, "SSL", "SASL_PLAINTEXT", "SASL_SSL")
 """In the order of their numbers in registrations."""
 TLS_PROTOCOLS: Final = ("SSL", "SASL_SSL")
+TLS_PROTOCOL_IDS: Final = tuple(map(PROTOCOLS.index, TLS_PROTOCOLS))
 METRICS_LISTENER: Final = "metrics"
 """The name of the listener at metrics.listen. The names of all others are upper case."""
 CONTROLLER_PEER: Final = "controller"

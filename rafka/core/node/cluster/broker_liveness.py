@@ -7,6 +7,9 @@ at once. A live broker responds, though it may be busy for some seconds. A dead 
 session, as in Kafka. A new controller sees a broker's metadata fetches before its first heartbeat, and watches that
 connection until then.
 
+The probe of a TLS listener can also fail because of the controller: its certificate may be rejected, and a pure
+controller probes without TLS. Only a refused connection counts there, or a reset if the probe had TLS.
+
 A controller that has just become active probes all brokers, because the previous quorum leader may have died.
 
 A broker that restarts quickly may answer the probe for its previous incarnation. But only one process at a time can
@@ -18,6 +21,7 @@ import attrs
 
 from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
+from rafka.core.config.security.listeners import TLS_PROTOCOL_IDS
 from rafka.core.config.security.sasl import SASL_PROTOCOL_IDS
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import Alarm, Outbox
@@ -83,11 +87,19 @@ class BrokerLiveness:
             isinstance(event, Answered)
             or not self.controller.is_active
             or incarnation in self._conns.values()
+            or not self._is_conclusive(incarnation[0], event.reason.lower())
         ):
             return
         self.out.note("info", "broker gone", node=incarnation[0], epoch=incarnation[1])
         self.controller.heartbeats.gone(incarnation, now.mono)
         self.out.alarms.set(self.controller_alarm, MonoNs(now.mono))
+
+    def _is_conclusive(self, node_id: int, reason: str) -> bool:
+        """Whether a failed probe shows that the broker's process has ended."""
+        broker = self.controller.image.brokers.get(node_id)
+        if broker is None or not any(one.security_protocol in TLS_PROTOCOL_IDS for one in broker.endpoints):
+            return True
+        return "refused" in reason or (bool(self.listener) and "reset" in reason)
 
     def _probe(self, incarnation: Incarnation) -> None:
         broker = self.controller.image.brokers.get(incarnation[0])

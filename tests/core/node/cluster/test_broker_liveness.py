@@ -1,5 +1,6 @@
 """The controller probes a broker whose connection closed, and expires its session if the probe fails."""
 
+import attrs
 import pytest
 
 from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
@@ -26,10 +27,10 @@ class Scene:
     def asked(self):
         return [(one.host, one.port, one.token) for one in self.out.drain() if isinstance(one, Ask)]
 
-    def silence(self):
+    def silence(self, reason="connection refused"):
         """The one that was asked does not answer."""
         ((_, _, token),) = self.asked()
-        self.out.answer(Unanswered(token, "connection refused"), self.cluster.now)
+        self.out.answer(Unanswered(token, reason), self.cluster.now)
 
     def is_alive(self):
         return self.cluster.controller.heartbeats.is_alive(self.incarnation, self.cluster.mono)
@@ -60,6 +61,25 @@ def test_one_that_only_fetches_metadata_so_far_is_asked_when_it_hangs_up():
     assert [host for host, _, _ in scene.asked()] == ["host2"], (
         "the other has sent a heartbeat by a connection that is there"
     )
+
+
+@pytest.mark.parametrize(
+    ("listener", "reason", "is_alive"),
+    [
+        ("", "closed by the peer", True),
+        ("", "Connection reset by peer", True),
+        ("", "Connection refused", False),
+        ("PLAINTEXT", "TLS handshake failed: the other end rejects our certificate", True),
+        ("PLAINTEXT", "TLS handshake failed: Connection reset by peer", False),
+    ],
+)
+def test_a_broker_with_tls_is_not_fenced_for_rejecting_the_probe(listener, reason, is_alive):
+    scene = Scene()
+    broker, scene.liveness.listener = scene.cluster.broker(1), listener
+    broker.endpoints = tuple(attrs.evolve(one, security_protocol=1) for one in broker.endpoints)
+    scene.liveness.disconnected(CONN)
+    scene.silence(reason)
+    assert scene.is_alive() == is_alive
 
 
 def registers(scene, directory):
