@@ -1,0 +1,72 @@
+"""The commands `rafka registry` and `rafka http`."""
+
+import click
+
+from rafka.cli.command import Command
+from rafka.cli.options import with_bootstrap
+from rafka.cli.web import options
+from rafka.cli.web.extra import web_extra
+from rafka.core.record.schema_id import SCHEMAS_TOPIC
+
+
+@click.command(
+    cls=Command,
+    examples=["rafka registry", "rafka registry -b broker:9092 --listen 0.0.0.0:8081 --anonymous"],
+)
+@options.with_listener("127.0.0.1:8081")
+@options.with_anonymous
+@click.option(
+    "--topic",
+    default=SCHEMAS_TOPIC,
+    show_default=True,
+    metavar="NAME",
+    help="The topic that holds the schemas.",
+)
+@with_bootstrap
+def registry(bootstrap: str, listener: options.HttpListener, anonymous: bool, topic: str) -> None:
+    """Serve a schema registry with Confluent's API.
+
+    It keeps Avro, JSON Schema and Protobuf schemas in a compacted topic. Several instances may share that topic.
+    """
+    with web_extra():
+        from rafka.web.registry.app import registry_app
+        from rafka.web.serving import serve
+
+    access = options.cluster_access(bootstrap)
+    site = listener.site(registry_app(access, topic, allows_anonymous=anonymous, loads_first=True))
+    options.check_exposure(site, access, anonymous=anonymous)
+    serve([site], lambda: print(f"schema registry on {site.url}", flush=True))
+
+
+@click.command(cls=Command, examples=["rafka http", "rafka http --registry http://127.0.0.1:8081"])
+@options.with_listener("127.0.0.1:8082")
+@options.with_anonymous
+@options.with_registry
+@click.option("--forward-login", is_flag=True, help="Use the registry with each caller's login.")
+@with_bootstrap
+def http(
+    bootstrap: str,
+    listener: options.HttpListener,
+    anonymous: bool,
+    registry_url: str | None,
+    registry_ca: str | None,
+    forward_login: bool,
+) -> None:
+    """Serve records and topics over HTTP.
+
+    The API follows version 3 of Confluent's REST Proxy, and adds consuming. /openapi.json describes it.
+    """
+    if forward_login and not registry_url:
+        raise click.UsageError("--forward-login goes with --registry")
+    with web_extra():
+        from rafka.web.rest.app import rest_app
+        from rafka.web.serving import serve
+
+    access, schemas = options.cluster_access(bootstrap), options.registry_client(registry_url, registry_ca)
+    site = listener.site(
+        rest_app(
+            access, schemas, allows_anonymous=anonymous, connects_first=True, forwards_login=forward_login
+        )
+    )
+    options.check_exposure(site, access, anonymous=anonymous)
+    serve([site], lambda: print(f"HTTP API on {site.url}", flush=True))

@@ -1,0 +1,155 @@
+"""The options of the commands that serve HTTP."""
+
+import os
+import sys
+from collections.abc import Callable
+from functools import wraps
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import click
+
+from rafka.formats.address import split_address
+
+if TYPE_CHECKING:
+    from starlette.applications import Starlette
+
+    from rafka.web.clients import ClusterAccess
+    from rafka.web.registry.client import RegistryClient
+    from rafka.web.serving import WebSite
+
+CommandFunction = Callable[..., None]
+_FILE = click.Path(exists=True, dir_okay=False)
+
+
+class HttpListener(NamedTuple):
+    """The values of `with_listener`."""
+
+    address: tuple[str, int]
+    hosts: tuple[str, ...] = ()
+    certificate: str | None = None
+    key: str | None = None
+
+    def site(self, app: "Starlette") -> "WebSite":
+        """Open the socket. Raises RafkaError."""
+        from rafka.web.serving import WebSite, listen
+
+        tls = None
+        if self.certificate:
+            from rafka.tls.contexts import server_context
+
+            files = {
+                "ssl.certificate.location": self.certificate,
+                "ssl.key.location": self.key or self.certificate,
+            }
+            tls = server_context(files)
+        return WebSite(app, listen(*self.address), (self.address[0].strip("*"), *self.hosts), tls)
+
+
+def read_listen(_ctx: click.Context, _param: click.Parameter, text: str | None) -> tuple[str, int] | None:
+    """Read HOST:PORT, or a port of 127.0.0.1."""
+    try:
+        return None if text is None else split_address(f"127.0.0.1:{text}" if text.isdecimal() else text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from error
+
+
+def with_listener(default: str) -> Callable[[CommandFunction], CommandFunction]:
+    """Give a command --listen, --allow-host, --tls-cert and --tls-key, as `listener`."""
+
+    def decorate(command: CommandFunction) -> CommandFunction:
+        @click.option(
+            "--listen",
+            default=default,
+            show_default=True,
+            metavar="HOST:PORT",
+            callback=read_listen,
+            help="The address to serve on.",
+        )
+        @click.option(
+            "--allow-host",
+            multiple=True,
+            metavar="NAME",
+            help="A DNS name of this server; * matches any text. Repeatable.",
+        )
+        @click.option("--tls-cert", type=_FILE, help="Serve HTTPS with this PEM certificate.")
+        @click.option("--tls-key", type=_FILE, help="Its key, if that is in another file.")
+        @wraps(command)
+        def with_value(
+            *args: Any,
+            listen: tuple[str, int],
+            allow_host: tuple[str, ...],
+            tls_cert: str | None,
+            tls_key: str | None,
+            **others: Any,
+        ) -> None:
+            if tls_key and not tls_cert:
+                raise click.UsageError("--tls-key goes with --tls-cert")
+            command(*args, listener=HttpListener(listen, allow_host, tls_cert, tls_key), **others)
+
+        return with_value
+
+    return decorate
+
+
+def with_anonymous(command: CommandFunction) -> CommandFunction:
+    """Give a command --anonymous."""
+    what = "Serve requests without a login, with this command's own permissions."
+    return click.option("--anonymous", is_flag=True, help=what)(command)
+
+
+def with_registry(command: CommandFunction) -> CommandFunction:
+    """Give a command --registry, as `registry_url`, and --registry-ca."""
+    url = click.option(
+        "--registry",
+        "registry_url",
+        envvar="RAFKA_REGISTRY",
+        show_envvar=True,
+        metavar="URL",
+        help="A schema registry. Its login is user:password@ in the URL, or RAFKA_REGISTRY_TOKEN.",
+    )
+    return url(
+        click.option("--registry-ca", type=_FILE, help="The CA of the registry's certificate.")(command)
+    )
+
+
+def registry_client(url: str | None, authority: str | None) -> "RegistryClient | None":
+    """Return the client for the values of `with_registry`."""
+    from rafka.web.registry.client import RegistryClient
+
+    tls = None
+    if authority:
+        from rafka.tls.contexts import client_context
+
+        if not (url or "").lower().startswith("https:"):
+            raise click.UsageError("--registry-ca goes with an https URL in --registry")
+        tls = client_context({"ssl.truststore.location": authority})
+    return (
+        RegistryClient(url, token=os.environ.get("RAFKA_REGISTRY_TOKEN", "").strip(), tls=tls)
+        if url
+        else None
+    )
+
+
+def cluster_access(bootstrap: str) -> "ClusterAccess":
+    """Return the brokers with the running command's TLS and SASL settings."""
+    from rafka.cli.network import credentials
+    from rafka.web.clients import ClusterAccess
+
+    security = credentials.current()
+    return ClusterAccess(bootstrap) if security is None else ClusterAccess(bootstrap, security)
+
+
+def check_exposure(site: "WebSite", access: "ClusterAccess", *, anonymous: bool) -> None:
+    """Refuse an API that would lend this process's access to others, unless that was asked for."""
+    from rafka.web.serving import is_loopback
+
+    is_local = is_loopback(site.sock)
+    if access.security.mechanism:
+        if not is_local and site.tls is None:
+            print("warning: without --tls-cert, passwords cross the network unencrypted", file=sys.stderr)
+    elif not anonymous and (access.security.uses_tls or not is_local):
+        site.sock.close()
+        raise click.UsageError(
+            "without SASL, whoever reaches this server acts with its permissions: "
+            "connect it to a SASL listener, or allow that with --anonymous"
+        )

@@ -1,0 +1,213 @@
+"""Kafka clients that act as the caller of an HTTP request.
+
+The server checks no password and no ACL itself. It logs in to the brokers with the caller's credentials, so users,
+ACLs, quotas, tenants and the audit log are those of any other client.
+"""
+
+import asyncio
+import time
+from base64 import b64decode
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from typing import TypeVar
+
+import attrs
+
+from rafka.client.aio import Admin, Consumer, Producer
+from rafka.client.drivers.system import now
+from rafka.client.errors import AuthenticationFailed
+from rafka.client.network.topology import Topology
+from rafka.client.script import Steps
+from rafka.client.security import properties
+from rafka.client.security.settings import OAUTHBEARER, ClientSecurity
+from rafka.client.settings import ClientOptions
+from rafka.core.errors import ConfigError
+from rafka.web.errors import HttpError
+
+T = TypeVar("T")
+TIMEOUT_MS = 30_000
+LOGIN_S = 300.0
+"""The time after which new requests log in again, so that a revoked password stops working."""
+CALLERS_MAX = 256
+READERS_MAX = 128
+"""The number of requests with which one caller may read topics at once."""
+RECORD_BYTES_MAX = 8 << 20
+
+
+@attrs.frozen
+class Login:
+    """A user with a password, or a bearer token."""
+
+    user: str = ""
+    password: str = attrs.field(default="", repr=False)
+    token: str = attrs.field(default="", repr=False)
+
+
+def login_of(authorization: str) -> Login:
+    """Read an Authorization header. Raises HttpError."""
+    scheme, _, credentials = authorization.partition(" ")
+    if scheme.lower() == "bearer" and credentials.strip():
+        return Login(token=credentials.strip())
+    try:
+        user, _, password = b64decode(credentials.strip(), validate=True).decode().partition(":")
+    except ValueError:
+        user = password = ""
+    if scheme.lower() != "basic" or not (user and password):
+        raise HttpError(401, "Log in as a user of the cluster, with Basic authentication or a Bearer token.")
+    return Login(user, password)
+
+
+@attrs.frozen
+class ClusterAccess:
+    """The brokers, and the settings with which a server connects to them."""
+
+    bootstrap: str
+    security: ClientSecurity = attrs.Factory(ClientSecurity)
+
+    @property
+    def options(self) -> ClientOptions:
+        """The keyword arguments for a client."""
+        return ClientOptions(security=self.security)
+
+    def as_user(self, login: Login) -> "ClusterAccess":
+        """Return the same TLS settings with another login. Raises ConfigError if the protocol has no SASL."""
+        own = self.security
+        given: dict[str, object] = {
+            name: one for name, one in own.properties.items() if not name.startswith("sasl.")
+        }
+        if own.ssl_context is not None:
+            given[properties.CONTEXT] = own.ssl_context
+        if login.token:
+            given |= {properties.MECHANISM: OAUTHBEARER, properties.BEARER: login.token}
+        else:
+            given[properties.MECHANISM] = "SCRAM-SHA-512" if own.needs_token else own.mechanism
+            given |= {properties.USERNAME: login.user, properties.PASSWORD: login.password}
+        return ClusterAccess(self.bootstrap, ClientSecurity(given))
+
+
+class ScriptAdmin(Admin):
+    """An admin that also runs the scripts of `rafka.client.script`."""
+
+    @property
+    def topology(self) -> Topology:
+        return self.machine.cluster.topology
+
+    async def run(self, steps: Steps[T], about: str, timeout_ms: int | None = None) -> T:
+        return await self._result(self.machine.run(steps, now(), about, timeout_ms))
+
+
+class Caller:
+    """The clients that all requests of one login share. They connect when they are first used."""
+
+    def __init__(self, access: ClusterAccess, client_id: str) -> None:
+        self._bootstrap = access.bootstrap
+        self._options = access.options | ClientOptions(client_id=client_id, operation_timeout_ms=TIMEOUT_MS)
+        self._clients = AsyncExitStack()
+        self._producer: Producer | None = None
+        self._readers = 0
+        self.admin = ScriptAdmin(self._bootstrap, **self._options)
+        self.since = time.monotonic()
+        self.requests = 0
+
+    async def open(self) -> None:
+        await self._clients.enter_async_context(self.admin)
+
+    async def close(self) -> None:
+        if self._producer is not None:
+            self._producer.machine.abandon()  # no request waits for its records
+        await self._clients.aclose()
+
+    async def producer(self) -> Producer:
+        if self._producer is None:
+            self._producer = Producer(
+                self._bootstrap,
+                linger_ms=0,
+                allow_auto_create_topics=False,
+                delivery_timeout_ms=2 * TIMEOUT_MS,
+                max_request_size=RECORD_BYTES_MAX,
+                **self._options,
+            )
+            await self._clients.enter_async_context(self._producer)
+        return self._producer
+
+    @asynccontextmanager
+    async def consumer(self, isolation_level: str) -> AsyncIterator[Consumer]:
+        """Open a consumer without a group, which counts against READERS_MAX within the block."""
+        if self._readers >= READERS_MAX:
+            raise HttpError(429, f"A user may read with {READERS_MAX} requests at once: close one.")
+        self._readers += 1
+        try:
+            async with Consumer(
+                self._bootstrap,
+                auto_offset_reset="earliest",
+                isolation_level=isolation_level,
+                fetch_max_bytes=1 << 20,
+                max_partition_fetch_bytes=256 << 10,
+                **self._options,
+            ) as consumer:
+                yield consumer
+        finally:
+            self._readers -= 1
+
+
+class CallerPool:
+    """The recent callers. allows_anonymous: with SASL, a request without a login gets the server's own."""
+
+    def __init__(self, access: ClusterAccess, client_id: str, *, allows_anonymous: bool) -> None:
+        self._access = access
+        self._client_id = client_id
+        self._allows_anonymous = allows_anonymous
+        self._callers: dict[Login | None, Caller] = {}
+        self._closing: set[asyncio.Task[None]] = set()
+
+    def login(self, authorization: str) -> Login | None:
+        """Return the login for an Authorization header; None for the server's own. Raises HttpError."""
+        if not self._access.security.mechanism or (self._allows_anonymous and not authorization):
+            return None
+        return login_of(authorization)
+
+    @asynccontextmanager
+    async def acting_as(self, login: Login | None) -> AsyncIterator[Caller]:
+        """Keep the clients of a login open within the block."""
+        caller = self._callers.get(login)
+        if caller is None or _has_expired(login, caller):
+            self._make_room()
+            try:
+                access = self._access if login is None else self._access.as_user(login)
+            except ConfigError:
+                raise HttpError(401, "The login has characters that SASL does not allow.") from None
+            caller = self._callers[login] = Caller(access, self._client_id)
+            await caller.open()
+        caller.requests += 1
+        try:
+            yield caller
+        except AuthenticationFailed:
+            if self._callers.get(login) is caller:
+                del self._callers[login]
+            raise
+        finally:
+            caller.requests -= 1
+            if self._callers.get(login) is not caller:
+                self._close_if_idle(caller)
+
+    async def close(self) -> None:
+        while self._callers:
+            self._close_if_idle(self._callers.popitem()[1])
+        await asyncio.gather(*self._closing)
+
+    def _make_room(self) -> None:
+        for login, caller in list(self._callers.items()):
+            if _has_expired(login, caller) or (len(self._callers) >= CALLERS_MAX and not caller.requests):
+                self._close_if_idle(self._callers.pop(login))
+        if len(self._callers) >= CALLERS_MAX:
+            raise HttpError(503, f"The server is busy with {CALLERS_MAX} logins: try again.")
+
+    def _close_if_idle(self, caller: Caller) -> None:
+        if not caller.requests:
+            task = asyncio.create_task(caller.close())
+            self._closing.add(task)
+            task.add_done_callback(self._closing.discard)
+
+
+def _has_expired(login: Login | None, caller: Caller) -> bool:
+    return login is not None and time.monotonic() - caller.since >= LOGIN_S

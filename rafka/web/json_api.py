@@ -1,0 +1,172 @@
+"""The parts that the JSON APIs share: routing, reading requests, and errors as {"error_code", "message"}."""
+
+import re
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
+from typing import Any, TypeVar
+from urllib.parse import unquote
+
+from starlette.applications import Starlette
+from starlette.exceptions import HTTPException
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import Response
+from starlette.routing import Route
+from starlette.types import ASGIApp, Lifespan, Receive, Scope, Send
+
+from rafka.client.errors import AuthenticationFailed, BrokerError, NotAuthorized, Unsupported, is_retriable
+from rafka.core.config.setting import INT32_MAX
+from rafka.core.errors import ConfigError, ErrorCode, RafkaError
+from rafka.web.clients import Caller, CallerPool
+from rafka.web.errors import HttpError
+from rafka.web.strict_json import dump_json, load_json
+
+T = TypeVar("T")
+JsonObject = dict[str, Any]
+CallerEndpoint = Callable[[Request, Caller], Awaitable[ASGIApp]]
+PATH_BYTES_MAX = 4096
+STRING_BYTES_MAX = 0x7FFF
+_KINDS = {
+    str: "a string",
+    int: "a 32-bit integer",
+    bool: "true or false",
+    list: "an array",
+    dict: "an object",
+}
+_CODES = {
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: 40403,
+    ErrorCode.UNKNOWN_TOPIC_ID: 40403,
+    ErrorCode.GROUP_ID_NOT_FOUND: 404,
+    ErrorCode.MESSAGE_TOO_LARGE: 413,
+    ErrorCode.THROTTLING_QUOTA_EXCEEDED: 429,
+    ErrorCode.UNKNOWN_SERVER_ERROR: 502,
+}
+_SURROGATE = re.compile("[\ud800-\udfff]")
+
+
+class CallerRoute:
+    """An endpoint that has its caller's clients until its response is sent."""
+
+    def __init__(self, pool: CallerPool, endpoint: CallerEndpoint) -> None:
+        self._pool = pool
+        self._endpoint = endpoint
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        request = Request(scope, receive)
+        scope["path_params"] = {name: unquote(text) for name, text in request.path_params.items()}
+        if len(scope["raw_path"]) > PATH_BYTES_MAX:
+            raise HttpError(414, f"A path may have {PATH_BYTES_MAX} bytes.")
+        async with self._pool.acting_as(self._pool.login(request.headers.get("authorization", ""))) as caller:
+            response = await self._endpoint(request, caller)
+            await response(scope, receive, send)
+
+
+def json_app(routes: Iterable[Route], lifespan: Lifespan[Starlette]) -> Starlette:
+    """Return an application whose errors are JSON, and in whose paths %2F is part of a name."""
+
+    def by_raw_path(app: ASGIApp) -> ASGIApp:
+        async def route(scope: Scope, receive: Receive, send: Send) -> None:
+            await app({**scope, "path": "/" + scope["raw_path"].decode().strip("/")}, receive, send)
+
+        return route
+
+    async def refuse(_request: Request, error: Exception) -> Response:
+        refusal = http_error(error)
+        response = json_response(error_json(refusal), refusal.status)
+        if refusal.status == 401:
+            response.headers["www-authenticate"] = 'Basic realm="rafka", charset="UTF-8"'
+        return response
+
+    handlers = dict.fromkeys((RafkaError, HTTPException, ClientDisconnect), refuse)
+    app = Starlette(routes=list(routes), lifespan=lifespan, exception_handlers=handlers)
+    app.add_middleware(by_raw_path)
+    return app
+
+
+def http_error(error: Exception) -> HttpError:
+    """Return the status for an error of a client or of Starlette."""
+    match error:
+        case HttpError():
+            return error
+        case HTTPException():
+            return HttpError(error.status_code, f"HTTP {error.status_code} {error.detail}")
+        case AuthenticationFailed():
+            code = 40101
+        case NotAuthorized():
+            code = 40301
+        case BrokerError():
+            code = _CODES.get(error.code, 503 if is_retriable(error) else 40002)
+        case Unsupported():
+            code = 422
+        case ConfigError():
+            code = 400
+        case _:
+            code = 503
+    return HttpError(code, str(error))
+
+
+def error_json(error: Exception) -> JsonObject:
+    """Return the body that reports an error."""
+    refusal = http_error(error)
+    return {"error_code": refusal.code, "message": refusal.message}
+
+
+def json_response(content: object, status: int = 200, media_type: str = "application/json") -> Response:
+    """Return one line of JSON."""
+    return Response(dump_json(content) + b"\n", status, media_type=media_type)
+
+
+async def json_body(request: Request, fields: Collection[str] | None = None) -> JsonObject:
+    """Read a request's JSON object, whatever its Content-Type is. Raises HttpError."""
+    try:
+        return json_object(load_json(await request.body()), "The body", fields)
+    except ValueError as error:
+        raise HttpError(400, f"The body is not JSON: {error}.") from error
+
+
+def json_object(content: object, about: str, fields: Collection[str] | None = None) -> JsonObject:
+    """Return a value that is an object and, if fields are given, has no others. Raises HttpError."""
+    if not isinstance(content, dict):
+        raise HttpError(422, f"{about} must be a JSON object.")
+    if fields is not None and (unknown := [name for name in content if name not in fields]):
+        raise HttpError(422, f"{about} cannot have '{unknown[0][:100]}': its fields are {', '.join(fields)}.")
+    return content
+
+
+def optional(body: Mapping[str, Any], name: str, kind: type[T]) -> T | None:
+    """Return a field of an object; None if it is missing or null. Raises HttpError."""
+    found = body.get(name)
+    if found is None:
+        return None
+    if type(found) is not kind or (isinstance(found, int) and abs(found) > INT32_MAX):
+        raise HttpError(422, f"The field {name} must be {_KINDS[kind]}.")
+    if isinstance(found, str) and _SURROGATE.search(found):
+        raise HttpError(422, f"The field {name} has half of a surrogate pair.")
+    return found
+
+
+def required(body: Mapping[str, Any], name: str, kind: type[T]) -> T:
+    """Return a field of an object. Raises HttpError."""
+    if (found := optional(body, name, kind)) is None:
+        raise HttpError(422, f"The field {name} is missing.")
+    return found
+
+
+def short(text: str) -> str:
+    """Return a text that fits a string of Kafka's protocol. A broker closes the connection on a longer one."""
+    if len(text.encode()) > STRING_BYTES_MAX:
+        raise HttpError(422, f"'{text[:40]}…' has more than {STRING_BYTES_MAX} bytes.")
+    return text
+
+
+def query_flag(request: Request, name: str) -> bool:
+    """Return a boolean query parameter, which is false by default. Raises HttpError."""
+    text = request.query_params.get(name, "false").lower()
+    if text not in ("true", "false"):
+        raise HttpError(400, f"The parameter {name} must be true or false.")
+    return text == "true"
+
+
+def integer(text: str, name: str, low: int = 0, high: int = INT32_MAX, code: int = 400) -> int:
+    """Return the number in a path or query. Raises HttpError."""
+    if not (re.fullmatch("-?[0-9]{1,19}", text) and low <= int(text) <= high):
+        raise HttpError(code, f"The {name} must be a number from {low} to {high}, not '{text[:100]}'.")
+    return int(text)

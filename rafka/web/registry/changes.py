@@ -1,0 +1,136 @@
+"""Decides deletions, and changes of settings and modes. Each decision gives records and a response."""
+
+from collections.abc import Iterable
+
+import attrs
+
+from rafka.core.record.builder import Record
+from rafka.web.json_api import JsonObject, optional
+from rafka.web.registry.image import LATEST, RegistryImage
+from rafka.web.registry.records import SubjectVersion, max_id_record, subject_record
+from rafka.web.schemas.errors import RegistryCode, RegistryError
+
+RegistryChange = tuple[list[Record], object]
+LEVELS = (
+    "NONE",
+    "BACKWARD",
+    "BACKWARD_TRANSITIVE",
+    "FORWARD",
+    "FORWARD_TRANSITIVE",
+    "FULL",
+    "FULL_TRANSITIVE",
+)
+MODES = ("READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT")
+_CHOICES = {
+    "compatibility": LEVELS,
+    "compatibilityLevel": LEVELS,
+    "compatibilityPolicy": ("STRICT", "LENIENT"),
+}
+_SETTINGS: dict[str, type] = {"normalize": bool, "alias": str, "compatibilityGroup": str}
+
+
+def check_writable(image: RegistryImage, subject: str | None) -> None:
+    """Raise RegistryError in a read-only mode."""
+    if image.mode(subject).startswith("READONLY"):
+        about = "The registry" if subject is None else f"Subject '{subject}'"
+        raise RegistryError(RegistryCode.NOT_PERMITTED, f"{about} is in read-only mode.")
+
+
+def delete_version(image: RegistryImage, subject: str, number: int, *, permanent: bool) -> RegistryChange:
+    """Hide a version, or remove one that is hidden."""
+    one = image.version(subject, number, deleted=permanent or number != LATEST)
+    check_writable(image, subject)
+    if one.is_deleted != permanent:
+        code = RegistryCode.VERSION_NOT_SOFT_DELETED if permanent else RegistryCode.VERSION_SOFT_DELETED
+        raise _wrong_step(code, f"Version {one.version} of '{subject}'", permanent=permanent)
+    _refuse_referrers(image.referrers(subject, one.version, deleted=permanent))
+    records = _removal(image, subject, [one]) if permanent else [attrs.evolve(one, is_deleted=True).record()]
+    return records, one.version
+
+
+def delete_subject(image: RegistryImage, subject: str, *, permanent: bool) -> RegistryChange:
+    """Hide all versions, or remove a subject whose versions are all hidden."""
+    every, live = image.existing_versions(subject, deleted=True), image.versions(subject)
+    check_writable(image, subject)
+    if bool(live) == permanent:
+        code = RegistryCode.SUBJECT_NOT_SOFT_DELETED if permanent else RegistryCode.SUBJECT_SOFT_DELETED
+        raise _wrong_step(code, f"Subject '{subject}'", permanent=permanent)
+    _refuse_referrers(
+        one for one in image.referrers(subject, None, deleted=permanent) if one.subject != subject
+    )
+    if permanent:
+        return _removal(image, subject, every), [one.version for one in every]
+    return [subject_record("DELETE_SUBJECT", subject, {"version": every[-1].version})], [
+        one.version for one in live
+    ]
+
+
+def set_config(image: RegistryImage, subject: str | None, body: JsonObject) -> RegistryChange:
+    """Change the given settings, and keep the others."""
+    given: JsonObject = {}
+    for name, value in body.items():
+        if name in _CHOICES and value is not None:
+            given[name.removesuffix("Level")] = _choice(
+                name, value, _CHOICES[name], RegistryCode.INVALID_CONFIG
+            )
+        elif name in _SETTINGS and value is not None:
+            given[name] = optional(body, name, _SETTINGS[name])
+        elif value:
+            raise RegistryError(RegistryCode.INVALID_CONFIG, f"The setting {name} is not supported.")
+    check_writable(image, subject)
+    stored = {"compatibilityLevel" if name == "compatibility" else name: one for name, one in given.items()}
+    return [subject_record("CONFIG", subject, image.configs.get(subject, {}) | stored)], given
+
+
+def delete_config(image: RegistryImage, subject: str | None) -> RegistryChange:
+    """Go back to the default settings. The response has the former ones."""
+    if subject is not None and subject not in image.configs:
+        raise RegistryError(
+            RegistryCode.SUBJECT_NOT_FOUND, f"Subject '{subject}' has no settings of its own."
+        )
+    check_writable(image, subject)
+    return [subject_record("CONFIG", subject, None)], image.config(subject)
+
+
+def set_mode(image: RegistryImage, subject: str | None, body: JsonObject, *, force: bool) -> RegistryChange:
+    """Change the mode. force: allow IMPORT although there are schemas."""
+    mode = _choice("mode", body.get("mode"), MODES, RegistryCode.INVALID_MODE)
+    affected = image.subjects if subject is None else [subject]
+    if mode == "IMPORT" != image.mode(subject) and not force and any(map(image.versions, affected)):
+        raise RegistryError(
+            RegistryCode.NOT_PERMITTED, "There are schemas already: add ?force=true to import."
+        )
+    return [subject_record("MODE", subject, {"mode": mode})], {"mode": mode}
+
+
+def delete_mode(image: RegistryImage, subject: str | None) -> RegistryChange:
+    """Go back to the default mode. The response has the former one."""
+    if subject is not None and subject not in image.modes:
+        raise RegistryError(RegistryCode.SUBJECT_NOT_FOUND, f"Subject '{subject}' has no mode of its own.")
+    return [subject_record("MODE", subject, None)], {"mode": image.modes.get(subject, MODES[0])}
+
+
+def _removal(image: RegistryImage, subject: str, versions: list[SubjectVersion]) -> list[Record]:
+    records = [one.tombstone() for one in versions]
+    if len(versions) == len(image.subjects[subject]):
+        owned = (("CONFIG", image.configs), ("MODE", image.modes))
+        records += [subject_record(keytype, subject, None) for keytype, table in owned if subject in table]
+    return [*records, max_id_record(image.max_id)]
+
+
+def _refuse_referrers(referrers: Iterable[SubjectVersion]) -> None:
+    for one in referrers:
+        why = f"Version {one.version} of '{one.subject}' references this schema: delete it first."
+        raise RegistryError(RegistryCode.REFERENCED, why)
+
+
+def _wrong_step(code: RegistryCode, about: str, *, permanent: bool) -> RegistryError:
+    if permanent:
+        return RegistryError(code, f"{about} must first be deleted without ?permanent=true.")
+    return RegistryError(code, f"{about} is soft-deleted: add ?permanent=true to remove it.")
+
+
+def _choice(name: str, value: object, choices: tuple[str, ...], code: RegistryCode) -> str:
+    if not isinstance(value, str) or value.upper() not in choices:
+        raise RegistryError(code, f"The {name} must be one of {', '.join(choices)}.")
+    return value.upper()

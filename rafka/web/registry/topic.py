@@ -1,0 +1,186 @@
+"""The schemas topic as a log with a conditional append. The methods are pure client scripts.
+
+A change that was decided with the log ending at offset N is written as the first batch of the idempotent producer
+PRODUCER_BASE + N. A broker stores one first batch for each producer, so of all changes decided at N only one is
+stored, and the others are decided again. docs/decisions/0058-schema-registry.md has the reasons.
+"""
+
+from collections.abc import Callable
+from typing import TypeVar
+
+import attrs
+
+from rafka.client.admin import REQUEST_MS, TOPIC
+from rafka.client.consumer.completed_fetch import records_from
+from rafka.client.errors import ClientError, Unanswered, check
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import EARLIEST, TopicPartition, ask_leaders
+from rafka.client.script import Steps, call, persist
+from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from rafka.core.api.create_topics_response import CreateTopicsResponse
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.fetch_response import FetchResponse
+from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.api.produce_response import ProduceResponse
+from rafka.core.errors import CorruptRecord, ErrorCode
+from rafka.core.record.builder import Record, build_batch
+from rafka.core.types import Uuid
+from rafka.net.compression import Compression
+from rafka.web.registry.image import RegistryImage
+
+T = TypeVar("T")
+PRODUCER_BASE = 1 << 62
+"""Far above the ids that a cluster hands out."""
+FETCH_BYTES = 1 << 20
+RELOAD_AFTER_MS = 3_600_000
+"""An image that was not read for this long is loaded anew, because compaction may have removed tombstones."""
+_TAKEN = (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.DUPLICATE_SEQUENCE_NUMBER)
+
+
+@attrs.define
+class SchemasTopic:
+    """The images of the topics with one name: each tenant has its own, and a topic can be created again."""
+
+    name: str
+    warn: Callable[[str], object]
+    _images: dict[Uuid, tuple[RegistryImage, int]] = attrs.Factory(dict)
+    """By topic id, with the time of the last read."""
+
+    def read(self, topology: Topology, wall_ms: int) -> Steps[tuple[Uuid, RegistryImage]]:
+        """Apply all committed records, and return the topic's id and image. A missing topic is created."""
+
+        def once() -> Steps[tuple[Uuid, RegistryImage]]:
+            topic_id = topology.topic_id(self.name)
+            self._images = {
+                key: one for key, one in self._images.items() if wall_ms - one[1] < RELOAD_AFTER_MS
+            }
+            if topic_id not in self._images:
+                start = yield from self._checked_start(topology)
+                self._images.setdefault(topic_id, (RegistryImage(start), wall_ms))
+            image = self._images[topic_id][0]
+            while True:
+                records, after, end = yield from self._fetch(topology, topic_id, image.end)
+                for record in records:
+                    if record.offset >= image.end and (reason := image.apply(record)):
+                        self.warn(f"{self.name}: the record at offset {record.offset} is skipped: {reason}")
+                image.end = max(image.end, after)  # another script may be ahead
+                if image.end >= end:
+                    self._images[topic_id] = image, wall_ms
+                    return topic_id, image
+
+        return self._at_leader(topology, once)
+
+    def append(
+        self, topology: Topology, topic_id: Uuid, end: int, records: list[Record], wall_ms: int
+    ) -> Steps[bool]:
+        """Append records atomically if the log still ends at `end`; return whether they are there."""
+        batch = build_batch(
+            records, timestamp=wall_ms, producer_id=PRODUCER_BASE + end, producer_epoch=0, base_sequence=0
+        )
+        data = PartitionProduceData(index=0, records=bytes(batch))
+        topic = TopicProduceData(name=self.name, topic_id=topic_id, partition_data=[data])
+        request = ProduceRequest(acks=-1, timeout_ms=REQUEST_MS, topic_data=[topic])
+
+        def once() -> Steps[bool]:
+            if topology.topic_id(self.name) != topic_id:
+                return False
+            response = yield from call(request, ProduceResponse, node=self._leader(topology), lane="append")
+            result = response.responses[0].partition_responses[0]
+            if result.error_code not in _TAKEN:
+                check(result.error_code, self.name, result.error_message)
+            stored, after, _ = yield from self._fetch(
+                topology, topic_id, end
+            )  # a duplicate is acknowledged too
+            if after == end:
+                raise Unanswered(f"{self.name}: offset {end} is not committed yet")
+            return [(one.key, one.value) for one in stored[: len(records)]] == [
+                (one.key, one.value) for one in records
+            ]
+
+        return self._at_leader(topology, once)
+
+    def _at_leader(self, topology: Topology, attempt: Callable[[], Steps[T]]) -> Steps[T]:
+        is_known = topology.leader(self.name, 0) >= 0
+
+        def once() -> Steps[T]:
+            nonlocal is_known
+            if not is_known:
+                yield from self._find_or_create(topology)
+            is_known = False
+            return (yield from attempt())
+
+        return persist(once)
+
+    def _leader(self, topology: Topology) -> int:
+        if (leader := topology.leader(self.name, 0)) not in topology.addresses:
+            raise Unanswered(f"{self.name} has no leader")
+        return leader
+
+    def _find_or_create(self, topology: Topology) -> Steps[None]:
+        metadata = yield from fetch_metadata([self.name], topology)
+        code = metadata.topics[0].error_code
+        if code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and metadata.brokers:
+            replicas = min(3, len(metadata.brokers))
+            settings = {
+                "cleanup.policy": "compact",
+                "min.insync.replicas": str(max(1, replicas - 1)),
+                "unclean.leader.election.enable": "false",
+            }
+            configs = [CreatableTopicConfig(name=name, value=text) for name, text in settings.items()]
+            wanted = CreatableTopic(
+                name=self.name, num_partitions=1, replication_factor=replicas, configs=configs
+            )
+            response = yield from call(
+                CreateTopicsRequest(topics=[wanted], timeout_ms=REQUEST_MS), CreateTopicsResponse
+            )
+            (result,) = response.topics
+            if result.error_code != ErrorCode.TOPIC_ALREADY_EXISTS:
+                check(result.error_code, f"creating {self.name}", result.error_message)
+        check(code, self.name)
+
+    def _checked_start(self, topology: Topology) -> Steps[int]:
+        """Refuse a topic that would lose or reorder schemas, and return its first offset."""
+        if len(topology.topics[self.name].leaders) > 1:
+            raise ClientError(f"{self.name} has several partitions: use a topic with one")
+        resource = DescribeConfigsResource(
+            resource_type=TOPIC, resource_name=self.name, configuration_keys=["cleanup.policy"]
+        )
+        response = yield from call(DescribeConfigsRequest(resources=[resource]), DescribeConfigsResponse)
+        if any(
+            "delete" in (one.value or "") for one in response.results[0].configs
+        ):  # none without the permission
+            raise ClientError(
+                f"retention would delete the schemas in {self.name}: set its cleanup.policy to compact"
+            )
+        place = TopicPartition(self.name, 0)
+        found, errors = yield from ask_leaders(topology, {place: EARLIEST})
+        if errors:
+            raise errors[0]
+        return found[place].offset
+
+    def _fetch(self, topology: Topology, topic_id: Uuid, offset: int) -> Steps[tuple[list[Record], int, int]]:
+        """Return records, the offset after them, and the high watermark."""
+        wanted = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=FETCH_BYTES)
+        topic = FetchTopic(topic=self.name, topic_id=topic_id, partitions=[wanted])
+        request = FetchRequest(max_bytes=FETCH_BYTES, topics=[topic])
+        response = yield from call(request, FetchResponse, node=self._leader(topology))
+        check(response.error_code, self.name)
+        if not response.responses:
+            raise Unanswered(f"{self.name}: a quota throttles this user")
+        (found,) = response.responses[0].partitions
+        if found.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            self._images.pop(topic_id, None)
+            raise Unanswered(f"{self.name} was truncated")
+        check(found.error_code, self.name)
+        data = found.records or b""
+        assert isinstance(data, bytes | bytearray | memoryview), "a response arrives as one buffer"
+        try:
+            records, after = records_from(memoryview(data), offset, Compression())
+        except CorruptRecord as error:
+            raise ClientError(f"{self.name} is damaged at offset {offset}: {error}") from error
+        if after == offset < found.high_watermark:
+            raise Unanswered(f"{self.name}: the broker sends no records from offset {offset}")
+        return records, after, found.high_watermark

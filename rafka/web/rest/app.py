@@ -1,0 +1,68 @@
+"""The HTTP API as a Starlette application."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, nullcontext
+from functools import partial
+
+from starlette.applications import Starlette
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+from starlette.types import ASGIApp
+
+from rafka.web.clients import Caller, CallerPool, ClusterAccess
+from rafka.web.errors import HttpError
+from rafka.web.json_api import CallerRoute, json_app, json_response
+from rafka.web.registry.client import RegistryClient
+from rafka.web.rest.call import RestCall
+from rafka.web.rest.routes import ROUTES, RestRoute, openapi
+
+
+def rest_app(
+    access: ClusterAccess,
+    registry: RegistryClient | None = None,
+    *,
+    allows_anonymous: bool = False,
+    connects_first: bool = False,
+    forwards_login: bool = False,
+) -> Starlette:
+    """Return the API, which closes `registry` at its end.
+
+    connects_first: reach the cluster at start-up. forwards_login: use the registry with the caller's login.
+    """
+    pool = CallerPool(access, "rafka-http", allows_anonymous=allows_anonymous)
+
+    @asynccontextmanager
+    async def lifespan(_app: Starlette) -> AsyncIterator[None]:
+        async with registry or nullcontext():
+            try:
+                if connects_first:
+                    async with pool.acting_as(None) as server:
+                        await server.admin.describe_cluster()
+                yield
+            finally:
+                await pool.close()
+
+    async def answer(route: RestRoute, request: Request, caller: Caller) -> ASGIApp:
+        if route.query and (unknown := request.query_params.keys() - route.query.keys()):
+            raise HttpError(400, f"There is no parameter {min(unknown)}: use {', '.join(route.query)}.")
+        schemas = registry
+        if registry is not None and forwards_login and "authorization" in request.headers:
+            schemas = registry.authorized_by(request.headers["authorization"])
+        result = await route.handler(await RestCall.begin(request, caller, schemas))
+        if isinstance(result, dict):
+            return json_response(result, route.status)
+        return Response(status_code=route.status) if result is None else result
+
+    routes = [
+        Route(
+            one.path,
+            CallerRoute(pool, partial(answer, one)),
+            methods=[one.method],
+            max_body_size=one.body_bytes_max,
+        )
+        for one in ROUTES
+    ]
+    pages = {"/": {"openapi": "/openapi.json", "topics": "/v3/clusters/-/topics"}, "/openapi.json": openapi()}
+    routes += [Route(path, json_response(content), methods=["GET"]) for path, content in pages.items()]
+    return json_app(routes, lifespan)

@@ -1,0 +1,81 @@
+"""One request to the HTTP API, and the form that REST Proxy v3 gives to resources."""
+
+from collections.abc import Iterable
+from typing import TypeVar
+from urllib.parse import quote
+
+import attrs
+from starlette.requests import Request
+
+from rafka.client.errors import check_exists
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.reports.descriptions import TopicDescription, describe_topic
+from rafka.client.script import Steps, call, persist
+from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.message import Message
+from rafka.web.clients import Caller
+from rafka.web.errors import HttpError
+from rafka.web.json_api import JsonObject, integer
+from rafka.web.registry.client import RegistryClient
+
+R = TypeVar("R", bound=Message)
+ANY_CLUSTER = "-"
+
+
+@attrs.frozen
+class RestCall:
+    """metadata: of the brokers, and of the topic that the path names."""
+
+    request: Request
+    caller: Caller
+    registry: RegistryClient | None
+    metadata: MetadataResponse
+
+    @classmethod
+    async def begin(cls, request: Request, caller: Caller, registry: RegistryClient | None) -> "RestCall":
+        """Check the login, and the cluster and topic in the path."""
+        name = request.path_params.get("topic_name")
+
+        def once() -> Steps[MetadataResponse]:
+            response = yield from fetch_metadata([name] if name else [], caller.admin.topology)
+            for topic in response.topics:
+                check_exists(topic.error_code, f"topic {name}")
+            return response
+
+        metadata = await caller.admin.run(persist(once), "fetching metadata")
+        if request.path_params.get("cluster_id") not in (None, ANY_CLUSTER, metadata.cluster_id):
+            raise HttpError(404, f"This is the cluster {metadata.cluster_id}: use that id, or {ANY_CLUSTER}.")
+        return cls(request, caller, registry, metadata)
+
+    @property
+    def topic(self) -> TopicDescription:
+        return describe_topic(self.metadata.topics[0])
+
+    def name(self, parameter: str) -> str:
+        return str(self.request.path_params[parameter])
+
+    def partition(self, text: str) -> int:
+        """Return the number of one of the topic's partitions. Raises HttpError."""
+        return integer(text, "partition", 0, len(self.metadata.topics[0].partitions) - 1, 40403)
+
+    async def send(self, request: Message, response: type[R]) -> R:
+        """Send a request to any broker, once."""
+        return await self.caller.admin.run(call(request, response), type(request).__name__)
+
+    def url(self, *path: object) -> str:
+        parts = (quote(str(one), safe="") for one in (self.metadata.cluster_id, *path))
+        return f"{self.request.base_url}v3/clusters/{'/'.join(parts)}"
+
+    def link(self, *path: object) -> JsonObject:
+        return {"related": self.url(*path)}
+
+    def resource(self, kind: str, path: tuple[object, ...], **fields: object) -> JsonObject:
+        """Return a resource. path: pairs of a collection and a name in it."""
+        cluster = self.metadata.cluster_id
+        names = "".join(f"/{str(path[at]).removesuffix('s')}={path[at + 1]}" for at in range(0, len(path), 2))
+        metadata = {"self": self.url(*path), "resource_name": f"crn:///kafka={cluster}{names}"}
+        return {"kind": f"Kafka{kind}", "metadata": metadata, "cluster_id": cluster, **fields}
+
+    def collection(self, kind: str, items: Iterable[JsonObject]) -> JsonObject:
+        metadata = {"self": str(self.request.url), "next": None}
+        return {"kind": f"Kafka{kind}List", "metadata": metadata, "data": list(items)}

@@ -1,0 +1,177 @@
+"""Reads a topic: a page of records, or server-sent events without end."""
+
+import time
+from base64 import b64encode
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import asynccontextmanager
+
+import attrs
+from starlette.responses import Response, StreamingResponse
+from starlette.types import ASGIApp, Receive, Scope, Send
+
+from rafka.client.aio import Consumer
+from rafka.client.consumer.partition import ConsumerRecord
+from rafka.client.offsets import TopicPartition
+from rafka.core.errors import RafkaError
+from rafka.formats.timestamps import iso
+from rafka.web.clients import TIMEOUT_MS
+from rafka.web.errors import HttpError
+from rafka.web.json_api import error_json, integer
+from rafka.web.rest.call import RestCall
+from rafka.web.rest.cursor import cursor_text, start_offsets
+from rafka.web.rest.payloads import payload_json
+from rafka.web.rest.shapes import QUERY
+from rafka.web.serving import until_shutdown
+from rafka.web.strict_json import dump_json
+
+PAGE_BYTES = 4 << 20
+"""A page ends with the record that reaches this size."""
+POLL_S = 0.25
+HEARTBEAT_S = 15.0
+EXACT_ID_PARTITIONS = 64
+"""With more partitions a cursor is long, and only the last event of each poll has an id."""
+
+
+@attrs.frozen
+class _Reader:
+    """offsets: of the next records to hand out. ends: the partitions' ends when the request began."""
+
+    call: RestCall
+    consumer: Consumer
+    types: tuple[str, str]
+    offsets: dict[TopicPartition, int]
+    ends: dict[TopicPartition, int]
+
+    def assign(self) -> None:
+        self.consumer.assign(self.offsets)
+        for place, offset in self.offsets.items():
+            self.consumer.seek(place, offset)
+
+    async def has_reached_ends(self) -> bool:
+        for place, end in self.ends.items():
+            if self.offsets[place] < end:  # the rest may be transaction markers
+                self.offsets[place] = await self.consumer.position(place)
+                if self.offsets[place] < end:
+                    return False
+        return True
+
+    async def take(self, record: ConsumerRecord) -> bytes:
+        """Move past a record, and return it as one line of JSON."""
+        self.offsets[TopicPartition(record.topic, record.partition)] = record.offset + 1
+        headers = [
+            {"name": name, "value": None if data is None else b64encode(data).decode()}
+            for name, data in record.headers
+        ]
+        head = {"partition_id": record.partition, "offset": record.offset, "timestamp": iso(record.timestamp)}
+        key = await payload_json(record.key, self.types[0], self.call.registry)
+        value = await payload_json(record.value, self.types[1], self.call.registry)
+        return b'%b,"key":%b,"value":%b,"headers":%b}' % (
+            dump_json(head)[:-1],
+            key,
+            value,
+            dump_json(headers),
+        )
+
+    async def follow_topic(self) -> None:
+        """Read new partitions too. Raises RafkaError if the topic was deleted."""
+        topic = await self.call.caller.admin.describe_topic(self.call.name("topic_name"))
+        if topic.topic_id != self.call.topic.topic_id:
+            raise HttpError(40403, "The topic was deleted and created again.")
+        if "partition_id" not in self.call.request.query_params and len(topic.partitions) > len(self.offsets):
+            for one in topic.partitions:
+                self.offsets.setdefault(TopicPartition(topic.name, one.partition), 0)
+            self.assign()
+
+
+async def read_records(call: RestCall) -> Response:
+    """Read a page of records, by default the first. Its cursor leads to the next page."""
+    limit, wait_s = _number(call, "limit"), _number(call, "wait_ms") / 1000
+    lines: list[bytes] = []
+    size_bytes, began = 0, time.monotonic()
+    async with _reading(call, "earliest") as reader:
+        while len(lines) < limit and size_bytes < PAGE_BYTES and not call.request.app.state.stopping.done():
+            elapsed_s = time.monotonic() - began
+            if (lines or elapsed_s >= wait_s) and await reader.has_reached_ends():
+                break
+            if elapsed_s > wait_s + TIMEOUT_MS / 1000:
+                if lines:
+                    break
+                raise HttpError(503, "The brokers sent no records in time: try again.")
+            for record in await reader.consumer.poll(POLL_S, min(limit - len(lines), 500)):
+                if size_bytes < PAGE_BYTES:
+                    lines.append(await reader.take(record))
+                    size_bytes += len(lines[-1])
+            if await call.request.is_disconnected():
+                break
+    page = b'{"cursor":"%b","data":[\n%b\n]}\n' % (cursor_text(reader.offsets).encode(), b",\n".join(lines))
+    return Response(page, media_type="application/json")
+
+
+async def stream_records(call: RestCall) -> ASGIApp:
+    """Follow a topic, by default from its end. An event's data is a Record, and its id is a cursor."""
+
+    async def respond(scope: Scope, receive: Receive, send: Send) -> None:
+        async with _reading(call, "latest") as reader:
+            events = until_shutdown(call.request, _events(reader))
+            response = StreamingResponse(
+                events, media_type="text/event-stream", headers={"x-accel-buffering": "no"}
+            )
+            await response(scope, receive, send)
+
+    return respond
+
+
+async def _events(reader: _Reader) -> AsyncGenerator[bytes, None]:
+    def event_id() -> bytes:
+        return b"id: %b\n" % cursor_text(reader.offsets).encode()
+
+    try:
+        while True:
+            yield event_id() + b"\n"  # without data it sets the place to resume at, and is no event
+            due = time.monotonic() + HEARTBEAT_S
+            while (left_s := due - time.monotonic()) > 0:
+                records, events = await reader.consumer.poll(left_s, 100), bytearray()
+                for record in records:
+                    line = await reader.take(record)
+                    has_id = len(reader.offsets) <= EXACT_ID_PARTITIONS or record is records[-1]
+                    events += b"%bdata: %b\n\n" % (event_id() if has_id else b"", line)
+                    if len(events) >= PAGE_BYTES or record is records[-1]:
+                        yield bytes(events)
+                        events.clear()
+            await reader.follow_topic()
+    except RafkaError as error:
+        yield b"event: error\ndata: %b\n\n" % dump_json(error_json(error))
+
+
+@asynccontextmanager
+async def _reading(call: RestCall, default_start: str) -> AsyncIterator[_Reader]:
+    topic, types = call.topic, (_choice(call, "key_type"), _choice(call, "value_type"))
+    chosen = sorted(map(call.partition, call.request.query_params.getlist("partition_id")))
+    places = [TopicPartition(topic.name, index) for index in chosen or range(len(topic.partitions))]
+    async with call.caller.consumer(_choice(call, "isolation_level")) as consumer:
+        found = await consumer.end_offsets(places)
+        ends = {place: found[place] for place in places}
+        reader = _Reader(
+            call, consumer, types, await start_offsets(call, consumer, ends, default_start), ends
+        )
+        reader.assign()
+        yield reader
+
+
+def _choice(call: RestCall, name: str) -> str:
+    choices: list[str] = QUERY[name]["enum"]
+    given = call.request.query_params.get(name, QUERY[name]["default"])
+    for choice in choices:
+        if choice.lower() == given.lower():
+            return choice
+    raise HttpError(400, f"The parameter {name} must be one of {', '.join(choices)}.")
+
+
+def _number(call: RestCall, name: str) -> int:
+    schema = QUERY[name]
+    return integer(
+        call.request.query_params.get(name, str(schema["default"])),
+        name,
+        schema["minimum"],
+        schema["maximum"],
+    )

@@ -1,0 +1,71 @@
+"""A reader's position in a topic: partition:offset pairs, as in 0:17,1:4. The server keeps none."""
+
+from collections.abc import Iterable, Mapping
+
+from rafka.client.aio import Consumer
+from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
+from rafka.core.config.setting import INT64_MAX
+from rafka.formats.timestamps import moment_of
+from rafka.web.errors import HttpError
+from rafka.web.json_api import integer, json_body, required, short
+from rafka.web.rest.call import RestCall
+from rafka.web.rest.shapes import fields_of
+
+_TIMES = {"earliest": EARLIEST, "latest": LATEST}
+
+
+def cursor_text(offsets: Mapping[TopicPartition, int]) -> str:
+    """Write the offsets of the next records to read."""
+    return ",".join(f"{place.partition}:{offset}" for place, offset in offsets.items())
+
+
+def read_cursor(call: RestCall, text: str) -> dict[TopicPartition, int]:
+    """Read a cursor for the topic in the path. Raises HttpError."""
+    pairs = [part.partition(":") for part in text.split(",")]
+    if not all(colon for _, colon, _ in pairs):
+        raise HttpError(400, "A cursor is partition:offset pairs, as in 0:17,1:4.")
+    topic = call.name("topic_name")
+    return {
+        TopicPartition(topic, call.partition(index)): integer(offset, "offset", 0, INT64_MAX)
+        for index, _, offset in pairs
+    }
+
+
+async def start_offsets(
+    call: RestCall, consumer: Consumer, ends: Mapping[TopicPartition, int], default: str
+) -> dict[TopicPartition, int]:
+    """Return the first offset to read in each partition: the cursor's, else the group's, else that of `from`."""
+    query = call.request.query_params
+    known: dict[TopicPartition, int] = {}
+    since = query.get("from", default)
+    if cursor := call.request.headers.get("last-event-id") or query.get("cursor"):
+        known, since = read_cursor(call, cursor), "earliest"  # a partition that the cursor lacks is new
+    elif group := query.get("consumer_group_id"):
+        known = await call.caller.admin.group_offsets(short(group))
+    await _check_within_log(call, known, [place for place, end in ends.items() if known.get(place, 0) > end])
+    try:
+        time = _TIMES[since] if since in _TIMES else moment_of(since)
+    except ValueError as error:
+        raise HttpError(400, f"The parameter from is earliest, latest or a time: {error}.") from error
+    if rest := [place for place in ends if place not in known]:
+        found = await consumer.offsets_for_times(dict.fromkeys(rest, time))
+        known |= {place: one.offset for place, one in found.items() if one.offset >= 0}
+    return {place: known.get(place, end) for place, end in ends.items()}
+
+
+async def commit_cursor(call: RestCall) -> None:
+    """Commit a cursor as the offsets of a group that has no members."""
+    offsets = read_cursor(call, required(await json_body(call.request, fields_of("Cursor")), "cursor", str))
+    await _check_within_log(call, offsets, offsets)
+    await call.caller.admin.alter_group_offsets(call.name("consumer_group_id"), offsets)
+
+
+async def _check_within_log(
+    call: RestCall, offsets: Mapping[TopicPartition, int], places: Iterable[TopicPartition]
+) -> None:
+    if times := dict.fromkeys(places, LATEST):
+        for place, end in (await call.caller.admin.list_offsets(times)).items():
+            if offsets[place] > end.offset:
+                raise HttpError(
+                    416, f"Partition {place.partition} ends at {end.offset}, before offset {offsets[place]}."
+                )

@@ -1,0 +1,57 @@
+"""Cuts a stream of concatenated JSON objects into the objects, in linear time, as the bytes arrive."""
+
+import re
+from collections.abc import Iterator
+
+from rafka.web.errors import HttpError
+
+_BETWEEN = re.compile(rb"[\s\xef\xbb\xbf]*+")
+"""White space, and the bytes of a byte order mark."""
+_OUTSIDE_STRING = re.compile(rb'[^{}"]*(?:"[^"\\]*"[^{}"]*)*')
+_INSIDE_STRING = re.compile(rb'[^"\\]*(?:\\.[^"\\]*)*', re.DOTALL)
+_BRACES = {ord("{"): 1, ord("}"): -1}
+
+
+class ObjectFramer:
+    """Matches braces and quotes only. Parsing an object is left to the caller."""
+
+    def __init__(self, bytes_max: int) -> None:
+        self._bytes_max = bytes_max
+        self._buffer = bytearray()
+        self._at = 0
+        self._depth = 0
+        self._is_in_string = False
+
+    def feed(self, chunk: bytes) -> Iterator[bytes]:
+        """Yield the objects that a chunk completes. After an HttpError the stream cannot continue."""
+        data = self._buffer
+        data += chunk
+        while True:
+            if not self._depth:
+                del data[: self._after(_BETWEEN)]
+                if data and not data.startswith(b"{"):
+                    raise HttpError(
+                        400, "The body must be JSON objects in UTF-8, one after another, without commas."
+                    )
+            self._at = self._after(_INSIDE_STRING if self._is_in_string else _OUTSIDE_STRING)
+            if self._at >= self._bytes_max:
+                raise HttpError(413, f"The JSON of a record may have {self._bytes_max} bytes.")
+            if self._at == len(data) or data[self._at] == ord("\\"):
+                return
+            self._depth += _BRACES.get(data[self._at], 0)
+            self._is_in_string ^= data[self._at] == ord('"')
+            self._at += 1
+            if not self._depth:
+                yield bytes(data[: self._at])
+                del data[: self._at]
+                self._at = 0
+
+    def finish(self) -> None:
+        """Raise HttpError if the stream has ended inside an object."""
+        if self._depth:
+            raise HttpError(400, "The body ends inside a JSON object.")
+
+    def _after(self, pattern: re.Pattern[bytes]) -> int:
+        found = pattern.match(self._buffer, self._at)
+        assert found is not None
+        return found.end()

@@ -1,0 +1,115 @@
+"""A key or value as {"type", "data"}, in both directions. Plain JSON keeps the digits of its numbers."""
+
+from base64 import b64decode, b64encode
+from contextlib import suppress
+
+from rafka.formats.documents import bytes_of
+from rafka.web.errors import HttpError
+from rafka.web.json_api import JsonObject, json_object, optional, required
+from rafka.web.registry.client import RECENT_S, RegistryClient, subject_path
+from rafka.web.rest.call import RestCall
+from rafka.web.rest.shapes import PAYLOAD_TYPES, fields_of
+from rafka.web.schemas.errors import RegistryError
+from rafka.web.schemas.source import AVRO, JSON, PROTOBUF
+from rafka.web.strict_json import dump_json, load_json
+
+_KINDS = {"AVRO": AVRO, "JSONSCHEMA": JSON, "PROTOBUF": PROTOBUF}
+_TYPES = {kind: name for name, kind in _KINDS.items()}
+_LINE_ENDS = bytes.maketrans(b"\r\n", b"  ")
+
+
+def from_base64(text: str) -> bytes:
+    """Decode base64. Raises HttpError."""
+    try:
+        return b64decode("".join(text.split()), validate=True)
+    except ValueError:
+        raise HttpError(
+            400, f"'{text[:40]}' is not base64, as BINARY data and header values must be."
+        ) from None
+
+
+async def serialize(
+    call: RestCall, side: str, given: object, exact: JsonObject
+) -> tuple[bytes | None, JsonObject]:
+    """Return the bytes of the "key" or the "value", and their description. exact: `given` with unrounded numbers."""
+    payload = json_object(given, f'The {side}, as in {{"type": "JSON", "data": 1}},', fields_of("Payload"))
+    kind, data = (optional(payload, "type", str) or "").upper(), payload.get("data")
+    if kind and kind not in PAYLOAD_TYPES:
+        raise HttpError(400, f"The type must be one of {', '.join(PAYLOAD_TYPES)}.")
+    if data is None:
+        return None, {}
+    if not kind or kind in _KINDS:
+        if call.registry is None:
+            raise HttpError(
+                422, f"The {side} needs the type JSON, STRING or BINARY: the server has no --registry."
+            )
+        return await _with_schema(call.registry, f"{call.name('topic_name')}-{side}", payload, kind)
+    if any(one is not None for name, one in payload.items() if name not in ("type", "data")):
+        raise HttpError(400, f"The type {kind} has no schema: leave the type out to use one.")
+    if kind == "JSON":
+        try:
+            content = dump_json(data) if isinstance(data, str) else bytes_of(exact["data"])
+        except ValueError as error:
+            raise HttpError(400, f"The {side} is not valid: {error}.") from error
+    else:
+        text = required(payload, "data", str)
+        content = text.encode() if kind == "STRING" else from_base64(text)
+    return content, {"type": kind}
+
+
+async def _with_schema(
+    registry: RegistryClient, subject: str, payload: JsonObject, kind: str
+) -> tuple[bytes, JsonObject]:
+    if optional(payload, "subject_name_strategy", str) not in (None, "TOPIC_NAME"):
+        raise HttpError(
+            400, "The only subject_name_strategy is TOPIC_NAME: name any other subject in `subject`."
+        )
+    subject = optional(payload, "subject", str) or subject
+    text, schema_id, version = (
+        optional(payload, "schema", str),
+        optional(payload, "schema_id", int),
+        optional(payload, "schema_version", int),
+    )
+    if [text, schema_id, version].count(None) < 2 or (text is not None and not kind):
+        raise HttpError(400, "Give at most one of schema_id, schema_version, and a schema with its type.")
+    about: JsonObject = {}
+    if schema_id is None:
+        path = f"{subject_path(subject)}/versions"
+        if text is None:
+            found = await registry.request(
+                "GET", f"{path}/{'latest' if version is None else version}", keep_s=RECENT_S
+            )
+        else:
+            found = await registry.request(
+                "POST", path, {"schemaType": _KINDS[kind], "schema": text}, keep_s=RECENT_S
+            )
+        schema_id = required(json_object(found, "The registry's answer"), "id", int)
+        about = {"subject": subject, "schema_version": found.get("version")}
+    actual = _TYPES.get((await registry.source(schema_id)).kind)
+    if kind not in ("", actual):
+        raise HttpError(400, f"Schema {schema_id} has the type {actual}, not {kind}.")
+    content = await registry.encode(payload["data"], schema_id, optional(payload, "message", str))
+    return content, {"type": actual, "schema_id": schema_id, **about}
+
+
+async def payload_json(data: bytes | None, wanted: str, registry: RegistryClient | None) -> bytes:
+    """Return a key or value as one line of JSON. wanted: a type or AUTO; data that is not of it gets a wider one."""
+    if data is None:
+        return b"null"
+    problem = {}
+    if wanted == "AUTO" and registry is not None:
+        try:
+            if decoded := await registry.decode(data):
+                return dump_json(
+                    {"type": _TYPES[decoded.kind], "schema_id": decoded.schema_id, "data": decoded.value}
+                )
+        except RegistryError as error:
+            problem = {"error": error.message}
+    if wanted == "JSON" or (wanted == "AUTO" and data.startswith((b"{", b"["))):
+        with suppress(ValueError):
+            load_json(data.decode())
+            return b'{"type":"JSON","data":%b}' % data.translate(_LINE_ENDS)
+    if wanted != "BINARY" and not (wanted == "AUTO" and 0 in data):
+        with suppress(UnicodeDecodeError):
+            return dump_json({"type": "STRING", "data": data.decode()})
+    return dump_json({"type": "BINARY", "data": b64encode(data).decode(), **problem})

@@ -1,0 +1,208 @@
+"""Produces the records in a request's body, and reports on each in order while more of the body arrives."""
+
+import asyncio
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+from starlette.requests import ClientDisconnect
+from starlette.types import Receive, Scope, Send
+
+from rafka.client.producer.batches import Delivery
+from rafka.core.errors import RafkaError
+from rafka.formats.documents import Scanner
+from rafka.formats.stream import InputError
+from rafka.formats.timestamps import iso, ms_of
+from rafka.web.errors import HttpError
+from rafka.web.json_api import JsonObject, error_json, json_object, optional, required
+from rafka.web.rest.call import RestCall
+from rafka.web.rest.framing import ObjectFramer
+from rafka.web.rest.payloads import from_base64, serialize
+from rafka.web.rest.shapes import fields_of
+from rafka.web.serving import BODY_BYTES_MAX, until_shutdown
+from rafka.web.strict_json import dump_json, load_json
+
+REPORTS_MAX = 50_000
+"""With this many unread reports, the server stops reading records."""
+RECORDS_PER_TURN = 64
+BATCH_RECORDS_MAX = 1000
+
+
+class _Report(NamedTuple):
+    """delivery: None for a record that was refused before it was sent."""
+
+    fields: JsonObject
+    delivery: Delivery | None = None
+
+
+async def produce_records(call: RestCall) -> "ProduceStream":
+    """Produce one record, or any number of concatenated ones. Each gets a line with its own error_code."""
+    await _update_producer(call)
+    return ProduceStream(call)
+
+
+async def produce_batch(call: RestCall) -> JsonObject:
+    """Produce a list of records, each with an id."""
+    await _update_producer(call)
+    body, exact = _parse(await call.request.body())
+    entries = [json_object(one, "An entry") for one in required(body, "entries", list)]
+    ids = [required(one, "id", str) for one in entries]
+    if not 0 < len(ids) == len(set(ids)) <= BATCH_RECORDS_MAX:
+        raise HttpError(400, f"A batch has 1 to {BATCH_RECORDS_MAX} entries with different ids.")
+    reports = [
+        await _enqueue(call, "BatchEntry", *pair) for pair in zip(entries, exact["entries"], strict=True)
+    ]
+    results = [{"id": name} | await _result(call, one) for name, one in zip(ids, reports, strict=True)]
+    return {
+        "successes": [one for one in results if one["error_code"] == 200],
+        "failures": [one for one in results if one["error_code"] != 200],
+    }
+
+
+class ProduceStream:
+    """A response that reads the request as it goes. Starlette's StreamingResponse would discard the body."""
+
+    def __init__(self, call: RestCall) -> None:
+        self._call = call
+        self._reports: asyncio.Queue[_Report | None] = asyncio.Queue(REPORTS_MAX)
+
+    async def __call__(self, _scope: Scope, _receive: Receive, send: Send) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._read())
+            report: _Report | None = await self._reports.get()
+            if report is not None:
+                await self._write(report, send)
+        if report is None:
+            raise HttpError(
+                422, 'The body is empty. A record is {"value": {"type": "STRING", "data": "text"}}.'
+            )
+
+    async def _write(self, report: _Report | None, send: Send) -> None:
+        await send(
+            {
+                "type": "http.response.start",
+                "status": 200,
+                "headers": [(b"content-type", b"application/json")],
+            }
+        )
+        lines: list[bytes] = []
+
+        async def flush(*, has_more: bool = True) -> None:
+            await send({"type": "http.response.body", "body": b"".join(lines), "more_body": has_more})
+            lines.clear()
+
+        while report is not None:
+            if lines and report.delivery is not None and not report.delivery.is_done:
+                await flush()
+            lines.append(dump_json(await _result(self._call, report)) + b"\n")
+            if self._reports.empty() or len(lines) == RECORDS_PER_TURN:
+                await flush()
+            report = await self._reports.get()
+        await flush(has_more=False)
+
+    async def _read(self) -> None:
+        request, framer = self._call.request, ObjectFramer(BODY_BYTES_MAX)
+        try:
+            is_complete = False
+            async for chunk in until_shutdown(request, request.stream()):
+                is_complete = not chunk
+                for count, frame in enumerate(framer.feed(chunk), 1):
+                    await self._reports.put(await self._take(frame))
+                    if count % RECORDS_PER_TURN == 0:
+                        await asyncio.sleep(0)
+            if is_complete:
+                framer.finish()
+            else:
+                await self._reports.put(_Report(error_json(HttpError(503, "The server is stopping."))))
+        except (HttpError, ClientDisconnect) as error:
+            await self._reports.put(_Report(error_json(error)))
+        await self._reports.put(None)
+
+    async def _take(self, frame: bytes) -> _Report:
+        try:
+            return await _enqueue(self._call, "NewRecord", *_parse(frame))
+        except HttpError as error:
+            return _Report(error_json(error))
+
+
+async def _update_producer(call: RestCall) -> None:
+    """Tell the producer of a topic that has grown, or was created again. It would notice only minutes later."""
+    topology = (await call.caller.producer()).machine.cluster.topology
+    known, (fresh,) = topology.topics.get(call.name("topic_name")), call.metadata.topics
+    if known is not None and (known.topic_id != fresh.topic_id or len(known.leaders) < len(fresh.partitions)):
+        topology.learn(call.metadata)
+
+
+def _parse(data: bytes) -> tuple[JsonObject, Any]:
+    """Return an object, and the same with its numbers as they were written."""
+    try:
+        return json_object(load_json(data), "The body"), Scanner([data.lstrip()]).document().content
+    except (ValueError, InputError) as error:
+        raise HttpError(400, f"The body is not JSON: {error}.") from error
+
+
+async def _enqueue(call: RestCall, shape: str, record: JsonObject, exact: JsonObject) -> _Report:
+    try:
+        json_object(record, "A record", fields_of(shape))
+        partition, timestamp, headers = (
+            optional(record, "partition_id", int),
+            _timestamp(record),
+            _headers(record),
+        )
+        if partition is not None:
+            call.partition(str(partition))
+        contents, fields = {}, {}
+        for side in ("key", "value"):
+            if record.get(side) is not None:
+                content, about = await serialize(call, side, record[side], exact[side])
+                if content is not None:
+                    contents[side], fields[side] = content, about | {"size": len(content)}
+        producer = await call.caller.producer()
+        delivery = await producer.enqueue(
+            call.name("topic_name"),
+            contents.get("value"),
+            key=contents.get("key"),
+            headers=headers,
+            partition=partition,
+            timestamp=timestamp,
+        )
+    except RafkaError as error:
+        return _Report(error_json(error))
+    return _Report(fields, delivery)
+
+
+async def _result(call: RestCall, report: _Report) -> JsonObject:
+    if (delivery := report.delivery) is None:
+        return report.fields
+    try:
+        if not delivery.is_done:
+            await (await call.caller.producer()).confirmed(delivery)
+        delivery.result()
+    except RafkaError as error:
+        return error_json(error)
+    return {
+        "error_code": 200,
+        "cluster_id": call.metadata.cluster_id,
+        "topic_name": delivery.topic,
+        "partition_id": delivery.partition,
+        "offset": delivery.offset,
+        "timestamp": iso(delivery.timestamp),
+        **report.fields,
+    }
+
+
+def _headers(record: JsonObject) -> list[tuple[str, bytes | None]]:
+    headers = []
+    for given in optional(record, "headers", list) or ():
+        header = json_object(given, "A header", fields_of("Header"))
+        text = optional(header, "value", str)
+        headers.append((required(header, "name", str), None if text is None else from_base64(text)))
+    return headers
+
+
+def _timestamp(record: JsonObject) -> int | None:
+    if (text := optional(record, "timestamp", str)) is None:
+        return None
+    with suppress(ValueError):
+        if (timestamp := ms_of(text)) >= 0:
+            return timestamp
+    raise HttpError(400, "The timestamp must be a time since 1970, such as 2026-03-01T12:00:00Z.")

@@ -1,0 +1,174 @@
+"""The JSON Schemas of bodies and query parameters. The handlers and the OpenAPI description both use them."""
+
+from collections.abc import Collection
+
+from rafka.web.json_api import JsonObject
+
+PAYLOAD_TYPES = ("BINARY", "JSON", "STRING", "AVRO", "JSONSCHEMA", "PROTOBUF")
+_TEXT, _FLAG = {"type": "string"}, {"type": "boolean"}
+_INT, _LONG = {"type": "integer", "format": "int32"}, {"type": "integer", "format": "int64"}
+_TIME = {"type": "string", "format": "date-time"}
+
+
+def shape(name: str) -> JsonObject:
+    """Return a reference to one of SHAPES."""
+    return {"$ref": f"#/components/schemas/{name}"}
+
+
+def fields_of(name: str) -> Collection[str]:
+    """Return the fields of one of SHAPES."""
+    fields: JsonObject = SHAPES[name]["properties"]
+    return fields
+
+
+def _object(*required: str, **fields: JsonObject) -> JsonObject:
+    return {"type": "object", "properties": fields, "required": list(required)}
+
+
+def _array(item: JsonObject) -> JsonObject:
+    return {"type": "array", "items": item}
+
+
+def _nullable(schema: JsonObject) -> JsonObject:
+    return {"anyOf": [schema, {"type": "null"}]}
+
+
+def _enum(*choices: str) -> JsonObject:
+    return {"type": "string", "enum": list(choices)}
+
+
+def _links(*names: str) -> JsonObject:
+    return dict.fromkeys(names, shape("Link"))
+
+
+def _resource(kind: str, /, **fields: JsonObject) -> dict[str, JsonObject]:
+    own = {"kind": _TEXT, "metadata": _object("self", self=_TEXT, resource_name=_TEXT), "cluster_id": _TEXT}
+    listed = {
+        "kind": _TEXT,
+        "metadata": _object("self", self=_TEXT, next=_nullable(_TEXT)),
+        "data": _array(shape(kind)),
+    }
+    return {kind: _object(*own, **own, **fields), f"{kind}List": _object(*listed, **listed)}
+
+
+_PLACE = {"topic_name": _TEXT, "partition_id": _INT}
+_SETTING = {"name": _TEXT, "value": _nullable(_TEXT)}
+_SCHEMA = {
+    "type": _enum(*PAYLOAD_TYPES),
+    "subject": _TEXT,
+    "schema_id": _INT,
+    "schema_version": _nullable(_INT),
+}
+_RECORD = {"partition_id": _INT, "timestamp": _TIME, "headers": _array(shape("Header"))}
+_NEW_RECORD = {"key": _nullable(shape("Payload")), "value": _nullable(shape("Payload")), **_RECORD}
+_READ = _nullable(_object("type", "data", type=_enum(*PAYLOAD_TYPES), data={}, schema_id=_INT, error=_TEXT))
+_WRITTEN = _object("type", "size", size=_INT, **_SCHEMA)
+
+SHAPES: dict[str, JsonObject] = {
+    "Error": _object("error_code", "message", error_code=_INT, message=_TEXT),
+    "Link": _object("related", related=_TEXT),
+    **_resource(
+        "Cluster",
+        **_links(
+            "controller",
+            "acls",
+            "brokers",
+            "broker_configs",
+            "consumer_groups",
+            "topics",
+            "partition_reassignments",
+        ),
+    ),
+    **_resource("Broker", broker_id=_INT, host=_TEXT, port=_INT, rack=_nullable(_TEXT)),
+    **_resource(
+        "Topic",
+        topic_name=_TEXT,
+        is_internal=_FLAG,
+        partitions_count=_INT,
+        replication_factor=_INT,
+        **_links("partitions", "configs", "partition_reassignments"),
+    ),
+    **_resource("Partition", **_PLACE, **_links("leader", "replicas", "reassignment")),
+    **_resource("PartitionWithOffsets", **_PLACE, earliest_offset=_LONG, latest_offset=_LONG),
+    **_resource("Replica", **_PLACE, broker_id=_INT, is_leader=_FLAG, is_in_sync=_FLAG, **_links("broker")),
+    **_resource(
+        "TopicConfig",
+        topic_name=_TEXT,
+        **_SETTING,
+        source=_TEXT,
+        is_default=_FLAG,
+        is_read_only=_FLAG,
+        is_sensitive=_FLAG,
+        synonyms=_array(_object(**_SETTING, source=_TEXT)),
+    ),
+    **_resource("ConsumerGroup", consumer_group_id=_TEXT, state=_TEXT, type=_TEXT, **_links("lags")),
+    **_resource(
+        "ConsumerLag",
+        **_PLACE,
+        **dict.fromkeys(("consumer_group_id", "consumer_id", "client_id"), _TEXT),
+        **dict.fromkeys(("current_offset", "log_end_offset", "lag"), _nullable(_LONG)),
+    ),
+    "NewTopic": _object(
+        "topic_name",
+        topic_name=_TEXT,
+        partitions_count=_INT,
+        replication_factor=_INT,
+        replicas_assignments={"type": "object", "additionalProperties": _array(_INT)},
+        configs=_array(shape("Setting")),
+        validate_only=_FLAG,
+    ),
+    "PartitionCount": _object("partitions_count", partitions_count=_INT),
+    "Setting": _object("name", **_SETTING),
+    "SettingValue": _object("value", value=_TEXT),
+    "SettingChange": _object("name", **_SETTING, operation=_enum("SET", "DELETE")),
+    "SettingChanges": _object("data", data=_array(shape("SettingChange")), validate_only=_FLAG),
+    "Header": _object("name", name=_TEXT, value=_nullable({**_TEXT, "contentEncoding": "base64"})),
+    "Payload": _object(
+        data={"description": "Base64 for BINARY, text for STRING, and JSON for the other types."},
+        **_SCHEMA,
+        schema={**_TEXT, "description": "A schema to register and use."},
+        subject_name_strategy=_enum("TOPIC_NAME"),
+        message={**_TEXT, "description": "The name of a Protobuf message; by default the first."},
+    ),
+    "NewRecord": _object(**_NEW_RECORD),
+    "Report": _object(
+        "error_code",
+        error_code=_INT,
+        message=_TEXT,
+        id=_TEXT,
+        cluster_id=_TEXT,
+        **_PLACE,
+        offset=_LONG,
+        timestamp=_TIME,
+        key=_WRITTEN,
+        value=_WRITTEN,
+    ),
+    "BatchEntry": _object("id", id=_TEXT, **_NEW_RECORD),
+    "Batch": _object("entries", entries=_array(shape("BatchEntry"))),
+    "BatchReport": _object(successes=_array(shape("Report")), failures=_array(shape("Report"))),
+    "Record": _object(*_NEW_RECORD, "offset", **_RECORD, offset=_LONG, key=_READ, value=_READ),
+    "Page": _object("cursor", "data", cursor=_TEXT, data=_array(shape("Record"))),
+    "Cursor": _object("cursor", cursor=_TEXT),
+}
+
+_READ_TYPE = {**_enum("AUTO", "BINARY", "STRING", "JSON"), "default": "AUTO"}
+STREAM_QUERY: dict[str, JsonObject] = {
+    "from": {**_TEXT, "description": "earliest, latest, an ISO 8601 time, or an age such as 15m."},
+    "cursor": {**_TEXT, "description": "The next offsets to read, as in 0:17,1:4."},
+    "consumer_group_id": {**_TEXT, "description": "Start at this group's committed offsets."},
+    "partition_id": {**_array(_INT), "description": "Read only these partitions."},
+    "isolation_level": {**_enum("read_committed", "read_uncommitted"), "default": "read_committed"},
+    "key_type": _READ_TYPE,
+    "value_type": _READ_TYPE,
+}
+QUERY: dict[str, JsonObject] = {
+    **STREAM_QUERY,
+    "limit": {**_INT, "minimum": 1, "maximum": 10_000, "default": 100},
+    "wait_ms": {
+        **_INT,
+        "minimum": 0,
+        "maximum": 60_000,
+        "default": 0,
+        "description": "The wait for a first record.",
+    },
+}

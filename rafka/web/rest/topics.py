@@ -1,0 +1,274 @@
+"""Topics, their partitions and their settings."""
+
+from starlette.responses import Response
+
+from rafka.client.admin import DELETE, REQUEST_MS, SET, TOPIC
+from rafka.client.errors import check
+from rafka.client.network.topology import metadata_request
+from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
+from rafka.client.reports.descriptions import (
+    DEFAULT_SOURCE,
+    PartitionDescription,
+    TopicDescription,
+    describe_topic,
+)
+from rafka.core.api.create_topics_request import (
+    CreatableReplicaAssignment,
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreateTopicsRequest,
+)
+from rafka.core.api.create_topics_response import CreateTopicsResponse
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse
+from rafka.core.api.incremental_alter_configs_request import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+)
+from rafka.core.api.incremental_alter_configs_response import IncrementalAlterConfigsResponse
+from rafka.core.api.metadata_response import MetadataResponse
+from rafka.web.errors import HttpError
+from rafka.web.json_api import (
+    JsonObject,
+    integer,
+    json_body,
+    json_object,
+    json_response,
+    optional,
+    required,
+    short,
+)
+from rafka.web.rest.call import RestCall
+from rafka.web.rest.shapes import fields_of
+from rafka.web.strict_json import dump_json
+
+_SOURCES = {
+    1: "DYNAMIC_TOPIC_CONFIG",
+    2: "DYNAMIC_BROKER_CONFIG",
+    3: "DYNAMIC_DEFAULT_BROKER_CONFIG",
+    4: "STATIC_BROKER_CONFIG",
+    DEFAULT_SOURCE: "DEFAULT_CONFIG",
+}
+_OPERATIONS = {"SET": SET, "DELETE": DELETE}
+
+
+async def list_topics(call: RestCall) -> JsonObject:
+    """List the topics, except internal ones."""
+    response = await call.send(metadata_request(None), MetadataResponse)
+    topics = sorted(map(describe_topic, response.topics), key=lambda one: one.name)
+    return call.collection("Topic", (_described(call, one) for one in topics if not one.is_internal))
+
+
+async def get_topic(call: RestCall) -> JsonObject:
+    """Describe a topic."""
+    return _described(call, call.topic)
+
+
+async def create_topic(call: RestCall) -> Response:
+    """Create a topic. With validate_only the status is 200, and nothing is created."""
+    body = await json_body(call.request, fields_of("NewTopic"))
+    partitions, replicas = optional(body, "partitions_count", int), optional(body, "replication_factor", int)
+    configs = [
+        json_object(one, "A config", fields_of("Setting")) for one in optional(body, "configs", list) or ()
+    ]
+    placed = optional(body, "replicas_assignments", dict) or {}
+    wanted = CreatableTopic(
+        name=short(required(body, "topic_name", str)),
+        num_partitions=-1 if partitions is None else partitions,
+        replication_factor=-1
+        if replicas is None
+        else integer(str(replicas), "replication_factor", -1, 0x7FFF),
+        configs=[
+            CreatableTopicConfig(name=short(required(one, "name", str)), value=_value(one)) for one in configs
+        ],
+        assignments=[
+            CreatableReplicaAssignment(
+                partition_index=integer(index, "partition"),
+                broker_ids=[integer(str(one), "broker") for one in required(placed, index, list)],
+            )
+            for index in placed
+        ],
+    )
+    is_trial = bool(optional(body, "validate_only", bool))
+    request = CreateTopicsRequest(topics=[wanted], timeout_ms=REQUEST_MS, validate_only=is_trial)
+    (result,) = (await call.send(request, CreateTopicsResponse)).topics
+    check(result.error_code, wanted.name, result.error_message)
+    created = _topic(call, wanted.name, result.num_partitions, result.replication_factor)
+    return json_response(created, 200 if is_trial else 201)
+
+
+async def add_partitions(call: RestCall) -> JsonObject:
+    """Increase a topic's number of partitions."""
+    count = required(await json_body(call.request, fields_of("PartitionCount")), "partitions_count", int)
+    await call.caller.admin.create_partitions(call.name("topic_name"), count)
+    return _described(call, call.topic) | {"partitions_count": count}
+
+
+async def delete_topic(call: RestCall) -> None:
+    """Delete a topic with all its records."""
+    await call.caller.admin.delete_topic(call.name("topic_name"))
+
+
+async def list_partitions(call: RestCall) -> JsonObject:
+    """List a topic's partitions."""
+    return call.collection("Partition", (_partition(call, one) for one in call.topic.partitions))
+
+
+async def get_partition(call: RestCall) -> JsonObject:
+    """Describe a partition."""
+    return _partition(call, _chosen(call))
+
+
+async def get_offsets(call: RestCall) -> JsonObject:
+    """Return a partition's first offset and its end."""
+    place = TopicPartition(call.name("topic_name"), _chosen(call).partition)
+    first, end = [
+        (await call.caller.admin.list_offsets({place: time}))[place].offset for time in (EARLIEST, LATEST)
+    ]
+    return _in_partition(
+        call, "PartitionWithOffsets", place.partition, earliest_offset=first, latest_offset=end
+    )
+
+
+async def list_replicas(call: RestCall) -> JsonObject:
+    """List a partition's replicas."""
+    partition = _chosen(call)
+    return call.collection("Replica", (_replica(call, partition, one) for one in partition.replicas))
+
+
+async def get_replica(call: RestCall) -> JsonObject:
+    """Describe a replica."""
+    partition, broker = _chosen(call), integer(call.name("broker_id"), "broker", code=404)
+    if broker not in partition.replicas:
+        raise HttpError(404, f"Broker {broker} has no replica of this partition.")
+    return _replica(call, partition, broker)
+
+
+async def list_configs(call: RestCall) -> JsonObject:
+    """List a topic's settings."""
+    return call.collection("TopicConfig", await _configs(call, None))
+
+
+async def get_config(call: RestCall) -> JsonObject:
+    """Describe a setting of a topic."""
+    for config in await _configs(call, [call.name("name")]):
+        return config
+    raise HttpError(404, f"The topic has no setting {call.name('name')}.")
+
+
+async def set_config(call: RestCall) -> None:
+    """Change a setting of a topic."""
+    await _alter(
+        call, [await json_body(call.request, fields_of("SettingValue")) | {"name": call.name("name")}]
+    )
+
+
+async def reset_config(call: RestCall) -> None:
+    """Reset a setting of a topic to its default."""
+    await _alter(call, [{"name": call.name("name"), "operation": "DELETE"}])
+
+
+async def alter_configs(call: RestCall) -> None:
+    """Change several settings of a topic atomically."""
+    body = await json_body(call.request, fields_of("SettingChanges"))
+    changes = [
+        json_object(one, "A change", fields_of("SettingChange")) for one in required(body, "data", list)
+    ]
+    await _alter(call, changes, is_trial=bool(optional(body, "validate_only", bool)))
+
+
+async def _alter(call: RestCall, changes: list[JsonObject], *, is_trial: bool = False) -> None:
+    configs = []
+    for one in changes:
+        if (operation := _OPERATIONS.get(optional(one, "operation", str) or "SET")) is None:
+            raise HttpError(422, "The operation must be SET or DELETE.")
+        configs.append(
+            AlterableConfig(
+                name=short(required(one, "name", str)), config_operation=operation, value=_value(one)
+            )
+        )
+    resource = AlterConfigsResource(
+        resource_type=TOPIC, resource_name=call.name("topic_name"), configs=configs
+    )
+    request = IncrementalAlterConfigsRequest(resources=[resource], validate_only=is_trial)
+    (result,) = (await call.send(request, IncrementalAlterConfigsResponse)).responses
+    check(result.error_code, resource.resource_name, result.error_message)
+
+
+async def _configs(call: RestCall, names: list[str] | None) -> list[JsonObject]:
+    topic = call.name("topic_name")
+    resource = DescribeConfigsResource(resource_type=TOPIC, resource_name=topic, configuration_keys=names)
+    request = DescribeConfigsRequest(resources=[resource], include_synonyms=True)
+    (result,) = (await call.send(request, DescribeConfigsResponse)).results
+    check(result.error_code, topic, result.error_message)
+    return [
+        call.resource(
+            "TopicConfig",
+            ("topics", topic, "configs", one.name),
+            topic_name=topic,
+            **_setting(one.name, one.value, one.config_source),
+            is_default=one.config_source == DEFAULT_SOURCE,
+            is_read_only=one.read_only,
+            is_sensitive=one.is_sensitive,
+            synonyms=[_setting(other.name, other.value, other.source) for other in one.synonyms],
+        )
+        for one in sorted(result.configs, key=lambda one: one.name)
+    ]
+
+
+def _setting(name: str, value: str | None, source: int) -> JsonObject:
+    return {"name": name, "value": value, "source": _SOURCES.get(source, "UNKNOWN")}
+
+
+def _value(setting: JsonObject) -> str | None:
+    """Return a setting's value as text. A number or a boolean needs no quotes."""
+    value = setting.get("value")
+    text = dump_json(value).decode() if isinstance(value, int | float) else optional(setting, "value", str)
+    return text and short(text)
+
+
+def _described(call: RestCall, topic: TopicDescription) -> JsonObject:
+    replicas = len(topic.partitions[0].replicas) if topic.partitions else 0
+    return _topic(call, topic.name, len(topic.partitions), replicas) | {"is_internal": topic.is_internal}
+
+
+def _topic(call: RestCall, name: str, partitions: int, replicas: int) -> JsonObject:
+    path = "topics", name
+    return call.resource(
+        "Topic",
+        path,
+        topic_name=name,
+        is_internal=False,
+        partitions_count=partitions,
+        replication_factor=replicas,
+        partitions=call.link(*path, "partitions"),
+        configs=call.link(*path, "configs"),
+        partition_reassignments=call.link(*path, "partitions", "-", "reassignment"),
+    )
+
+
+def _chosen(call: RestCall) -> PartitionDescription:
+    return call.topic.partitions[call.partition(call.name("partition_id"))]
+
+
+def _in_partition(call: RestCall, kind: str, index: int, *path: object, **fields: object) -> JsonObject:
+    topic = call.name("topic_name")
+    return call.resource(
+        kind, ("topics", topic, "partitions", index, *path), topic_name=topic, partition_id=index, **fields
+    )
+
+
+def _partition(call: RestCall, one: PartitionDescription) -> JsonObject:
+    path = "topics", call.name("topic_name"), "partitions", one.partition
+    links = {name: call.link(*path, name) for name in ("replicas", "reassignment")}
+    if one.leader >= 0:
+        links["leader"] = call.link(*path, "replicas", one.leader)
+    return _in_partition(call, "Partition", one.partition, **links)
+
+
+def _replica(call: RestCall, one: PartitionDescription, broker: int) -> JsonObject:
+    state = {"broker_id": broker, "is_leader": broker == one.leader, "is_in_sync": broker in one.isr}
+    return _in_partition(
+        call, "Replica", one.partition, "replicas", broker, **state, broker=call.link("brokers", broker)
+    )

@@ -1,0 +1,95 @@
+"""Avro schemas. Apache's library parses and compares them, and fastavro reads and writes their data."""
+
+import json
+import warnings
+from functools import cached_property
+from io import BytesIO
+from typing import Any, Self
+
+import fastavro
+from avro.compatibility import ReaderWriterCompatibilityChecker, SchemaCompatibilityType, lookup_writer_field
+from avro.name import Names
+from avro.schema import make_avsc_object
+
+from rafka.web.schemas.avro_json import datum_of, json_of_datum
+from rafka.web.schemas.source import SchemaSource, compact_json
+from rafka.web.strict_json import load_json
+
+
+class AvroSchema:
+    """See `ParsedSchema`."""
+
+    def __init__(self, source: SchemaSource) -> None:
+        self._text = source.text
+        names = Names()
+        with warnings.catch_warnings(action="ignore"):  # the specification allows unknown logical types
+            for text in dict.fromkeys(text for _, text in source.dependencies):
+                make_avsc_object(load_json(text), names)
+            self.root: Any = make_avsc_object(load_json(source.text), names)
+
+    def text(self, *, normalize: bool) -> str:
+        return compact_json(self._text, normalize=normalize)
+
+    def canonical(self) -> str:
+        return json.dumps(_expanded(self.root, set(), has_defaults=True), sort_keys=True)
+
+    def problems_reading(self, writer: Self, *, is_lenient: bool) -> list[str]:  # noqa: ARG002 – for JSON Schema
+        checker: Any = ReaderWriterCompatibilityChecker()  # type: ignore[no-untyped-call]
+        return _explained(checker, self.root, writer.root, getattr(self.root, "name", "the value"), set())
+
+    def encode(self, value: Any, message: str | None) -> bytes:  # noqa: ARG002 – for Protobuf
+        out = BytesIO()
+        fastavro.schemaless_writer(out, self._codec, datum_of(value, self.root, "$"))
+        return out.getvalue()
+
+    def decode(self, data: bytes) -> Any:
+        return json_of_datum(fastavro.schemaless_reader(BytesIO(data), self._codec, None))
+
+    @cached_property
+    def _codec(self) -> Any:
+        # fastavro refuses some defaults that registries accept, and `datum_of` fills them in.
+        return fastavro.parse_schema(_expanded(self.root, set(), has_defaults=False))
+
+
+def _expanded(schema: Any, defined: set[str], *, has_defaults: bool) -> Any:
+    """Return a schema as JSON with full names, and with the types that it references written out."""
+
+    def inner(part: Any) -> Any:
+        return _expanded(part, defined, has_defaults=has_defaults)
+
+    if schema.type == "union":
+        return [inner(branch) for branch in schema.schemas]
+    result = dict(schema.props)
+    if schema.type in ("record", "error", "enum", "fixed"):
+        if schema.fullname in defined:
+            return schema.fullname
+        defined.add(schema.fullname)
+        result |= {"name": schema.fullname, "namespace": ""}
+    if schema.type in ("record", "error"):
+        result["fields"] = [
+            (field.props if has_defaults else {}) | {"name": field.name, "type": inner(field.type)}
+            for field in schema.fields
+        ]
+    elif key := {"array": "items", "map": "values"}.get(schema.type):
+        result[key] = inner(result[key])
+    return result if len(result) > 1 else schema.type
+
+
+def _explained(checker: Any, reader: Any, writer: Any, path: str, seen: set[str]) -> list[str]:
+    """Return the library's verdict with the names of the fields concerned, which its own messages lack."""
+    result = checker.get_compatibility(reader, writer)
+    if result.compatibility is SchemaCompatibilityType.compatible:
+        return []
+    found = []
+    if reader.type == writer.type == "record" and reader.fullname not in seen:
+        seen.add(reader.fullname)
+        for field in reader.fields:
+            if (written := lookup_writer_field(writer, field)) is not None:
+                found += _explained(checker, field.type, written.type, f"{path}.{field.name}", seen)
+            elif not field.has_default:
+                found.append(
+                    f"{path}.{field.name}: the writer lacks this field, so the reader needs a default "
+                    "(READER_FIELD_MISSING_DEFAULT_VALUE)"
+                )
+    kinds = ", ".join(sorted({kind.name.upper() for kind in result.incompatibilities}))
+    return found or [f"{path}: {'; '.join(sorted(result.messages))} ({kinds})"]

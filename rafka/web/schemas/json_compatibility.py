@@ -1,0 +1,215 @@
+"""Decides whether a reader's JSON Schema accepts every document that a writer's accepts.
+
+The comparison is structural, and reports a problem where it finds no proof. As in Confluent's registry, `oneOf` counts
+as `anyOf`, `format` is not compared, a property with a default may become required, and `unevaluatedProperties` counts
+as `additionalProperties`. The lenient policy assumes that documents have only declared properties, and that readers
+skip unknown ones.
+"""
+
+import json
+from collections.abc import Iterable, Iterator
+from fractions import Fraction
+from itertools import islice
+from math import inf
+from typing import Any
+
+from rafka.web.schemas.json_node import ALL_TYPES, JsonNode
+
+PROBLEMS_MAX = 20
+_TYPES = {type(None): "null", bool: "boolean", str: "string", list: "array", dict: "object"}
+_SIZES = {"string": "Length", "array": "Items", "object": "Properties"}
+
+
+class JsonComparison:
+    """One comparison of two schemas."""
+
+    def __init__(self, is_lenient: bool) -> None:
+        self._is_lenient = is_lenient
+        self._failed: dict[object, list[str]] = {}
+        self._assumed: dict[object, None] = {}
+        """The pairs that are being compared, which ends recursion, and those that hold if these do."""
+
+    def problems(
+        self, writer: JsonNode, reader: JsonNode, path: str, types: frozenset[str] = ALL_TYPES
+    ) -> list[str]:
+        """Return the reasons that the reader may refuse a value of these types that the writer accepts."""
+        pair = id(writer.schema), id(reader.schema), types
+        if reader.schema is True or pair in self._assumed:
+            return []
+        if pair in self._failed:
+            return self._failed[pair]
+        before = len(self._assumed)
+        self._assumed[pair] = None
+        if found := list(islice(self._compare(writer, reader, path, types), PROBLEMS_MAX)):
+            self._failed[pair] = found
+            while len(self._assumed) > before:
+                self._assumed.popitem()
+        return found
+
+    def _compare(self, writer: JsonNode, reader: JsonNode, path: str, types: frozenset[str]) -> Iterator[str]:
+        parts = list(writer.conjuncts(set()))
+        types = types.intersection(*(part.types() for part in parts))
+        if not types:
+            return
+        for part in parts:
+            if (values := part.values()) is not None:
+                for value in values:
+                    if _type_of(value) in types and not reader.accepts(value) and writer.accepts(value):
+                        yield f"{path}: the reader refuses the value {json.dumps(value)}"
+                return
+        unions = [union for part in parts for union in part.unions()]
+        for needed in reader.conjuncts(set()):
+            found = _best(self._keywords(part, needed, path, types) for part in parts)
+            for options in needed.unions():
+                found += _best(self._one_of(cases, options, path, types) for cases in (*unions, [writer]))
+            if found and unions:
+                found = (
+                    _best(
+                        (problem for case in cases for problem in self.problems(case, needed, path, types))
+                        for cases in unions
+                    )
+                    and found
+                )
+            yield from found
+
+    def _one_of(
+        self, cases: list[JsonNode], options: list[JsonNode], path: str, types: frozenset[str]
+    ) -> Iterator[str]:
+        """Find one of the reader's options for each type of each of the writer's cases."""
+        for case in cases:
+            for kind in sorted(types):
+                likeliest = sorted(
+                    options, key=lambda one: (one.schema != case.schema, kind not in one.types())
+                )
+                found = _best(self.problems(case, one, path, frozenset([kind])) for one in likeliest)
+                inner = (union for part in case.conjuncts(set()) for union in part.unions())
+                if found and all(any(self._one_of(one, options, path, frozenset([kind]))) for one in inner):
+                    yield from found
+
+    def _keywords(
+        self, writer: JsonNode, reader: JsonNode, path: str, types: frozenset[str]
+    ) -> Iterator[str]:
+        if reader.schema is False:
+            yield f"{path}: the writer allows this, and the reader does not"
+        elif lacking := types - reader.types():
+            yield f"{path}: the reader refuses the type {', '.join(sorted(lacking))}"
+        if reader.values() is not None:
+            yield f"{path}: the reader allows only listed values"
+        types &= reader.types()
+        for kind in sorted(types & _SIZES.keys()):
+            yield from _sizes(writer, reader, path, _SIZES[kind])
+        if "string" in types and reader.get("pattern") not in (None, writer.get("pattern")):
+            yield _stricter(path, "pattern")
+        if types & {"integer", "number"}:
+            yield from _numbers(writer, reader, path, is_whole="number" not in types)
+        if "array" in types:
+            yield from self._arrays(writer, reader, path)
+        if "object" in types:
+            yield from self._properties(writer, reader, path)
+            yield from self._requirements(writer, reader, path)
+        yield from self._conditions(writer, reader, path, types)
+
+    def _conditions(
+        self, writer: JsonNode, reader: JsonNode, path: str, types: frozenset[str]
+    ) -> Iterator[str]:
+        excluded = writer.at(writer.get("not", False))
+        if reader.get("not") is not None and self.problems(reader.child("not"), excluded, path, types):
+            yield _stricter(path, "not")
+        if reader.get("if") is not None:
+            old, new = writer.child("if"), reader.child("if")
+            if writer.get("if") is None or self.problems(old, new, path) or self.problems(new, old, path):
+                yield f"{path}/if: the reader has a condition that the writer has not"
+            for key in ("then", "else"):
+                yield from self.problems(writer.child(key), reader.child(key), f"{path}/{key}", types)
+
+    def _arrays(self, writer: JsonNode, reader: JsonNode, path: str) -> Iterator[str]:
+        written, read = writer.items(), reader.items()
+        count = max(len(written), len(read))
+        for at in range(count):
+            where = f"{path}/items" if at == count - 1 else f"{path}/items/{at}"
+            yield from self.problems(written[min(at, len(written) - 1)], read[min(at, len(read) - 1)], where)
+        if reader.get("uniqueItems") and not writer.get("uniqueItems"):
+            yield _stricter(path, "uniqueItems")
+        if reader.get("contains") is not None:
+            old, new = writer.child("contains"), reader.child("contains")
+            counts_more = reader.get("maxContains") is not None and self.problems(new, old, path)
+            if writer.get("contains") is None or counts_more or self.problems(old, new, path):
+                yield _stricter(path, "contains")
+            yield from _sizes(writer, reader, path, "Contains", least=1)
+
+    def _properties(self, writer: JsonNode, reader: JsonNode, path: str) -> Iterator[str]:
+        written, read = writer.get("properties", {}), reader.get("properties", {})
+        for name in written | read:
+            if self._is_lenient and not (name in written and name in read):
+                continue
+            where, given = f"{path}/properties/{name}", writer.property_schemas(name)
+            for needed in reader.property_schemas(name):
+                found = _best(self.problems(one, needed, where) for one in given)
+                if found and name not in written and given[0].schema is True:
+                    yield (
+                        f"{where}: the writer allows any value for this undeclared property; use schemas with "
+                        '"additionalProperties": false, or set compatibilityPolicy to LENIENT'
+                    )
+                else:
+                    yield from found
+        old, new = writer.get("patternProperties", {}), reader.get("patternProperties", {})
+        others = writer.other_properties()
+        for pattern in old | new:
+            needed = reader.at(new[pattern]) if pattern in new else reader.other_properties()
+            for one in (
+                [writer.at(old[pattern])] if pattern in old else [others, *map(writer.at, old.values())]
+            ):
+                yield from self.problems(one, needed, f"{path}/patternProperties/{pattern}")
+        if not (self._is_lenient and (others.schema is True or reader.other_properties().schema is False)):
+            yield from self.problems(others, reader.other_properties(), f"{path}/additionalProperties")
+        key = "propertyNames"
+        yield from self.problems(writer.child(key), reader.child(key), f"{path}/{key}", frozenset(["string"]))
+
+    def _requirements(self, writer: JsonNode, reader: JsonNode, path: str) -> Iterator[str]:
+        required = set(writer.get("required", ()))
+        for name in reader.get("required", ()):
+            if name not in required and reader.property_schemas(name)[0].get("default", ...) is ...:
+                yield f"{path}/required: only the reader requires {name}, and it has no default"
+        given = writer.dependencies()
+        for (name, is_list), needed in reader.dependencies().items():
+            if not is_list:
+                old = writer.at(given.get((name, False), True))
+                yield from self.problems(
+                    old, reader.at(needed), f"{path}/dependencies/{name}", frozenset(["object"])
+                )
+            elif set(needed) - required - set(given.get((name, True), ())):
+                yield _stricter(path, f"dependencies/{name}")
+
+
+def _best(attempts: Iterable[Iterable[str]]) -> list[str]:
+    """Return no problems if one attempt at a proof has none, and otherwise those of the first."""
+    first: list[str] = []
+    for attempt in attempts:
+        if not (found := list(islice(attempt, PROBLEMS_MAX))):
+            return []
+        first = first or found
+    return first
+
+
+def _sizes(writer: JsonNode, reader: JsonNode, path: str, noun: str, least: int = 0) -> Iterator[str]:
+    if reader.get(f"max{noun}", inf) < writer.get(f"max{noun}", inf):
+        yield _stricter(path, f"max{noun}")
+    if reader.get(f"min{noun}", least) > writer.get(f"min{noun}", least):
+        yield _stricter(path, f"min{noun}")
+
+
+def _numbers(writer: JsonNode, reader: JsonNode, path: str, *, is_whole: bool) -> Iterator[str]:
+    for keyword, sign in (("maximum", 1), ("minimum", -1)):
+        if reader.bound(keyword, sign) < writer.bound(keyword, sign):
+            yield _stricter(path, keyword)
+    old, new = writer.get("multipleOf", 1 if is_whole else None), reader.get("multipleOf")
+    if new is not None and (old is None or Fraction(str(old)) % Fraction(str(new))):
+        yield _stricter(path, "multipleOf")
+
+
+def _stricter(path: str, keyword: str) -> str:
+    return f"{path}/{keyword}: the reader is stricter than the writer"
+
+
+def _type_of(value: Any) -> str:
+    return _TYPES.get(type(value)) or ("number" if value % 1 else "integer")

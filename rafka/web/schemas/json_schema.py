@@ -1,0 +1,86 @@
+"""JSON Schema, drafts 4 to 2020-12. A `$ref` reaches the schema, its registered references and the metaschemas."""
+
+from typing import Any, Self
+from urllib.parse import urljoin
+
+from jsonschema import Draft3Validator, Draft4Validator, Draft7Validator
+from jsonschema.exceptions import best_match
+from jsonschema.validators import validator_for
+from jsonschema_specifications import REGISTRY as METASCHEMAS
+from referencing.exceptions import Unresolvable
+
+from rafka.web.schemas.json_compatibility import JsonComparison
+from rafka.web.schemas.json_node import JsonNode, resource_of
+from rafka.web.schemas.source import SchemaSource, compact_json
+from rafka.web.strict_json import dump_json, load_json
+
+
+class JsonSchema:
+    """See `ParsedSchema`."""
+
+    def __init__(self, source: SchemaSource) -> None:
+        self._text = source.text
+        document = load_json(source.text)
+        draft = _checked_draft(document)
+        root = resource_of(document, draft)
+        named = {name: resource_of(load_json(text), draft) for name, text in source.dependencies}
+        # A name is the text of a `$ref`, so it is relative to the schema that has the reference.
+        ids = ["", *(one.id() or "" for one in (root, *named.values()))]
+        bases = dict.fromkeys(
+            urljoin(base, "_") for base in (*ids, *(urljoin(ids[1], name) for name in named))
+        )
+        registry = METASCHEMAS.with_resources(  # it has no function to retrieve with
+            (urljoin(base, name).partition("#")[0], one)
+            for base in reversed(bases)
+            for name, one in named.items()
+        )
+        registry = registry.with_resource(root.id() or "", root).crawl()
+        self.root = JsonNode(document, registry.resolver(root.id() or ""), draft(document, registry=registry))
+        _check_references(self.root)
+
+    def text(self, *, normalize: bool) -> str:
+        return compact_json(self._text, normalize=normalize)
+
+    def canonical(self) -> str:
+        return self.text(normalize=True)
+
+    def problems_reading(self, writer: Self, *, is_lenient: bool) -> list[str]:
+        return JsonComparison(is_lenient).problems(writer.root, self.root, "#")
+
+    def encode(self, value: Any, message: str | None) -> bytes:  # noqa: ARG002 – for Protobuf
+        if error := best_match(self.root.validator.iter_errors(value)):
+            raise ValueError(f"{error.json_path}: {error.message}")
+        return dump_json(value)
+
+    def decode(self, data: bytes) -> Any:
+        return load_json(data)
+
+
+def _checked_draft(document: Any) -> Any:
+    """Return the validator class of a valid schema. Without `$schema` it is draft 7, or else draft 4."""
+    if not isinstance(document, dict | bool):
+        raise TypeError("a schema is an object or a boolean")
+    errors = []
+    for default in (Draft7Validator, Draft4Validator):
+        draft = validator_for(document, default)
+        if draft is Draft3Validator:
+            raise ValueError("draft 3 is not supported")
+        errors.append(best_match(draft(draft.META_SCHEMA, registry=METASCHEMAS).iter_errors(document)))
+        if errors[-1] is None:
+            return draft
+    raise ValueError(f"{errors[0].json_path}: {errors[0].message}")
+
+
+def _check_references(root: JsonNode) -> None:
+    pending, seen = [root], set()
+    while pending:
+        node = pending.pop()
+        if isinstance(node.schema, dict) and id(node.schema) not in seen:
+            seen.add(id(node.schema))
+            pending += node.children()
+            try:
+                pending += node.targets()
+            except Unresolvable as error:
+                raise ValueError(
+                    f"the $ref {error.ref} is neither in the schema nor the name of one of its references"
+                ) from None

@@ -1,0 +1,170 @@
+"""Prints a FileDescriptorProto as source. Several clients register descriptors, and others expect source back."""
+
+import re
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from google.protobuf import text_encoding, text_format
+from google.protobuf.descriptor_pb2 import Edition, FileDescriptorProto
+from google.protobuf.descriptor_pb2 import FieldDescriptorProto as Field
+from google.protobuf.message_factory import GetMessageClass
+
+
+def type_keyword(number: Any) -> str:
+    """Return a field type's word in source, such as int32."""
+    return Field.Type.Name(number).removeprefix("TYPE_").lower()
+
+
+class ProtoPrinter:
+    """Prints one file. pool: has the file and its imports, which define its custom options."""
+
+    def __init__(self, file: FileDescriptorProto, pool: Any) -> None:
+        self._file = file
+        self._pool = pool
+        self._syntax = file.syntax or "proto2"
+
+    def text(self) -> str:
+        file = self._file
+        if self._syntax == "editions":
+            lines = [f'edition = "{Edition.Name(file.edition).removeprefix("EDITION_")}";']
+        else:
+            lines = [f"syntax = {_quoted(self._syntax)};"]
+        if file.package:
+            lines.append(f"package {file.package};")
+        for name, index in sorted((name, index) for index, name in enumerate(file.dependency)):
+            lines.append(f"import {'public ' if index in file.public_dependency else ''}{_quoted(name)};")
+        lines += [*self._statements(file), ""]
+        lines += self._members(file, f".{file.package}" if file.package else "", file.message_type, ())
+        for service in file.service:
+            lines += _block(f"service {service.name}", self._service(service))
+        return "\n".join(lines) + "\n"
+
+    def _members(self, owner: Any, scope: str, messages: Any, fields: Any) -> Iterator[str]:
+        """Print the fields and types of a message or file.
+
+        Serialized data names a message by its index. Map and group fields declare messages too, so the other messages
+        must keep their places among those fields.
+        """
+        named = {f"{scope}.{one.name}": one for one in messages}
+        groups = {one.type_name for one in (*fields, *owner.extension) if one.type == Field.TYPE_GROUP}
+        implicit = {name: one for name, one in named.items() if one.options.map_entry or name in groups}
+        remaining = iter(named)
+
+        def messages_before(end: str | None) -> Iterator[str]:
+            for name in remaining:
+                if name == end:
+                    return
+                if name not in implicit:
+                    yield from _block(f"message {named[name].name}", self._message(named[name], name))
+
+        blocks: dict[str | int, list[Any]] = {}
+        for field in fields:
+            key = f"oneof {owner.oneof_decl[field.oneof_index].name}" if _is_in_oneof(field) else field.number
+            blocks.setdefault(key, []).append(field)
+        for field in owner.extension:
+            blocks.setdefault(f"extend {field.extendee}", []).append(field)
+        for head, members in blocks.items():
+            lines = (
+                self._statements(owner.oneof_decl[members[0].oneof_index]) if _is_in_oneof(members[0]) else []
+            )
+            for field in members:
+                if field.type_name in implicit:
+                    yield from messages_before(field.type_name)
+                lines += self._field(field, implicit.get(field.type_name))
+            yield from _block(head, lines) if isinstance(head, str) else lines
+        yield from messages_before(None)
+        for enum in owner.enum_type:
+            values = [f"{one.name} = {one.number}{_bracketed(self._options(one))};" for one in enum.value]
+            yield from _block(
+                f"enum {enum.name}", [*self._statements(enum), *self._reserved(enum, 0), *values]
+            )
+
+    def _message(self, message: Any, name: str) -> Iterator[str]:
+        yield from self._statements(message)
+        yield from self._reserved(message, 1)
+        for span in message.extension_range:
+            yield f"extensions {span.start} to {span.end - 1}{_bracketed(self._options(span))};"
+        yield from self._members(message, name, message.nested_type, message.field)
+
+    def _field(self, field: Any, declared: Any) -> Iterator[str]:
+        options = self._options(field)
+        if field.json_name not in ("", re.sub(r"_+(.?)", lambda found: found[1].upper(), field.name)):
+            options.append(f"json_name = {_quoted(field.json_name)}")
+        if field.HasField("default_value"):
+            text = field.default_value  # that of bytes is already escaped
+            forms = {Field.TYPE_STRING: _quoted(text), Field.TYPE_BYTES: f'"{text}"'}
+            options.append(f"default = {forms.get(field.type, text)}")
+        end = f"= {field.number}{_bracketed(options)}"
+        label = Field.Label.Name(field.label).removeprefix("LABEL_").lower() + " "
+        if (
+            label == "optional "
+            and not field.proto3_optional
+            and (self._syntax != "proto2" or _is_in_oneof(field))
+        ):
+            label = ""
+        if declared is None:
+            yield f"{label}{_type(field)} {field.name} {end};"
+        elif declared.options.map_entry:
+            yield f"map<{', '.join(map(_type, declared.field))}> {field.name} {end};"
+        else:
+            yield from _block(f"{label}group {declared.name} {end}", self._message(declared, field.type_name))
+
+    def _reserved(self, owner: Any, past_end: int) -> Iterator[str]:
+        for span in owner.reserved_range:
+            last = span.end - past_end
+            yield f"reserved {span.start};" if last == span.start else f"reserved {span.start} to {last};"
+        for name in owner.reserved_name:
+            yield f"reserved {name if self._syntax == 'editions' else _quoted(name)};"
+
+    def _service(self, service: Any) -> Iterator[str]:
+        yield from self._statements(service)
+        for method in service.method:
+            takes = "stream " * method.client_streaming + method.input_type
+            gives = "stream " * method.server_streaming + method.output_type
+            head, options = f"rpc {method.name}({takes}) returns ({gives})", self._statements(method)
+            yield from _block(head, options) if options else [f"{head};"]
+
+    def _statements(self, owner: Any) -> list[str]:
+        return [f"option {option};" for option in self._options(owner)]
+
+    def _options(self, owner: Any) -> list[str]:
+        if not (data := owner.options.SerializeToString()):
+            return []
+        try:
+            kind = GetMessageClass(self._pool.FindMessageTypeByName(owner.options.DESCRIPTOR.full_name))
+        except KeyError:  # no import defines custom options
+            kind = type(owner.options)
+        return [
+            f"{f'({field.full_name})' if field.is_extension else field.name} = {_constant(field, one)}"
+            for field, value in sorted(kind.FromString(data).ListFields(), key=lambda one: one[0].number)
+            for one in (value if field.is_repeated else [value])
+        ]
+
+
+def _constant(field: Any, value: Any) -> str:
+    if field.message_type is not None:
+        return f"{{ {text_format.MessageToString(value, as_one_line=True)} }}"
+    if field.enum_type is not None:
+        return str(field.enum_type.values_by_number[value].name)
+    return _quoted(value) if isinstance(value, str | bytes) else str(value).lower()
+
+
+def _is_in_oneof(field: Any) -> bool:
+    return bool(field.HasField("oneof_index") and not field.proto3_optional)
+
+
+def _type(field: Any) -> str:
+    return str(field.type_name or type_keyword(field.type))
+
+
+def _quoted(text: str | bytes) -> str:
+    data = text.encode() if isinstance(text, str) else text
+    return f'"{text_encoding.CEscape(data, as_utf8=False)}"'
+
+
+def _bracketed(options: list[str]) -> str:
+    return f" [{', '.join(options)}]" if options else ""
+
+
+def _block(head: str, lines: Iterable[str]) -> list[str]:
+    return [f"{head} {{", *(f"  {line}" for line in lines), "}"]

@@ -1,0 +1,80 @@
+"""Runs the work on schemas in worker processes, with limits on time and memory.
+
+A schema acts as a program: ten bytes of Avro can hold 2^60 nulls, and a pattern can take years to match. In a worker
+that costs one request its answer. The server also never imports the formats' libraries.
+"""
+
+import os
+import signal
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from hashlib import sha256
+from typing import Any, NamedTuple, TypeVar, TypeVarTuple
+
+import anyio
+from anyio import to_process
+from anyio.lowlevel import RunVar
+
+from rafka.web.cache import ExpiringCache
+from rafka.web.schemas.errors import RegistryCode, RegistryError
+
+T = TypeVar("T")
+ARGUMENTS = TypeVarTuple("ARGUMENTS")
+WORKERS = 3
+CPU_S = 5.0
+WALL_S = 120.0
+"""The limit where a system cannot count processor time."""
+MEMORY_BYTES = 512 << 20
+
+
+class _LoopState(NamedTuple):
+    limiter: anyio.CapacityLimiter
+    results: ExpiringCache[Any]
+
+
+_STATE: RunVar[_LoopState] = RunVar("schema workers")
+
+
+async def in_worker(operation: Callable[[*ARGUMENTS], T], *arguments: *ARGUMENTS) -> T:
+    """Call a function of `operations.py`. Raises RegistryError."""
+    try:
+        with anyio.fail_after(WALL_S):
+            return await to_process.run_sync(
+                _limited, CPU_S, operation, arguments, cancellable=True, limiter=_shared().limiter
+            )
+    except (anyio.BrokenWorkerProcess, TimeoutError, MemoryError, RecursionError) as error:
+        why = f"The schema or its data is nested too deeply, or needs over {CPU_S:g} s or {MEMORY_BYTES >> 20} MiB."
+        raise RegistryError(RegistryCode.TOO_LARGE, why) from error
+
+
+async def cached_in_worker(operation: Callable[[*ARGUMENTS], T], *arguments: *ARGUMENTS) -> T:
+    """Call like `in_worker`, unless the result is remembered."""
+    key = operation, sha256(repr(arguments).encode()).digest()
+    results = _shared().results
+    result: T | None = results.get(key)
+    if result is None:
+        result = await in_worker(operation, *arguments)
+        results.put(key, result, len(repr(result)))
+    return result
+
+
+def _shared() -> _LoopState:
+    if _STATE.get(None) is None:
+        _STATE.set(_LoopState(anyio.CapacityLimiter(WORKERS), ExpiringCache()))
+    return _STATE.get()
+
+
+def _limited(cpu_s: float, operation: Callable[..., T], arguments: tuple[object, ...]) -> T:
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the server ends its workers
+    if sys.platform != "win32":
+        import resource
+
+        os.environ["OPENBLAS_NUM_THREADS"] = (
+            "1"  # fastavro imports an installed NumPy, whose threads take memory
+        )
+        with suppress(ValueError):  # a lower limit is in force
+            resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+            resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES, MEMORY_BYTES))
+        signal.setitimer(signal.ITIMER_PROF, cpu_s)  # SIGPROF ends the process, even within a C library
+    return operation(*arguments)

@@ -1,0 +1,25 @@
+"""JSON as its standard defines it. Python's module also reads and writes NaN and Infinity."""
+
+import json
+import math
+from typing import Any
+
+
+def _finite(text: str) -> float:
+    if not math.isfinite(number := float(text)):
+        raise ValueError(f"{text[:40]} is not a finite number")
+    return number
+
+
+def load_json(text: str | bytes) -> Any:
+    """Parse JSON. Raises ValueError."""
+    try:
+        return json.loads(text, parse_constant=_finite, parse_float=_finite)
+    except RecursionError:
+        raise ValueError("it is nested too deeply") from None
+
+
+def dump_json(value: object) -> bytes:
+    """Serialize to one line of UTF-8. Half of a surrogate pair stays an escape."""
+    text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+    return text.encode(errors="backslashreplace")

@@ -1,0 +1,287 @@
+"""The HTTP API over a real broker and registry. Every JSON response is checked against the OpenAPI description."""
+
+import json
+import re
+import socket
+from http.client import HTTPResponse
+
+import pytest
+from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry.avro import AvroDeserializer
+from confluent_kafka.serialization import SerializationContext
+from jsonschema import Draft202012Validator
+from openapi_spec_validator import validate
+
+import rafka.testing
+from rafka.client import Producer
+from rafka.web import clients
+from rafka.web.clients import ClusterAccess
+from rafka.web.registry.app import registry_app
+from rafka.web.registry.client import RegistryClient
+from rafka.web.rest import consume
+from rafka.web.rest.app import rest_app
+from rafka.web.rest.routes import openapi
+from tests.web.registry.support import avro, code, ok
+from tests.web.support import served
+
+DESCRIPTION = openapi()
+
+
+def check_description(response):
+    request = response.request
+    for path, operations in DESCRIPTION["paths"].items():
+        if re.fullmatch(re.sub(r"{\w+}", "[^/]+", path), request.url.path):
+            described = operations[request.method.lower()]["responses"]
+            content = described[str(response.status_code) if response.is_success else "default"].get(
+                "content", {}
+            )
+            if "application/json" in content:
+                validator = Draft202012Validator(DESCRIPTION | content["application/json"]["schema"])
+                for text in (
+                    response.read().splitlines()[:10] if request.method == "POST" else [response.read()]
+                ):
+                    validator.validate(json.loads(text))
+
+
+@pytest.fixture(scope="module")
+def broker():
+    with rafka.testing.broker(topics={"empty": 1}) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def registry_url(broker):
+    with served(registry_app(ClusterAccess(broker.bootstrap))) as client:
+        yield str(client.base_url)
+
+
+@pytest.fixture(scope="module")
+def http(broker, registry_url):
+    with served(rest_app(ClusterAccess(broker.bootstrap), RegistryClient(registry_url))) as client:
+        client.base_url = client.base_url.join("/v3/clusters/-")
+        client.event_hooks["response"].append(check_description)
+        yield client
+
+
+@pytest.fixture
+def topic(broker, request):
+    name = re.sub(r"\W", "", request.node.name)[:100]
+    broker.create_topic(name, 2)
+    return name
+
+
+def text(data):
+    return {"partition_id": 0, "value": {"type": "STRING", "data": data}}
+
+
+def produce(http, topic, *records):
+    body = "\r\n".join(one if isinstance(one, str) else json.dumps(one, indent=1) for one in records)
+    return [
+        json.loads(line) for line in http.post(f"topics/{topic}/records", content=body).content.splitlines()
+    ]
+
+
+def read(http, topic, **query):
+    page = ok(http.get(f"topics/{topic}/records", params=query))
+    return [one["value"]["data"] for one in page["data"]], page["cursor"]
+
+
+def events(response):
+    fields = {}
+    for line in response.iter_lines():
+        if line:
+            fields.update([line.split(": ", 1)])
+        elif "data" in fields:
+            yield fields | {"data": json.loads(fields.pop("data"))}
+
+
+def test_the_description_is_valid_openapi(http):
+    validate(ok(http.get(http.base_url.join("/openapi.json"))))
+
+
+def test_a_topics_life(http):
+    new = {"topic_name": "life", "partitions_count": 2, "configs": [{"name": "retention.ms", "value": 9**11}]}
+    assert http.post("topics", json=new | {"validate_only": True}).status_code == 200
+    assert http.post("topics", json=new).status_code == 201
+    assert code(http.post("topics", json=new)) == 40002
+    assert ok(http.get("topics/life/configs/retention.ms"))["value"] == str(9**11)
+    ok(http.put("topics/life/configs/segment.ms", json={"value": "5000"}))
+    ok(http.post("topics/life/configs:alter", json={"data": [{"name": "preallocate", "value": True}]}))
+    ok(http.delete("topics/life/configs/retention.ms"))
+    configs = ok(http.get("topics/life/configs"))["data"]
+    own = {one["name"]: one["value"] for one in configs if one["source"] == "DYNAMIC_TOPIC_CONFIG"}
+    assert own == {"segment.ms": "5000", "preallocate": "true"}
+    ok(http.patch("topics/life", json={"partitions_count": 3}))
+    (cluster,) = ok(http.get(http.base_url.join("/v3/clusters")))["data"]
+    assert ok(http.get("topics/life")) in ok(http.get(cluster["topics"]["related"]))["data"]
+    partition = ok(http.get("topics/life/partitions"))["data"][2]
+    assert ok(http.get(partition["metadata"]["self"])) == partition
+    leader = ok(http.get(partition["leader"]["related"]))
+    assert ok(http.get(partition["replicas"]["related"]))["data"] == [leader]
+    assert ok(http.get("brokers"))["data"] == [ok(http.get(leader["broker"]["related"]))]
+    ok(http.delete("topics/life"))
+    assert code(http.get("topics/life")) == 40403
+
+
+def test_a_record_comes_back_as_it_was_sent(http, broker, topic):
+    record = {
+        "partition_id": 1,
+        "timestamp": "2026-01-02T03:04:05.678Z",
+        "headers": [{"name": "a", "value": "/w=="}, {"name": "a", "value": None}],
+        "key": {"type": "BINARY", "data": "/wA="},
+        "value": {"type": "JSON", "data": {"text": 'é"}\n'}},
+    }
+    (report,) = produce(http, topic, record)
+    assert (report["offset"], report["key"]) == (0, {"type": "BINARY", "size": 2})
+    assert ok(http.get(f"topics/{topic}/records"))["data"] == [record | {"offset": 0}]
+    produce(
+        http, topic, '\ufeff{"partition_id": 0, "value": {"type": "json", "data": [0.10000000000000000001]}}'
+    )
+    assert broker.records(topic, partition=0) == [(None, b"[0.10000000000000000001]")]
+    assert "[0.10000000000000000001]" in http.get(f"topics/{topic}/records").text
+
+
+def test_a_bad_record_does_not_stop_the_others(http, topic):
+    bad = [
+        ({"value": "bare"}, 422),
+        ({"valeu": {}}, 422),
+        ({"value": {"type": "BINARY", "data": "?"}}, 400),
+        ({"value": {"data": 1}}, 40401),
+        ({"partition_id": 2}, 40403),
+        ({"timestamp": "yesterday"}, 400),
+        (text("x" * (2 << 20)), 413),
+        ("{oops}", 400),
+    ]
+    reports = produce(http, topic, text("a"), *(one for one, _ in bad), text("b"), '{"value":')
+    assert [one["error_code"] for one in reports] == [200, *(one for _, one in bad), 200, 400]
+    batch = ok(
+        http.post(
+            f"topics/{topic}/records:batch",
+            json={"entries": [{"id": "1", "key": 1}, {"id": "2", **text("c")}]},
+        )
+    )
+    assert (batch["failures"][0]["id"], batch["successes"][0]["offset"]) == ("1", 2)
+    assert read(http, topic)[0] == ["a", "b", "c"]
+
+
+def test_a_record_is_reported_while_the_request_is_still_open(http, topic):
+    with socket.create_connection(("127.0.0.1", http.base_url.port)) as sock, HTTPResponse(sock) as response:
+        head = f"POST /v3/clusters/-/topics/{topic}/records HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"
+        sock.sendall(head.encode())
+        for offset in range(3):
+            body = json.dumps(text("a")).encode()
+            sock.sendall(b"%x\r\n%b\r\n" % (len(body), body))
+            response.begin()
+            assert json.loads(response.readline())["offset"] == offset
+
+
+SCHEMAS = {
+    "AVRO": avro(n="int"),
+    "JSONSCHEMA": '{"properties": {"n": {"type": "integer"}}}',
+    "PROTOBUF": 'syntax = "proto3"; message M { int32 n = 1; }',
+}
+
+
+@pytest.mark.parametrize("kind", SCHEMAS)
+def test_records_with_a_schema(http, broker, registry_url, topic, kind):
+    (first,) = produce(http, topic, {"value": {"type": kind, "schema": SCHEMAS[kind], "data": {"n": 1}}})
+    ways = ({}, {"schema_version": 1}, {"schema_id": first["value"]["schema_id"]}, {"data": {"n": "x"}})
+    reports = produce(http, topic, *({"value": {"data": {"n": 1}} | way} for way in ways))
+    assert [one["error_code"] for one in reports] == [200, 200, 200, 400]
+    assert read(http, topic)[0] == [{"n": 1}] * 4
+    if kind == "AVRO":
+        with SchemaRegistryClient({"url": registry_url}) as client:
+            assert AvroDeserializer(client)(
+                broker.records(topic)[0][1], SerializationContext(topic, "value")
+            ) == {"n": 1}
+
+
+def test_an_unknown_schema_id_leaves_a_record_readable(http, broker, topic):
+    broker.produce(topic, b"\0\0\0\1\0x")
+    (record,) = ok(http.get(f"topics/{topic}/records"))["data"]
+    assert record["value"] == {"type": "BINARY", "data": "AAAAAQB4", "error": "Schema 256 not found."}
+
+
+def test_pages_show_each_record_once_and_a_group_keeps_the_place(http, broker, topic, monkeypatch):
+    monkeypatch.setattr(consume, "PAGE_BYTES", 700)
+    broker.produce(topic, *map(str, range(20)))
+    seen = []
+    while (page := read(http, topic, consumer_group_id="g/1", limit=7))[0]:
+        seen += page[0]
+        ok(http.put(f"consumer-groups/g%2F1/offsets/{topic}", json={"cursor": page[1]}))
+    assert sorted(map(int, seen)) == list(range(20))
+    assert read(http, topic, cursor="1:8", partition_id=1) == (["17", "19"], "1:10")
+    assert read(http, topic, **{"from": "2999-01-01"}) == ([], "0:10,1:10")
+    assert ok(http.get(f"topics/{topic}/partitions/1/offset"))["latest_offset"] == 10
+    assert [one["lag"] for one in ok(http.get("consumer-groups/g%2F1/lags"))["data"]] == [0, 0]
+    assert ok(http.get("consumer-groups"))["data"] == [ok(http.get("consumer-groups/g%2F1"))]
+    ok(http.delete("consumer-groups/g%2F1"))
+    assert code(http.get("consumer-groups/g%2F1")) == 404
+
+
+def test_aborted_records_are_left_out(http, broker, topic):
+    with Producer(broker.bootstrap, transactional_id="t") as producer:
+        with pytest.raises(KeyError), producer.transaction():
+            producer.send(topic, b"aborted", partition=0)
+            raise KeyError
+        with producer.transaction():
+            producer.send(topic, b"committed", partition=0)
+    assert read(http, topic, wait_ms=60_000)[0] == ["committed"]
+    assert read(http, topic, isolation_level="read_uncommitted")[0] == ["aborted", "committed"]
+
+
+def test_events_resume_at_their_id_and_follow_the_topic(http, broker, topic, monkeypatch):
+    monkeypatch.setattr(consume, "HEARTBEAT_S", 0.05)
+    broker.produce(topic, "old")
+    with http.stream("GET", f"topics/{topic}/records:stream") as response:
+        broker.produce(topic, '{"a":\r\n\n1}', "\n\ndata: b", partition=0)
+        first = next(events(response))
+    assert (first["id"], first["data"]["value"]["data"]) == ("0:2,1:0", {"a": 1})
+    with http.stream(
+        "GET", f"topics/{topic}/records:stream", headers={"last-event-id": first["id"]}
+    ) as response:
+        stream = events(response)
+        assert next(stream)["data"]["value"]["data"] == "\n\ndata: b"
+        monkeypatch.setattr(clients, "READERS_MAX", 1)
+        assert code(http.get(f"topics/{topic}/records:stream")) == 429
+        ok(http.patch(f"topics/{topic}", json={"partitions_count": 3}))
+        broker.produce(topic, "c", partition=2)
+        assert next(stream)["id"] == "0:3,1:0,2:1"
+        ok(http.delete(f"topics/{topic}"))
+        assert [(one["event"], one["data"]["error_code"]) for one in stream] == [("error", 40403)]
+
+
+def test_producing_follows_a_topic_that_grows_or_is_created_again(http, broker, topic):
+    produce(http, topic, text("a"))
+    ok(http.patch(f"topics/{topic}", json={"partitions_count": 3}))
+    assert produce(http, topic, text("b") | {"partition_id": 2})[0].get("offset") == 0
+    ok(http.delete(f"topics/{topic}"))
+    broker.create_topic(topic)
+    assert [
+        one.get("offset") for one in produce(http, topic, *({"key": text(key)["value"]} for key in "abcd"))
+    ] == [0, 1, 2, 3]
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("GET topics/none/records:stream", 40403),
+        ("POST topics/none/records {}", 40403),
+        ("POST topics/empty/records", 422),
+        ("GET topics/empty/records?cursor=0:1", 416),
+        ("GET topics/empty/records?cursor=5", 400),
+        ("GET topics/empty/records?offset=5", 400),
+        ("GET topics/empty/records?from=then", 400),
+        ("GET topics/empty/records?limit=0", 400),
+        ("GET topics/empty/partitions/1", 40403),
+        ("GET topics/empty/configs/none", 404),
+        ("GET ../other/topics", 404),
+        ('POST topics {"topic_name":"a","partitions":2}', 422),
+        ('POST topics {"topic_name":"a/b"}', 40002),
+        ('POST topics {"topic_name":"a","replication_factor":99999}', 400),
+        pytest.param('POST topics {"topic_name":"%s"}' % ("a" * 40_000), 422, id="a long name"),
+    ],
+)
+def test_refusals(http, line, expected):
+    method, path, *body = line.split()
+    assert code(http.request(method, path, content="".join(body))) == expected
