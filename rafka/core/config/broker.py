@@ -11,6 +11,7 @@ from rafka.core.config.coordinators import COORDINATOR_ROWS
 from rafka.core.config.cordoned import CORDONED
 from rafka.core.config.group_protocols import GROUP_PROTOCOL_SETTINGS
 from rafka.core.config.quorum import ROWS, address_of
+from rafka.core.config.security.audit import AUDIT_ROWS
 from rafka.core.config.security.authorization import AUTHORIZATION_ROWS
 from rafka.core.config.security.listeners import PROTOCOLS
 from rafka.core.config.security.quotas import QUOTA_ROWS
@@ -422,6 +423,7 @@ BROKER_SETTINGS: dict[str, Setting] = table(
     *GROUP_PROTOCOL_SETTINGS.values(),
     *COORDINATOR_ROWS,
     *QUOTA_ROWS,
+    *AUDIT_ROWS,
     *ROWS,
     *TLS_ROWS,
     *SASL_ROWS,

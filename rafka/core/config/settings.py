@@ -32,6 +32,7 @@ from rafka.core.config.quorum import (
     static_voters,
 )
 from rafka.core.config.resolve import Layers, log_config
+from rafka.core.config.security.audit import check_audit
 from rafka.core.config.security.authorization import (
     AuthorizationSettings,
     authorization_settings,
@@ -167,6 +168,7 @@ class Settings:
         }
         given |= dict.fromkeys(secrets, HIDDEN)
         check_flush(given)
+        check_audit(given)
         warnings += check_group_protocols(given) + authorization_warnings(given)
         if is_clustered(given):
             if (

@@ -93,3 +93,4 @@ SHARE_STATE: Final = Channel(
     timeout_ms=10_000,
 )
 DEAD_LETTERS: Final = Channel("dead-letters", INTER_BROKER, ("Produce",), timeout_ms=10_000)
+AUDIT: Final = Channel("audit", INTER_BROKER, ("Produce",), timeout_ms=5_000, backoff_ms=20)

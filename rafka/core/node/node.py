@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, get_args
 
 from rafka.core.api_rules import FORWARDED, RULES, Family
 from rafka.core.client_identity import ClientIdentity, identify
+from rafka.core.config.security.audit import is_audited
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.group.partitioner import partition_for
 from rafka.core.effects import Effect
@@ -72,6 +73,7 @@ from rafka.core.shape import value
 from rafka.core.types import MonoNs, NodeId, Now, Uuid
 
 if TYPE_CHECKING:
+    from rafka.core.node.audit.stage import AuditStage
     from rafka.core.node.cluster.membership import ClusterMembership
     from rafka.core.node.security.authentication import Authentication
     from rafka.core.node.security.authorization.stage import AuthorizationStage
@@ -166,6 +168,7 @@ class Node:
         self.telemetry = TelemetryHandler(self.out, self.image, self.entropy, self.coordinators.codecs)
         self.quotas = QuotaPublisher(self.router.stages, self.control, self._route_held)
         self.authentication = self._authentication() if self.settings.uses_sasl else None
+        self.audit = self._audit() if is_audited(self.settings.given) else None
         quorum = QuorumHandler(self.quorum, self.member)
         transactions = TransactionRoutes(self.coordinators, self.produces, self.settings)
         shares = ShareRoutes(
@@ -220,6 +223,16 @@ class Node:
         from rafka.core.node.security.authentication import Authentication
 
         return Authentication(self.out, self.settings, self.image, self.router, self.entropy)
+
+    def _audit(self) -> "AuditStage":
+        from rafka.core.node.audit.stage import AuditStage
+        from rafka.core.node.security.peer_requests import PeerRequests
+
+        peers = PeerRequests(self.settings, self.authorization)
+        stage = AuditStage.install(self.router.stages, self.brokers, self.partitions, peers, self.entropy)
+        if self.authentication is not None:
+            self.authentication.failure_observers.append(stage.login_failed)
+        return stage
 
     def _member(self) -> "ClusterMembership":
         """Build the parts that only a node in a cluster has."""
@@ -373,6 +386,8 @@ class Node:
             self._is_starting = self.startup.epochs.is_pending
             self.log_manager.begin(now)
             self.router.open(now)
+            if self.audit is not None and not self.shutdown.has_begun:
+                self.audit.sender.open()
 
     def _tick_membership(self, member: "ClusterMembership", now: Now) -> None:
         """Follow the broker's registration; stop after a fatal error or a completed controlled shutdown."""
@@ -406,6 +421,8 @@ class Node:
         if member is not None:
             # An unregistered broker has acknowledged nothing, so the previous clean shutdown still holds.
             epoch = member.broker_epoch if member.broker_epoch >= 0 else self.startup.last_epoch
+        if self.audit is not None:
+            self.shutdown.is_flushed = self.audit.has_stopped
         self.shutdown.begin(self._signal, epoch, now)
 
     def _settle(self, now: Now) -> None:

@@ -6,6 +6,8 @@ then the logs are closed, a few at a time. Finally a cluster broker writes its c
 left to the next start's recovery: no acknowledged record depends on a clean shutdown.
 """
 
+from collections.abc import Callable
+
 import attrs
 
 from rafka.core.effects import Stop
@@ -36,6 +38,8 @@ class Shutdown:
     fetches: FetchHandler
     epochs: LeaderEpochs
     has_begun: bool = False
+    is_flushed: Callable[[Now], bool] | None = None
+    """Asked in each turn until it says that a last writer is done with the logs."""
     _broker_epoch: int = NO_EPOCH
     """The epoch for the clean-shutdown file; NO_EPOCH writes none."""
     _has_marker: bool = False
@@ -72,6 +76,9 @@ class Shutdown:
         """Close the logs once nothing is in flight, and stop once they are closed."""
         if self._has_stopped:
             return
+        if self.is_flushed is not None and not self.is_flushed(now):
+            return
+        self.is_flushed = None
         if now.mono >= self._until:
             self._stop()
         elif not self._is_closing and self.control.quorum.is_settled and all(map(_is_settled, self._logs())):

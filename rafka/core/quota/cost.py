@@ -11,7 +11,7 @@ from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.message import Message
 from rafka.core.types import FileSlice
 
-REQUEST_S: Final = 100e-6
+REQUEST_S: Final = 200e-6
 ITEM_S: Final = 5e-6
 """For each element of an array in a request or a response: a topic, a partition, a member."""
 PRODUCED_BATCH_S: Final = 50e-6

@@ -46,6 +46,7 @@ from rafka.core.metadata.decision import ControllerContext, ControllerResult, Re
 from rafka.core.metadata.image import BROKER, CLIENT_METRICS, GROUP, TOPIC, Image
 from rafka.core.metadata.opaque_records import config_key
 from rafka.core.metadata.topics.admin import repeated
+from rafka.core.metadata.topics.audit_topic import refusal_of_configs
 from rafka.core.metadata.topics.names import wrong_with
 from rafka.core.stored.clear_elr_record import ClearElrRecord
 from rafka.core.stored.config_record import ConfigRecord
@@ -178,6 +179,8 @@ def _altered(
             return Refusal(ErrorCode.INVALID_CONFIG, f"{key} may have {STRING_LENGTH_MAX} bytes at most.")
     if kind == TOPIC and context.image.topic(name) is None:
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist.")
+    if kind == TOPIC and (protected := refusal_of_configs(name, after, context)) is not None:
+        return protected
     key = _broker_key(name) if kind == BROKER else name
     records = _records(kind, key, _own(resource, context), after)
     # Opaque settings are deleted only by name: a legacy AlterConfigs client has never seen them.

@@ -20,6 +20,7 @@ from rafka.core.message import Message
 from rafka.core.metadata.configs.topic_configs import created_configs
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import PartitionImage, TopicImage
+from rafka.core.metadata.topics.audit_topic import ONE_PARTITION, audit_topic, refusal_of_deletion
 from rafka.core.metadata.topics.creation import (
     PARTITIONS_MAX,
     TopicPlan,
@@ -31,7 +32,7 @@ from rafka.core.metadata.topics.creation import (
     refusal_of_fenced,
     refusal_of_replicas,
 )
-from rafka.core.metadata.topics.names import CLUSTER_METADATA
+from rafka.core.metadata.topics.names import AUDIT_TOPIC, CLUSTER_METADATA
 from rafka.core.metadata.topics.placement import place
 from rafka.core.stored.remove_topic_record import RemoveTopicRecord
 from rafka.core.types import ZERO_UUID, Uuid
@@ -81,7 +82,7 @@ def _planned(topic: CreatableTopic, context: ControllerContext) -> TopicPlan | R
         return Refusal(
             ErrorCode.INVALID_REQUEST, f"Creation of internal topic {CLUSTER_METADATA} is prohibited."
         )
-    return plan_topic(topic, context)
+    return plan_topic(audit_topic(context) if topic.name == AUDIT_TOPIC else topic, context)
 
 
 def _created(plan: TopicPlan, context: ControllerContext) -> CreatableTopicResult:
@@ -127,11 +128,12 @@ def delete_topics(request: DeleteTopicsRequest, context: ControllerContext) -> C
     results += _chosen_by_name(names, ids, context, chosen)
     records: list[Message] = []
     for topic in chosen:
-        if context.may_mutate(len(topic.partitions)):
+        protected = refusal_of_deletion(topic.name, context)
+        if protected is None and context.may_mutate(len(topic.partitions)):
             results.append(DeletableTopicResult(name=topic.name, topic_id=topic.topic_id))
             records.append(RemoveTopicRecord(topic_id=topic.topic_id))
         else:
-            results.append(_kept(topic.name, topic.topic_id, THROTTLED))
+            results.append(_kept(topic.name, topic.topic_id, protected or THROTTLED))
     return ControllerResult(DeleteTopicsResponse(responses=results), records)
 
 
@@ -230,6 +232,8 @@ def _added(more: CreatePartitionsTopic, context: ControllerContext) -> list[Part
     topic = context.image.topic(more.name)
     if topic is None:
         return _unknown_topic()
+    if topic.name == AUDIT_TOPIC:
+        return ONE_PARTITION
     have = len(topic.partitions)
     if more.count <= have:
         return Refusal(ErrorCode.INVALID_PARTITIONS, _no_increase(more, have))

@@ -14,6 +14,7 @@ from rafka.core.metadata.features import SHARE_FEATURE, TRANSACTION_FEATURE
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.creation import TopicPlan, plan_topic
 from rafka.core.metadata.topics.names import (
+    AUDIT_TOPIC,
     CLUSTER_METADATA,
     CONSUMER_OFFSETS,
     OTHER_INTERNAL,
@@ -48,7 +49,9 @@ def has_coordinator(name: str, image: Image) -> bool:
 
 def plan_automatic(name: str, context: ControllerContext) -> TopicPlan | Refusal:
     """Plan an automatically created topic."""
-    if name == CLUSTER_METADATA or (name in OTHER_INTERNAL and not has_coordinator(name, context.image)):
+    if name in (CLUSTER_METADATA, AUDIT_TOPIC) or (
+        name in OTHER_INTERNAL and not has_coordinator(name, context.image)
+    ):
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     plan = plan_topic(describe_automatic(name, context), context)
     if isinstance(plan, TopicPlan) and not context.may_mutate(len(plan.topic.partitions)):

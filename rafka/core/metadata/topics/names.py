@@ -15,9 +15,10 @@ CONSUMER_OFFSETS: Final = "__consumer_offsets"
 CLUSTER_METADATA: Final = "__cluster_metadata"
 TRANSACTION_STATE: Final = "__transaction_state"
 SHARE_GROUP_STATE: Final = "__share_group_state"
+AUDIT_TOPIC: Final = "__rafka_audit"
 OTHER_INTERNAL: Final = (TRANSACTION_STATE, SHARE_GROUP_STATE)
 """The internal topics of the coordinators that depend on a feature. Not every broker can host them."""
-INTERNAL_TOPICS: Final = frozenset((CONSUMER_OFFSETS, *OTHER_INTERNAL))
+INTERNAL_TOPICS: Final = frozenset((CONSUMER_OFFSETS, AUDIT_TOPIC, *OTHER_INTERNAL))
 LENGTH_MAX: Final = 249
 _LEGAL: Final = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-")
 

@@ -50,7 +50,9 @@ class QuotaPublisher:
 
         stages, image, settings = self.stages, self.control.image, self.control.controller.settings
         mutes = MutedConnections(stages.out, self.route)
-        stage = QuotaStage(stages, QuotaManager(image, settings), mutes, PeerRequests(settings))
+        stage = QuotaStage(
+            stages, QuotaManager(image, settings), mutes, PeerRequests(settings, self.control.authorization)
+        )
         stages.add(StageOrder.QUOTA, stage)
         stages.plain_observers.append(stage.plain_appended)
         self.control.allowance_of = stage.allowance

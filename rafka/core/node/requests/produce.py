@@ -38,7 +38,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.log.producers import Duplicate
 from rafka.core.machine import Outbox
-from rafka.core.metadata.topics.names import INTERNAL_TOPICS
+from rafka.core.metadata.topics.names import AUDIT_TOPIC, INTERNAL_TOPICS
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
@@ -537,7 +537,9 @@ def _accept(partition: Partition, validated: Validated, event: Requested, now: N
     """Apply the rules that depend on the moment of the append, which may be some turns after validation."""
     request = event.body
     assert isinstance(request, ProduceRequest)
-    if partition.topic in INTERNAL_TOPICS and event.client_id != ADMIN_CLIENT_ID:
+    if partition.topic in INTERNAL_TOPICS and (
+        event.client_id != ADMIN_CLIENT_ID or partition.topic == AUDIT_TOPIC
+    ):
         return BatchRejection(ErrorCode.INVALID_TOPIC_EXCEPTION, "clients may not write to an internal topic")
     validated_for, header, batch = validated
     if header is None:

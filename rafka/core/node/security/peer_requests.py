@@ -4,7 +4,7 @@ Without an authorizer a client can pose as a node, but then it can also change a
 """
 
 import re
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import attrs
 
@@ -17,6 +17,9 @@ from rafka.core.events import Requested
 from rafka.core.node import channels
 from rafka.core.node.broker_client import LOCAL_CONN
 
+if TYPE_CHECKING:
+    from rafka.core.node.security.authorization.stage import AuthorizationStage
+
 _LANES: Final = "|".join(one.lane for one in vars(channels).values() if isinstance(one, channels.Channel))
 _NODE_CLIENT_ID: Final = re.compile(rf"node-\d+-({_LANES})(-\d+)?")
 
@@ -26,6 +29,7 @@ class PeerRequests:
     """Recognises the other nodes of one node."""
 
     settings: Settings
+    authorization: "AuthorizationStage | None"
 
     def has_own_listener(self, client: ClientIdentity) -> bool:
         """Whether a connection came through a listener for nodes, while clients have another."""
@@ -38,14 +42,16 @@ class PeerRequests:
 
     def is_from_node(self, request: Requested, client: ClientIdentity) -> bool:
         """Whether a node sent a request on its own behalf."""
-        if request.conn == LOCAL_CONN:
-            return True
+        return request.conn == LOCAL_CONN or (_claims_to_be_a_node(request) and self.may_be_node(client))
+
+    def may_be_node(self, client: ClientIdentity) -> bool:
+        """Whether a client has the listener and the right of a node."""
         membership = self.settings.membership
         return (
             membership.is_clustered
             and (client.listener.is_controller or client.listener.name == membership.inter_broker)
             and not client.tenant
-            and _claims_to_be_a_node(request)
+            and (self.authorization is None or self.authorization.is_node(client))
         )
 
 

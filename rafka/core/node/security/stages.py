@@ -1,7 +1,7 @@
 """The stages that a request passes before the router's checks and its handler.
 
-    request  ─▶ quota ─▶ tenant ─▶ authorization ─▶ checks ─▶ handler
-    response ◀─ amendments, in the reverse order ◀────────────┘
+    request  ─▶ quota ─▶ tenant ─▶ audit ─▶ authorization ─▶ checks ─▶ handler
+    response ◀─ amendments, in the reverse order ◀─────────────────────┘
 
 A stage may answer a request, replace it, and ask to amend its response. A request out of an Envelope passes the stages
 again at the controller, with `client.is_forwarded`. A node's requests to itself pass none.
@@ -36,6 +36,7 @@ class StageOrder(IntEnum):
 
     QUOTA = auto()
     TENANT = auto()
+    AUDIT = auto()
     AUTHORIZATION = auto()
 
 

@@ -1,0 +1,160 @@
+"""Numbers a node's audit entries, and sends them to the topic's leader until they are committed.
+
+One batch is in flight at a time, so entries keep their order; a retry may store one twice. Requests never wait for the
+audit log. Events that find the queue full are counted in an entry of their own.
+"""
+
+from collections import Counter, deque
+from itertools import islice
+from typing import Final
+
+import attrs
+
+from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
+from rafka.core.api.create_topics_response import CreateTopicsResponse
+from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.errors import ErrorCode, code_of
+from rafka.core.events import Answered, PeerEvent
+from rafka.core.metadata.topics.names import AUDIT_TOPIC
+from rafka.core.node import channels
+from rafka.core.node.audit.appender import AuditAppender
+from rafka.core.node.audit.summary import SUCCESS, outcomes
+from rafka.core.node.broker_client import BrokerClient
+from rafka.core.record.builder import build_batch
+from rafka.core.security.audit.entry import LOST, AuditEntry
+from rafka.core.types import MonoNs, Now
+
+CHAINED_ACKS: Final = -2
+"""Marks a Produce as entries to chain. A broker without an audit log refuses it, and so stores nothing unchained."""
+QUEUE_BYTES_MAX: Final = 8 << 20
+"""Entries of administration may use twice as much, so that no flood of denials displaces them."""
+BATCH_BYTES: Final = 64 << 10
+_WARNING_NS: Final = 30_000_000_000
+_LOGGED_MAX: Final = 1_000
+
+
+@attrs.define(eq=False, repr=False)
+class AuditSender:
+    """The queue of one node. incarnation: names this process. counts: events by kind; LOST for dropped ones."""
+
+    brokers: BrokerClient
+    appender: AuditAppender
+    incarnation: str
+    queue: deque[bytes] = attrs.field(factory=deque)
+    counts: Counter[str] = attrs.field(factory=Counter)
+    is_open: bool = False
+    _queue_bytes: int = 0
+    _sequence: int = 0
+    _lost: int = 0
+    _is_busy: bool = False
+    """Whether a request is in flight, or an alarm is set for the next."""
+    _in_flight: int = 0
+    _failures: int = 0
+    _warn_at: int = 0
+
+    def add(self, entry: AuditEntry, now: Now, *, is_important: bool = False) -> None:
+        """Queue an entry, or count it as lost."""
+        if self._queue_bytes >= QUEUE_BYTES_MAX * (1 + is_important):
+            self._lost += entry.times
+            self.counts[LOST] += entry.times
+        else:
+            self.counts[entry.event] += entry.times
+            self._enqueue(entry, now)
+
+    def open(self) -> None:
+        """Begin to send, once the node serves."""
+        self.is_open = True
+        self._schedule(0)
+
+    def close(self) -> None:
+        """Stop sending, and leave the entries that remain in the log output."""
+        self.is_open = False
+        out = self.brokers.out
+        for entry in islice(self.queue, _LOGGED_MAX):
+            out.note("warning", "audit entry not stored", entry=entry.decode())
+        if others := max(0, len(self.queue) - _LOGGED_MAX) + self._lost:
+            out.note("error", "audit entries lost", count=others)
+
+    def answered(self, event: PeerEvent, now: Now) -> None:
+        """Handle the response of the leader, or that to the topic's creation."""
+        if not isinstance(event, Answered):
+            self._retry(event.reason, now)
+        elif isinstance(event.body, CreateTopicsResponse):
+            self._retry(
+                "".join(one.error_message or code_of(one.error_code).name for one in event.body.topics), now
+            )
+        elif (names := list(outcomes(event.body))) == [SUCCESS]:
+            self._appended(ErrorCode.NONE, now)
+        else:
+            self._retry(f"the topic's leader answers {' '.join(names)}", now)
+
+    def _enqueue(self, entry: AuditEntry, now: Now) -> None:
+        node = self.brokers.image.node_id
+        data = entry._replace(
+            time_ms=now.wall, node=node, incarnation=self.incarnation, sequence=self._sequence
+        ).encoded()
+        self._sequence += 1
+        self._queue_bytes += len(data)
+        self.queue.append(data)
+        self._schedule(0)
+
+    def _schedule(self, at_ns: int) -> None:
+        if self.is_open and self.queue and not self._is_busy:
+            self._is_busy = True
+            self.brokers.out.alarms.set(self._send, MonoNs(at_ns))
+
+    def _send(self, now: Now) -> None:
+        if not self.is_open:
+            return
+        image = self.brokers.image
+        topic = image.topic(AUDIT_TOPIC)
+        if topic is None or not topic.partitions:
+            self.brokers.send(self, image.node_id, creation())
+            return
+        entries, leader = self._next_batch(), topic.partitions[0].leader
+        self._in_flight = len(entries)
+        if leader == image.node_id:
+            self.appender.append(entries, f"node {leader}", self._appended, now)
+        elif leader in image.brokers and (address := image.brokers[leader].address(self.brokers.listener)):
+            data = PartitionProduceData(index=0, records=bytes(build_batch(entries, timestamp=now.wall)))
+            topics = [TopicProduceData(name=AUDIT_TOPIC, topic_id=topic.topic_id, partition_data=[data])]
+            channels.AUDIT.send(
+                self.brokers.out, self, address, ProduceRequest(acks=CHAINED_ACKS, topic_data=topics)
+            )
+        else:
+            self._retry("the topic has no leader", now)
+
+    def _next_batch(self) -> list[bytes]:
+        entries, size_bytes = [], 0
+        for entry in self.queue:
+            entries.append(entry)
+            if (size_bytes := size_bytes + len(entry)) >= BATCH_BYTES:
+                break
+        return entries
+
+    def _appended(self, code: ErrorCode, now: Now) -> None:
+        if code:
+            self._retry(code.name, now)
+            return
+        for _ in range(self._in_flight):
+            self._queue_bytes -= len(self.queue.popleft())
+        self._is_busy, self._failures = False, 0
+        if self._lost:
+            self._enqueue(AuditEntry(LOST, times=self._lost), now)
+            self._lost = 0
+        self._schedule(0)
+
+    def _retry(self, reason: str, now: Now) -> None:
+        if not self._failures:
+            self._warn_at = now.mono + _WARNING_NS
+        elif now.mono >= self._warn_at:
+            self._warn_at = now.mono + 10 * _WARNING_NS
+            self.brokers.out.note("warning", "audit log unavailable", queued=len(self.queue), reason=reason)
+        self._is_busy = False
+        self._schedule(now.mono + (channels.AUDIT.backoff_ms << min(self._failures, 6)) * 1_000_000)
+        self._failures += 1
+
+
+def creation() -> CreateTopicsRequest:
+    """Return the request for the topic. The controller supplies its layout and settings."""
+    return CreateTopicsRequest(topics=[CreatableTopic(name=AUDIT_TOPIC)])

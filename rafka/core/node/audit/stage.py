@@ -1,0 +1,254 @@
+"""Turns access decisions, failed logins and administrative requests into audit entries, and takes those of other nodes.
+
+The node that a client asks records the request and its outcome. The node that authorizes it, which for a forwarded
+request is the controller, records the rule.
+"""
+
+from hashlib import blake2b
+from typing import Any, Final
+
+import attrs
+
+from rafka.core.api import APIS
+from rafka.core.api.produce_request import ProduceRequest
+from rafka.core.api.produce_response import PartitionProduceResponse, ProduceResponse, TopicProduceResponse
+from rafka.core.api_rules import API_KEYS, EXCLUSIVE, FORWARDED, keys_with
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.effects import Reply
+from rafka.core.errors import CorruptRecord, ErrorCode
+from rafka.core.events import Requested
+from rafka.core.machine import Entropy, bind
+from rafka.core.message import Message
+from rafka.core.metadata.topics.names import AUDIT_TOPIC
+from rafka.core.node.audit.appender import AuditAppender
+from rafka.core.node.audit.sender import CHAINED_ACKS, AuditSender, creation
+from rafka.core.node.audit.summary import SUCCESS, outcomes, request_summary
+from rafka.core.node.broker_client import BrokerClient
+from rafka.core.node.partitions import Partitions
+from rafka.core.node.security.peer_requests import PeerRequests
+from rafka.core.node.security.stages import RequestStages, StageOrder
+from rafka.core.plain_produce import PlainProduce
+from rafka.core.record.batch import check
+from rafka.core.record.builder import records_of
+from rafka.core.security.acl.decision import AccessDecision
+from rafka.core.security.acl.model import AclOperation, ResourceType
+from rafka.core.security.audit.entry import (
+    ALLOWED,
+    DENIED,
+    LOGIN_FAILED,
+    REQUEST,
+    START,
+    STOP,
+    AuditEntry,
+    parse_entry,
+    shortened,
+)
+from rafka.core.security.audit.limiter import AuditLimiter
+from rafka.core.tenant.names import tenant_name
+from rafka.core.types import ConnId, MonoNs, Now
+
+HOUR_MS: Final = 3_600_000
+FLUSH_NS: Final = 60_000_000_000
+STOP_NS: Final = 1_000_000_000
+"""How long a node that stops waits for its last entries."""
+_UNANSWERED_SUMMARY_MAX: Final = 4096
+_SUBMISSION_BYTES_MAX: Final = 1 << 20
+ADMINISTRATION: Final = keys_with(FORWARDED) & keys_with(EXCLUSIVE) | {
+    API_KEYS[name]
+    for name in (
+        "DeleteRecords",
+        "AlterReplicaLogDirs",
+        "DeleteGroups",
+        "OffsetDelete",
+        "AlterShareGroupOffsets",
+        "DeleteShareGroupOffsets",
+    )
+}
+_CHANGES: Final = (
+    AclOperation.CREATE,
+    AclOperation.DELETE,
+    AclOperation.ALTER,
+    AclOperation.ALTER_CONFIGS,
+    AclOperation.CREATE_TOKENS,
+)
+"""The operations that are recorded each time, not once an hour."""
+
+
+@attrs.define(eq=False, repr=False)
+class AuditStage:
+    """The audit log of one node."""
+
+    stages: RequestStages
+    sender: AuditSender
+    peers: PeerRequests
+    _limiters: dict[str, AuditLimiter] = attrs.field(
+        factory=lambda: {
+            ALLOWED: AuditLimiter(10),
+            **{one: AuditLimiter(1) for one in (DENIED, LOGIN_FAILED, REQUEST)},
+        }
+    )
+    _hour: int = 0
+    _seen: dict[bytes, None] = attrs.field(factory=dict)
+    """Digests of the allowed accesses that were recorded in this hour. The limiter bounds their number."""
+    _open: dict[ConnId, AuditEntry] = attrs.field(factory=dict)
+    """The administrative request of each connection, which has at most one in progress."""
+    _stop_at: int | None = None
+
+    @classmethod
+    def install(
+        cls,
+        stages: RequestStages,
+        brokers: BrokerClient,
+        partitions: Partitions,
+        peers: PeerRequests,
+        entropy: Entropy,
+    ) -> "AuditStage":
+        """Add the audit log to a node."""
+        stage = cls(
+            stages, AuditSender(brokers, AuditAppender(stages.out, partitions), entropy.bytes(6).hex()), peers
+        )
+        stages.add(StageOrder.AUDIT, stage)
+        stages.decision_observers.append(stage.decided)
+        stages.out.alarms.set(stage._started, MonoNs(0))
+        return stage
+
+    def decided(self, decision: AccessDecision, now: Now) -> None:
+        """Record an access decision."""
+        client, kind, name = decision.client, decision.resource_type, decision.name
+        if decision.is_allowed and name == AUDIT_TOPIC and kind is ResourceType.TOPIC:
+            return
+        digest = None
+        if decision.is_allowed and decision.operation not in _CHANGES:
+            if now.wall // HOUR_MS != self._hour:
+                self._hour, self._seen = now.wall // HOUR_MS, {}
+            access = f"{decision.operation:d} {kind:d} {client.principal!a} {name!a}"
+            if (digest := blake2b(access.encode(), digest_size=16).digest()) in self._seen:
+                return
+        entry = _entry(ALLOWED if decision.is_allowed else DENIED, client, decision.api)._replace(
+            operation=decision.operation.label,
+            resource_type=kind.label,
+            resource=shortened(name),
+            rule=shortened(str(decision.rule)),
+        )
+        self._record(entry, now)
+        if digest is not None and self._limiters[ALLOWED].has_listed(entry):
+            self._seen[digest] = None
+
+    def login_failed(self, client: ClientIdentity, mechanism: str, reason: str, now: Now) -> None:
+        """Record a failed authentication."""
+        self._record(
+            _entry(LOGIN_FAILED, client, shortened(mechanism))._replace(result=shortened(reason)), now
+        )
+
+    def admit(self, request: Requested, client: ClientIdentity, now: Now) -> Requested | None:
+        """Watch an administrative request, or take the entries of another node."""
+        body: Any = request.body
+        if request.api_key in ADMINISTRATION and not client.is_forwarded and body != creation():
+            entry = _entry(REQUEST, client, APIS[request.api_key].name)
+            self._open[request.conn] = entry._replace(request=request_summary(body))
+            self.stages.amend(
+                request, _Administration(self, request.conn, getattr(body, "validate_only", False)).answered
+            )
+        elif (
+            isinstance(body, ProduceRequest) and body.acks == CHAINED_ACKS and self.peers.may_be_node(client)
+        ):
+            reply = bind(self._reply, (request.conn, request.correlation))
+            if entries := _submitted(body):
+                self.sender.appender.append(entries, f"{client.principal} at {client.host}", reply, now)
+            else:
+                reply(ErrorCode.INVALID_RECORD, now)
+            return None
+        return request
+
+    def answered(self, request: "_Administration", response: Message, now: Now) -> None:
+        """Record an administrative request. Only one that has certainly changed nothing is subject to the limiter."""
+        entry, counts = self._open.pop(request.conn, None), outcomes(response)
+        if entry is None:
+            return
+        entry = entry._replace(
+            result=", ".join(
+                f"{name} x{count}" if counts.total() > 1 else name for name, count in counts.items()
+            )
+        )
+        if not request.is_dry_run and (SUCCESS in counts or ErrorCode.REQUEST_TIMED_OUT.name in counts):
+            self.sender.add(entry, now, is_important=True)
+        else:
+            self._record(entry._replace(request=shortened(entry.request)), now)
+
+    def allows_plain(self, _produce: PlainProduce, _client: ClientIdentity, _now: Now) -> bool:
+        """See `RequestStage`."""
+        return True
+
+    def disconnected(self, conn: ConnId) -> None:
+        """Record the request of a client that did not wait for its response."""
+        if (entry := self._open.pop(conn, None)) is not None:
+            request = shortened(entry.request, _UNANSWERED_SUMMARY_MAX)
+            self._record(
+                entry._replace(request=request, result="unknown: no response was sent"), self.stages.now
+            )
+
+    def has_stopped(self, now: Now) -> bool:
+        """Write the last entries of a node that stops. It calls this until the result is True."""
+        if self._stop_at is None:
+            self._stop_at = now.mono + STOP_NS
+            for conn in list(self._open):
+                self.disconnected(conn)
+            self._flush(now)
+            self.sender.add(AuditEntry(STOP), now, is_important=True)
+            self.stages.out.alarms.set(self._flush, MonoNs(self._stop_at))
+        if self.sender.is_open and self.sender.queue and now.mono < self._stop_at:
+            return False
+        self.sender.close()
+        self.sender.appender.log_head(now)
+        return True
+
+    def _started(self, now: Now) -> None:
+        self.sender.add(AuditEntry(START), now)
+
+    def _record(self, entry: AuditEntry, now: Now) -> None:
+        if self._limiters[entry.event].admits(entry, now.mono):
+            self.sender.add(entry, now)
+        if self._flush not in self.stages.out.alarms:
+            self.stages.out.alarms.set(self._flush, MonoNs(now.mono + FLUSH_NS))
+
+    def _flush(self, now: Now) -> None:
+        for limiter in self._limiters.values():
+            for entry in limiter.flush():
+                self.sender.add(entry, now)
+
+    def _reply(self, request: tuple[ConnId, int], code: ErrorCode, _now: Now) -> None:
+        topic = TopicProduceResponse(
+            name=AUDIT_TOPIC, partition_responses=[PartitionProduceResponse(error_code=code)]
+        )
+        self.stages.out.effects.append(Reply(*request, ProduceResponse(responses=[topic])))
+
+
+@attrs.define(eq=False, repr=False)
+class _Administration:
+    stage: AuditStage
+    conn: ConnId
+    is_dry_run: bool
+
+    def answered(self, response: Any, now: Now) -> object:
+        self.stage.answered(self, response, now)
+        return response
+
+
+def _entry(event: str, client: ClientIdentity, api: str) -> AuditEntry:
+    tenant = client.tenant and tenant_name(client.tenant)
+    return AuditEntry(
+        event, shortened(client.principal), client.host, tenant, shortened(client.client_id or ""), api
+    )
+
+
+def _submitted(request: ProduceRequest) -> list[bytes]:
+    """Return the entries in another node's request; none if it is malformed."""
+    parts: list[Any] = [data.records or b"" for topic in request.topic_data for data in topic.partition_data]
+    if len(parts) != 1 or len(parts[0]) > _SUBMISSION_BYTES_MAX:
+        return []
+    try:
+        check(memoryview(parts[0]))
+        entries = [record.value or b"" for record in records_of(parts[0])]
+    except CorruptRecord:
+        return []
+    return entries if all(map(parse_entry, entries)) else []

@@ -1,0 +1,57 @@
+"""Bounds the entries that a flood of events makes, and still counts every event.
+
+An event is written at once if it is new and both its source and the node have budget left. Repeats are counted until
+the next `flush`. Events beyond the budget are counted by source, without their details.
+"""
+
+from typing import Final
+
+import attrs
+
+from rafka.core.quota.bucket import BucketTable
+from rafka.core.security.audit.entry import LOGIN_FAILED, AuditEntry
+
+BURST_S: Final = 1_000
+SOURCES_AT_FULL_RATE: Final = 4
+SOURCES_MAX: Final = 100
+UNLISTED: Final = "too many to list"
+
+
+@attrs.define(eq=False)
+class AuditLimiter:
+    """rate: the entries per second of one source, which is a principal or, for logins, an address."""
+
+    rate: float
+    _buckets: BucketTable = attrs.field(factory=lambda: BucketTable(BURST_S))
+    _repeats: dict[AuditEntry, int] = attrs.field(factory=dict)
+    _unlisted: dict[AuditEntry, int] = attrs.field(factory=dict)
+
+    def admits(self, entry: AuditEntry, now_ns: int) -> bool:
+        """Return whether to write an event now; if not, count it."""
+        if entry in self._repeats:
+            self._repeats[entry] += 1
+            return False
+        principal = "" if entry.event == LOGIN_FAILED else entry.principal  # nobody has logged in yet
+        own = self._buckets.bucket(principal or entry.host, self.rate, now_ns)
+        if not own.wait_s(1):
+            own.take(1)
+            shared = self._buckets.bucket(None, self.rate * SOURCES_AT_FULL_RATE, now_ns)
+            if not shared.wait_s(1):
+                shared.take(1)
+                self._repeats[entry] = 0
+                return True
+        source = AuditEntry(entry.event, principal, entry.host, entry.tenant, result=UNLISTED)
+        if source not in self._unlisted and len(self._unlisted) >= SOURCES_MAX:
+            source = AuditEntry(entry.event, result=UNLISTED)
+        self._unlisted[source] = self._unlisted.get(source, 0) + 1
+        return False
+
+    def has_listed(self, entry: AuditEntry) -> bool:
+        """Whether an event was admitted since the last flush."""
+        return entry in self._repeats
+
+    def flush(self) -> list[AuditEntry]:
+        """Return the counted events, and forget them."""
+        counts = self._repeats | self._unlisted
+        self._repeats, self._unlisted = {}, {}
+        return [entry._replace(times=count) for entry, count in counts.items() if count]
