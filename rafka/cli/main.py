@@ -33,6 +33,7 @@ GROUPS = (
         "txn": "rafka.cli.txn.commands:txn",
         "broker": "rafka.cli.broker.commands:broker",
         "quota": "rafka.cli.quota.commands:quota",
+        "user": "rafka.cli.user.commands:user",
         "profile": "rafka.cli.profile.commands:profile",
     },
     {

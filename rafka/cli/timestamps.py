@@ -2,7 +2,7 @@
 
 import click
 
-from rafka.formats.timestamps import moment_of
+from rafka.formats.timestamps import AGE, MS, moment_of
 
 
 def read_moment(_ctx: click.Context, _param: click.Parameter, text: str | None) -> int | None:
@@ -11,3 +11,12 @@ def read_moment(_ctx: click.Context, _param: click.Parameter, text: str | None) 
         return None if text is None else moment_of(text)
     except ValueError as error:
         raise click.BadParameter(str(error)) from error
+
+
+def read_duration(_ctx: click.Context, _param: click.Parameter, text: str | None) -> int | None:
+    """Return the ms of a positive duration. Raises a usage error."""
+    if text is None:
+        return None
+    if not (found := AGE.fullmatch(text)) or not int(found[1]):
+        raise click.BadParameter(f"{text!r} is not a duration such as 90s, 15m, 2h or 7d")
+    return int(found[1]) * MS[found[2]]

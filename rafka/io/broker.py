@@ -10,7 +10,7 @@ import os
 import socket
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
@@ -67,11 +67,13 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
     record: str | None = None,
     record_bytes: int = 1 << 30,
     about: Mapping[str, str] | None = None,
+    on_ready: Callable[[str], None] | None = None,
 ) -> int:
     """Serve until told to stop; return the exit code.
 
     settings: Kafka's names and their text; the other arguments are the options of `rafka run`. record: a directory
     for a flight recording of at most `record_bytes`; about: the versions that it names (`recorder.begin`).
+    on_ready: called with the bootstrap address before that is announced.
     Raises: RafkaError, in one sentence, when it cannot start; nothing was touched then.
     """
     obeyed = settings_of(settings, data_dir, listen, advertise, node_id)
@@ -95,7 +97,7 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
         identity = NodeIdentity(
             directory.node_id, directory.cluster_id, directory.directory_id, os.path.abspath(directory.path)
         )
-        reporter = StartupReporter(notes, ready_file, is_broker=BROKER in obeyed.membership.roles)
+        reporter = StartupReporter(notes, ready_file, on_ready, is_broker=BROKER in obeyed.membership.roles)
         notes(
             Note("info", "starting", {"driver": choice.name, "why": choice.reason, "data": identity.data_dir})
         )
@@ -274,9 +276,17 @@ class StartupReporter:
     failure: why the node could not start, in one sentence.
     """
 
-    def __init__(self, notes: LogOutput, ready_file: str | None, *, is_broker: bool = True) -> None:
+    def __init__(
+        self,
+        notes: LogOutput,
+        ready_file: str | None,
+        on_ready: Callable[[str], None] | None = None,
+        *,
+        is_broker: bool = True,
+    ) -> None:
         self._notes = notes
         self._ready_file = ready_file
+        self._on_ready = on_ready
         self._setting = "bootstrap.servers" if is_broker else "bootstrap.controllers"
         self.failure: str | None = None
 
@@ -291,6 +301,8 @@ class StartupReporter:
 
     def tell(self, address: str) -> None:
         """Write the bootstrap address to standard output and to the ready file."""
+        if self._on_ready is not None:
+            self._on_ready(address)
         with contextlib.suppress(OSError, ValueError):  # standard output may be closed
             sys.stdout.write(f"Rafka is ready: {self._setting}={address}\n")
             sys.stdout.flush()

@@ -3,7 +3,7 @@
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import closing
-from typing import NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from rafka.client.consumer.completed_fetch import records_from
 from rafka.client.drivers.direct import DirectConnection
@@ -32,16 +32,32 @@ from rafka.testing.faults import HELPER_CLIENT_ID
 from rafka.testing.ports import HOST
 from rafka.testing.waits import TIMEOUT_S
 
+if TYPE_CHECKING:
+    from rafka.client.security.settings import ClientSecurity
+
 R = TypeVar("R", bound=Message)
 FETCH_BYTES = 1 << 20
 REQUEST_MS = 10_000
+
+
+class SecurePort(NamedTuple):
+    """The port of a secure node, with the helpers' login."""
+
+    number: int
+    security: "ClientSecurity"
+
+    def __str__(self) -> str:
+        return str(self.number)
+
+
+HelperPort = int | SecurePort
 
 
 class LeaderEndpoint(NamedTuple):
     """A partition and the node that leads it."""
 
     node_id: int
-    port: int
+    port: HelperPort
     topic: str
     topic_id: Uuid
     partition: int
@@ -51,7 +67,7 @@ class LeaderEndpoint(NamedTuple):
 
 
 def create_topic(
-    port: int, name: str, partitions: int, configs: Mapping[str, str], replicas: int = 1
+    port: HelperPort, name: str, partitions: int, configs: Mapping[str, str], replicas: int = 1
 ) -> None:
     """Create a topic unless it exists."""
     pairs = [CreatableTopicConfig(name=key, value=value) for key, value in configs.items()]
@@ -63,12 +79,25 @@ def create_topic(
         check(result.error_code, f"cannot create topic {name}", result.error_message)
 
 
-def topics(port: int) -> list[MetadataResponseTopic]:
+def set_password(port: HelperPort, user: str, password: str) -> None:
+    """Store a user's credentials for all SCRAM mechanisms."""
+    from rafka.client.security.users import upsertion
+    from rafka.core.api.alter_user_scram_credentials_response import AlterUserScramCredentialsResponse
+    from rafka.core.security.sasl.scram import SCRAM_MECHANISMS
+    from rafka.io.entropy import SystemEntropy
+
+    for mechanism in SCRAM_MECHANISMS:
+        request = upsertion(user, mechanism, password, SystemEntropy())
+        (result,) = _call(port, request, AlterUserScramCredentialsResponse).results
+        check(result.error_code, f"cannot create user {user}", result.error_message)
+
+
+def topics(port: HelperPort) -> list[MetadataResponseTopic]:
     """Return the metadata of all topics."""
     return _call(port, MetadataRequest(topics=None), MetadataResponse).topics
 
 
-def describe(port: int, topic: str) -> MetadataResponseTopic:
+def describe(port: HelperPort, topic: str) -> MetadataResponseTopic:
     """Return the metadata of a topic, without creating it."""
     request = MetadataRequest(topics=[MetadataRequestTopic(name=topic)], allow_auto_topic_creation=False)
     (result,) = _call(port, request, MetadataResponse).topics
@@ -134,7 +163,10 @@ def append(leader: LeaderEndpoint, records: Sequence[Record], timestamp: int) ->
 
 
 def produce(
-    port: int, topic: str, records: Sequence[tuple[bytes | None, bytes | None]], topic_partition: int = 0
+    port: HelperPort,
+    topic: str,
+    records: Sequence[tuple[bytes | None, bytes | None]],
+    topic_partition: int = 0,
 ) -> int:
     """Write (key, value) pairs as one batch to the node at a port; return the offset of the first."""
     (found,) = _call(
@@ -144,7 +176,7 @@ def produce(
     return append(leader, [Record(key, value) for key, value in records], time.time_ns() // 1_000_000)
 
 
-def find_coordinator(port: int, group: str) -> int:
+def find_coordinator(port: HelperPort, group: str) -> int:
     """Return the node id of a group's coordinator."""
     (result,) = _call(
         port, FindCoordinatorRequest(coordinator_keys=[group]), FindCoordinatorResponse
@@ -153,7 +185,7 @@ def find_coordinator(port: int, group: str) -> int:
     return result.node_id
 
 
-def committed(port: int, group: str) -> dict[tuple[str, int], int]:
+def committed(port: HelperPort, group: str) -> dict[tuple[str, int], int]:
     """Return a group's committed offsets, from its coordinator. Those of open transactions do not count."""
     request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=group, topics=None)])
     (result,) = _call(port, request, OffsetFetchResponse).groups
@@ -169,9 +201,10 @@ def committed(port: int, group: str) -> dict[tuple[str, int], int]:
     return dict(sorted(offsets.items()))
 
 
-def ask(port: int, *requests: Message) -> list[Message]:
+def ask(port: HelperPort, *requests: Message) -> list[Message]:
     """Send requests over a new connection and return the responses. Raises Unanswered if the node closes it."""
-    with closing(DirectConnection((HOST, port), HELPER_CLIENT_ID, TIMEOUT_S)) as connection:
+    number, security = port if isinstance(port, SecurePort) else (port, None)
+    with closing(DirectConnection((HOST, number), HELPER_CLIENT_ID, TIMEOUT_S, security)) as connection:
         try:
             connection.handshake()
             return connection.exchange(*requests)
@@ -179,7 +212,7 @@ def ask(port: int, *requests: Message) -> list[Message]:
             raise Unanswered(str(error)) from error
 
 
-def _call(port: int, request: Message, kind: type[R]) -> R:
+def _call(port: HelperPort, request: Message, kind: type[R]) -> R:
     try:
         (response,) = ask(port, request)
     except OSError as error:

@@ -10,8 +10,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Literal, Self, overload
+from typing import TYPE_CHECKING, Literal, Self, get_args, overload
 
+from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError, RafkaError
 from rafka.core.record.builder import Record
 from rafka.testing.arguments import (
@@ -31,7 +32,9 @@ from rafka.testing.waits import WaitTimeout
 if TYPE_CHECKING:
     from rafka.client.consumer.partition import ConsumerRecord
     from rafka.testing.routes import Routes
+    from rafka.testing.security import DeploymentSecurity
 
+ClientStyle = Literal["librdkafka", "java", "kafka-python"]
 Pair = tuple[bytes | None, bytes | None]
 MEMORY = "/dev/shm"  # noqa: S108 – the parent of a private directory
 WAIT_S = 10.0
@@ -54,6 +57,7 @@ class Deployment(FaultTarget, ABC):
         settings: Mapping[str, object],
         data_dir: str | os.PathLike[str] | None,
         driver: str,
+        secure: bool = False,
     ) -> None:
         super().__init__()
         self.bootstrap = ""
@@ -62,6 +66,8 @@ class Deployment(FaultTarget, ABC):
         self._settings = DEFAULTS | {name: setting_text(value) for name, value in settings.items()}
         self._driver = driver
         self._clock = Clock()
+        self._is_secure = secure
+        self._security: DeploymentSecurity | None = None
         self._remove_directory: weakref.finalize[..., Deployment] | None = None
 
     def __repr__(self) -> str:
@@ -80,6 +86,9 @@ class Deployment(FaultTarget, ABC):
         try:
             self.stop()
         finally:
+            if self._security is not None:
+                self._security.close()
+                self._security = None
             if self._remove_directory is not None:
                 self._remove_directory()
                 self._remove_directory, self.data_dir = None, ""
@@ -88,6 +97,10 @@ class Deployment(FaultTarget, ABC):
 
     def start(self) -> None:
         """Start, and return once clients can connect. A later start finds the same data and ports."""
+        if self._is_secure and self._security is None:
+            from rafka.testing.security import DeploymentSecurity
+
+            self._security = DeploymentSecurity(self.data_dir)
         if not self.data_dir:
             where = MEMORY if os.access(MEMORY, os.W_OK) else None
             self.data_dir = tempfile.mkdtemp(prefix="rafka-test-", dir=where)
@@ -130,9 +143,37 @@ class Deployment(FaultTarget, ABC):
         return runners
 
     def _routes(self) -> Routes:
+        from rafka.testing.client import SecurePort
         from rafka.testing.routes import Routes
 
-        return Routes({runner.node_id: runner.port for runner in self._serving()})
+        ports = {runner.node_id: runner.port for runner in self._serving()}
+        if self._security is None:
+            return Routes(ports)
+        return Routes({node: SecurePort(port, self._security.admin) for node, port in ports.items()})
+
+    @property
+    def _protocol(self) -> str:
+        return "SASL_SSL" if self._is_secure else "PLAINTEXT"
+
+    def _node_settings(self, given: Mapping[str, str]) -> Settings:
+        return Settings.from_pairs(given if self._security is None else self._security.complete(given))
+
+    # ---- users -------------------------------------------------------------------------------------
+
+    def client_settings(self, user: str = "admin", *, style: ClientStyle = "librdkafka") -> dict[str, str]:
+        """Return all that a client library needs to connect: the address and, if secure, a user's login."""
+        self._serving()
+        if style not in get_args(ClientStyle):
+            raise ConfigError("style", style, "no such style", " or ".join(get_args(ClientStyle)))
+        found = {"bootstrap_servers" if style == "kafka-python" else "bootstrap.servers": self.bootstrap}
+        return found if self._security is None else found | self._security.client_settings(user, style)
+
+    def create_user(self, name: str, password: str | None = None) -> None:
+        """Create a user without rights, or change its password. password: by default a random one."""
+        routes = self._routes()
+        if self._security is None:
+            raise RafkaError("users need a broker or cluster with secure=True")
+        self._security.create_user(name, password, routes, [runner.port for runner in self._serving()])
 
     # ---- topics, records and groups ----------------------------------------------------------------
 

@@ -105,13 +105,15 @@ class Node(FaultTarget):
 
     def _settings(self) -> Settings:
         given = self._cluster._settings
+        protocol = self._cluster._protocol
+        names = (protocol, *LISTENERS[1:])
         own = {
             "node.id": str(self.id),
             "process.roles": "broker,controller",
             "listeners": ",".join(
-                f"{name}://{HOST}:{port}" for name, port in zip(LISTENERS, self._ports, strict=True)
+                f"{name}://{HOST}:{port}" for name, port in zip(names, self._ports, strict=True)
             ),
-            "listener.security.protocol.map": ",".join(f"{name}:PLAINTEXT" for name in LISTENERS),
+            "listener.security.protocol.map": ",".join(f"{name}:{protocol}" for name in names),
             "inter.broker.listener.name": "INTERNAL",
             "controller.listener.names": "CONTROLLER",
             "controller.quorum.bootstrap.servers": ",".join(
@@ -121,7 +123,7 @@ class Node(FaultTarget):
         for name in (*own, "advertised.listeners"):
             if name in given:
                 raise ConfigError(name, given[name], "a test cluster sets this for each node", "leave it out")
-        return Settings.from_pairs(given | own)
+        return self._cluster._node_settings(given | own)
 
     def _wrap(self, core: Core) -> FaultyNode:
         assert core.member is not None
@@ -143,7 +145,12 @@ class Cluster(Deployment):
     """A cluster in this process. nodes: all of them, running or not; their ids begin at 1."""
 
     def __init__(
-        self, nodes: int, topics: Mapping[str, int], settings: Mapping[str, object], driver: str
+        self,
+        nodes: int,
+        topics: Mapping[str, int],
+        settings: Mapping[str, object],
+        driver: str,
+        secure: bool = False,
     ) -> None:
         need_count("nodes", nodes, NODES_MIN)
         if nodes > NODES_MAX:
@@ -154,7 +161,7 @@ class Cluster(Deployment):
             "offsets.topic.replication.factor": replicas,
             "min.insync.replicas": replicas - 1,
         }
-        super().__init__(topics, {**QUICK, **replication, **settings}, None, driver)
+        super().__init__(topics, {**QUICK, **replication, **settings}, None, driver, secure)
         ports = steady_ports(nodes * len(LISTENERS))
         self.nodes = tuple(Node(self, index + 1, ports[index::nodes]) for index in range(nodes))
         self.bootstrap = ",".join(node.bootstrap for node in self.nodes)
@@ -272,6 +279,7 @@ def cluster(
     topics: Mapping[str, int] | None = None,
     settings: Mapping[str, object] | None = None,
     driver: str = "auto",
+    secure: bool = False,
 ) -> Cluster:
     """Return a cluster of 2 to 9 nodes, which `with` or `start()` starts. The other arguments are as for `broker`."""
-    return Cluster(nodes, topics or {}, settings or {}, driver)
+    return Cluster(nodes, topics or {}, settings or {}, driver, secure)

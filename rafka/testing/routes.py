@@ -31,11 +31,15 @@ UNKNOWN = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 class Routes:
     """The running nodes of a test. ports: their client ports by node id."""
 
-    def __init__(self, ports: Mapping[int, int]) -> None:
+    def __init__(self, ports: Mapping[int, client.HelperPort]) -> None:
         self._ports = ports
         self._any_port = next(iter(ports.values()))
 
     # ---- topics ------------------------------------------------------------------------------------
+
+    def set_password(self, user: str, password: str) -> None:
+        """Store a user's SCRAM credentials."""
+        _retried(lambda: client.set_password(self._any_port, user, password))
 
     def create_topic(self, name: str, partitions: int, replicas: int, configs: Mapping[str, str]) -> None:
         """Create a topic unless it exists; return once every node knows it."""

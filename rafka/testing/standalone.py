@@ -4,7 +4,6 @@ import os
 from collections.abc import Mapping
 from functools import partial
 
-from rafka.core.config.settings import Settings
 from rafka.core.effects import Note
 from rafka.testing.deployment import Deployment
 from rafka.testing.faults import FaultyNode
@@ -22,8 +21,9 @@ class Broker(Deployment):
         port: int,
         data_dir: str | os.PathLike[str] | None,
         driver: str,
+        secure: bool = False,
     ) -> None:
-        super().__init__(topics, settings, data_dir, driver)
+        super().__init__(topics, settings, data_dir, driver, secure)
         self.port = port
         self.notes: list[Note] = []
         self._runner: Runner | None = None
@@ -43,8 +43,8 @@ class Broker(Deployment):
     def _launch(self) -> None:
         if self._runner is not None:
             return
-        listener = f"PLAINTEXT://{HOST}:{self.port or steady_port()}"
-        settings = Settings.from_pairs({"listeners": listener, **self._settings})
+        listener = f"{self._protocol}://{HOST}:{self.port or steady_port()}"
+        settings = self._node_settings({"listeners": listener, **self._settings})
         wrap = partial(FaultyNode, targets=[self._faults])
         self._runner = Runner(settings, self.data_dir, self._driver, self._clock, self.notes, wrap)
         self._runner.wait_until_serving()
@@ -65,10 +65,12 @@ def broker(
     port: int = 0,
     data_dir: str | os.PathLike[str] | None = None,
     driver: str = "auto",
+    secure: bool = False,
 ) -> Broker:
     """Return a broker, which `with` or `start()` starts.
 
     topics: names with numbers of partitions. settings: broker settings by Kafka's names. port: 0 picks a free one.
     data_dir: a directory that is kept afterwards; by default a temporary one. driver: as `rafka run --driver`.
+    secure: with TLS, SCRAM and ACLs, as `rafka run --secure`; clients need `client_settings()`.
     """
-    return Broker(topics or {}, settings or {}, port, data_dir, driver)
+    return Broker(topics or {}, settings or {}, port, data_dir, driver, secure)

@@ -28,17 +28,19 @@ log.cleaner.enable=false
 
 
 @contextlib.contextmanager
-def kafka(directory: Path, ports: Sequence[int] = (), settings: str = "") -> Iterator[str]:
+def kafka(
+    directory: Path, ports: Sequence[int] = (), settings: str = "", options: Sequence[str] = ()
+) -> Iterator[str]:
     """Run Apache Kafka on directory/data until the block ends; its address. The data stays for the next run.
 
     ports: the broker's and the controller's; unset: free ones.
-    settings: further lines of its file, which win over those here.
+    settings: further lines of its file, which win over those here. options: for Java.
     """
     port, controller = ports or free_ports(2)
     data = directory / "data"
     properties = directory / "server.properties"
     properties.write_text(PROPERTIES.format(port=port, controller=controller, data=data) + settings)
-    java = ["java", *FLAGS, LOGGING, "-cp", f"{jars('server')}/*"]
+    java = ["java", *FLAGS, *options, LOGGING, "-cp", f"{jars('server')}/*"]
     if not data.exists():
         words = ["format", "-t", CLUSTER, "-c", str(properties), "--standalone"]
         done = run([*java, "kafka.tools.StorageTool", *words])

@@ -1,13 +1,13 @@
 """A command's view of a cluster: its topology, and one connection to each broker in use."""
 
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from types import TracebackType
 from typing import Self, TypeVar
 
 from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.errors import Unavailable, check
-from rafka.cli.network.retry import CREATION_S, persist, until_ready
+from rafka.cli.network.retry import CREATION_S, START_S, RetryTimer, at_most, persist, until_ready
 from rafka.client.network.topology import Topology, metadata_request
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import ErrorCode, RafkaError
@@ -54,6 +54,14 @@ class ConnectionPool:
         `ask` must look up its broker each time, and be safe to repeat.
         """
         return persist(ask, self.learn)
+
+    def await_brokers(self, has_change: Callable[[int], bool]) -> None:
+        """Wait briefly until each reachable broker has a change, for clients that would not retry a refusal."""
+        timer = RetryTimer(at_most(START_S))
+        for node in self.nodes:
+            with suppress(Unavailable):
+                while not has_change(node) and timer.wait(f"broker {node} does not have the change yet"):
+                    pass
 
     def learn(self) -> None:
         """Fetch the metadata again, on new connections. Raises RafkaError."""

@@ -1,5 +1,6 @@
 """`rafka run`: collect options and settings, and pass them to the broker, which validates them."""
 
+import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
@@ -11,7 +12,7 @@ import click
 from rafka.cli.build_info import about
 from rafka.cli.command import Command
 from rafka.cli.lazy import load
-from rafka.cli.options import refuse_idle, with_settings
+from rafka.cli.options import DEFAULT_BOOTSTRAP, refuse_idle, with_settings
 from rafka.cli.settings.sources import read_settings, with_config
 from rafka.core.config.security.sasl import INITIAL_USERS
 from rafka.core.errors import ConfigError, RafkaError
@@ -43,6 +44,7 @@ class BrokerLauncher(Protocol):
         record: str | None,
         record_bytes: int,
         about: Mapping[str, str] | None,
+        on_ready: Callable[[str], None] | None = None,
     ) -> int:
         """Serve until told to stop. Raises RafkaError when it cannot start."""
 
@@ -70,6 +72,7 @@ def with_add_scram(purpose: str) -> Callable[[Callable[..., None]], Callable[...
     short_help="Run a broker.",
     examples=[
         "rafka run",
+        "rafka run --secure",
         "rafka run --data-dir /var/lib/rafka --set num.partitions=3",
         "rafka run --listen :9092 --advertise broker.example.com:9092",
         "rafka run --config server.properties",
@@ -93,12 +96,22 @@ def with_add_scram(purpose: str) -> Callable[[Callable[..., None]], Callable[...
     show_default=True,
     metavar="[HOST]:PORT",
     help="The address to accept clients at; :9092 is all IPv4 and IPv6 addresses, port 0 any free port. "
-    "There is no authentication: anyone who can reach it can read and delete all data.",
+    "Without --secure, anyone who can reach it can read and delete all data.",
 )
 @click.option(
     "--advertise",
     metavar="HOST:PORT",
     help="The address that clients are told to use, if it differs from --listen.",
+)
+@click.option(
+    "--secure",
+    is_flag=True,
+    help="Turn TLS, SCRAM and ACLs on, create an administrator, and print client settings.",
+)
+@click.option(
+    "--secure-dir",
+    metavar="DIR",
+    help="The directory for the keys and passwords of --secure; by default the data directory's name with -secure.",
 )
 @click.option("--node-id", type=click.IntRange(min=0), help="The id of this node in its cluster.")
 @with_config
@@ -164,6 +177,8 @@ def run(  # noqa: PLR0913 – one parameter for each option
     record: str | None,
     record_bytes: int,
     add_scram: tuple[str, ...],
+    secure: bool,
+    secure_dir: str | None,
 ) -> None:
     """Run a broker until SIGTERM or Ctrl-C."""
     if record is None:
@@ -172,17 +187,18 @@ def run(  # noqa: PLR0913 – one parameter for each option
     if advertise is not None:
         check_address("--advertise", advertise)
     settings = read_settings(sources, read_pairs(pairs, "--set"), partial(_warn, log_level, log_format))
-    if metrics_listen is not None:
-        check_address("--metrics-listen", metrics_listen, needs_host=False)
-        if settings.setdefault(METRICS_LISTEN, metrics_listen) != metrics_listen:
-            raise ConfigError(METRICS_LISTEN, settings[METRICS_LISTEN], "contradicts --metrics-listen")
-    if add_scram:
-        settings[INITIAL_USERS] = " ".join((settings.get(INITIAL_USERS, ""), *add_scram))
-    broker: BrokerLauncher = (
-        load_broker() if workers == 1 else load("rafka.cli.node.workers").Workers(workers)
-    )
-    with _format_advised(settings, ctx.params):
-        code = broker.run(
+    _add_options(settings, metrics_listen, add_scram)
+    on_ready = None
+    if secure:
+        from rafka.cli.node.secure import SecureStart
+
+        start = SecureStart(settings, secure_dir, _data_dir(settings, data_dir), listen, advertise)
+        settings, listen, advertise, on_ready = start.settings, DEFAULT_BOOTSTRAP, None, start.announce
+    else:
+        refuse_idle(ctx, ("secure_dir",), "--secure")
+        _refuse_downgrade(settings, _data_dir(settings, data_dir))
+    with _format_advised(settings, ctx.params | {"listen": listen, "advertise": advertise}):
+        code = _launcher(workers).run(
             settings=settings,
             data_dir=data_dir,
             listen=listen,
@@ -195,8 +211,42 @@ def run(  # noqa: PLR0913 – one parameter for each option
             record=record,
             record_bytes=record_bytes,
             about=None if record is None else about(),
+            on_ready=on_ready,
         )
     ctx.exit(code)
+
+
+def _add_options(settings: dict[str, str], metrics_listen: str | None, add_scram: tuple[str, ...]) -> None:
+    if metrics_listen is not None:
+        check_address("--metrics-listen", metrics_listen, needs_host=False)
+        if settings.setdefault(METRICS_LISTEN, metrics_listen) != metrics_listen:
+            raise ConfigError(METRICS_LISTEN, settings[METRICS_LISTEN], "contradicts --metrics-listen")
+    if add_scram:
+        settings[INITIAL_USERS] = " ".join((settings.get(INITIAL_USERS, ""), *add_scram))
+
+
+def _data_dir(settings: Mapping[str, str], option: str) -> str:
+    return (settings.get("log.dirs") or settings.get("log.dir") or option).strip()
+
+
+def _refuse_downgrade(settings: Mapping[str, str], data_dir: str) -> None:
+    """Raise RafkaError if a forgotten --secure would open protected data to everyone."""
+    from rafka.core.config.security.authorization import AUTHORIZER
+    from rafka.io.storage.datadir import secure_dir_of
+
+    keys = secure_dir_of(data_dir)
+    if AUTHORIZER not in settings and all(map(os.path.exists, (data_dir, f"{keys}/node.secret"))):
+        raise RafkaError(
+            f"{data_dir} has run with --secure: give that option again, or move {keys} away to serve without protection"
+        )
+
+
+def _launcher(workers: int) -> BrokerLauncher:
+    return (
+        load_broker()
+        if workers == 1
+        else cast("BrokerLauncher", load("rafka.cli.node.workers").Workers(workers))
+    )
 
 
 def load_broker() -> BrokerLauncher:

@@ -22,7 +22,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from queue import Empty, SimpleQueue
 from typing import IO, Final
@@ -97,6 +97,7 @@ class Workers:
         record: str | None,
         record_bytes: int,
         about: Mapping[str, str] | None,
+        on_ready: Callable[[str], None] | None = None,
     ) -> int:
         """Serve until told to stop; return the exit code. Raises: RafkaError when that cannot begin."""
         del record_bytes, about
@@ -115,7 +116,7 @@ class Workers:
         self._options = ["--driver", driver, "--log-level", log_level, "--log-format", log_format]
         for number in handled_signals():
             signal.signal(number, lambda number, _: self._events.put(number))
-        reporter = StartupReporter(open_log_output(log_level, log_format), ready_file)
+        reporter = StartupReporter(open_log_output(log_level, log_format), ready_file, on_ready)
         try:
             return self._serve(workers, reporter)
         finally:

@@ -3,6 +3,7 @@
 A name that ends in .properties or .toml decides the syntax. Any other file is TOML if it can be read as such.
 """
 
+import re
 from collections.abc import Iterator, Mapping
 
 from rafka.core.errors import ConfigError, RafkaError
@@ -44,7 +45,9 @@ def _parse(text: str, suffix: str) -> dict[str, str]:
     """Read either syntax. Quotes and brackets mean TOML: as properties they would become part of the values."""
     from rafka.core.config.properties import read_properties
 
-    lines = [line.strip() for line in text.split("\n") if not line.lstrip().startswith(("#", "!"))]
+    lines = [
+        line.strip() for line in re.split(r"(?<!\\)\n", text) if not line.lstrip().startswith(("#", "!"))
+    ]
     has_toml = any(
         line.startswith("[") or line.partition("=")[2].lstrip().startswith(('"', "'")) for line in lines
     )
@@ -62,7 +65,8 @@ def _parse(text: str, suffix: str) -> dict[str, str]:
     for name, value in found.items():
         if value.startswith(('"', "'")):
             raise ValueError(
-                f"the value of {name} is quoted: remove the quotes, or write all of the file as TOML"
+                f"the value of {name} is quoted: remove the quotes, or write all of the file as TOML; "
+                "a line ends with \\ if its value continues on the next"
             )
     return found
 

@@ -315,6 +315,11 @@ def _need_write(path: str) -> None:
         raise PermissionError(errno.EACCES, "not writable")
 
 
+def secure_dir_of(path: str) -> str:
+    """Return the default directory for the keys and passwords of `rafka run --secure`."""
+    return f"{os.path.abspath(path)}-secure"
+
+
 def is_full(path: str) -> bool:
     """Whether a directory's disk is out of bytes or inodes; its parent's if it does not exist yet. Raises OSError."""
     if not hasattr(os, "statvfs"):  # Windows

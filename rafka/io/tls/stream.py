@@ -20,6 +20,8 @@ HANDSHAKE_CHUNK_BYTES: Final = 16 << 10
 HANDSHAKE_BYTES_MAX: Final = 64 << 10
 UNASKED_BYTES_MAX: Final = 4 << 10
 """The most alerts and key updates that may wait for the next send."""
+VERSION_ALERT: Final = b"\x15\x03\x03\x00\x02\x02\x46"
+"""OpenSSL sends a plaintext peer no alert. Java does, and clients learn from it that they need TLS."""
 
 
 class TlsStream:
@@ -73,6 +75,10 @@ class TlsStream:
                 raise OSError(errno.EMSGSIZE, f"it is longer than {HANDSHAKE_BYTES_MAX >> 10} KiB") from None
             self._transmit(self._outgoing.read())
             return False
+        except ssl.SSLError as error:
+            if error.reason == "WRONG_VERSION_NUMBER" and not self._outgoing.pending:
+                self._outgoing.write(VERSION_ALERT)
+            raise
         return self._transmit(self._outgoing.read())
 
     @property

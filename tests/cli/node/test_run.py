@@ -51,6 +51,7 @@ def test_the_defaults_are_the_documented_ones(start):
         "record": None,
         "record_bytes": 1 << 30,
         "about": None,
+        "on_ready": None,
     }
 
 

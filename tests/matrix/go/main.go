@@ -72,6 +72,10 @@ func main() {
 		shareTwice(os.Args[2], os.Args[3])
 		return
 	}
+	if len(os.Args) == 2 && os.Args[1] == "franz-go-logins" {
+		logIn()
+		return
+	}
 	makers := map[string]func(string) client{"franz-go": newFranz, "sarama": newSarama, "kafka-go": newSegmentio}
 	if len(os.Args) != 4 || makers[os.Args[1]] == nil {
 		fmt.Fprintln(os.Stderr, "usage: matrix franz-go|sarama|kafka-go BOOTSTRAP NAME")

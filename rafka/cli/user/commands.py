@@ -1,0 +1,238 @@
+"""`rafka user`: the users that log in with SCRAM."""
+
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack
+from functools import partial
+from typing import BinaryIO, TypedDict, Unpack
+
+import click
+
+from rafka.cli.lazy import LazyGroup
+from rafka.cli.network import credentials
+from rafka.cli.network.errors import check
+from rafka.cli.network.pool import ConnectionPool
+from rafka.cli.options import F, refuse_idle, with_broker
+from rafka.cli.records.options import at_most_one
+from rafka.cli.terminal.output import show_json, show_listing
+from rafka.cli.terminal.text import printable
+from rafka.cli.user.passwords import FORMATS, choose_password, private_file, settings_text
+from rafka.client.drivers.system import ClientEntropy
+from rafka.client.security import users
+from rafka.client.security.properties import MECHANISM, PASSWORD, USERNAME
+from rafka.core.api.alter_user_scram_credentials_response import AlterUserScramCredentialsResponse
+from rafka.core.api.describe_user_scram_credentials_request import (
+    DescribeUserScramCredentialsRequest,
+    UserName,
+)
+from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
+from rafka.core.errors import ErrorCode, RafkaError
+from rafka.core.message import Message
+from rafka.core.security.sasl.scram import ITERATIONS_MAX, ITERATIONS_MIN, SCRAM_MECHANISMS
+
+
+class PasswordOptions(TypedDict):
+    """The parameters of a command that sets a password."""
+
+    password_file: BinaryIO | None
+    generate: bool
+    output: str | None
+    file_format: str
+    mechanisms: tuple[str, ...]
+    iterations: int | None
+    bootstrap: str
+    as_json: bool
+
+
+def with_mechanisms(default: str) -> Callable[[F], F]:
+    """Give a command `--mechanism`."""
+    return click.option(
+        "--mechanism",
+        "mechanisms",
+        multiple=True,
+        type=click.Choice(list(SCRAM_MECHANISMS), case_sensitive=False),
+        help=f"Only this mechanism; by default {default}.",
+    )
+
+
+def with_password(command: F) -> F:
+    """Give a command the options that choose and deliver a password."""
+    options = [
+        click.option(
+            "--password-file", type=click.File("rb"), help="Read the password; - is standard input."
+        ),
+        click.option("--generate", is_flag=True, help="Generate the password, and print it."),
+        click.option(
+            "-o",
+            "--output",
+            type=click.Path(dir_okay=False),
+            help="Write the user's client settings to this file, by default with a generated password.",
+        ),
+        click.option(
+            "--format",
+            "file_format",
+            type=click.Choice(list(FORMATS)),
+            default="java",
+            show_default=True,
+            help="The client that reads --output. `rafka` reads both.",
+        ),
+        click.option(
+            "--iterations",
+            type=click.IntRange(ITERATIONS_MIN, ITERATIONS_MAX),
+            help=f"The cost of hashing the password; {ITERATIONS_MIN} for a new credential.",
+        ),
+    ]
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+@click.group(
+    cls=LazyGroup,
+    elsewhere={"token": "rafka.cli.user.tokens:token"},
+    short_help="Manage users and delegation tokens.",
+    examples=["rafka user create alice", "rafka user list", "rafka user token create"],
+)
+def user() -> None:
+    """Manage the users that log in with SCRAM. `rafka acl` gives them rights."""
+
+
+@user.command(
+    short_help="Create a user.",
+    examples=[
+        "rafka user create alice",
+        "rafka user create billing --output billing.properties",
+        "rafka user create ci --password-file secret.txt",
+    ],
+)
+@click.argument("name")
+@with_password
+@with_mechanisms("both")
+@with_broker
+def create(name: str, **options: Unpack[PasswordOptions]) -> None:
+    """Create the user NAME. Without options, ask for the password."""
+    if (
+        not (name and name.isascii() and name.isprintable())
+        or name != name.strip()
+        or name.startswith("User:")
+    ):
+        raise click.UsageError("a user's name is printable ASCII, without the prefix User: or outer blanks")
+    with ConnectionPool(options["bootstrap"], []) as cluster:
+        if _describe(cluster, name):
+            raise RafkaError(f"there is a user {name} already: `rafka user password` changes the password")
+        wanted = dict.fromkeys(options["mechanisms"] or SCRAM_MECHANISMS, ITERATIONS_MIN)
+        _set_password(cluster, name, wanted, options, f"created user {name}")
+        _await_brokers(cluster, name, set(wanted))
+
+
+@user.command(
+    short_help="Change a user's password.",
+    examples=["rafka user password alice", "rafka user password billing --output billing.properties"],
+)
+@click.argument("name")
+@with_password
+@with_mechanisms("all that the user has")
+@with_broker
+def password(name: str, **options: Unpack[PasswordOptions]) -> None:
+    """Change the password of the user NAME. Open connections last until they must log in again."""
+    with ConnectionPool(options["bootstrap"], []) as cluster:
+        known = _existing(cluster, name)
+        wanted = {one: known.get(one, ITERATIONS_MIN) for one in options["mechanisms"] or known}
+        _set_password(cluster, name, wanted, options, f"changed the password of {printable(name)}")
+
+
+@user.command(name="list", short_help="List the users.", examples=["rafka user list"])
+@with_broker
+def list_users(*, bootstrap: str, as_json: bool) -> None:
+    """List the users' SCRAM credentials. Users of certificates, PLAIN and OAUTHBEARER are not stored in a cluster."""
+    with ConnectionPool(bootstrap, []) as cluster:
+        found = _describe(cluster, None)
+    rows = sorted([name, *credential] for name, known in found.items() for credential in known.items())
+    show_listing(["user", "mechanism", "iterations"], rows, as_json=as_json, keys=2)
+
+
+@user.command(short_help="Delete users.", examples=["rafka user delete alice"])
+@click.argument("names", nargs=-1, required=True, metavar="NAME...")
+@with_mechanisms("all")
+@with_broker
+def delete(*, names: tuple[str, ...], mechanisms: tuple[str, ...], bootstrap: str, as_json: bool) -> None:
+    """Delete the credentials of users. Their ACLs, delegation tokens and open connections remain."""
+    own = credentials.current()
+    with ConnectionPool(bootstrap, []) as cluster:
+        found = {name: set(_existing(cluster, name)) for name in names}
+        for name, known in found.items():
+            if missing := set(mechanisms) - known:
+                raise RafkaError(f"{printable(name)} has no credential for {min(missing)}")
+            if own and own.properties.get(USERNAME) == name and own.mechanism in (mechanisms or known):
+                raise RafkaError(f"this command logs in as {name}: delete that user as another administrator")
+        for name, known in found.items():
+            for mechanism in mechanisms or known:
+                cluster.persist(partial(_alter, cluster, users.deletion(name, mechanism)))
+            _await_brokers(cluster, name, known - set(mechanisms or known))
+    if as_json:
+        show_json({"deleted": list(found)})
+    else:
+        part = f"{' and '.join(mechanisms)} of " if mechanisms else ""
+        click.echo(f"deleted {part}{printable(', '.join(found))}")
+
+
+def _set_password(
+    cluster: ConnectionPool, name: str, wanted: Mapping[str, int], options: PasswordOptions, done: str
+) -> None:
+    """Set and deliver a password. wanted: the mechanisms with their default iterations; done: the message."""
+    output, file = options["output"], options["password_file"]
+    at_most_one({"--password-file": file is not None, "--generate": options["generate"]})
+    if output is None:
+        refuse_idle(click.get_current_context(), ("file_format",), "--output")
+    secret = choose_password(file, is_generated=options["generate"] or output is not None)
+    own = credentials.current()
+    preferred = own.mechanism if own and own.mechanism in wanted else max(wanted)
+    with ExitStack() as stack:
+        if output is not None:
+            login = {MECHANISM: preferred, USERNAME: name, PASSWORD: secret}
+            stack.enter_context(private_file(output))(
+                settings_text(login, options["bootstrap"], options["file_format"])
+            )
+        # The command's own mechanism is last, so that it can reconnect while it changes its own password.
+        for mechanism in sorted(wanted, key=preferred.__eq__):
+            iterations = options["iterations"] or wanted[mechanism]
+            request = users.upsertion(name, mechanism, secret, ClientEntropy(), iterations)
+            cluster.persist(partial(_alter, cluster, request))
+    shown = secret if options["generate"] else None
+    if options["as_json"]:
+        show_json({"user": name, "mechanisms": sorted(wanted), "password": shown, "file": output})
+        return
+    click.echo(done if output is None else f"{done}; client settings are in {output}", err=shown is not None)
+    if shown is not None:
+        click.echo(shown)
+
+
+def _alter(cluster: ConnectionPool, request: Message) -> None:
+    for result in cluster.any.call(request, AlterUserScramCredentialsResponse).results:
+        if result.error_code != ErrorCode.RESOURCE_NOT_FOUND:  # a retry finds the credential deleted
+            check(result.error_code, f"user {printable(result.user)}", result.error_message)
+
+
+def _describe(
+    cluster: ConnectionPool, name: str | None, node: int | None = None
+) -> dict[str, dict[str, int]]:
+    """Return the credentials of one user, or of all. node: the one broker to ask, once."""
+    request = DescribeUserScramCredentialsRequest(users=[] if name is None else [UserName(name=name)])
+
+    def ask() -> DescribeUserScramCredentialsResponse:
+        return (cluster.any if node is None else cluster.node(node)).call(
+            request, DescribeUserScramCredentialsResponse
+        )
+
+    response = cluster.persist(ask) if node is None else ask()
+    check(response.error_code, "users", response.error_message)
+    return users.iterations_by_user(response)
+
+
+def _existing(cluster: ConnectionPool, name: str) -> dict[str, int]:
+    if not (found := _describe(cluster, name).get(name)):
+        raise RafkaError(f"there is no user {printable(name)}: `rafka user list` shows the users")
+    return found
+
+
+def _await_brokers(cluster: ConnectionPool, name: str, mechanisms: set[str]) -> None:
+    cluster.await_brokers(lambda node: set(_describe(cluster, name, node).get(name, ())) == mechanisms)

@@ -1,0 +1,91 @@
+"""A login by password, written as the settings of Java's, librdkafka's and kafka-python's clients.
+
+The result has the protocol, the credentials and the trust store. It never has a client's own key.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+from rafka.client.security import properties as names
+from rafka.client.security.settings import ClientSecurity
+from rafka.core.config.properties import write_properties
+from rafka.core.errors import RafkaError
+from rafka.core.security.sasl.jaas import format_jaas
+
+TRUST_STORE: Final = "ssl.truststore.location"
+TRUST_TEXT: Final = "ssl.truststore.certificates"
+TRUST_TYPE: Final = "ssl.truststore.type"
+
+
+def java_properties(security: ClientSecurity) -> dict[str, str]:
+    """Return the properties for Java's clients and Kafka's tools."""
+    given = security.properties
+    options = {"username": given[names.USERNAME], "password": given[names.PASSWORD]}
+    if security.is_set(names.IS_DELEGATED):
+        options["tokenauth"] = "true"
+    module = "plain.PlainLoginModule" if security.mechanism == "PLAIN" else "scram.ScramLoginModule"
+    found = _common(security) | {
+        names.JAAS: format_jaas(f"org.apache.kafka.common.security.{module}", options)
+    }
+    if TRUST_STORE in given or TRUST_TEXT in given:
+        found[TRUST_TYPE] = "PEM" if _trusts_pem(given) else "PKCS12"
+    found |= {
+        name: given[name] for name in (TRUST_STORE, TRUST_TEXT, "ssl.truststore.password") if name in given
+    }
+    return found if _checks_host(given) else found | {names.HOST_CHECK: ""}
+
+
+def librdkafka_properties(security: ClientSecurity) -> dict[str, str]:
+    """Return the properties for librdkafka, confluent-kafka and kcat. Raises RafkaError."""
+    given = security.properties
+    if TRUST_TEXT in given or not _trusts_pem(given):
+        raise RafkaError(
+            "librdkafka needs the trusted certificates in a PEM file: connect with ssl.ca.location"
+        )
+    found = _common(security) | {name: given[name] for name in (names.USERNAME, names.PASSWORD)}
+    if TRUST_STORE in given:
+        found["ssl.ca.location"] = given[TRUST_STORE]
+    return found if _checks_host(given) else found | {names.HOST_CHECK: "none"}
+
+
+def kafka_python_keywords(security: ClientSecurity) -> dict[str, str]:
+    """Return the keywords for kafka-python. Raises RafkaError."""
+    own = {
+        names.USERNAME: "sasl_plain_username",
+        names.PASSWORD: "sasl_plain_password",
+        "ssl.ca.location": "ssl_cafile",
+    }
+    return {
+        own.get(name, name.replace(".", "_")): text for name, text in librdkafka_properties(security).items()
+    }
+
+
+def java_file(security: ClientSecurity, servers: str) -> str:
+    """Return the text of a properties file. It is ASCII, because Kafka's tools read Latin-1."""
+    return write_properties({"bootstrap.servers": servers} | java_properties(security))
+
+
+def librdkafka_file(security: ClientSecurity, servers: str) -> str:
+    """Return the text of a file for `kcat -F`, which has no escapes. Raises RafkaError."""
+    pairs = {"bootstrap.servers": servers} | librdkafka_properties(security)
+    for name, text in pairs.items():
+        if not text.isprintable() or text != text.strip():
+            raise RafkaError(
+                f"librdkafka's file cannot hold this {name}: it has control characters or outer blanks"
+            )
+    return "".join(f"{name}={text}\n" for name, text in pairs.items())
+
+
+def _common(security: ClientSecurity) -> dict[str, str]:
+    return {names.PROTOCOL: security.protocol, names.MECHANISM: security.mechanism}
+
+
+def _trusts_pem(given: Mapping[str, str]) -> bool:
+    is_pkcs12 = "ssl.truststore.password" in given or given.get(TRUST_STORE, "").lower().endswith(
+        (".p12", ".pfx")
+    )
+    return given[TRUST_TYPE].upper() == "PEM" if TRUST_TYPE in given else not is_pkcs12
+
+
+def _checks_host(given: Mapping[str, str]) -> bool:
+    return given.get(names.HOST_CHECK, "https").lower() == "https"

@@ -1,0 +1,47 @@
+"""The requests that set and remove SCRAM credentials (KIP-554). A request may name a user only once."""
+
+from base64 import b32encode
+
+from rafka.core.api.alter_user_scram_credentials_request import (
+    AlterUserScramCredentialsRequest,
+    ScramCredentialDeletion,
+    ScramCredentialUpsertion,
+)
+from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
+from rafka.core.machine import Entropy
+from rafka.core.security.sasl.scram import ITERATIONS_MIN, SCRAM_MECHANISMS
+
+
+def new_password(entropy: Entropy) -> str:
+    """Return a password of 160 random bits that needs no quotes in a shell or a file."""
+    return b32encode(entropy.bytes(20)).decode().lower()
+
+
+def upsertion(
+    user: str, mechanism: str, password: str, entropy: Entropy, iterations: int = ITERATIONS_MIN
+) -> AlterUserScramCredentialsRequest:
+    """Return the request that sets a password. It carries a salted hash, and not the password."""
+    scram, salt = SCRAM_MECHANISMS[mechanism], entropy.bytes(24)
+    salted = scram.salted_password(password, salt, iterations)
+    one = ScramCredentialUpsertion(
+        name=user, mechanism=scram.number, iterations=iterations, salt=salt, salted_password=salted
+    )
+    return AlterUserScramCredentialsRequest(upsertions=[one])
+
+
+def deletion(user: str, mechanism: str) -> AlterUserScramCredentialsRequest:
+    """Return the request that removes one credential."""
+    one = ScramCredentialDeletion(name=user, mechanism=SCRAM_MECHANISMS[mechanism].number)
+    return AlterUserScramCredentialsRequest(deletions=[one])
+
+
+def iterations_by_user(response: DescribeUserScramCredentialsResponse) -> dict[str, dict[str, int]]:
+    """Return each user's mechanisms with their iterations."""
+    known = {scram.number: name for name, scram in SCRAM_MECHANISMS.items()}
+    return {
+        result.user: {
+            known[one.mechanism]: one.iterations for one in result.credential_infos if one.mechanism in known
+        }
+        for result in response.results
+        if not result.error_code
+    }

@@ -1,0 +1,73 @@
+"""The certificates and users of a secure test broker or cluster."""
+
+import shutil
+import tempfile
+import weakref
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+
+from rafka.client.errors import AuthenticationFailed
+from rafka.client.security import export, users
+from rafka.client.security.settings import ClientSecurity
+from rafka.core.config.security.sasl import FAILURE_DELAY
+from rafka.core.errors import ConfigError
+from rafka.io.entropy import SystemEntropy
+from rafka.io.secure_setup import ADMIN, NODE, SecureSetup
+from rafka.io.storage.datadir import secure_dir_of
+from rafka.testing.client import SecurePort, ask
+from rafka.testing.routes import Routes
+from rafka.testing.waits import WaitTimeout, attempts
+
+STYLES = {
+    "librdkafka": export.librdkafka_properties,
+    "java": export.java_properties,
+    "kafka-python": export.kafka_python_keywords,
+}
+
+
+class DeploymentSecurity:
+    """data_dir: one that outlasts the test, and then its keys do too; otherwise "". logins: by user."""
+
+    def __init__(self, data_dir: str) -> None:
+        self._directory = secure_dir_of(data_dir) if data_dir else tempfile.mkdtemp(prefix="rafka-test-keys-")
+        self._remove = (
+            None if data_dir else weakref.finalize(self, shutil.rmtree, self._directory, ignore_errors=True)
+        )
+        self.logins: dict[str, ClientSecurity] = {}
+
+    def close(self) -> None:
+        """Remove a temporary directory."""
+        if self._remove is not None:
+            self._remove()
+
+    def complete(self, given: Mapping[str, str]) -> dict[str, str]:
+        """Return a node's settings with TLS, SCRAM and ACLs on."""
+        self._setup = SecureSetup(self._directory, {FAILURE_DELAY: "0", **given})
+        self.logins.setdefault(ADMIN, self._setup.login(ADMIN, self._setup.password))
+        return self._setup.settings
+
+    @property
+    def admin(self) -> ClientSecurity:
+        """The login of the helpers."""
+        return self.logins[ADMIN]
+
+    def create_user(self, user: str, password: str | None, routes: Routes, ports: Sequence[int]) -> None:
+        """Set a password, and wait until it works at these ports. Raises RafkaError."""
+        if user in (ADMIN, NODE):
+            raise ConfigError("name", user, "is a user of the test helpers", "choose another")
+        password = users.new_password(SystemEntropy()) if password is None else password
+        login = self._setup.login(user, password)
+        routes.set_password(user, password)
+        self.logins[user] = login
+        for _ in attempts():
+            with suppress(AuthenticationFailed):
+                for port in ports:
+                    ask(SecurePort(port, login))
+                return
+        raise WaitTimeout(f"the user {user} was stored, but cannot log in")
+
+    def client_settings(self, user: str, style: str) -> dict[str, str]:
+        """Return a user's settings for a client library."""
+        if user not in self.logins:
+            raise ConfigError("user", user, "no such user", "call create_user first")
+        return STYLES[style](self.logins[user])

@@ -1,0 +1,97 @@
+"""`rafka run --secure`, and the test broker and cluster with secure=True."""
+
+from contextlib import closing
+from pathlib import Path
+
+import confluent_kafka
+import kafka
+import pytest
+from click.testing import CliRunner
+
+from rafka import testing
+from rafka.cli.main import rafka
+from rafka.cli.settings.files import read_config
+from rafka.client import Admin, AuthenticationFailed, NotAuthorized, Producer
+from rafka.io.secure_setup import SecureSetup
+from rafka.tls.authority import hosts_of
+from rafka.tls.stores import key_pair_of, read_stores
+from tests.clients.support import PATIENCE
+from tests.security.support import command, secure_process
+
+
+def test_a_secure_test_broker_serves_its_helpers_and_its_users_only():
+    with testing.broker(secure=True, topics={"orders": 1}) as broker:
+        broker.produce("orders", "one")
+        broker.create_user("alice")
+        broker.restart()
+        assert (
+            "orders"
+            in confluent_kafka.Producer(broker.client_settings()).list_topics(timeout=PATIENCE).topics
+        )
+        with closing(kafka.KafkaProducer(**broker.client_settings(style="kafka-python"))) as producer:
+            producer.send("orders", b"two").get(PATIENCE)
+        for security, error in [
+            (broker.client_settings("alice", style="java"), NotAuthorized),
+            (None, AuthenticationFailed),
+        ]:
+            with Producer(broker.bootstrap, security=security) as producer, pytest.raises(error):
+                producer.send("orders", b"refused")
+        assert broker.records("orders") == [(None, b"one"), (None, b"two")]
+        keys = Path(broker.client_settings()["ssl.ca.location"]).parent
+    assert not keys.exists()
+
+
+def test_a_secure_test_cluster_fails_over():
+    with testing.cluster(secure=True, topics={"orders": 1}) as cluster:
+        with Producer(cluster.bootstrap, security=cluster.client_settings()) as producer:
+            producer.send("orders", b"one")
+            cluster.leader("orders").kill()
+            producer.send("orders", b"two")
+        cluster.create_user("alice")
+        with Admin(cluster.bootstrap, security=cluster.client_settings("alice")) as admin:
+            assert admin.list_topics() == []
+        assert len(cluster.records("orders")) == 2
+
+
+def test_existing_data_is_secured_and_a_changed_password_outlasts_a_restart(tmp_path):
+    with testing.broker(data_dir=tmp_path / "data") as broker:
+        broker.produce("orders", "old")
+    other = tmp_path / "data-secure" / "admin.librdkafka.properties"
+    with secure_process(tmp_path) as admin:
+        first = read_config(str(other))["sasl.password"]
+        command("user password admin -o", admin, config=admin)
+    printed = (tmp_path / "output").read_text()
+    assert all(
+        words in printed for words in ("sasl.jaas.config=", "ssl.ca.location=", "sasl_username='admin'")
+    )
+    with secure_process(tmp_path):
+        assert read_config(str(other))["sasl.password"] != first
+        assert command("consume orders --tail 1", config=other).stdout == "old\n"
+    assert {path.name for path in other.parent.iterdir() if path.stat().st_mode & 0o077} == {"ca.pem"}
+    forgotten = CliRunner().invoke(
+        rafka, ["run", "--listen", "127.0.0.1:0", "--data-dir", str(tmp_path / "data")]
+    )
+    assert "has run with --secure" in forgotten.stderr
+
+
+def test_the_certificate_names_the_advertised_host(tmp_path):
+    given = {"listeners": "OUTSIDE://127.0.0.1:0", "advertised.listeners": "OUTSIDE://broker.test:1"}
+    settings = SecureSetup(str(tmp_path), given).settings
+    assert "broker.test" in hosts_of(key_pair_of(read_stores(settings), {}).chain[0])
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ("--secure --set listeners=PLAINTEXT://127.0.0.1:0", "PLAINTEXT has no TLS"),
+        ("--secure --set listener.security.protocol.map=SASL_SSL:plaintext", "has no TLS"),
+        ("--secure --set authorizer.class.name=", "needs the authorizer"),
+        ("--secure --set sasl.enabled.mechanisms=PLAIN", "needs SCRAM"),
+        ("--secure --secure-dir data/keys", "is in the data directory"),
+        ("--secure-dir keys", "goes with --secure"),
+    ],
+)
+def test_an_option_that_would_undo_the_protection_is_refused(tmp_path, monkeypatch, options, words):
+    monkeypatch.chdir(tmp_path)
+    assert words in CliRunner().invoke(rafka, f"run {options}").stderr
+    assert list(tmp_path.iterdir()) == []
