@@ -8,11 +8,11 @@ import click
 from rafka.cli.broker import configs
 from rafka.cli.command import CommandGroup
 from rafka.cli.network.connection import BrokerConnection
-from rafka.cli.network.errors import meaning
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import explain, run
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import Size, show_json, show_listing
+from rafka.client.error_messages import meaning
 from rafka.client.reports.brokers import describe_brokers
 from rafka.client.reports.usage import log_dirs
 from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResult

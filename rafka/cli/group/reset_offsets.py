@@ -1,33 +1,27 @@
 """`rafka group reset-offsets`: move a group's committed offsets, which only a group without members allows.
 
-A dry run unless told otherwise. Offsets asked for that lie outside a partition's log become its nearest end.
-Source: the behaviour of Kafka's `kafka-consumer-groups --reset-offsets`.
+A dry run unless told otherwise.
 """
 
 from collections.abc import Iterable, Mapping
+from functools import partial
 
 import click
 
 from rafka.cli.command import Command
 from rafka.cli.network.coordinator import CoordinatorConnection
 from rafka.cli.network.errors import check
-from rafka.cli.network.offsets import PartitionKey, list_offsets
+from rafka.cli.network.offsets import PartitionKey
 from rafka.cli.network.pool import ConnectionPool
+from rafka.cli.network.scripts import perform
 from rafka.cli.options import suggested, with_broker
 from rafka.cli.terminal.output import show_json, show_table
 from rafka.cli.timestamps import read_moment
-from rafka.client.offsets import EARLIEST, LATEST
+from rafka.client.offsets import TopicPartition
 from rafka.client.reports.groups import SHARE, describe_any_group
+from rafka.client.reports.offset_reset import ResetGoal, reset_targets
 from rafka.client.share.offsets import alter_start_offsets, start_offsets
 from rafka.core.errors import RafkaError
-
-
-class Goal:
-    """The target of a reset. kind: the option's name; number: an offset, a shift, or ms since 1970."""
-
-    def __init__(self, kind: str, number: int = 0) -> None:
-        self.kind = kind
-        self.number = number
 
 
 @click.command(
@@ -78,9 +72,9 @@ def reset_offsets(  # noqa: PLR0913 – one parameter for each option
     Without --execute, the command only shows the new offsets. A share group gets new start offsets, and
     forgets its acknowledgements and delivery counts in those partitions.
     """
-    goals = [Goal("earliest")] * to_earliest + [Goal("latest")] * to_latest
+    goals = [ResetGoal("earliest")] * to_earliest + [ResetGoal("latest")] * to_latest
     numbers = {"offset": to_offset, "shift": shift_by, "datetime": to_datetime}
-    goals += [Goal(kind, number) for kind, number in numbers.items() if number is not None]
+    goals += [ResetGoal(kind, number) for kind, number in numbers.items() if number is not None]
     if len(goals) != 1:
         raise click.UsageError(
             "give exactly one of --to-earliest, --to-latest, --to-offset, --shift-by, --to-datetime"
@@ -140,31 +134,16 @@ def chosen(cluster: ConnectionPool, wanted: Iterable[tuple[str, list[int] | None
 
 
 def targets(
-    cluster: ConnectionPool, places: Iterable[PartitionKey], committed: Mapping[PartitionKey, int], goal: Goal
+    cluster: ConnectionPool,
+    places: Iterable[PartitionKey],
+    committed: Mapping[PartitionKey, int],
+    goal: ResetGoal,
 ) -> dict[PartitionKey, int]:
     """Return each partition's new offset. Raises RafkaError for a shift without a committed offset."""
-    earliest = list_offsets(cluster, dict.fromkeys(places, EARLIEST))
-    latest = list_offsets(cluster, dict.fromkeys(places, LATEST))
-    match goal.kind:
-        case "earliest":
-            return earliest
-        case "latest":
-            return latest
-        case "datetime":
-            found = list_offsets(cluster, dict.fromkeys(places, goal.number))
-            return {place: latest[place] if offset < 0 else offset for place, offset in found.items()}
-        case "offset":
-            asked = dict.fromkeys(earliest, goal.number)
-        case _:
-            asked = {place: shifted(place, committed, goal.number) for place in earliest}
-    return {place: min(max(asked[place], earliest[place]), latest[place]) for place in asked}
-
-
-def shifted(place: PartitionKey, committed: Mapping[PartitionKey, int], by: int) -> int:
-    """Return a committed offset, shifted. Raises RafkaError if none is committed."""
-    if place not in committed:
-        raise RafkaError(f"{place[0]}-{place[1]} has no committed offset to shift")
-    return committed[place] + by
+    before = {TopicPartition(*place): committed.get(place) for place in places}
+    for place in before:
+        cluster.persist(partial(cluster.leader, *place))  # names a missing partition
+    return dict(list(perform(cluster, reset_targets, before, goal).items()))
 
 
 def show(

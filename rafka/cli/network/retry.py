@@ -9,8 +9,9 @@ import time
 from collections.abc import Callable, Container
 from typing import TypeVar
 
-from rafka.cli.network.errors import TRANSIENT, Unavailable, meaning
+from rafka.cli.network.errors import TRANSIENT, Unavailable
 from rafka.cli.terminal.progress import CLEAR_LINE
+from rafka.client.error_messages import meaning
 
 T = TypeVar("T")
 

@@ -10,9 +10,10 @@ from contextlib import contextmanager
 from typing import Concatenate, ParamSpec, TypeVar
 
 from rafka.cli.network.connection import BrokerConnection
-from rafka.cli.network.errors import Unavailable, error_of, meaning
+from rafka.cli.network.errors import Unavailable, error_of
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.retry import RetryTimer, at_most
+from rafka.client.error_messages import meaning
 from rafka.client.errors import BrokerError, ClientError, Unanswered, Unsupported
 from rafka.client.network.topology import Topology
 from rafka.client.script import RequestStep, Sleep, Steps
