@@ -34,6 +34,7 @@ GROUPS = (
         "broker": "rafka.cli.broker.commands:broker",
         "quota": "rafka.cli.quota.commands:quota",
         "user": "rafka.cli.user.commands:user",
+        "audit": "rafka.cli.audit.commands:audit",
         "profile": "rafka.cli.profile.commands:profile",
     },
     {

@@ -200,6 +200,14 @@ RATE_REFUSED = Metric(
     "rafka_quota_refused_connections_total", COUNTER, "Connections closed at a connection rate."
 )
 
+AUDIT_EVENTS = Metric(
+    "rafka_audit_events_total",
+    COUNTER,
+    "Events queued for the audit log, or lost at a full queue.",
+    ("type",),
+)
+AUDIT_QUEUE = Metric("rafka_audit_queued_entries", GAUGE, "Audit entries that are not committed yet.")
+
 CPU = Metric("process_cpu_seconds_total", COUNTER, "User and system CPU time.")
 MEMORY = Metric("process_resident_memory_bytes", GAUGE, "Resident memory.")
 VIRTUAL = Metric("process_virtual_memory_bytes", GAUGE, "Virtual memory.")

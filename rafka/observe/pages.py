@@ -8,6 +8,7 @@ from rafka.net.http import HttpRequest, HttpResponse
 from rafka.net.kafka.session import KafkaProtocol
 from rafka.net.server import Server
 from rafka.observe import catalogue as of
+from rafka.observe.audit import put_audit
 from rafka.observe.authentication import put_authentication
 from rafka.observe.catalogue import Metric
 from rafka.observe.clients import put_clients
@@ -93,6 +94,7 @@ class Pages:
         put_clients(page, self._node, now)
         put_authentication(page, self._node, now)
         put_quotas(page, self._node)
+        put_audit(page, self._node)
         for metric, number in process:
             page.one(metric, number)
         return page

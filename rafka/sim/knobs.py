@@ -49,6 +49,11 @@ _STREAMS_SETTINGS = {
     "group.streams.initial.rebalance.delay.ms": "50",
     "group.streams.num.standby.replicas": "1",
 }
+_AUDIT_SETTINGS = {
+    "audit.log.enable": "true",
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users": "User:ANONYMOUS",
+}
 _SHARE_SETTINGS = {
     "group.share.heartbeat.interval.ms": "300",
     "group.share.min.heartbeat.interval.ms": "300",
@@ -167,6 +172,10 @@ class Knobs:
     """The exactly-once applications of the pipeline, which has topics and groups of its own; never drawn."""
     transactors: int = 0
     """The transactional ids, which have topics and a consumer of their own; never drawn."""
+    has_quotas: bool = False
+    """Whether the clients are under quotas that keep changing; never drawn."""
+    has_audit_log: bool = False
+    """Whether the audit log is on, with administrators and an auditor; never drawn."""
     share_consumers: int = 0
     """The members of a share group, which has a topic and a producer of its own; never drawn."""
     group_consumers: int = 0
@@ -209,6 +218,7 @@ class Knobs:
             **(_CONSUMER_SETTINGS if self.group_consumers else {}),
             **(_STREAMS_SETTINGS if self.stream_threads else {}),
             **(sasl_settings("PLAINTEXT://127.0.0.1:9092", "127.0.0.1") if self.logins else {}),
+            **(_AUDIT_SETTINGS if self.has_audit_log else {}),
             **(_PROBE_SETTINGS if self.probes else {}),
             **(_SHARE_SETTINGS if self.share_consumers else {}),
         }

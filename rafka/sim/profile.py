@@ -147,6 +147,15 @@ PROFILES: Mapping[str, Profile] = {
         flush_os=0.0,
         knobs={"share_consumers": 3, "producers": 0, "readers": 0, "groups": 0, "compacts": False},
     ),
+    "quotas": Profile(
+        "quotas", _swarm(*ALL, without=DAMAGING + LYING + REPLACING), knobs={"has_quotas": True}
+    ),
+    "audit": Profile(
+        "audit",
+        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        flush_os=0.0,
+        knobs={"has_audit_log": True, "producers": 1, "readers": 0, "groups": 0, "compacts": False},
+    ),
     "exhaustive": Profile("exhaustive", {EVERYWHERE: HEAVY}, time_ms=300, flush_os=0.0),
 }
 

@@ -47,6 +47,8 @@ Profiles:
   protocol         every API version, with valid and invalid input
   transactions     transactional producers and read_committed consumers
   consumer-groups  a group that mixes both consumer protocols
+  quotas           default, under client quotas that keep changing
+  audit            administrators and a reader of the audit log
   share            the consumers of a share group
   authentication   logins with wrong passwords and expiring tokens
   streams          the members of a streams group

@@ -3,6 +3,8 @@
 PROMISES = {
     "AP1": "No request, valid or not, fails with UNKNOWN_SERVER_ERROR",
     "AP2": "Every request gets a response once the faults are over",
+    "AL1": "The audit log is one chain, and keeps every record that was read",
+    "AL2": "The audit log has every administrative request, except the last before a crash",
     "CG1": "No partition has two owners in a consumer group, whichever protocols its members speak",
     "CG2": "A member of a consumer group is not forgotten before its time is up",
     "CG3": "A member cannot commit with an old epoch for a partition that another has owned since",
@@ -41,6 +43,7 @@ PROMISES = {
     "AU3": "No request is served after its session or token has expired",
     "AU4": "A broker that has applied the removal of a user never accepts it again",
     "AU5": "A request that outlasts its session is answered",
+    "QU1": "A greedy client gets its quota within 10 %",
     "SG1": "No task of a streams group is active on two members",
     "SG2": "No process runs two replicas of one task",
     "SG3": "A member of a streams group and its epoch survive a change of coordinator",

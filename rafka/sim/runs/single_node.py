@@ -13,6 +13,7 @@ import attrs
 
 from rafka.core.api.create_topics_request import CreatableTopic
 from rafka.core.node.node import Node
+from rafka.sim.audit.workload import AuditWorkload
 from rafka.sim.authentication.workload import AuthenticationWorkload
 from rafka.sim.chaos.nemesis import Nemesis
 from rafka.sim.clients.admin import set_up, topics_of
@@ -29,6 +30,7 @@ from rafka.sim.outcome import Outcome
 from rafka.sim.pipeline.workload import PipelineWorkload
 from rafka.sim.profile import DAMAGING, Profile, knobs_of, levels_of
 from rafka.sim.protocol.prober import SWEEP_MS, Prober, probers_of
+from rafka.sim.quotas.workload import QuotaWorkload
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.share.workload import ShareWorkload
 from rafka.sim.streams.workload import StreamsWorkload
@@ -52,6 +54,8 @@ OptionalWorkload = (
     AuthenticationWorkload
     | ConsumerGroupWorkload
     | PipelineWorkload
+    | AuditWorkload
+    | QuotaWorkload
     | ShareWorkload
     | StreamsWorkload
     | TransactionWorkload
@@ -94,6 +98,10 @@ class Run:
         )
         self.keyed = keyed_of(self.shared, self.world, chance.fork("keyed"))
         self.workloads: list[OptionalWorkload] = []
+        if self.knobs.has_quotas:
+            self.workloads.append(QuotaWorkload(self.world, self.shared, chance.fork("quotas")))
+        if self.knobs.has_audit_log:
+            self.workloads.append(AuditWorkload(self.world, self.shared, chance.fork("audit")))
         if self.knobs.share_consumers:
             self.workloads.append(ShareWorkload(self.world, self.shared, chance.fork("shares")))
         if self.knobs.group_consumers:

@@ -2,6 +2,7 @@
 
 from collections import deque
 from collections.abc import Callable
+from typing import Final
 
 import attrs
 
@@ -10,10 +11,14 @@ from rafka.core.events import Requested
 from rafka.core.machine import Outbox, bind
 from rafka.core.types import ConnId, MonoNs, Now
 
+DELAYED_MAX: Final = 5
+"""The requests that a delayed connection may send before it is muted: as many as a producer has in flight."""
+
 
 @attrs.define(eq=False)
 class _Muted:
     until_ns: int = 0
+    is_read: bool = True
     held: deque[Requested] = attrs.field(factory=deque)
 
 
@@ -28,12 +33,18 @@ class MutedConnections:
 
     def mute(self, conn: ConnId, wait_s: float, now: Now) -> None:
         """Mute a connection for at least this long."""
-        if not wait_s:
-            return
-        if conn not in self.muted:
-            self.muted[conn] = _Muted()
-            self.out.effects.append(Mute(conn, is_muted=True))
-        self._end_at(conn, max(self.muted[conn].until_ns, now.mono + round(wait_s * 1e9)))
+        if wait_s:
+            self.delay(conn, wait_s, now)
+            self._stop_reading(conn)
+
+    def delay(self, conn: ConnId, wait_s: float, now: Now) -> None:
+        """Hold a connection's requests, but keep reading, so that they are dropped if the client gives up.
+
+        If they were served and charged, a client with a short timeout would renew its debt with each retry.
+        """
+        if wait_s:
+            muted = self.muted.get(conn) or self.muted.setdefault(conn, _Muted())
+            self._end_at(conn, max(muted.until_ns, now.mono + round(wait_s * 1e9)))
 
     def shorten(self, conn: ConnId, wait_s: float, now: Now) -> None:
         """Let a connection's mute last at most this much longer."""
@@ -50,6 +61,8 @@ class MutedConnections:
             muted.held.appendleft(request)
         else:
             return False
+        if len(muted.held) > DELAYED_MAX or getattr(request.body, "acks", None) == 0:
+            self._stop_reading(request.conn)  # with acks=0 a client leaves without having given up
         return True
 
     def remaining_ms(self, conn: ConnId, now: Now) -> int:
@@ -61,6 +74,11 @@ class MutedConnections:
         """Forget a connection and its requests."""
         if self.muted.pop(conn, None) is not None:
             self.out.alarms.clear(bind(self._release, conn))
+
+    def _stop_reading(self, conn: ConnId) -> None:
+        if self.muted[conn].is_read:
+            self.muted[conn].is_read = False
+            self.out.effects.append(Mute(conn, is_muted=True))
 
     def _end_at(self, conn: ConnId, until_ns: int) -> None:
         self.muted[conn].until_ns = until_ns
@@ -75,4 +93,5 @@ class MutedConnections:
         self._releasing = None
         if muted.until_ns <= now.mono:
             self.disconnected(conn)
-            self.out.effects.append(Mute(conn, is_muted=False))
+            if not muted.is_read:
+                self.out.effects.append(Mute(conn, is_muted=False))

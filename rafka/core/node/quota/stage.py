@@ -121,7 +121,7 @@ class QuotaStage:
         if key not in quotas.used:
             quotas.used |= {key: None, REQUEST_PERCENTAGE: None}
             debt_s = wait_s(time if key == MUTATION_RATE else own + time, 0, now.mono)
-            self.mutes.mute(request.conn, min(debt_s, FIRST_WAIT_S_MAX), now)
+            self.mutes.delay(request.conn, min(debt_s, FIRST_WAIT_S_MAX), now)
             if self.mutes.holds(request, now):
                 return None
         body: Any = request.body

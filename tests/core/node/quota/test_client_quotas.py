@@ -155,6 +155,20 @@ def test_reconnecting_gains_nothing():
     assert not world.node.quotas.stage.mutes.muted
 
 
+@pytest.mark.parametrize(("acks", "requests", "is_read"), [(1, 5, True), (1, 6, False), (0, 1, False)])
+def test_a_new_connection_that_waits_for_the_debt_can_give_up(acks, requests, is_read):
+    world = limited(producer_byte_rate=100)
+    throttle_ms(world.connect())
+    client = world.connect()
+    for _ in range(requests):
+        client.send(producing("t", KILOBYTE, acks=acks), 9)
+    world.wait(4000)
+    assert (client.answers(), client.is_paused) == ({}, not is_read)
+    client.close()
+    world.wait(60_000)
+    assert world.node.partitions.find("t", 0).high_watermark == 1
+
+
 def test_a_consumer_gets_its_rate():
     topic = Topic()
     topic.write(*[b""] * 4, size=929)

@@ -1,0 +1,16 @@
+"""The numbers of a node's audit log. They are 0 while it is off."""
+
+from rafka.core.node.node import Node
+from rafka.observe import catalogue as of
+from rafka.observe.page import Page
+
+
+def put_audit(page: Page, node: Node) -> None:
+    """Add the metrics of the audit log."""
+    page.begin(of.AUDIT_EVENTS)
+    if node.audit is not None:
+        from rafka.core.security.audit.entry import EVENTS
+
+        for event in EVENTS:
+            page.sample(node.audit.sender.counts[event], event)
+    page.one(of.AUDIT_QUEUE, len(node.audit.sender.queue) if node.audit else 0)

@@ -1,0 +1,116 @@
+"""Administrators whose requests must reach the audit log, and auditors who read it while nodes crash.
+
+AL1  The log verifies, and still has every record that an auditor has read.
+AL2  A crash loses only the last requests of a connection, and after the faults none is lost.
+"""
+
+import re
+from collections.abc import Callable
+from functools import partial
+from itertools import count
+
+from rafka.client.consumer.completed_fetch import records_from
+from rafka.core.api.alter_client_quotas_request import AlterClientQuotasRequest, EntityData, EntryData
+from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.metadata.topics.names import AUDIT_TOPIC
+from rafka.core.security.audit.chain import hash_of
+from rafka.core.security.audit.verifier import AuditVerifier
+from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients
+from rafka.sim.clients.scripted_client import (
+    DropConnection,
+    SimClient,
+    Wait,
+    WorkloadScript,
+    WorkloadSubscript,
+)
+from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.oracles.ledger import Violation
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.world.world import World
+
+_MARK = re.compile(rb"audited-(\d+)")
+
+
+class AuditWorkload:
+    """The clients of the audit log. Each request carries a number by which it is found there."""
+
+    def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
+        self._shared = shared
+        self._clients = RoutedClients(world, chance)
+        self._numbers = count()
+        self._connections: list[list[int]] = []
+        """The successful requests of each connection."""
+        self._logged: set[int] = set()
+        self._heads: dict[int, str] = {}
+
+    def set_up(self) -> None:
+        """Nothing: the nodes create the topic."""
+
+    def factories(self) -> dict[str, Callable[[], SimClient]]:
+        """Return the function that starts the next incarnation of each client."""
+        scripts = {"audited-0": self._administer, "audited-1": self._administer, "auditor": self._follow}
+        return {name: partial(self._clients.start, name, script) for name, script in scripts.items()}
+
+    def drain(self) -> None:
+        """Start the client that checks the whole log."""
+        self._clients.start("last-auditor", self._check, timeout_ms=20_000)
+
+    def _administer(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        while not self._shared.is_over:
+            yield from self._use_one_connection(route, 1 + chance.below(10))
+            yield from route.ask(
+                DeleteTopicsRequest(topics=[DeleteTopicState(name=AUDIT_TOPIC)], timeout_ms=100)
+            )
+            yield Wait(chance.below(500))
+
+    def _use_one_connection(self, route: BrokerRoute, requests: int) -> WorkloadSubscript:
+        """Send requests without a pause, in which the connection could be replaced unnoticed."""
+        succeeded: list[int] = []
+        self._connections.append(succeeded)
+        yield DropConnection()
+        while len(succeeded) < requests:
+            number = next(self._numbers)
+            entity = EntityData(entity_type="user", entity_name=f"audited-{number}")
+            response = yield from route.ask(AlterClientQuotasRequest(entries=[EntryData(entity=[entity])]))
+            if response is None or response.entries[0].error_code:
+                break
+            succeeded.append(number)
+        return succeeded
+
+    def _follow(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        verifier = AuditVerifier(dict(self._heads))
+        while not self._shared.is_over:
+            yield from self._read(route, verifier)
+
+    def _check(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        verifier, last = AuditVerifier(dict(self._heads)), set[int]()
+        while len(last) < 2 * self._shared.knobs.nodes:
+            last.update((yield from self._use_one_connection(route, 1)))
+            yield Wait(RETRY_MS)
+        while not last <= self._logged or verifier.last is None or verifier.last.offset < max(self._heads):
+            yield from self._read(route, verifier)
+        for numbers in self._connections:
+            found = [number in self._logged for number in numbers]
+            if found != sorted(found, reverse=True):
+                raise Violation(
+                    "AL2", f"request {numbers[found.index(False)]} is missing, unlike a later one"
+                )
+
+    def _read(self, route: BrokerRoute, verifier: AuditVerifier) -> WorkloadSubscript:
+        """Verify the next records."""
+        yield Wait(5 * RETRY_MS)
+        if (topic := (yield from route.to_leader(AUDIT_TOPIC, 0))) is None:
+            return
+        offset = verifier.last.offset + 1 if verifier.last else 0
+        wanted = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1 << 20)
+        response = yield from route.ask(
+            FetchRequest(topics=[FetchTopic(topic_id=topic.topic_id, partitions=[wanted])])
+        )
+        data = response and response.responses[0].partitions[0].records
+        for record in records_from(memoryview(bytes(data or b"")), offset, self._shared.codecs)[0]:
+            verifier.add(record)
+            self._heads.setdefault(record.offset, hash_of(record))
+            self._logged.update(map(int, _MARK.findall(record.value or b"")))
+        for at, text in verifier.problems:
+            raise Violation("AL1", f"offset {at}: {text}")
