@@ -1,4 +1,4 @@
-"""Run a fuzzer for a while: python -m fuzz [frames|batches|stores|pages]... [--seconds S] [--seed FIRST].
+"""Run a fuzzer for a while: python -m fuzz [frames|batches|stores|logins|pages]... [--seconds S] [--seed FIRST].
 
 Seeds count up from FIRST. The first that fails is named with the command that repeats it, and the exit code is 1.
 """
@@ -9,12 +9,13 @@ import time
 import traceback
 from collections.abc import Callable
 
-from fuzz import batches, frames, pages, stores
+from fuzz import batches, frames, logins, pages, stores
 
 FUZZERS: dict[str, Callable[[int], None]] = {
     "frames": frames.attack,
     "batches": batches.attack,
     "stores": stores.attack,
+    "logins": logins.attack,
     "pages": pages.attack,
 }
 

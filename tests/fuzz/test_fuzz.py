@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from fuzz import batches, frames, pages
+from fuzz.__main__ import FUZZERS
 from fuzz.memory import bounded
 from rafka.core.effects import Close
 from rafka.net.kafka.session import KafkaProtocol
@@ -91,4 +92,4 @@ def test_the_command_says_which_seeds_held() -> None:
         text=True,
         check=True,
     )
-    assert done.stdout == "frames: seeds 3 to 3 held\nbatches: seeds 3 to 3 held\npages: seeds 3 to 3 held\n"
+    assert done.stdout == "".join(f"{name}: seeds 3 to 3 held\n" for name in FUZZERS)

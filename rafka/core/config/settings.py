@@ -62,7 +62,7 @@ from rafka.core.errors import ConfigError
 from rafka.core.shape import value
 
 ERRORS_MAX = 30
-SECRETS = ("password", "secret", "jaas", "keystore.key")
+SECRETS = ("password", "secret", "jaas", "sasl.scram", "passphrase", "keystore.key")
 """Parts of the names of settings whose values no error shows."""
 ALIASES = {"broker.id": "node.id", "log.dir": "log.dirs"}
 """Other names of settings, as older configurations have them."""
@@ -393,6 +393,8 @@ def _check_sasl(settings: Settings) -> None:
             and (wrong := wrong_with_mechanism(override.mechanism))
         ):
             raise ConfigError(key, text, wrong)
+        if key.endswith(".endpoint.url") and "@" in text.partition("//")[2].partition("/")[0]:
+            raise ConfigError(key, HIDDEN, "a URL must not hold a user or a password")
 
 
 def _protocol_map(given: Mapping[str, str]) -> dict[str, str]:

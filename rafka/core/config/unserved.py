@@ -140,6 +140,8 @@ def unserved(name: str) -> Unserved | None:
             return found
         if known.endswith(".") and name.startswith(known):
             prefixed = found
+    if prefixed is None and ".sasl." in name and name.startswith("listener.name."):
+        prefixed = unserved(name[name.rindex(".sasl.") + 1 :])
     if prefixed is None and name.startswith("listener.name."):
         prefixed = Unserved("a single listener has no such setting here", harmless=False, default=None)
     return prefixed

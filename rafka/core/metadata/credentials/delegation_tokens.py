@@ -83,7 +83,9 @@ def renew_token(request: RenewDelegationTokenRequest, context: ControllerContext
     """Answer a RenewDelegationToken."""
     token = _renewable(request.hmac, context)
     if isinstance(token, ErrorCode):
-        return ControllerResult(RenewDelegationTokenResponse(error_code=token), [])
+        return ControllerResult(
+            RenewDelegationTokenResponse(error_code=token, expiry_timestamp_ms=_time_with(token)), []
+        )
     renewed = _expiring_at(token, _after(request.renew_period_ms, RENEW_PERIOD, context))
     return ControllerResult(
         RenewDelegationTokenResponse(expiry_timestamp_ms=renewed.expiration_timestamp), [renewed]
@@ -95,7 +97,9 @@ def expire_token(request: ExpireDelegationTokenRequest, context: ControllerConte
     period_ms = request.expiry_time_period_ms
     token = _renewable(request.hmac, context, may_have_expired=period_ms < 0)
     if isinstance(token, ErrorCode):
-        return ControllerResult(ExpireDelegationTokenResponse(error_code=token), [])
+        return ControllerResult(
+            ExpireDelegationTokenResponse(error_code=token, expiry_timestamp_ms=_time_with(token)), []
+        )
     if period_ms < 0:
         removal = RemoveDelegationTokenRecord(token_id=token.token_id)
         return ControllerResult(ExpireDelegationTokenResponse(expiry_timestamp_ms=context.wall_ms), [removal])
@@ -154,6 +158,11 @@ def _renewable(
                 return ErrorCode.DELEGATION_TOKEN_EXPIRED
             return token
     return ErrorCode.DELEGATION_TOKEN_NOT_FOUND
+
+
+def _time_with(code: ErrorCode) -> int:
+    """Return the expiry that Kafka reports with an error."""
+    return NO_TIME if code is ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED else 0
 
 
 def _after(period_ms: int, setting: str, context: ControllerContext) -> int:

@@ -1,0 +1,63 @@
+"""A broker follows its issuer's keys through outages and rotations."""
+
+import json
+
+import pytest
+
+from rafka.core.security.sasl.client import SaslCredentials
+from rafka.testing.issuer import Issuer
+from tests.clients.support import until
+from tests.security.logins import on_new_connection
+from tests.security.nodes import ThreadNode
+
+JWKS = "sasl.oauthbearer.jwks.endpoint"
+SETTINGS = {
+    "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
+    "sasl.enabled.mechanisms": "OAUTHBEARER",
+    f"{JWKS}.retry.backoff.max.ms": "100",
+}
+FAILED = "issuer's keys not fetched"
+
+
+@pytest.fixture
+def issuer():
+    with Issuer() as running:
+        yield running
+
+
+def accepts(node, token):
+    return on_new_connection(node.address, SaslCredentials("OAUTHBEARER", "", token))[0][0] == 0
+
+
+def test_a_new_key_is_fetched_on_its_first_use_and_a_withdrawn_one_ends(tmp_path, issuer):
+    with ThreadNode(tmp_path, SETTINGS | issuer.broker_settings()) as node:
+        old = issuer.token("alice")
+        assert accepts(node, old)
+        issuer.rotate(keep=False)
+        until(lambda: accepts(node, issuer.token("alice")), "the new key is known")
+        assert not accepts(node, old)
+
+
+def test_a_broker_outlasts_its_issuer(tmp_path, issuer):
+    issuer.is_available = False
+    with ThreadNode(tmp_path, SETTINGS | issuer.broker_settings() | {f"{JWKS}.refresh.ms": "50"}) as node:
+        assert "status 503" in until(lambda: node.noted(FAILED), "the outage is logged")[0]["reason"]
+        issuer.is_available = True
+        assert accepts(node, issuer.token("alice"))
+        issuer.is_available = False
+        until(lambda: len(node.noted(FAILED)) > 1, "a refresh fails")
+        assert accepts(node, issuer.token("alice"))
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_keys_come_from_a_file(tmp_path, issuer, encoding):
+    file = tmp_path / "my keys.json"
+    file.write_text("<html>")
+    with ThreadNode(
+        tmp_path / "data", SETTINGS | issuer.broker_settings() | {f"{JWKS}.url": file.as_uri()}
+    ) as node:
+        assert (
+            "not a JSON Web Key Set" in until(lambda: node.noted(FAILED), "the file is refused")[0]["reason"]
+        )
+        file.write_text(json.dumps(issuer.jwks()), encoding)
+        assert accepts(node, issuer.token("alice"))

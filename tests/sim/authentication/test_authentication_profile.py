@@ -1,0 +1,54 @@
+"""The authentication profile passes, repeats, and finds a planted bug for each of its invariants."""
+
+import pytest
+
+from rafka.core.effects import Close
+from rafka.core.node.security import authentication
+from rafka.core.security.sasl import jwt
+from rafka.core.security.sasl.login import LoginFailure, Subject
+from rafka.net.kafka.sasl import SaslAuthenticator
+from rafka.sim.profile import profile_of, with_nodes
+from rafka.sim.run import run
+
+PROFILE = profile_of("authentication")
+ACCEPT, LOOK_UP = SaslAuthenticator._accept, authentication.scram_credential
+
+
+@pytest.mark.parametrize(("nodes", "seeds"), [(1, 4), (3, 2)])
+def test_logins_hold_under_faults(nodes, seeds):
+    outcomes = [run(seed, with_nodes(PROFILE, nodes), time_ms=4000) for seed in range(1, seeds + 1)]
+    assert [one.violation for one in outcomes] == [""] * seeds
+    assert all(any(one.checked.get(name) for one in outcomes) for name in ("AU1", "AU3", "AU5"))
+
+
+def test_a_seed_repeats():
+    assert run(1, PROFILE, time_ms=2000).trace_hash == run(1, PROFILE, time_ms=2000).trace_hash
+
+
+def ignores_expiry(self, subject, now):
+    return ACCEPT(self, Subject(subject.principal, subject.by_token), now)
+
+
+def closes_at_expiry(self, subject, now):
+    lifetime_ms = ACCEPT(self, subject, now)
+    self._arm(lambda _: self.protocol.node.out.effects.append(Close(self.conn, "")), self._valid_until)
+    return lifetime_ms
+
+
+def caches_users(image, name, mechanism, cached={}):  # noqa: B006 – the bug
+    return cached.setdefault(name, LOOK_UP(image, name, mechanism))
+
+
+@pytest.mark.parametrize(
+    ("invariant", "nodes", "bug"),
+    [
+        ("AU1", 1, (jwt, "_is_signed_by", lambda *_: True)),
+        ("AU2", 3, (authentication, "LoginDeferred", LoginFailure)),
+        ("AU3", 1, (SaslAuthenticator, "_accept", ignores_expiry)),
+        ("AU4", 1, (authentication, "scram_credential", caches_users)),
+        ("AU5", 1, (SaslAuthenticator, "_accept", closes_at_expiry)),
+    ],
+)
+def test_a_planted_bug_is_found(monkeypatch, invariant, nodes, bug):
+    monkeypatch.setattr(*bug)
+    assert any(run(seed, with_nodes(PROFILE, nodes)).violation.startswith(invariant) for seed in range(1, 40))
