@@ -305,4 +305,4 @@ def test_the_java_admin_client(bootstrap: str, name: str) -> None:
     assert refused.pop("quorum") == "none", "the metadata quorum is described"
     assert (refused.pop("transactions"), refused.pop("scram")) == ("none", "none"), "the lists are empty"
     assert refused.pop("acls") == "SecurityDisabledException"
-    assert set(refused.values()) == {"UnsupportedVersionException"}, refused
+    assert refused == {"tokens": "UnsupportedByAuthenticationException"}

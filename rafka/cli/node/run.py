@@ -294,5 +294,12 @@ def _format_advised(settings: Mapping[str, str], given: Mapping[str, Any]) -> It
         options = [given[name] for name in ("data_dir", "listen", "advertise", "node_id")]
         pairs = [*given["pairs"], *(f"{name}={text}" for name, text in option_settings(*options).items())]
         words = [word for source in given["sources"] for word in ("--config", source)]
-        words += [word for pair in pairs for word in ("--set", pair)]
+        words += [word for pair in pairs for word in ("--set", _without_secret(pair))]
         raise RafkaError(f"{error}\n{format_advice(settings_of(settings, *options), words)}") from error
+
+
+def _without_secret(pair: str) -> str:
+    from rafka.core.config.settings import setting_of
+
+    name = pair.partition("=")[0]
+    return f"{name}=..." if (setting := setting_of(name)) and setting.is_secret else pair

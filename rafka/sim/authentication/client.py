@@ -66,13 +66,14 @@ class LoginClient:
     def valid_password(self) -> WorkloadScript:
         """Log in, perhaps twice, and perhaps stay beyond the session."""
         credentials = self.chance.one_of(BY_PLAIN, BY_SCRAM)
+        response = None
         for _ in range(self.chance.one_of(1, 2)):
             if (response := (yield from self._log_in(credentials))) is None:
                 return
             self._check(
                 "AU2", not response.error_code, f"refuses a valid password by {credentials.mechanism}"
             )
-        if self.chance.happens(0.2):
+        if response is not None and self.chance.happens(0.2):
             yield from self._outlast(response.session_lifetime_ms, SESSION_MS)
 
     def bearer_token(self) -> WorkloadSubscript:
@@ -146,6 +147,7 @@ class LoginClient:
     def _log_in(self, credentials: SaslCredentials) -> WorkloadSubscript:
         """Return the last response of a login; None if the connection was lost."""
         login = SaslLogin(credentials, self.chance, MonoNs(0))
+        response = None
         while login.request is not None:
             response = yield from ask(login.request)
             if response is None or response.error_code:

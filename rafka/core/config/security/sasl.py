@@ -132,7 +132,7 @@ SASL_ROWS: Final = (
     _oauth(
         "jwt.validator.class",
         _STRING,
-        None,
+        "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator",
         _BUILT_IN,
         check=_builtin("DefaultJwtValidator", "BrokerJwtValidator"),
     ),

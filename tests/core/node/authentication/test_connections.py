@@ -6,6 +6,11 @@ import pytest
 
 from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.incremental_alter_configs_request import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+)
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.api.sasl_authenticate_request import SaslAuthenticateRequest
 from rafka.core.api.sasl_handshake_request import SaslHandshakeRequest
@@ -215,3 +220,15 @@ def test_a_snapshot_continues_a_login():
     world.node = world.server.node
     assert client.ask(login.request).error_code == 0
     assert client.principal == "User:carol"
+
+
+@pytest.mark.parametrize(
+    "name", ["sasl.jaas.config", "listener.name.secure.plain.sasl.jaas.config", "delegation.token.secret.key"]
+)
+def test_a_secret_setting_cannot_be_altered_and_is_not_repeated(name):
+    resource = AlterConfigsResource(
+        resource_type=4, resource_name="1", configs=[AlterableConfig(name=name, value="planted")]
+    )
+    (result,) = SaslWorld().dial(ALICE).ask(IncrementalAlterConfigsRequest(resources=[resource])).responses
+    assert result.error_code
+    assert "planted" not in result.error_message
