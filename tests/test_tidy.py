@@ -210,6 +210,7 @@ def unused_names(modules, used_elsewhere=()):
 CALLED_BY_LIBRARIES = [
     name for base in (asyncio.Protocol, click.Group, click.Option, click.ParamType) for name in dir(base)
 ] + ["persistent_id", "persistent_load", "reducer_override"]  # pickle's
+CALLED_BY_LIBRARIES += ["do_GET", "do_POST", "log_message"]  # http.server's
 
 
 def test_every_public_name_has_a_caller_outside_the_tests(package):

@@ -16,12 +16,15 @@ NEVER_GRANTED = {
     "CreateAcls",
     "DeleteAcls",
     "PushTelemetry",  # needs the id of a subscription
+    "SaslHandshake",
+    "SaslAuthenticate",
+    *(f"{verb}DelegationToken" for verb in ("Create", "Renew", "Expire", "Describe")),
     "AddRaftVoter",
     "RemoveRaftVoter",
     "UnregisterBroker",
     "UnregisterController",
 }
-"""There is no authorizer, and the prober names no node of the cluster."""
+"""There is no authorizer and no SASL, and the prober names no node of the cluster."""
 ORDER_DEPENDENT = {
     "StreamsGroupTopologyDescriptionUpdate",
     "CreatePartitions",
