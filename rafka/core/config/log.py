@@ -50,4 +50,6 @@ class LogConfig:
     segment_jitter_ms: int = 0
     max_decompressed_message_bytes: int = DECOMPRESSED_BYTES_MAX
     record_validation: str = "auto"
-    """auto, full or header."""
+    """auto, full or header. The checks of schema ids make it full."""
+    key_schema_validation: bool = False
+    value_schema_validation: bool = False

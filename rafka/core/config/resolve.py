@@ -20,7 +20,7 @@ from rafka.core.config.throttled import (
     LEADER_REPLICAS,
     quota_of,
 )
-from rafka.core.config.topic import NEVER, TOPIC_SETTINGS, policies
+from rafka.core.config.topic import NEVER, SCHEMA_VALIDATION, TOPIC_SETTINGS, policies
 from rafka.core.shape import value
 
 TOPIC = 1
@@ -120,6 +120,7 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
     """Return the configuration of a topic's logs. own: the topic's overrides."""
     values = effective(own, layers)
     deletes, compacts = policies(values["cleanup.policy"])
+    checks_keys, checks_values = (values[name] == "true" for name in SCHEMA_VALIDATION)
 
     def number(name: str) -> int:
         return int(values[name])
@@ -145,7 +146,9 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
         file_delete_delay_ms=number("file.delete.delay.ms"),
         max_message_bytes=number("max.message.bytes"),
         max_decompressed_message_bytes=number("max.decompressed.message.bytes"),
-        record_validation=values["record.validation"],
+        record_validation="full" if checks_keys or checks_values else values["record.validation"],
+        key_schema_validation=checks_keys,
+        value_schema_validation=checks_values,
         compression_type=values["compression.type"],
         compression_gzip_level=number("compression.gzip.level"),
         compression_lz4_level=number("compression.lz4.level"),

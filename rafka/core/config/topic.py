@@ -27,6 +27,7 @@ from rafka.core.errors import ConfigError
 
 NEVER = str(INT64_MAX)
 _NOT_TIERED = "No effect: it applies only with remote.storage.enable=true."
+SCHEMA_VALIDATION = {f"confluent.{side}.schema.validation": side for side in ("key", "value")}
 CODECS = ("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer")
 
 
@@ -78,6 +79,15 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         low=-131072,
         high=22,
         synonyms=("compression.zstd.level",),
+    ),
+    *(
+        Setting(
+            name,
+            ConfigType.BOOLEAN,
+            "false",
+            f"Whether a record's {side} must be null or start with a registered schema id. As in Confluent Server.",
+        )
+        for name, side in SCHEMA_VALIDATION.items()
     ),
     Setting(
         "delete.retention.ms",

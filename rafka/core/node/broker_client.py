@@ -33,6 +33,7 @@ _CHANNELS: Final = {
         channels.TRANSACTION_PARTITIONS,
         channels.TRANSACTION_MARKERS,
         channels.SHARE_STATE,
+        channels.SCHEMA_IDS,
         channels.DEAD_LETTERS,
     )
     for api in channel.apis

@@ -116,7 +116,7 @@ class Node:
         self.image = Image(NodeId(identity.node_id), settings.given, identity.data_dir)
         self.brokers = BrokerClient(out, self.image, settings.membership.inter_broker, self._serve_local)
         hints = LeaderHints(self.image)
-        self.produces = ProduceHandler(out, partitions, self.purgatory, codecs, hints)
+        self.produces = ProduceHandler(out, partitions, self.purgatory, codecs, hints, self.brokers)
         sessions = FetchSessions(entropy, settings.max_incremental_fetch_session_cache_slots)
         self.fetches = FetchHandler(
             out, partitions, self.purgatory, sessions, settings.fetch_max_bytes, hints

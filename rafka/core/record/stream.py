@@ -35,6 +35,8 @@ CACHE_BYTES = 8 << 20
 LAYOUT_BYTES = 200
 """The memory that one RecordLayout takes."""
 VARINT_BYTES_MAX = 5
+WAIT = -1
+"""Yielded instead of a cost by steps that cannot go on until they are woken."""
 
 RecordLayout = tuple[int, int, int, int, int, bytes | None, bool]
 """One record: its start, the position after its timestamp delta, its end; timestamp delta, offset delta; its key, and

@@ -39,6 +39,7 @@ from rafka.core.events import Requested
 from rafka.core.log.producers import Duplicate
 from rafka.core.machine import Outbox
 from rafka.core.metadata.topics.names import AUDIT_TOPIC, INTERNAL_TOPICS
+from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
@@ -64,6 +65,7 @@ from rafka.core.types import ConnId, Now, Ticket
 
 if TYPE_CHECKING:
     from rafka.core.node.security.authorization.stage import AuthorizationStage
+    from rafka.core.node.validation.schema_check import SchemaCheck
 
 HINTS_FROM = 10
 ADMIN_CLIENT_ID = "__admin_client"
@@ -159,6 +161,7 @@ class ProduceHandler:
     purgatory: Purgatory
     codecs: Codecs
     hints: LeaderHints
+    brokers: BrokerClient
     errors: Counter[int] = attrs.field(factory=Counter)
     """How often each error code was given to a partition."""
     authorization: "AuthorizationStage | None" = None
@@ -171,7 +174,15 @@ class ProduceHandler:
     backlog: Backlog = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self.backlog = Backlog(Validator(self.partitions, self.codecs), self.out.alarms, self.resume)
+        self.backlog = Backlog(
+            Validator(self.partitions, self.codecs, self.schema_check), self.out.alarms, self.resume
+        )
+
+    def schema_check(self) -> "SchemaCheck":
+        """Build the check of schema ids, for the first topic that needs it."""
+        from rafka.core.node.validation.schema_check import SchemaCheck
+
+        return SchemaCheck(self.brokers, self.partitions, self.codecs, self.backlog.wake)
 
     def try_plain(self, one: PlainProduce, now: Now) -> bool:
         """Append a plain produce on the fast path. False: nothing was done, and it needs the general path."""
@@ -549,6 +560,8 @@ def _accept(partition: Partition, validated: Validated, event: Requested, now: N
         partition.log.producers.refused(header, now.wall)
         return BatchRejection(refusal or ErrorCode.NOT_LEADER_OR_FOLLOWER, "")
     if isinstance(batch, BatchRejection):
+        if batch.error_code == ErrorCode.NOT_ENOUGH_REPLICAS:  # it will be sent again
+            partition.log.producers.refused(header, now.wall)
         return batch
     if partition.log.has_open_transaction(header.producer_id) and not header.is_transactional:
         return BatchRejection(ErrorCode.INVALID_TXN_STATE, "the producer has an open transaction")

@@ -17,7 +17,7 @@ from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.events import Requested
 from rafka.core.machine import Alarm, Alarms
 from rafka.core.node.validation.validator import Validated, Validator
-from rafka.core.record.stream import TURN_NS, CpuSteps
+from rafka.core.record.stream import TURN_NS, WAIT, CpuSteps
 from rafka.core.replication.partition import Partition
 from rafka.core.types import ConnId, MonoNs, Now
 
@@ -48,7 +48,9 @@ class Backlog:
     alarms: Alarms[Alarm]
     on_due: Alarm
     queues: dict[ConnId, _Queue] = attrs.field(factory=dict)
-    """The first ACTIVE_MAX queues are worked on."""
+    """The first ACTIVE_MAX queues that are not waiting are worked on."""
+    waiting: dict[ConnId, None] = attrs.field(factory=dict)
+    """The queues whose validation has yielded WAIT. They hold no decompressed data."""
     spent: dict[ConnId, int] = attrs.field(factory=dict)
 
     def submit(self, event: Requested, now: Now) -> list[Validated] | None:
@@ -60,7 +62,7 @@ class Backlog:
         steps = self.validator.validate(event, now, results)
         if self._advance(event.conn, steps):
             return results
-        is_active = len(self.queues) < ACTIVE_MAX
+        is_active = event.conn in self.waiting or self._runnable() < ACTIVE_MAX
         self.queues[event.conn] = _Queue(deque([event]), steps if is_active else None, results)
         self._schedule()
         return None
@@ -75,7 +77,8 @@ class Backlog:
 
     def resume(self, now: Now) -> Iterator[tuple[Requested, list[Validated]]]:
         """Do one turn's work, and yield the requests whose validation is complete."""
-        for conn, queue in list(islice(self.queues.items(), ACTIVE_MAX)):
+        first = islice(self.queues.items(), ACTIVE_MAX + len(self.waiting))
+        for conn, queue in [one for one in first if one[0] not in self.waiting][:ACTIVE_MAX]:
             while queue.requests and self.spent.get(conn, 0) <= TURN_NS:
                 if queue.steps is None:
                     queue.results = []
@@ -84,13 +87,20 @@ class Backlog:
                     break
                 queue.steps = None
                 yield queue.requests.popleft(), queue.results
-                if len(self.queues) > ACTIVE_MAX:
+                if self._runnable() > ACTIVE_MAX:
                     self.queues[conn] = self.queues.pop(conn)  # a waiting connection takes its place
                     break
             if not queue.requests:
                 del self.queues[conn]
                 if queue.is_closed:
                     self.validator.sampler.forget(conn)
+        self._schedule()
+
+    def wake(self) -> None:
+        """Continue the waiting validations, after those in progress."""
+        for conn in self.waiting:
+            self.queues[conn] = self.queues.pop(conn)
+        self.waiting.clear()
         self._schedule()
 
     def disconnected(self, conn: ConnId) -> None:
@@ -100,6 +110,7 @@ class Backlog:
             queue.is_closed = True
         else:
             self.queues.pop(conn, None)
+            self.waiting.pop(conn, None)
             self.validator.sampler.forget(conn)
 
     def _may_keep(self, queue: _Queue) -> bool:
@@ -112,15 +123,22 @@ class Backlog:
     def clear(self) -> None:
         """Drop all requests: the broker is shutting down."""
         self.queues.clear()
+        self.waiting.clear()
+
+    def _runnable(self) -> int:
+        return len(self.queues) - len(self.waiting)
 
     def _schedule(self) -> None:
-        self.validator.sampler.is_suspended = len(self.queues) >= ACTIVE_MAX
-        if self.queues:
+        self.validator.sampler.is_suspended = self._runnable() >= ACTIVE_MAX
+        if self._runnable():
             self.alarms.set(self.on_due, MonoNs(0))
 
     def _advance(self, conn: ConnId, steps: CpuSteps[None]) -> bool:
         """Run steps until the connection has used its share of the turn; return whether they have ended."""
         for cost in steps:
+            if cost == WAIT:
+                self.waiting[conn] = None
+                return False
             spent = self.spent[conn] = self.spent.get(conn, 0) + cost
             if spent > TURN_NS:
                 return False

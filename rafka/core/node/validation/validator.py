@@ -4,6 +4,9 @@ The rules are in `core/record/validate.py`. Validation changes neither the reque
 and started again.
 """
 
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
 import attrs
 
 from rafka.core.api.produce_request import ProduceRequest
@@ -25,6 +28,9 @@ from rafka.core.record.validate import (
 from rafka.core.replication.partition import Partition
 from rafka.core.types import ConnId, Now
 
+if TYPE_CHECKING:
+    from rafka.core.node.validation.schema_check import SchemaCheck
+
 IDS_FROM = 13
 ZSTD_FROM = 7
 SMALL_BYTES = 16 << 10
@@ -39,7 +45,9 @@ class Validator:
 
     partitions: Partitions
     codecs: Codecs
+    make_schema_check: "Callable[[], SchemaCheck]"
     sampler: Sampler = attrs.field(factory=Sampler)
+    _schemas: "SchemaCheck | None" = None
 
     def validate(self, event: Requested, now: Now, results: list[Validated]) -> CpuSteps[None]:
         """Add a result for each partition of a request to `results`, in the request's order."""
@@ -102,8 +110,16 @@ class Validator:
         result = yield from check_records(
             batch, config, self.codecs, now.wall, bounds_of(config), partition.topic
         )
-        if not isinstance(result, BatchRejection) and result[1].max_timestamp != batch[1].max_timestamp:
+        if isinstance(result, BatchRejection):
+            return result
+        if result[1].max_timestamp != batch[1].max_timestamp:
             self.sampler.suspect(conn)
+        if config.key_schema_validation or config.value_schema_validation:
+            if self._schemas is None:
+                self._schemas = self.make_schema_check()
+            refused = yield from self._schemas.check(partition.topic, config, batch, now)
+            if refused is not None:
+                return refused
         return result
 
     def _sample(

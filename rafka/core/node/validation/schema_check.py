@@ -1,0 +1,107 @@
+"""Refuses records without a registered schema id, for `confluent.{key,value}.schema.validation`.
+
+A known id is accepted at once. For an unknown one the request waits until the registry's topic has been read to its
+end. If that fails the error is retriable, because the id may well be registered.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+import attrs
+
+from rafka.core.config.log import LogConfig
+from rafka.core.errors import ErrorCode
+from rafka.core.node.broker_client import BrokerClient
+from rafka.core.node.partitions import Partitions
+from rafka.core.node.validation.schema_ids import SchemaIdReader
+from rafka.core.record.batch import Batch
+from rafka.core.record.compression import Codecs
+from rafka.core.record.schema_id import PREFIX_BYTES, SCHEMAS_TOPIC, schema_id_of
+from rafka.core.record.stream import WAIT, CpuSteps, RecordStream
+from rafka.core.record.validate import RECORD_ERRORS_MAX, BatchRejection, bounds_of
+from rafka.core.record.varint import read_varint
+from rafka.core.tenant.names import prefix_of
+from rafka.core.types import Now
+
+REFRESH_NS: Final = 30 * 10**9
+"""While the ids are in use, they are read this often to notice deletions."""
+RELOAD_NS: Final = 3600 * 10**9
+"""After this time without use they are read anew, because compaction may have removed tombstones."""
+_Suspect = tuple[int, str, int | None]
+"""A record's index, "key" or "value", and its id."""
+
+
+@attrs.define(eq=False, repr=False)
+class SchemaCheck:
+    """wake: continues the validations that have yielded WAIT."""
+
+    brokers: BrokerClient
+    partitions: Partitions
+    codecs: Codecs
+    wake: Callable[[], None]
+    _readers: dict[str, SchemaIdReader] = attrs.field(factory=dict)
+    """By the name of the topic; each tenant has its own."""
+
+    def check(self, topic: str, config: LogConfig, batch: Batch, now: Now) -> CpuSteps[BatchRejection | None]:
+        """Check a batch that `check_records` has accepted."""
+        reader = self._reader(prefix_of(topic) + SCHEMAS_TOPIC, now)
+        suspects = yield from self._suspects(topic, config, batch, reader)
+        if reader is not None and any(schema_id is not None for _, _, schema_id in suspects):
+            suspects.clear()
+            needed = reader.refresh(now)
+            while reader.ended < needed:
+                yield WAIT
+            is_current = reader.succeeded >= needed
+            suspects = yield from self._suspects(topic, config, batch, reader)
+            if suspects and not is_current:
+                why = f"schema ids cannot be checked while {SCHEMAS_TOPIC} is unreadable: {reader.failure}"
+                return BatchRejection(ErrorCode.NOT_ENOUGH_REPLICAS, why)
+        elif reader is not None and now.mono - reader.begun_at >= REFRESH_NS:
+            reader.refresh(now)
+        errors = tuple((index, _reason(side, schema_id)) for index, side, schema_id in suspects)
+        return BatchRejection(ErrorCode.INVALID_RECORD, errors[0][1], errors) if errors else None
+
+    def _reader(self, name: str, now: Now) -> SchemaIdReader | None:
+        image = self.brokers.image
+        if (topic := image.topic(name)) is None:
+            return None
+        reader = self._readers.get(name)
+        if reader is None or reader.topic_id != topic.topic_id or now.mono - reader.begun_at >= RELOAD_NS:
+            reader = SchemaIdReader(
+                self.brokers, self.partitions, self.codecs, name, topic.topic_id, self.wake, begun_at=now.mono
+            )
+            self._readers = {key: one for key, one in self._readers.items() if image.topic(key) is not None}
+            self._readers[name] = reader
+        return reader
+
+    def _suspects(
+        self, topic: str, config: LogConfig, batch: Batch, reader: SchemaIdReader | None
+    ) -> CpuSteps[list[_Suspect]]:
+        """Return the first records that have no id, or an unknown one. A null key or value needs none."""
+        suspects: list[_Suspect] = []
+        known, count = () if reader is None else reader.ids, 0
+        sides = ("key", config.key_schema_validation), ("value", config.value_schema_validation)
+        for data, records, cost in RecordStream(*batch, self.codecs, bounds_of(config), topic):
+            for index, record in enumerate(records, count):
+                _, at = read_varint(data, record[1])  # the offset delta
+                for side, is_checked in sides:
+                    size, at = read_varint(data, at)
+                    if is_checked and size >= 0:
+                        schema_id = schema_id_of(data[at : at + min(size, PREFIX_BYTES)])
+                        if schema_id not in known:
+                            suspects.append((index, side, schema_id))
+                            break
+                    at += max(size, 0)
+            count += len(records)
+            if len(suspects) >= RECORD_ERRORS_MAX:
+                break
+            yield 2 * cost
+        return suspects[:RECORD_ERRORS_MAX]
+
+
+def _reason(side: str, schema_id: int | None) -> str:
+    if schema_id is None:
+        return (
+            f"the {side} does not start with a schema id, which confluent.{side}.schema.validation requires"
+        )
+    return f"the {side} has the schema id {schema_id}, which is not registered in {SCHEMAS_TOPIC}"

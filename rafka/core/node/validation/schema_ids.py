@@ -1,0 +1,203 @@
+"""The schema ids in a registry's topic, which this broker reads on demand from the topic's leader.
+
+A round asks for the end offset, and then reads up to it. A new leader gives no end offset before its high watermark
+has caught up, so a round sees the schemas that were registered before it began.
+"""
+
+import json
+from collections import Counter
+from collections.abc import Callable
+from contextlib import suppress
+from hashlib import blake2b
+from typing import Final
+
+import attrs
+
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.fetch_response import FetchResponse
+from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from rafka.core.api.list_offsets_response import ListOffsetsResponse
+from rafka.core.errors import CorruptRecord, ErrorCode, code_of
+from rafka.core.events import PeerEvent, Unanswered
+from rafka.core.log.log import Log
+from rafka.core.log.read.batch_scan import read_batch_at, scan_batches
+from rafka.core.node.broker_client import BrokerClient
+from rafka.core.node.partitions import Partitions
+from rafka.core.record.batch import HEADER_BYTES, Header, size_at
+from rafka.core.record.compression import Codecs
+from rafka.core.record.reader import rows_of
+from rafka.core.script import Script, run
+from rafka.core.types import MonoNs, Now, Uuid
+
+FETCH_BYTES: Final = 256 << 10
+UNPACKED_BYTES_MAX: Final = 2 << 20
+"""The limit on one decompressed batch, and on the batches of one turn."""
+_LATEST: Final = -1
+_EARLIEST: Final = -2
+
+
+@attrs.define(eq=False, repr=False)
+class SchemaIdReader:
+    """begun, ended, succeeded: the numbers of the last such rounds. failure: the cause of the last failed one."""
+
+    brokers: BrokerClient
+    partitions: Partitions
+    codecs: Codecs
+    topic: str
+    topic_id: Uuid
+    on_ended: Callable[[], None]
+    ids: Counter[int] = attrs.field(factory=Counter)
+    begun: int = 0
+    ended: int = 0
+    succeeded: int = 0
+    failure: str = ""
+    begun_at: MonoNs = MonoNs(0)
+    _versions: dict[bytes, int] = attrs.field(factory=dict)
+    """The id of each version, by a digest of its subject and number."""
+    _offset: int = -1
+    """The next offset to read; -1 while the start of the log is unknown."""
+    _end: int = 0
+    _is_wanted: bool = False
+
+    def refresh(self, now: Now) -> int:
+        """Ask for a round that begins after this call, and return its number."""
+        if self.begun > self.ended:
+            self._is_wanted = True
+            return self.begun + 1
+        self.begun, self.begun_at, self._is_wanted = self.begun + 1, now.mono, False
+        self._list_offset()
+        return self.begun
+
+    def answered(self, event: PeerEvent, now: Now) -> None:
+        """See `Asker`."""
+        if isinstance(event, Unanswered):
+            self._finish(event.reason, now)
+        elif isinstance(event.body, ListOffsetsResponse):
+            self._listed(event.body, now)
+        else:
+            assert isinstance(event.body, FetchResponse)
+            self._fetched(event.body, now)
+
+    def _leader(self) -> tuple[int, int]:
+        topic = self.brokers.image.topic(self.topic)
+        if topic is None or topic.topic_id != self.topic_id or not topic.partitions:
+            return -1, -1
+        return topic.partitions[0].leader, topic.partitions[0].leader_epoch
+
+    def _list_offset(self) -> None:
+        leader, epoch = self._leader()
+        time = _EARLIEST if self._offset < 0 else _LATEST
+        wanted = ListOffsetsPartition(partition_index=0, current_leader_epoch=epoch, timestamp=time)
+        topics = [ListOffsetsTopic(name=self.topic, partitions=[wanted])]
+        self.brokers.send(self, leader, ListOffsetsRequest(replica_id=-1, topics=topics))
+
+    def _listed(self, response: ListOffsetsResponse, now: Now) -> None:
+        found = next((one for topic in response.topics for one in topic.partitions), None)
+        if found is None or found.error_code or found.offset < 0:
+            self._finish("no offset" if found is None else code_of(found.error_code).name, now)
+        elif self._offset < 0:
+            self._offset = found.offset
+            self._list_offset()
+        elif found.offset < self._offset:
+            self._offset = -1
+            self._finish("the log was truncated", now)
+        else:
+            self._end = found.offset
+            self._read_on(ErrorCode.NONE, now)
+
+    def _read_on(self, code: ErrorCode, now: Now) -> None:
+        leader, epoch = self._leader()
+        if code or self._offset >= self._end:
+            self._finish(code.name if code else "", now)
+        elif leader != self.brokers.image.node_id:
+            wanted = FetchPartition(
+                partition=0,
+                current_leader_epoch=epoch,
+                fetch_offset=self._offset,
+                partition_max_bytes=FETCH_BYTES,
+            )
+            topics = [FetchTopic(topic=self.topic, topic_id=self.topic_id, partitions=[wanted])]
+            self.brokers.send(self, leader, FetchRequest(max_bytes=FETCH_BYTES, topics=topics))
+        elif (partition := self.partitions.find(self.topic, 0)) is not None:
+            run(
+                self._read_log(partition.log), self.brokers.out, self._read_on
+            )  # a local Fetch would give file slices
+        else:
+            self._finish("the log is not open", now)
+
+    def _read_log(self, log: Log) -> Script[ErrorCode]:
+        scan = yield from scan_batches(log, self._offset, self._end)
+        if isinstance(scan, ErrorCode):
+            return scan
+        if scan.end_offset <= self._offset:
+            return ErrorCode.OFFSET_NOT_AVAILABLE
+        for one in scan.batches:
+            batch = yield from read_batch_at(log, one.last_offset)
+            if isinstance(batch, ErrorCode):
+                return batch
+            if batch is not None:
+                self._apply_batch(batch)
+        self._offset = scan.end_offset
+        return ErrorCode.NONE
+
+    def _fetched(self, response: FetchResponse, now: Now) -> None:
+        found = next((one for topic in response.responses for one in topic.partitions), None)
+        code, before = code_of(response.error_code if found is None else found.error_code), self._offset
+        if code is ErrorCode.OFFSET_OUT_OF_RANGE:
+            self._offset = -1
+        elif found is not None and isinstance(found.records, bytes | bytearray | memoryview):
+            data, room = memoryview(found.records), UNPACKED_BYTES_MAX
+            while (
+                room > 0
+                and len(data) >= HEADER_BYTES
+                and HEADER_BYTES <= (size := size_at(data, 0)[1]) <= len(data)
+            ):
+                room -= self._apply_batch(data[:size])
+                data = data[size:]
+        self._read_on(code if code or self._offset > before else ErrorCode.OFFSET_NOT_AVAILABLE, now)
+
+    def _apply_batch(self, batch: memoryview) -> int:
+        """Apply a batch, and return the number of bytes that it took. As in a registry, bad records are skipped."""
+        header = Header(batch)
+        self._offset = max(self._offset, header.last_offset + 1)
+        with suppress(CorruptRecord):
+            for key, value, _, _, _ in rows_of(batch, self.codecs, UNPACKED_BYTES_MAX):
+                if key is not None and b"SCHEMA" in key:
+                    self._apply(_fields(key), _fields(value) if value else None)
+        return UNPACKED_BYTES_MAX if header.codec else len(batch)
+
+    def _apply(self, key: dict[str, object], value: dict[str, object] | None) -> None:
+        subject, version = key.get("subject"), key.get("version")
+        if key.get("keytype") != "SCHEMA" or not isinstance(subject, str) or not isinstance(version, int):
+            return
+        new = None if value is None else value.get("id")
+        if value is not None and not isinstance(new, int):
+            return
+        name = blake2b(ascii((subject, version)).encode(), digest_size=16).digest()
+        if (old := self._versions.pop(name, None)) is not None:
+            self.ids[old] -= 1
+            if not self.ids[old]:
+                del self.ids[old]
+        if isinstance(new, int):
+            self._versions[name] = new
+            self.ids[new] += 1
+
+    def _finish(self, failure: str, now: Now) -> None:
+        if not failure:
+            self.succeeded = self.begun
+        else:
+            if self.succeeded == self.ended:
+                self.brokers.out.note("warning", "cannot read schema ids", topic=self.topic, reason=failure)
+            self.failure = failure
+        self.ended = self.begun
+        if self._is_wanted:
+            self.refresh(now)
+        self.on_ended()
+
+
+def _fields(data: bytes) -> dict[str, object]:
+    try:
+        found = json.loads(data)
+    except (ValueError, RecursionError):
+        return {}
+    return found if isinstance(found, dict) else {}

@@ -1,0 +1,78 @@
+"""Avro: data as JSON, the messages about compatibility, and the limits of a worker."""
+
+import asyncio
+import json
+
+import pytest
+
+from rafka.web.schemas import operations, worker
+from rafka.web.schemas.errors import RegistryError
+from rafka.web.schemas.source import SchemaSource
+from tests.web.registry.support import avro
+
+PART = avro("shop.Part", n=("int", 1))
+MONEY = {"type": "bytes", "logicalType": "decimal", "precision": 6, "scale": 2}
+TIME = {"type": "long", "logicalType": "timestamp-millis"}
+
+
+def source(**fields):
+    return SchemaSource("AVRO", avro("shop.Order", **fields), (("shop.Part", PART),))
+
+
+@pytest.mark.parametrize(
+    ("kind", "given", "read"),
+    [
+        (["null", "string"], {"string": "a"}, "a"),
+        (["int", "long"], 1 << 40, 1 << 40),
+        (["null", "Part"], {"shop.Part": {}}, {"n": 1}),
+        (["null", "Order"], {"a": {"a": None}}, {"a": {"a": None}}),
+        (
+            {"type": "map", "values": {"type": "array", "items": "bytes"}},
+            {"k": ["\0\xff"]},
+            {"k": ["\0\xff"]},
+        ),
+        ("double", "NaN", "NaN"),
+        (["null", MONEY], 12.3, "12.30"),
+        (["null", TIME], 1500, "1970-01-01T00:00:01.500000+00:00"),
+        (TIME, "2026-01-01T01:00+01:00", "2026-01-01T00:00:00+00:00"),
+        ({"type": "int", "logicalType": "date"}, "2026-01-02", "2026-01-02"),
+        ({"type": "int", "logicalType": "unknown"}, 1, 1),
+    ],
+)
+def test_data_that_was_read_can_be_written_again(kind, given, read):
+    schema = source(a=kind)
+    data = operations.encode(schema, {"a": given})
+    assert operations.decode(schema, data) == {"a": read}
+    assert operations.encode(schema, {"a": read}) == data
+
+
+@pytest.mark.parametrize(
+    ("kind", "given", "problem"),
+    [
+        ("int", True, r"\$.a: true"),
+        ("int", 1 << 31, "valid int"),
+        ("Part", {"m": 1}, "no field m"),
+        ("Order", {}, "a.a is missing"),
+        (MONEY, "0.001", "Scale"),
+    ],
+)
+def test_data_is_never_altered_to_fit(kind, given, problem):
+    with pytest.raises(RegistryError, match=problem):
+        operations.encode(source(a=kind), {"a": given})
+
+
+def test_problems_name_their_fields():
+    found = operations.problems(source(a="int", b="int", c=("int", 0)), source(a="long"))
+    assert [one.partition(":")[0] for one in found] == ["Order.a", "Order.b"]
+
+
+def test_a_runaway_costs_only_its_own_answer(monkeypatch):
+    nulls = SchemaSource("AVRO", json.dumps({"type": "array", "items": "null"}))
+
+    async def main():
+        with monkeypatch.context() as patch, pytest.raises(RegistryError, match="needs over"):
+            patch.setattr(worker, "CPU_S", 0.3)
+            await worker.in_worker(operations.decode, nulls, b"\xfe" + b"\xff" * 7 + b"\x01")
+        assert await worker.in_worker(operations.decode, nulls, b"\x02\x00") == [None]
+
+    asyncio.run(main())
