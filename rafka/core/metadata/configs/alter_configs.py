@@ -33,7 +33,7 @@ from rafka.core.config.group import GROUP_SETTINGS, group_text
 from rafka.core.config.inert import STORED_SETTINGS
 from rafka.core.config.resolve import Layers, effective, topic_value
 from rafka.core.config.setting import ConfigType, Setting, entries
-from rafka.core.config.settings import check_flush
+from rafka.core.config.settings import check_flush, setting_of
 from rafka.core.config.topic import TOPIC_SETTINGS, check_together
 from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.message import Message
@@ -352,7 +352,10 @@ def _explained(name: str) -> str:
     """Return the name of a setting that cannot be altered, with the reason."""
     from rafka.core.config.unserved import unserved
 
-    if name in STORED_SETTINGS:
+    setting = STORED_SETTINGS.get(name) or setting_of(name)
+    if setting is not None and setting.name.startswith("ssl.") and setting.name.endswith(".location"):
+        return f"{name} (the file is reloaded when its content changes; another path needs a restart)"
+    if setting is not None:
         return f"{name} (set it at start and restart the broker)"
     found = unserved(name)
     return f"{name} ({'there is no such broker setting' if found is None else found.reason})"
