@@ -21,6 +21,7 @@ RANGES: Mapping[str, tuple[int, int]] = {
     "transactors": (0, 20),
     "group_consumers": (0, 20),
     "logins": (0, 20),
+    "tenant_clients": (0, 20),
     "stream_threads": (0, 20),
     "share_consumers": (0, 20),
     "in_flight": (1, 5),

@@ -184,6 +184,8 @@ class Knobs:
     """The members of a streams group, which has topics of its own; never drawn."""
     logins: int = 0
     """The clients of a SASL listener, which the nodes also use among themselves; never drawn."""
+    tenant_clients: int = 0
+    """The clients of each of two tenants, which have listeners of their own; never drawn."""
     probes: bool = False
     """Whether every listener is sent every API in every version, with valid and invalid input; never drawn."""
     is_beyond: bool = False
@@ -215,7 +217,7 @@ class Knobs:
             "offsets.retention.check.interval.ms": str(self.offsets_check_ms),
             **(_SHARE_SETTINGS | _PIPELINE_SETTINGS if self.copiers else {}),
             **(_TRANSACTION_SETTINGS if self.transactors else {}),
-            **(_CONSUMER_SETTINGS if self.group_consumers else {}),
+            **(_CONSUMER_SETTINGS if self.group_consumers or self.tenant_clients else {}),
             **(_STREAMS_SETTINGS if self.stream_threads else {}),
             **(sasl_settings("PLAINTEXT://127.0.0.1:9092", "127.0.0.1") if self.logins else {}),
             **(_AUDIT_SETTINGS if self.has_audit_log else {}),

@@ -8,6 +8,7 @@
     consumer-groups  default, with a group of both protocols: see consumer_groups/oracle.py
     authentication default, with SASL between nodes and clients that log in: see authentication/client.py
     streams        default, with a streams group in place of most other clients: see streams/oracle.py
+    tenants        default, with two tenants that are deleted and created again: see tenants/oracle.py
     transactions   default, with transactional producers in place of most other clients: see transactions/oracle.py
     beyond-budget  everything, and disks that lie about syncs
     protocol       default, and every API in every version at every listener: see protocol/prober.py
@@ -106,6 +107,12 @@ PROFILES: Mapping[str, Profile] = {
             "topics": 1,
             "has_admin": False,
         },
+    ),
+    "tenants": Profile(
+        "tenants",
+        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        flush_os=0.0,
+        knobs={"tenant_clients": 2, "producers": 1, "readers": 0, "groups": 0, "has_admin": False},
     ),
     "transactions": Profile(
         "transactions",

@@ -52,6 +52,7 @@ Profiles:
   share            the consumers of a share group
   authentication   logins with wrong passwords and expiring tokens
   streams          the members of a streams group
+  tenants          two tenants that come and go
   pipeline         an exactly-once application
   FILE.toml        your own profile
 """

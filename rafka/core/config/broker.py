@@ -16,6 +16,7 @@ from rafka.core.config.security.authorization import AUTHORIZATION_ROWS
 from rafka.core.config.security.listeners import PROTOCOLS
 from rafka.core.config.security.quotas import QUOTA_ROWS
 from rafka.core.config.security.sasl import SASL_ROWS
+from rafka.core.config.security.tenants import TENANT_ROWS
 from rafka.core.config.security.tls import TLS_ROWS
 from rafka.core.config.setting import INT32_MAX, ConfigType, Setting, entries, table
 from rafka.core.config.throttled import (
@@ -426,6 +427,7 @@ BROKER_SETTINGS: dict[str, Setting] = table(
     *AUDIT_ROWS,
     *ROWS,
     *TLS_ROWS,
+    *TENANT_ROWS,
     *SASL_ROWS,
     *AUTHORIZATION_ROWS,
 )

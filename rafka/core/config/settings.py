@@ -55,6 +55,7 @@ from rafka.core.config.security.sasl import (
     wrong_with_mechanism,
 )
 from rafka.core.config.security.secret import HIDDEN, Secret
+from rafka.core.config.security.tenants import BY_SERVER_NAME, BY_USER, TENANT_LISTENERS, tenant_listeners
 from rafka.core.config.security.tls import METRICS_PROTOCOL, tls_warnings
 from rafka.core.config.setting import Setting, SettingValue, entries, nearest
 from rafka.core.config.topic import NEVER
@@ -200,6 +201,7 @@ class Settings:
             **fields,
         )
         _check_listener_security(settings)
+        _check_tenant_listeners(settings)
         _check_sasl(settings)
         return settings
 
@@ -395,6 +397,30 @@ def _check_sasl(settings: Settings) -> None:
             raise ConfigError(key, text, wrong)
         if key.endswith(".endpoint.url") and "@" in text.partition("//")[2].partition("/")[0]:
             raise ConfigError(key, HIDDEN, "a URL must not hold a user or a password")
+
+
+def _check_tenant_listeners(settings: Settings) -> None:
+    """Refuse a listener that cannot serve tenants in the way that tenant.listeners asks. Raises: ConfigError."""
+    membership, choices = settings.membership, tenant_listeners(settings.given)
+    names = {one.name for one in settings.listeners}.difference(membership.controller_names)
+    advertised = (*(settings.listeners if membership.is_clustered else ()), *settings.advertised_listeners)
+    hosts = {one.name: one.host for one in advertised}
+    for name, choice in choices.items():
+        protocol, host = settings.security_protocol(name), hosts.get(name, "")
+        is_address = ":" in host or host.replace(".", "").isdecimal()
+        for is_wrong, why in (
+            (name not in names, "is not one of this node's listeners for clients"),
+            (names <= choices.keys(), "leaves no listener through which to create tenants"),
+            (
+                membership.is_clustered and name == membership.inter_broker,
+                f"is the listener for replication ({INTER_BROKER})",
+            ),
+            (choice == BY_USER and protocol == PLAINTEXT, "has no users without SASL or TLS"),
+            (choice == BY_SERVER_NAME and protocol not in TLS_PROTOCOLS, "has no server names without TLS"),
+            (choice == BY_SERVER_NAME and is_address, "must advertise a host name, not an IP address"),
+        ):
+            if is_wrong:
+                raise ConfigError(TENANT_LISTENERS, settings.given[TENANT_LISTENERS], f"{name} {why}")
 
 
 def _protocol_map(given: Mapping[str, str]) -> dict[str, str]:

@@ -37,6 +37,7 @@ from rafka.core.security.acl.model import (
 from rafka.core.security.acl.wire import acl_fields, acl_of, filter_of
 from rafka.core.stored.access_control_entry_record import AccessControlEntryRecord
 from rafka.core.stored.remove_access_control_entry_record import RemoveAccessControlEntryRecord
+from rafka.core.tenant.names import prefix_of_principal
 from rafka.core.types import Uuid
 
 CHANGES_MAX: Final = 10_000
@@ -67,7 +68,7 @@ def describe_acls(request: DescribeAclsRequest, context: ControllerContext) -> C
             DescribeAclsResponse(error_code=refusal.code, error_message=refusal.message), []
         )
     patterns: dict[tuple[int, str, int], list[AclDescription]] = {}
-    for acl in filter(wanted.matches, _candidates(wanted, context.image.acls).values()):
+    for acl in filter(wanted.matches, _candidates(wanted, _own_acls(context)).values()):
         patterns.setdefault((acl.resource_type, acl.name, acl.pattern_type), []).append(
             AclDescription(
                 principal=acl.principal,
@@ -91,17 +92,19 @@ def create_acls(request: CreateAclsRequest, context: ControllerContext) -> Contr
     results = []
     records: dict[Acl, Message] = {}
     for acl in map(acl_of, request.creations):
-        outcome = _refusal_of_acl(acl, context.image) or _SUCCESS
+        outcome = _refusal_of_acl(acl, context.image, context.client.tenant) or _SUCCESS
         results.append(AclCreationResult(error_code=outcome.code, error_message=outcome.message))
-        if outcome is _SUCCESS and acl not in context.image.acls:
-            records[acl] = AccessControlEntryRecord(id=Uuid(context.entropy.bytes(16)), **acl_fields(acl))
+        if outcome is _SUCCESS and acl not in _own_acls(context):
+            records[acl] = AccessControlEntryRecord(
+                id=Uuid(context.entropy.bytes(16)), **acl_fields(acl.stored_in(context.client.tenant))
+            )
     return ControllerResult(CreateAclsResponse(results=results), list(records.values()))
 
 
 def delete_acls(request: DeleteAclsRequest, context: ControllerContext) -> ControllerResult:
     """Remove the ACLs that match any filter."""
     filters = [filter_of(one) for one in request.filters[: CHANGES_MAX + 1]]
-    found = _refusal_of_filters(filters, context) or _matches(filters, context.image.acls)
+    found = _refusal_of_filters(filters, context) or _matches(filters, _own_acls(context))
     if isinstance(found, Refusal):
         result = DeleteAclsFilterResult(error_code=found.code, error_message=found.message)
         return ControllerResult(DeleteAclsResponse(filter_results=[result] * len(request.filters)), [])
@@ -118,6 +121,10 @@ def delete_acls(request: DeleteAclsRequest, context: ControllerContext) -> Contr
     return ControllerResult(
         DeleteAclsResponse(filter_results=results), [RemoveAccessControlEntryRecord(id=one) for one in ids]
     )
+
+
+def _own_acls(context: ControllerContext) -> AclIndex:
+    return context.image.acls.of_tenant(context.client.tenant)
 
 
 def _matches(filters: list[AclFilter], index: AclIndex) -> list[dict[Uuid, Acl]] | Refusal:
@@ -163,7 +170,7 @@ def _refusal_of_creations(request: CreateAclsRequest, context: ControllerContext
     return security_refusal(context, "ACLs")
 
 
-def _refusal_of_acl(acl: Acl, image: Image) -> Refusal | None:
+def _refusal_of_acl(acl: Acl, image: Image, tenant: str) -> Refusal | None:
     is_range = "/" in acl.host
     for is_wrong, message in (
         (acl.resource_type <= ResourceType.ANY, "An ACL needs a specific resource type."),
@@ -176,6 +183,10 @@ def _refusal_of_acl(acl: Acl, image: Image) -> Refusal | None:
             f"The name of the cluster resource is {CLUSTER_NAME}.",
         ),
         (":" not in acl.principal, "A principal has a type and a name, as in User:alice."),
+        (
+            bool(tenant and prefix_of_principal(acl.principal)),
+            "The principal has a form that is reserved for tenants.",
+        ),
         (not acl.host, "The host is empty; * stands for every host."),
         (is_range and network_of(acl.host) is None, "The host is not a CIDR range such as 10.0.0.0/8."),
     ):

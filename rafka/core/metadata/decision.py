@@ -53,6 +53,8 @@ class ControllerContext:
     client: ClientIdentity = FORWARDED_CLIENT
     wall_ms: int = 0
     allowance: "MutationAllowance | None" = None
+    tenant_partitions: dict[str, int] = attrs.field(factory=dict)
+    """The partitions of each limited tenant, with those that this request adds."""
 
     def may_mutate(self, partitions: int) -> bool:
         """Count partitions that are created or deleted; False: the client is over its quota."""

@@ -415,6 +415,7 @@ class Image:
         elif record.resource_type in (CLIENT_METRICS, GROUP, TENANT):
             is_obeyed = _fold_config(self.configs()[record.resource_type], None, record)
             if record.resource_type == TENANT:
+                self.acls.apply_tenant(record, self.offset)
                 self.parsed_tenants = None
                 self.changes.quotas = True
         if is_obeyed:

@@ -78,6 +78,7 @@ def restore(image: Image, records: Iterable[Message], offset: int) -> None:
     for name in _DATA:
         setattr(image, name, getattr(new, name))
     image.applied, image.offset = offset + 1, offset
+    image.acls.tenant_admins = new.acls.tenant_admins
     image.acls.replace(new.acls.by_id, offset)
     image.forget_log_configs()
 

@@ -34,6 +34,7 @@ _CHANNELS: Final = {
         channels.TRANSACTION_MARKERS,
         channels.SHARE_STATE,
         channels.SCHEMA_IDS,
+        channels.TENANT_USAGE,
         channels.DEAD_LETTERS,
     )
     for api in channel.apis

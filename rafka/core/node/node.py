@@ -64,6 +64,7 @@ from rafka.core.node.security.stages import RequestStages, StageOrder
 from rafka.core.node.share.routes import ShareRoutes
 from rafka.core.node.shutdown import Shutdown
 from rafka.core.node.startup import Stage, Startup
+from rafka.core.node.tenants.publisher import TenantPublisher
 from rafka.core.node.transactions.routes import TransactionRoutes
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.record.compression import Codecs
@@ -166,6 +167,7 @@ class Node:
         """Name the handler of each family of requests, and the checks before them."""
         self.authorization = self._authorization() if self.settings.authorization.is_enabled else None
         self.telemetry = TelemetryHandler(self.out, self.image, self.entropy, self.coordinators.codecs)
+        self.tenants = TenantPublisher(self.control, self.router, self.coordinators)
         self.quotas = QuotaPublisher(self.router.stages, self.control, self._route_held)
         self.authentication = self._authentication() if self.settings.uses_sasl else None
         self.audit = self._audit() if is_audited(self.settings.given) else None
@@ -381,6 +383,7 @@ class Node:
         self.startup.tick(now)
         if not self.replicas.has_begun and self.startup.has_open_logs:
             self.quotas.publish(now)
+            self.tenants.publish(now)
             self.publisher.begin(now)
         if self.startup.stage is Stage.SERVING:
             self._is_starting = self.startup.epochs.is_pending
@@ -416,6 +419,7 @@ class Node:
         if self.events.shares is not None:
             self.events.shares.close(now)
         self.log_manager.end()
+        self.tenants.end()
         self.replicas.end()
         member, epoch = self.member, -1
         if member is not None:
@@ -444,6 +448,7 @@ class Node:
         if changes.is_unseen and self.startup.has_open_logs:  # until then start-up reads the whole image
             changes.is_unseen = False
             self.quotas.publish(now)
+            self.tenants.publish(now)
             if changes.created or changes.deleted or changes.configured or changes.led or changes.brokers:
                 self.publisher.publish(now)
 

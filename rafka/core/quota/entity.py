@@ -51,6 +51,19 @@ def candidates(user: str, client_id: str) -> list[QuotaEntity]:
     return [(*client, (USER, name)) for name in (user, None) for client in (*clients, ())] + clients
 
 
+def stored_entity(entity: QuotaEntity, tenant: str) -> QuotaEntity:
+    """Return a tenant's entity as the metadata log has it. tenant: its prefix, which alone names its default."""
+    return tuple((kind, tenant + (name or "")) for kind, name in entity) if tenant else entity
+
+
+def visible_entity(stored: QuotaEntity, tenant: str) -> QuotaEntity | None:
+    """Undo `stored_entity`; None if the entity is not the tenant's."""
+    if not tenant:
+        return stored
+    entity = tuple((kind, (name or "")[len(tenant) :] or None) for kind, name in stored)
+    return entity if stored_entity(entity, tenant) == stored else None
+
+
 def keys_of(entity: QuotaEntity) -> Sequence[str]:
     """Return the keys that an entity can set."""
     return IP_KEYS if IP in dict(entity) else CLIENT_KEYS

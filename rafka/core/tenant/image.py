@@ -1,6 +1,6 @@
 """The tenants of a cluster, parsed from their settings in the metadata image."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 import attrs
@@ -84,3 +84,8 @@ def parse_tenant(name: str, own: Mapping[str, str]) -> Tenant:
 def principals_in(text: str) -> tuple[str, ...]:
     """Read a list of principals. The subject of a certificate has commas, which are written as %2C."""
     return tuple(one.replace("%2C", ",").replace("%25", "%") for one in entries(text))
+
+
+def principals_text(principals: Iterable[str]) -> str:
+    """Write a list of principals."""
+    return ",".join(one.replace("%", "%25").replace(",", "%2C") for one in principals)

@@ -2,7 +2,7 @@
 
     topic, group, transactional id   _tenant.acme.7.orders       the tenant's name, its id, the name that it sees
     principal                        User:_tenant.acme.7.alice
-    topic id                         a UUID of version 8 that ends with the tenant's id
+    topic id                         a UUID of version 8 that begins with the tenant's id
 
 Tenant ids are never reused. The owner of a name or an id follows from its form alone, so a node with stale metadata
 cannot mistake it. The prefix "" stands for no tenant.
@@ -13,16 +13,7 @@ from typing import Final
 from rafka.core.types import Uuid
 
 MARK: Final = "_tenant."
-NAME_LENGTH_MAX: Final = 63
-_LEGAL: Final = frozenset("abcdefghijklmnopqrstuvwxyz0123456789-")
 _UUID_VERSION: Final = 8
-
-
-def wrong_with_tenant(name: str) -> str | None:
-    """Return the error in a tenant's name, which must be a DNS label."""
-    if 0 < len(name) <= NAME_LENGTH_MAX and _LEGAL.issuperset(name) and name.strip("-") == name:
-        return None
-    return f"A tenant's name has 1 to {NAME_LENGTH_MAX} of the characters a-z, 0-9 and '-', with no '-' at either end."
 
 
 def prefix_for(name: str, tenant_id: int) -> str:
@@ -73,9 +64,9 @@ def visible_principal(principal: str) -> str:
 def owned_topic_id(drawn: Uuid, owner: int) -> Uuid:
     """Make a random UUID the id of a topic of the tenant with the id `owner`."""
     version = bytes([_UUID_VERSION << 4 | drawn[6] & 0x0F])
-    return Uuid(drawn[:6] + version + drawn[7:12] + owner.to_bytes(4))
+    return Uuid(owner.to_bytes(4) + drawn[4:6] + version + drawn[7:])
 
 
 def owner_of_topic_id(topic_id: Uuid) -> int:
     """Return the id of the tenant that a topic id belongs to, or 0."""
-    return int.from_bytes(topic_id[12:]) if topic_id[6] >> 4 == _UUID_VERSION else 0
+    return int.from_bytes(topic_id[:4]) if topic_id[6] >> 4 == _UUID_VERSION else 0

@@ -28,6 +28,12 @@ NAME_FIELDS: Final = {
     "FindCoordinator": ("key coordinator_keys", "host coordinators.key coordinators.host"),
     "GetTelemetrySubscriptions": ("", ""),
     "PushTelemetry": ("", ""),
+    # The handlers of these look up the tenant of their client.
+    **dict.fromkeys(
+        ("DescribeAcls", "CreateAcls", "DeleteAcls", "DescribeClientQuotas", "AlterClientQuotas"), ("", "")
+    ),
+    # A tenant has no credentials of its own, but kafka-configs.sh asks for them along with a user's quotas.
+    "DescribeUserScramCredentials": ("users.name", "results.user"),
     # Records
     "Produce": (
         "transactional_id topic_data.name topic_data.topic_id",

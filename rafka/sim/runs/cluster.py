@@ -42,6 +42,7 @@ from rafka.sim.profile import DAMAGING
 from rafka.sim.protocol.prober import Prober
 from rafka.sim.runs.multi_host import STEP_MS, MultiHostRun
 from rafka.sim.runs.single_node import SETTLE_EVENTS, SETTLE_MS
+from rafka.sim.tenants.listeners import with_tenant_listeners
 from rafka.sim.world.broker import METADATA, CheckedBroker, beyond_bounds
 from rafka.sim.world.disk import SimDisk
 from rafka.sim.world.host import Host
@@ -176,6 +177,8 @@ class ReplicatedRun(MultiHostRun):
         }
         if self.knobs.logins:
             pairs |= sasl_settings(pairs["listeners"], address)
+        if self.knobs.tenant_clients:
+            pairs = with_tenant_listeners(pairs, address)
         pairs |= self._node_settings(number)
         beyond = {**self.knobs.beyond(), "replica.fetch.max.bytes": str(self.knobs.copy_bytes)}
         return beyond_bounds(Settings.from_pairs(pairs), beyond)

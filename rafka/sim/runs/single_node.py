@@ -34,6 +34,8 @@ from rafka.sim.quotas.workload import QuotaWorkload
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.share.workload import ShareWorkload
 from rafka.sim.streams.workload import StreamsWorkload
+from rafka.sim.tenants.listeners import with_tenant_listeners
+from rafka.sim.tenants.workload import TenantWorkload
 from rafka.sim.transactions.workload import TransactionWorkload
 from rafka.sim.world.broker import broker
 from rafka.sim.world.host import Host
@@ -58,6 +60,7 @@ OptionalWorkload = (
     | QuotaWorkload
     | ShareWorkload
     | StreamsWorkload
+    | TenantWorkload
     | TransactionWorkload
 )
 """A workload with its own topics and oracle."""
@@ -110,6 +113,8 @@ class Run:
             self.workloads.append(StreamsWorkload(self.world, self.shared, chance.fork("streams")))
         if self.knobs.logins:
             self.workloads.append(AuthenticationWorkload(self.world, self.shared, chance.fork("logins")))
+        if self.knobs.tenant_clients:
+            self.workloads.append(TenantWorkload(self.world, self.shared, chance.fork("tenants")))
         if self.knobs.copiers:
             self.workloads.append(PipelineWorkload(self.world, self.shared, chance.fork("pipeline")))
         if self.knobs.transactors:
@@ -130,7 +135,10 @@ class Run:
 
     def _boots(self) -> list[Boot]:
         """Return the boot function of each host."""
-        return [broker(self.knobs.settings(), self.knobs.beyond(), self.knobs.requests_max)]
+        pairs = self.knobs.settings()
+        if self.knobs.tenant_clients:
+            pairs = with_tenant_listeners(pairs, "127.0.0.1")
+        return [broker(pairs, self.knobs.beyond(), self.knobs.requests_max)]
 
     def _build_world(self, boots: list[Boot], *, keep_trace: bool, only: Iterable[str] | None) -> World:
         return World(self.seed, boots, keep_trace=keep_trace, levels=self.levels, only=only)

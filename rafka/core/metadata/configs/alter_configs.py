@@ -45,12 +45,15 @@ from rafka.core.metadata.configs.topic_configs import checked, refused
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import BROKER, CLIENT_METRICS, GROUP, TOPIC, Image
 from rafka.core.metadata.opaque_records import config_key
+from rafka.core.metadata.tenants.admin import alter_tenant
+from rafka.core.metadata.tenants.settings import TENANT_SETTINGS
 from rafka.core.metadata.topics.admin import repeated
 from rafka.core.metadata.topics.audit_topic import refusal_of_configs
 from rafka.core.metadata.topics.names import wrong_with
 from rafka.core.stored.clear_elr_record import ClearElrRecord
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
+from rafka.core.tenant.image import TENANT
 
 _MIN_ISR: Final = "min.insync.replicas"
 _NAMED_MAX: Final = 20
@@ -60,6 +63,7 @@ _TABLES: Final = {
     BROKER: STORED_SETTINGS,
     GROUP: GROUP_SETTINGS,
     CLIENT_METRICS: SUBSCRIPTION_SETTINGS,
+    TENANT: TENANT_SETTINGS,
 }
 
 
@@ -85,8 +89,10 @@ def incremental_alter_configs(
     records: list[Message] = []
     results: list[AlterConfigsResourceResponse] = []
     for resource, asked in zip(resources, request.resources, strict=True):
-        outcome = _refusal_of_form(resource, twice, asked.configs) or _altered(
-            resource, asked.configs, context
+        outcome = _refusal_of_form(resource, twice, asked.configs) or (
+            _tenant_altered(resource, request, context)
+            if resource[0] == TENANT
+            else _altered(resource, asked.configs, context)
         )
         code, message = _result_of(outcome, records)
         results.append(
@@ -191,6 +197,15 @@ def _altered(
         and config_key(kind, key, one.name) in context.image.carried
     )
     return _with_elr(resource, records, context) if context.image.has_elr else records
+
+
+def _tenant_altered(
+    resource: Resource, request: IncrementalAlterConfigsRequest, context: ControllerContext
+) -> list[Message] | Refusal:
+    if len(request.resources) > 1:  # two tenants could be given the same id, or the same user
+        return _bad("A request that changes a tenant may change nothing else.")
+    wanted = _wanted(resource, request.resources[0].configs, context)
+    return wanted if isinstance(wanted, Refusal) else alter_tenant(resource[1], wanted, context)
 
 
 def _refusal_of_name(resource: Resource, context: ControllerContext) -> Refusal | None:

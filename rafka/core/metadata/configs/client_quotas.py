@@ -27,9 +27,12 @@ from rafka.core.quota.entity import (
     DEFAULT,
     ENTITY_TYPES,
     EXACT,
+    IP,
     QuotaEntity,
     entity_of,
     keys_of,
+    stored_entity,
+    visible_entity,
     wrong_entity,
     wrong_quota,
 )
@@ -71,6 +74,9 @@ def alteration_result(entry: Alteration, error: Refusal) -> altered.EntryData:
 def _records(entity: QuotaEntity, entry: Alteration, context: ControllerContext) -> list[Message] | Refusal:
     """Return the records for those operations of an entry that change something."""
     wrong = wrong_entity(entity)
+    if context.client.tenant and IP in dict(entity):
+        wrong = "A tenant cannot set the quota of an IP address."
+    entity = stored_entity(entity, context.client.tenant)
     if len({op.key for op in entry.ops}) < len(entry.ops):
         wrong = "The entity's changes name a quota twice."
     settings = [op for op in entry.ops if not op.remove]
@@ -110,9 +116,10 @@ def describe_client_quotas(
     found: dict[QuotaEntity, list[ValueData]] = {}
     for record in context.image.carried.values():
         if isinstance(record, ClientQuotaRecord):
-            entity = {one.entity_type: one.entity_name for one in record.entity}
-            if _matches(entity, request):
-                values = found.setdefault(entity_of(entity.items()), [])
+            stored = entity_of((one.entity_type, one.entity_name) for one in record.entity)
+            entity = visible_entity(stored, context.client.tenant)
+            if entity is not None and _matches(dict(entity), request):
+                values = found.setdefault(entity, [])
                 values.append(ValueData(key=record.key, value=record.value))
     entries = [
         EntryData(

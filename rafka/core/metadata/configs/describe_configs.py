@@ -39,7 +39,9 @@ from rafka.core.metadata.configs.group_configs import group_values
 from rafka.core.metadata.configs.subscription_configs import subscription_values
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import BROKER, CLIENT_METRICS, GROUP, TOPIC
+from rafka.core.metadata.tenants.admin import tenant_values, unknown_tenant
 from rafka.core.metadata.topics.names import wrong_with
+from rafka.core.tenant.image import TENANT
 
 BROKER_LOGGER: Final = 8
 LISTED: Final = (TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP)
@@ -85,6 +87,8 @@ def _refusal(resource: DescribeConfigsResource, context: ControllerContext) -> R
             return None if name else _bad("Client metrics subscription name must not be empty")
         case 32:
             return None if name else _bad("Group name must not be empty")
+        case 126:  # TENANT
+            return None if not name or name in context.image.tenant_configs else unknown_tenant(name)
         case 8:
             return _bad("This broker has no loggers whose level can be changed while it runs.")
         case other:
@@ -138,6 +142,8 @@ def _values(
             yield STORED_SETTINGS[name], value, [Origin(name, value, DYNAMIC_ALL_BROKERS)]
     elif resource.resource_type == CLIENT_METRICS:
         yield from subscription_values(context.image, resource.resource_name)
+    elif resource.resource_type == TENANT:
+        yield from tenant_values(context.image, resource.resource_name)
     elif resource.resource_type == GROUP:
         yield from group_values(context.image, resource.resource_name)
 
@@ -170,7 +176,7 @@ def list_config_resources(
 ) -> ControllerResult:
     """Answer a ListConfigResources; version 0 lists client metrics."""
     wanted = (request.resource_types or LISTED) if context.version >= 1 else (CLIENT_METRICS,)
-    if any(kind not in LISTED for kind in wanted):
+    if any(kind not in (*LISTED, TENANT) for kind in wanted):
         return ControllerResult(ListConfigResourcesResponse(error_code=ErrorCode.UNSUPPORTED_VERSION), [])
     resources = [
         ConfigResource(resource_name=name, resource_type=kind)
@@ -185,4 +191,4 @@ def _names(kind: int, context: ControllerContext) -> Iterable[str]:
         return context.image.topics
     if kind in (BROKER, BROKER_LOGGER):
         return [str(node_id) for node_id in sorted(context.image.brokers)]
-    return context.image.configs()[kind]
+    return context.image.tenants.by_name if kind == TENANT else context.image.configs()[kind]

@@ -20,6 +20,7 @@ from rafka.core.message import Message
 from rafka.core.metadata.configs.topic_configs import created_configs
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import PartitionImage, TopicImage
+from rafka.core.metadata.tenants.limits import reserve_partitions
 from rafka.core.metadata.topics.audit_topic import ONE_PARTITION, audit_topic, refusal_of_deletion
 from rafka.core.metadata.topics.creation import (
     PARTITIONS_MAX,
@@ -249,7 +250,9 @@ def _added(more: CreatePartitionsTopic, context: ControllerContext) -> list[Part
     )
     if isinstance(placed, Refusal):
         return placed
-    return [new_partition(have + number, replicas, context) for number, replicas in enumerate(placed)]
+    return reserve_partitions(more.name, additional, context) or [
+        new_partition(have + number, replicas, context) for number, replicas in enumerate(placed)
+    ]
 
 
 def _no_increase(more: CreatePartitionsTopic, have: int) -> str:

@@ -16,6 +16,7 @@ from rafka.core.metadata.configs.topic_configs import checked
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.image import TOPIC, Image, PartitionImage, TopicImage
 from rafka.core.metadata.nodes.directories import directory_for_new
+from rafka.core.metadata.tenants.limits import reserve_partitions
 from rafka.core.metadata.topics.names import unified, wrong_with
 from rafka.core.metadata.topics.placement import place
 from rafka.core.shape import value
@@ -67,6 +68,8 @@ def plan_topic(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan 
     placed = _manual(wanted, context.image) if wanted.assignments else _automatic(wanted, context)
     if isinstance(placed, Refusal):
         return placed
+    if refusal := reserve_partitions(wanted.name, len(placed), context):
+        return refusal
     partitions = [new_partition(index, replicas, context) for index, replicas in enumerate(placed)]
     return TopicPlan(TopicImage(wanted.name, _new_topic_id(wanted.name, context), partitions), configs)
 

@@ -73,7 +73,8 @@ def _chosen(
     """Return the requested topics, and add the records of automatically created topics to `records`."""
     topics = request.topics
     if topics is None or (not topics and context.version == 0):
-        return [_known(topic, context) for topic in context.image.topics.values()]
+        prefix = context.client.tenant
+        return [_known(one, context) for one in context.image.topics.values() if one.name.startswith(prefix)]
     if 10 <= context.version < 12 and any(t.name is None or t.topic_id != ZERO_UUID for t in topics):
         return [_unusable(topic) for topic in topics]
     ids = list(dict.fromkeys(topic.topic_id for topic in topics if topic.topic_id != ZERO_UUID))

@@ -27,9 +27,10 @@ from rafka.core.quota.entity import (
     candidates,
     canonical_address,
     entity_text,
+    stored_entity,
 )
 from rafka.core.quota.limit import ClientLimit, QuotaUsage
-from rafka.core.tenant.names import tenant_name
+from rafka.core.tenant.names import prefix_of, tenant_name, visible_name
 
 BROKER: Final = "broker"
 TENANT: Final = "tenant"
@@ -63,15 +64,21 @@ class QuotaManager:
                 usage.rate = rate
 
     def limits_of(self, client: ClientIdentity, key: str) -> list[ClientLimit]:
-        """Return the limits of one key that a client must keep: its tenant's, and its own."""
-        user, client_id = client.principal.partition(":")[2], client.client_id or ""
+        """Return a client's limits for one key: the cluster's, its tenant's shared one, and the one its tenant set."""
+        limits = self._first_match(client, key, "")
+        if tenant := client.tenant:
+            limits += self._limits(((TENANT, tenant),), key, tenant) + self._first_match(client, key, tenant)
+        return limits
+
+    def _first_match(self, client: ClientIdentity, key: str, scope: str) -> list[ClientLimit]:
+        """Search the entities of one tenant, or with the scope "" those of the cluster."""
+        user, client_id = visible_name(client.principal.partition(":")[2]), client.client_id or ""
         names = {USER: user, CLIENT_ID: _bounded(client_id)}
-        tenant = client.tenant
-        shared = self._limits(((TENANT, tenant),), key, tenant) if tenant else []
-        for entity in candidates(user, client_id):
-            if limits := self._limits(entity, key, (tenant, *[names[kind] for kind, _ in entity])):
-                return shared + limits
-        return shared
+        for entity in candidates(user, "" if prefix_of(client_id) else client_id):
+            owner = client.tenant, scope, *[names[kind] for kind, _ in entity]
+            if limits := self._limits(stored_entity(entity, scope), key, owner):
+                return limits
+        return []
 
     def address_limits(self, host: str) -> list[ClientLimit]:
         """Return the limit on new connections from an address, if there is one."""

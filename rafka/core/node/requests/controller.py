@@ -173,6 +173,10 @@ class ControllerRuntime:
                 pause_ns = self.controller.settings.number(SWEEP_INTERVAL) * 1_000_000
         self.out.alarms.set(self._sweep_tokens, MonoNs(now.mono + pause_ns))
 
+    def propose(self, records: list[Message], now: Now) -> None:
+        """Append records that no request has asked for. The controller is active and settled."""
+        self._decide(Decision(records, []), now)
+
     def _log_replacements(self) -> None:
         before, self._replaced = self._replaced, self.controller.replaced
         for node_id in self._replaced:

@@ -34,10 +34,12 @@ responses, so an amendment copies the parts that it changes.
 class StageOrder(IntEnum):
     """The position of a stage."""
 
+    TENANT_ADMISSION = auto()
     QUOTA = auto()
     TENANT = auto()
     AUDIT = auto()
     AUTHORIZATION = auto()
+    TENANT_LIMITS = auto()
 
 
 class RequestStage(Protocol):

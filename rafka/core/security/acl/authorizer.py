@@ -6,6 +6,8 @@
     no ACL of any principal covers the resource          allow.everyone.if.no.acl.found
     otherwise                                            denied
 
+Inside a tenant only its own ACLs count, and its administrators are like super users.
+
 Source: KIP-801, KIP-679; Kafka's `StandardAuthorizerData`, `Authorizer.authorizeByResourceType`, `AclEntry`.
 """
 
@@ -27,6 +29,7 @@ from rafka.core.security.acl.model import (
     ResourceType,
 )
 from rafka.core.shape import value
+from rafka.core.tenant.names import prefix_of_principal, tenant_name, visible_principal
 
 IMPLIED: Final = {
     AclOperation.READ: AclOperation.DESCRIBE,
@@ -54,10 +57,16 @@ class Authorizer:
         self, principal: str, host: str, operation: AclOperation, kind: ResourceType, name: str
     ) -> Ruling:
         """Decide an operation on one resource, whether or not it exists."""
+        if tenant := prefix_of_principal(principal):
+            if operation == AclOperation.CLUSTER_ACTION:  # the right by which nodes are known
+                return False, DefaultRule.NOT_ALLOWED
+            principal, name = visible_principal(principal), name.removeprefix(tenant)
+            if principal in self.acls.tenant_admins.get(tenant_name(tenant), ()):
+                return True, DefaultRule.TENANT_ADMIN
         if principal in self.settings.super_users:
             return True, DefaultRule.SUPER_USER
         allowing, is_covered = None, False
-        for by_principal in self.acls.covering(kind, name):
+        for by_principal in self.acls.of_tenant(tenant).covering(kind, name):
             is_covered = True
             for acls in filter(None, (by_principal.get(principal), by_principal.get(EVERY_USER))):
                 for acl in acls.values():
@@ -79,10 +88,11 @@ class Authorizer:
 
     def allows_any(self, principal: str, host: str, operation: AclOperation, kind: ResourceType) -> bool:
         """Return whether the operation is allowed on any resource of a type."""
+        index = self.acls.of_tenant(prefix_of_principal(principal))
         names = (
             acl.name + _UNUSED_SUFFIX if acl.pattern_type == PatternType.PREFIXED else acl.name
-            for owner in (principal, EVERY_USER)
-            for acl in self.acls.by_principal.get(owner, {}).values()
+            for owner in (visible_principal(principal), EVERY_USER)
+            for acl in index.by_principal.get(owner, {}).values()
             if acl.resource_type == kind and governs(acl, operation)
         )
         return self.allows(principal, host, operation, kind, _UNUSED_SUFFIX) or any(

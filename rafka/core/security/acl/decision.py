@@ -13,6 +13,7 @@ class DefaultRule(Enum):
     """The reason for a decision that no ACL made."""
 
     SUPER_USER = "super user"
+    TENANT_ADMIN = "administrator of the tenant"
     NO_ACL_FOUND = "allow.everyone.if.no.acl.found"
     NOT_ALLOWED = "no ACL allows it"
     NOT_LOADED = "the ACLs are not loaded yet"

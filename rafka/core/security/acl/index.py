@@ -12,6 +12,9 @@ from rafka.core.security.acl.model import (
     ResourceType,
 )
 from rafka.core.security.acl.wire import acl_of
+from rafka.core.stored.config_record import ConfigRecord
+from rafka.core.tenant.image import principals_in
+from rafka.core.tenant.names import prefix_of_principal, visible_principal
 from rafka.core.types import Uuid
 
 _ENTRY_RECORD: Final = 18
@@ -24,6 +27,8 @@ class AclIndex:
     """Part of the metadata image. changed_at: the offset of the last change, which invalidates cached decisions."""
 
     def __init__(self, acls: Iterable[Acl] = ()) -> None:
+        self.tenant_admins: dict[str, tuple[str, ...]] = {}
+        """By the name of the tenant."""
         self.replace({Uuid(number.to_bytes(16)): acl for number, acl in enumerate(acls)}, -1)
 
     def replace(self, by_id: Mapping[Uuid, Acl], offset: int) -> None:
@@ -33,6 +38,7 @@ class AclIndex:
         self.by_principal: AclsByPrincipal = {}
         self._by_pattern: dict[tuple[ResourceType, bool, str], AclsByPrincipal] = {}
         self._prefix_lengths: Counter[int] = Counter()
+        self._tenants: dict[str, AclIndex] = {}
         for acl_id, acl in by_id.items():
             self._add(acl_id, acl)
 
@@ -44,6 +50,19 @@ class AclIndex:
             self._remove(entry.id)
             if entry.API_KEY == _ENTRY_RECORD:
                 self._add(entry.id, acl_of(entry))
+
+    def apply_tenant(self, record: ConfigRecord, offset: int) -> None:
+        """Apply a change of a tenant's settings, some of which give and withdraw rights."""
+        if record.name in ("id", "users", "admins"):
+            self.changed_at = offset
+        if record.name == "admins":
+            self.tenant_admins[record.resource_name] = principals_in(record.value or "")
+            if not record.value:
+                del self.tenant_admins[record.resource_name]
+
+    def of_tenant(self, tenant: str) -> "AclIndex":
+        """Return the ACLs of a tenant as it sees them; all ACLs for the prefix ""."""
+        return self._tenants.get(tenant) or AclIndex() if tenant else self
 
     def __contains__(self, acl: Acl) -> bool:
         return acl in self._by_pattern.get(_pattern(acl), {}).get(acl.principal, {}).values()
@@ -57,6 +76,8 @@ class AclIndex:
 
     def _add(self, acl_id: Uuid, acl: Acl) -> None:
         self.by_id[acl_id] = acl
+        if tenant := _tenant_of(acl):
+            self._tenants.setdefault(tenant, AclIndex())._add(acl_id, acl.seen_by(tenant))  # noqa: SLF001
         for table in (self.by_principal, self._by_pattern.setdefault(_pattern(acl), {})):
             table.setdefault(acl.principal, {})[acl_id] = acl
         if acl.pattern_type == PatternType.PREFIXED:
@@ -66,6 +87,10 @@ class AclIndex:
         acl = self.by_id.pop(acl_id, None)
         if acl is None:
             return
+        if tenant := _tenant_of(acl):
+            self._tenants[tenant]._remove(acl_id)  # noqa: SLF001
+            if not self._tenants[tenant].by_id:
+                del self._tenants[tenant]
         pattern = _pattern(acl)
         for table in (self.by_principal, self._by_pattern[pattern]):
             del table[acl.principal][acl_id]
@@ -79,3 +104,8 @@ class AclIndex:
 
 def _pattern(acl: Acl) -> tuple[ResourceType, bool, str]:
     return acl.resource_type, acl.pattern_type == PatternType.PREFIXED, acl.name
+
+
+def _tenant_of(acl: Acl) -> str:
+    """Return the prefix of an ACL's tenant. Tenants do not nest, so a principal with two prefixes has none."""
+    return "" if prefix_of_principal(visible_principal(acl.principal)) else prefix_of_principal(acl.principal)

@@ -6,6 +6,8 @@ Source: KIP-140, KIP-290 (prefixes), KIP-373 (users as resources), KIP-939 (two-
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+from rafka.core.tenant.names import stored_principal, visible_principal
+
 WILDCARD: Final = "*"
 EVERY_USER: Final = "User:*"
 CLUSTER_NAME: Final = "kafka-cluster"
@@ -106,6 +108,14 @@ class Acl(NamedTuple):
         host = "" if self.host == WILDCARD else f" from {self.host}"
         resource = f"{self.resource_type.label}{prefix} {self.name}"
         return f"{self.permission.label} {self.principal} to {self.operation.label} {resource}{host}"
+
+    def stored_in(self, tenant: str) -> "Acl":
+        """Return a tenant's rule as the metadata log has it. tenant: its prefix, or ""."""
+        return self._replace(principal=stored_principal(tenant, self.principal), name=tenant + self.name)
+
+    def seen_by(self, tenant: str) -> "Acl":
+        """Undo `stored_in`."""
+        return self._replace(principal=visible_principal(self.principal), name=self.name.removeprefix(tenant))
 
     def covers(self, name: str) -> bool:
         """Return whether the rule applies to the resource of its type with this name."""

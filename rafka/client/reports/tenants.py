@@ -1,0 +1,63 @@
+"""The tenants of a cluster, with their settings and their usage of the brokers."""
+
+from collections import Counter
+from collections.abc import Sequence
+
+from rafka.client.errors import Unsupported, check
+from rafka.client.network.topology import Topology
+from rafka.client.script import PROBE_MS, RequestStep, Steps, call
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse
+from rafka.core.api.list_config_resources_request import ListConfigResourcesRequest
+from rafka.core.api.list_config_resources_response import ListConfigResourcesResponse
+from rafka.core.errors import ErrorCode
+from rafka.core.shape import value
+from rafka.core.tenant.image import TENANT, Tenant, parse_tenant
+from rafka.core.tenant.usage import describe_request, usage_in
+
+
+@value
+class TenantDescription:
+    """usage: summed over the brokers, by the names in `core/tenant/usage.py`; silent: the brokers that it lacks."""
+
+    tenant: Tenant
+    usage: Counter[str]
+    silent: Sequence[int]
+
+
+def describe_tenants(
+    topology: Topology, names: Sequence[str] | None = None
+) -> Steps[list[TenantDescription]]:
+    """Describe some tenants, or all, by name. Raises ClientError."""
+    request = describe_request((yield from _all_names()) if names is None else names)
+    tenants = []
+    for result in (yield from call(request, DescribeConfigsResponse)).results:
+        if names is None and result.error_code == ErrorCode.RESOURCE_NOT_FOUND:
+            continue  # deleted since it was listed
+        check(result.error_code, result.resource_name, result.error_message)
+        tenants.append(
+            parse_tenant(result.resource_name, {one.name: one.value or "" for one in result.configs})
+        )
+    nodes = sorted(topology.addresses)
+    responses = yield [RequestStep(request, node, timeout_ms=PROBE_MS) for node in nodes]
+    reports = {
+        node: usage_in(response)
+        for node, response in zip(nodes, responses, strict=True)
+        if isinstance(response, DescribeConfigsResponse)
+    }
+    silent = [node for node in nodes if node not in reports]
+    return [
+        TenantDescription(
+            one, sum((report.get(one.prefix, Counter()) for report in reports.values()), Counter()), silent
+        )
+        for one in tenants
+    ]
+
+
+def _all_names() -> Steps[list[str]]:
+    response = yield from call(
+        ListConfigResourcesRequest(resource_types=[TENANT]), ListConfigResourcesResponse
+    )
+    if response.error_code == ErrorCode.UNSUPPORTED_VERSION:
+        raise Unsupported("this broker does not support tenants")
+    check(response.error_code, "the tenants")
+    return sorted(one.resource_name for one in response.config_resources)

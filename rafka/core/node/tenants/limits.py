@@ -1,0 +1,113 @@
+"""Counts the authorized requests of tenants, enforces their limits of storage and groups, and reports their usage."""
+
+from typing import Any, Final
+
+import attrs
+
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse
+from rafka.core.api.produce_request import ProduceRequest
+from rafka.core.api_rules import API_KEYS
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
+from rafka.core.events import Requested
+from rafka.core.node.coordinators.table import Coordinators
+from rafka.core.node.security.stages import RequestStages
+from rafka.core.node.tenants.meter import TenantAccount, UsageMeter
+from rafka.core.node.tenants.refusals import TenantRefusals
+from rafka.core.plain_produce import PlainProduce
+from rafka.core.quota.cost import produce_cost
+from rafka.core.tenant.image import TENANT
+from rafka.core.tenant.usage import GROUPS, REQUESTS, STORAGE, usage_entries
+from rafka.core.types import ConnId, Now
+
+_FETCHES: Final = (API_KEYS["Fetch"], API_KEYS["ShareFetch"])
+_CREATE_GROUPS: Final = frozenset(
+    API_KEYS[name]
+    for name in (
+        "JoinGroup",
+        "ConsumerGroupHeartbeat",
+        "ShareGroupHeartbeat",
+        "StreamsGroupHeartbeat",
+        "OffsetCommit",
+        "TxnOffsetCommit",
+        "AlterShareGroupOffsets",
+    )
+)
+
+
+@attrs.define(eq=False, repr=False)
+class LimitStage:
+    """The last stage of a node with tenants."""
+
+    stages: RequestStages
+    coordinators: Coordinators
+    meter: UsageMeter
+    refusals: TenantRefusals
+
+    def admit(self, request: Requested, client: ClientIdentity, now: Now) -> Requested | None:
+        """Count a request, or refuse it at a limit."""
+        body: Any = request.body
+        account = self.meter.accounts.get(client.tenant)
+        if account is None or client.is_forwarded:
+            if isinstance(body, DescribeConfigsRequest) and any(
+                one.resource_type == TENANT for one in body.resources
+            ):
+                self.stages.amend(request, self._with_usage)
+            return request
+        account.counted[REQUESTS] += 1
+        if isinstance(body, ProduceRequest):
+            if account.is_full(STORAGE):
+                self.refusals.refuse_at_limit(request, account, STORAGE, now)
+                return None
+            account.produced(produce_cost(body)[0])
+        elif request.api_key in _FETCHES:
+            self.stages.amend(request, account.fetched)
+        elif request.api_key in _CREATE_GROUPS and not self._admits_group(account, body.group_id):
+            self.refusals.refuse_at_limit(request, account, GROUPS, now)
+            return None
+        return request
+
+    def allows_plain(self, _produce: PlainProduce, client: ClientIdentity, _now: Now) -> bool:
+        """Return whether the client's tenant has storage left."""
+        account = self.meter.accounts.get(client.tenant)
+        return account is None or not account.is_full(STORAGE)
+
+    def plain_appended(self, produce: PlainProduce, client: ClientIdentity, _now: Now) -> None:
+        """Count a produce of the fast path."""
+        if account := self.meter.accounts.get(client.tenant):
+            account.counted[REQUESTS] += 1
+            account.produced(len(produce.records))
+
+    def disconnected(self, conn: ConnId) -> None:
+        """Do nothing: the stage keeps no state of connections."""
+
+    def _admits_group(self, account: TenantAccount, group_id: str) -> bool:
+        if (
+            account.limit(GROUPS) is None
+            or group_id in account.new_groups
+            or not self._would_create(group_id)
+        ):
+            return True
+        if account.is_full(GROUPS):
+            return False
+        account.new_groups.add(group_id)
+        account.held[GROUPS] += 1
+        return True
+
+    def _would_create(self, group_id: str) -> bool:
+        """Whether this broker coordinates a group id, and has no such group."""
+        topic, runtime = self.coordinators.image.topic(OFFSETS_TOPIC), self.coordinators.find(OFFSETS_TOPIC)
+        if topic is None or not topic.partitions or runtime is None:
+            return False
+        shard = runtime.shards.get(partition_for(group_id, len(topic.partitions)))
+        return not (
+            shard is None or group_id in shard.groups or (shard.modern and shard.modern.find(group_id))
+        )
+
+    def _with_usage(self, response: DescribeConfigsResponse, _now: Now) -> object:
+        usage = {self.meter.accounts[prefix].tenant.name: one for prefix, one in self.meter.usage().items()}
+        for result in response.results:
+            if result.resource_type == TENANT and not result.error_code and result.resource_name in usage:
+                result.configs += usage_entries(usage[result.resource_name])
+        return response

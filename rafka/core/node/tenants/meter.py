@@ -1,0 +1,136 @@
+"""The usage of each tenant: measured on this broker, and polled from the others for limits that span the cluster."""
+
+from collections import Counter
+from collections.abc import Iterator
+from typing import Any
+
+import attrs
+
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Answered, PeerEvent
+from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
+from rafka.core.node.coordinators.table import Coordinators
+from rafka.core.quota.cost import fetched_bytes
+from rafka.core.tenant.image import Tenant
+from rafka.core.tenant.names import prefix_of
+from rafka.core.tenant.usage import FETCHED, GROUPS, PARTITIONS, PRODUCED, STORAGE, describe_request, usage_in
+from rafka.core.types import Now, Token
+
+
+@attrs.define(eq=False)
+class TenantAccount:
+    """One tenant on this broker. The counters go by the names of `tenant/usage.py`."""
+
+    tenant: Tenant
+    counted: Counter[str] = attrs.field(factory=Counter)
+    """Its connections, requests and bytes."""
+    held: Counter[str] = attrs.field(factory=Counter)
+    """Its storage and groups at the last measurement, and those admitted since."""
+    new_groups: set[str] = attrs.field(factory=set)
+    elsewhere: dict[int, Counter[str]] = attrs.field(factory=dict)
+    """The last report of each other broker."""
+    refused: Counter[str] = attrs.field(factory=Counter)
+
+    @property
+    def has_cluster_limit(self) -> bool:
+        """Whether a limit depends on the usage of other brokers."""
+        return self.limit(STORAGE) is not None or self.limit(GROUPS) is not None
+
+    def limit(self, measure: str) -> int | None:
+        """Return the limit on a measure."""
+        return self.tenant.limits.get(f"max.{measure}")
+
+    def is_full(self, measure: str) -> bool:
+        """Whether the storage or the groups of the whole cluster have reached their limit."""
+        limit = self.limit(measure)
+        return limit is not None and limit <= self.held[measure] + sum(
+            one[measure] for one in self.elsewhere.values()
+        )
+
+    def produced(self, size_bytes: int) -> None:
+        """Count the batches of a produce."""
+        self.counted[PRODUCED] += size_bytes
+        self.held[STORAGE] += size_bytes
+
+    def fetched(self, response: Any, _now: Now) -> object:
+        """Count the batches in the response to a fetch, as its amendment."""
+        self.counted[FETCHED] += fetched_bytes(response)
+        return response
+
+
+@attrs.define(eq=False, repr=False)
+class UsageMeter:
+    """The accounts of all tenants, by prefix."""
+
+    coordinators: Coordinators
+    accounts: dict[str, TenantAccount] = attrs.field(factory=dict)
+    _polls: dict[Token, int] = attrs.field(factory=dict)
+    _denied_by: set[int] = attrs.field(factory=set)
+
+    def tenants_changed(self) -> list[TenantAccount]:
+        """Keep one account for each tenant of the image, and return those of deleted tenants."""
+        before, self.accounts = self.accounts, {}
+        for prefix, tenant in self.coordinators.image.tenants.by_prefix.items():
+            self.accounts[prefix] = before.pop(prefix) if prefix in before else TenantAccount(tenant)
+            self.accounts[prefix].tenant = tenant
+        return list(before.values())
+
+    def usage(self) -> dict[str, Counter[str]]:
+        """Return each tenant's usage of this broker at this moment, and change nothing."""
+        found = {prefix: account.counted.copy() for prefix, account in self.accounts.items()}
+        for partition in self.coordinators.partitions:
+            if partition.following is None and (usage := found.get(prefix_of(partition.topic))) is not None:
+                usage[PARTITIONS] += 1
+                usage[STORAGE] += partition.log.size_bytes
+        for group_id in group_ids(self.coordinators):
+            if (usage := found.get(prefix_of(group_id))) is not None:
+                usage[GROUPS] += 1
+        return found
+
+    def measure(self) -> None:
+        """Replace the estimates of storage and groups."""
+        for prefix, usage in self.usage().items():
+            self.accounts[prefix].held = usage
+            self.accounts[prefix].new_groups.clear()
+
+    def poll(self) -> None:
+        """Ask the other brokers for their usage. That of a fenced one has moved to the new leaders."""
+        image = self.coordinators.image
+        limited = [account for account in self.accounts.values() if account.has_cluster_limit]
+        others = [
+            node for node, broker in image.brokers.items() if node != image.node_id and not broker.fenced
+        ]
+        for account in limited:
+            account.elsewhere = {
+                node: account.elsewhere[node] for node in others if node in account.elsewhere
+            }
+        request = describe_request(account.tenant.name for account in limited)
+        for node in others:
+            if node not in self._polls.values():
+                self._polls[self.coordinators.brokers.send(self, node, request)] = node
+
+    def answered(self, event: PeerEvent, now: Now) -> None:
+        """Take a broker's report. Without one, its last report stays."""
+        del now
+        node = self._polls.pop(event.token)
+        if not isinstance(event, Answered) or not isinstance(event.body, DescribeConfigsResponse):
+            return
+        for prefix, usage in usage_in(event.body).items():
+            if prefix in self.accounts:
+                self.accounts[prefix].elsewhere[node] = usage
+        codes = [result.error_code for result in event.body.results]
+        if ErrorCode.CLUSTER_AUTHORIZATION_FAILED in codes and node not in self._denied_by:
+            self._denied_by.add(node)
+            reason = "this broker's principal needs DescribeConfigs on the cluster"
+            self.coordinators.out.note(
+                "warning", "tenant limits leave out a broker", node=node, reason=reason
+            )
+
+
+def group_ids(coordinators: Coordinators) -> Iterator[str]:
+    """Yield the ids of all groups that a broker coordinates."""
+    runtime = coordinators.find(CONSUMER_OFFSETS)
+    for shard in runtime.shards.values() if runtime else ():
+        yield from shard.groups
+        yield from (group.group_id for group in shard.modern or ())

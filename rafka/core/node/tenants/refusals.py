@@ -1,0 +1,59 @@
+"""Answers a tenant's request with an error. Many responses have no place for a message, so the reason is logged too."""
+
+from typing import Final
+
+import attrs
+
+from rafka.core.effects import Close, Reply
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
+from rafka.core.machine import Outbox
+from rafka.core.node.security.refusals import ErrorResults
+from rafka.core.node.tenants.meter import TenantAccount
+from rafka.core.tenant.usage import CONNECTIONS, GROUPS, STORAGE
+from rafka.core.types import Now
+
+_REMEDIES: Final = {
+    STORAGE: "delete a topic, shorten its retention",
+    GROUPS: "delete a group",
+    CONNECTIONS: "close a client",
+}
+NOTE_INTERVAL_NS: Final = 60_000_000_000
+NOTES_MAX: Final = 20
+"""The different reasons that are logged in one interval."""
+
+
+@attrs.define(eq=False, repr=False)
+class TenantRefusals:
+    """The refusals of one node."""
+
+    out: Outbox
+    _noted: set[str] = attrs.field(factory=set)
+    _noted_until_ns: int = 0
+
+    def refuse(self, request: Requested, code: ErrorCode, reason: str, now: Now) -> None:
+        """Answer a request, or close its connection if it has no response."""
+        has_response = getattr(request.body, "acks", None) != 0
+        response = (
+            ErrorResults(request.api_key, request.api_version, code, reason).response(request.body)
+            if has_response
+            else None
+        )
+        self.out.effects.append(Reply(request.conn, request.correlation, response))
+        if response is None:
+            self.out.effects.append(Close(request.conn, reason))
+        if now.mono >= self._noted_until_ns:
+            self._noted.clear()
+            self._noted_until_ns = now.mono + NOTE_INTERVAL_NS
+        if reason not in self._noted and len(self._noted) < NOTES_MAX:
+            self._noted.add(reason)
+            self.out.note("warning", "tenant request refused", reason=reason)
+
+    def refuse_at_limit(self, request: Requested, account: TenantAccount, measure: str, now: Now) -> None:
+        """Refuse a request that would exceed one of its tenant's limits."""
+        account.refused[measure] += 1
+        reason = (
+            f"Tenant '{account.tenant.name}' has reached max.{measure}={account.limit(measure)}: "
+            f"{_REMEDIES[measure]}, or ask for a higher limit."
+        )
+        self.refuse(request, ErrorCode.POLICY_VIOLATION, reason, now)

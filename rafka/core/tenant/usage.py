@@ -1,0 +1,56 @@
+"""The measures of a tenant's usage of one broker. DescribeConfigs shows them as read-only settings of the tenant."""
+
+from collections import Counter
+from collections.abc import Iterable
+from typing import Final
+
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
+from rafka.core.api.describe_configs_response import DescribeConfigsResourceResult, DescribeConfigsResponse
+from rafka.core.config.setting import ConfigType
+from rafka.core.tenant.image import TENANT
+from rafka.core.tenant.names import prefix_for
+
+STORAGE: Final = "storage.bytes"
+PARTITIONS: Final = "partitions"
+GROUPS: Final = "groups"
+CONNECTIONS: Final = "connections"
+REQUESTS: Final = "requests"
+PRODUCED: Final = "produced.bytes"
+FETCHED: Final = "fetched.bytes"
+LIMITED: Final = (STORAGE, PARTITIONS, GROUPS, CONNECTIONS)
+"""Each has a limit named `max.` and its name. A partition and its bytes count at its leader."""
+TOTALS: Final = (REQUESTS, PRODUCED, FETCHED)
+"""Counted since the broker started."""
+_ENTRY: Final = "usage."
+
+
+def describe_request(names: Iterable[str]) -> DescribeConfigsRequest:
+    """Return the request for the settings and usage of tenants."""
+    return DescribeConfigsRequest(
+        resources=[
+            DescribeConfigsResource(resource_type=TENANT, resource_name=name, configuration_keys=None)
+            for name in names
+        ]
+    )
+
+
+def usage_entries(usage: Counter[str]) -> list[DescribeConfigsResourceResult]:
+    """Return a tenant's usage as settings."""
+    return [
+        DescribeConfigsResourceResult(
+            name=_ENTRY + name, value=str(usage[name]), read_only=True, config_type=ConfigType.LONG
+        )
+        for name in LIMITED + TOTALS
+    ]
+
+
+def usage_in(response: DescribeConfigsResponse) -> dict[str, Counter[str]]:
+    """Return the usage in a response, by the prefix of each tenant."""
+    found = {}
+    for result in response.results:
+        entries = {one.name: one.value or "0" for one in result.configs}
+        if "id" in entries:
+            found[prefix_for(result.resource_name, int(entries["id"]))] = Counter(
+                {name: int(entries.get(_ENTRY + name, 0)) for name in LIMITED + TOTALS}
+            )
+    return found

@@ -1,0 +1,105 @@
+"""A client of a tenant. It uses the same names as the other tenants' clients, and tries their topic ids."""
+
+from typing import Final
+
+from rafka.core.api.consumer_group_heartbeat_request import ConsumerGroupHeartbeatRequest
+from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
+from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
+from rafka.core.api.init_producer_id_request import InitProducerIdRequest
+from rafka.core.api.list_groups_request import ListGroupsRequest
+from rafka.core.api.list_transactions_request import ListTransactionsRequest
+from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
+from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.api.offset_commit_request import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+)
+from rafka.core.api.offset_fetch_request import OffsetFetchRequest, OffsetFetchRequestGroup
+from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.message import Message
+from rafka.core.record.builder import Record, build_batch
+from rafka.core.types import Uuid
+from rafka.sim.clients.scripted_client import DropConnection, ScriptDisconnected, Wait, WorkloadScript
+from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.tenants.oracle import TenantOracle, signature
+
+TOPIC: Final = "orders"
+GROUP: Final = "billing"
+
+
+def produce_request(topic_id: Uuid, content: bytes) -> ProduceRequest:
+    """Return the request that appends one record to a topic's first partition."""
+    data = PartitionProduceData(records=bytes(build_batch([Record(None, content)], timestamp=1)))
+    return ProduceRequest(
+        acks=-1, timeout_ms=500, topic_data=[TopicProduceData(topic_id=topic_id, partition_data=[data])]
+    )
+
+
+def creation(name: str, partitions: int = 1) -> CreateTopicsRequest:
+    """Return the request that creates a topic."""
+    return CreateTopicsRequest(
+        topics=[CreatableTopic(name=name, num_partitions=partitions, replication_factor=-1)]
+    )
+
+
+def tenant_script(
+    tenant: str, oracle: TenantOracle, shared: SharedState, chance: RandomStream
+) -> WorkloadScript:
+    """Send random requests to changing brokers, each behind a listing of all topics."""
+    request: Message = creation(TOPIC)
+    while not shared.is_over:
+        yield Wait(5 + chance.below(55))
+        try:
+            listing, response = yield [MetadataRequest(topics=None), request]
+        except ScriptDisconnected:
+            continue
+        assert isinstance(listing, MetadataResponse)
+        oracle.answered(tenant, listing, request, response)
+        own = next((one.topic_id for one in listing.topics if one.name == TOPIC), None)
+        request = creation(TOPIC) if own is None else _next_request(tenant, own, oracle, chance)
+        if chance.happens(0.1):
+            yield DropConnection()
+
+
+def _next_request(tenant: str, own: Uuid, oracle: TenantOracle, chance: RandomStream) -> Message:
+    text, private = signature(tenant, own), f"{tenant}-{chance.below(3)}"
+    target = chance.one_of(*oracle.owners) if chance.happens(0.3) else own
+    if oracle.owners[target] == tenant:
+        text = signature(tenant, target)
+    group = chance.one_of(GROUP, private)
+    offsets = [
+        OffsetCommitRequestTopic(
+            topic_id=target, partitions=[OffsetCommitRequestPartition(committed_metadata=text)]
+        )
+    ]
+    requests: list[Message] = [
+        produce_request(target, text.encode()),
+        FetchRequest(
+            topics=[FetchTopic(topic_id=target, partitions=[FetchPartition(partition_max_bytes=2000)])]
+        ),
+        OffsetCommitRequest(group_id=group, topics=offsets),
+        OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=group, topics=None)]),
+    ] * 2
+    return chance.one_of(
+        *requests,
+        creation(private, chance.one_of(1, 2)),
+        DeleteTopicsRequest(
+            topics=[DeleteTopicState(name=private) if target == own else DeleteTopicState(topic_id=target)]
+        ),
+        MetadataRequest(topics=[MetadataRequestTopic(topic_id=target, name=None)]),
+        FindCoordinatorRequest(key_type=chance.below(2), coordinator_keys=[private]),
+        ConsumerGroupHeartbeatRequest(
+            group_id="all",
+            member_id=private,
+            rebalance_timeout_ms=1000,
+            subscribed_topic_regex=".*",
+            topic_partitions=[],
+        ),
+        InitProducerIdRequest(transactional_id=private, transaction_timeout_ms=1000),
+        ListGroupsRequest(),
+        ListTransactionsRequest(),
+    )

@@ -1,0 +1,68 @@
+"""The promises to tenants, checked on the responses that their clients get.
+
+    TN1  no response has a name, a record or a topic id of another tenant, or a stored name
+    TN2  a tenant has no record or offset of an earlier tenant with its name
+    TN3  a tenant never has more partitions than its limit
+    TN4  no topic, group, transactional id or file of a deleted tenant remains
+
+Clients put their tenant's name and id into everything that they write.
+"""
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.message import Message
+from rafka.core.tenant.names import MARK, owner_of_topic_id
+from rafka.core.types import Uuid
+from rafka.sim.oracles.ledger import Ledger, Violation
+from rafka.sim.tenants.listeners import PORTS
+
+PARTITIONS_MAX: Final = 4
+
+
+def contents(part: object) -> Iterator[bytes]:
+    """Yield every string, id and batch in a message."""
+    if isinstance(part, Message):
+        part = [getattr(part, name) for name in part.__slots__]
+    if isinstance(part, list):
+        for one in part:
+            yield from contents(one)
+    elif isinstance(part, str | bytes | memoryview):
+        yield part.encode() if isinstance(part, str) else bytes(part)
+
+
+def signature(tenant: str, topic_id: Uuid) -> str:
+    """Return the text by which a tenant's records and offsets are known."""
+    return f"<{tenant} {owner_of_topic_id(topic_id)}>"
+
+
+class TenantOracle:
+    """owners: the tenant of each topic id that a client has seen."""
+
+    def __init__(self, ledger: Ledger) -> None:
+        self._ledger = ledger
+        self.owners: dict[Uuid, str] = {}
+
+    def answered(self, tenant: str, listing: MetadataResponse, request: Message, response: Message) -> None:
+        """Check a response, and the listing of all topics that preceded it on its connection."""
+        self._ledger.count("TN1")
+        asked, seen = set(contents(request)), b"\0".join(contents([listing, response]))
+        secrets = [name.encode() for name in (MARK, *PORTS) if name != tenant]
+        secrets += [one for one, owner in self.owners.items() if owner != tenant and one not in asked]
+        for secret in secrets:
+            if secret in seen:
+                raise Violation(
+                    "TN1", f"{tenant} found {secret!r} in its topics or in a {type(response).__name__}"
+                )
+        if not listing.topics:
+            return
+        self.owners.update((topic.topic_id, tenant) for topic in listing.topics)
+        for found in re.findall(rb"<%b \d+>" % tenant.encode(), seen):
+            self._ledger.count("TN2")
+            if found.decode() != (own := signature(tenant, listing.topics[0].topic_id)):
+                raise Violation("TN2", f"{own} read data of {found.decode()}")
+        self._ledger.count("TN3")
+        if (count := sum(len(topic.partitions) for topic in listing.topics)) > PARTITIONS_MAX:
+            raise Violation("TN3", f"{tenant} has {count} partitions, and a limit of {PARTITIONS_MAX}")

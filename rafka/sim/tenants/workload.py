@@ -1,0 +1,99 @@
+"""Two tenants and their operator, who deletes them, lets them expire and creates them again while faults strike."""
+
+from collections.abc import Callable
+from functools import partial
+from itertools import count
+from typing import Final
+
+from rafka.core.api.list_groups_request import ListGroupsRequest
+from rafka.core.api.list_transactions_request import ListTransactionsRequest
+from rafka.core.api.metadata_request import MetadataRequest
+from rafka.core.tenant.names import MARK
+from rafka.sim.clients.broker_route import BrokerRoute, RoutedClients
+from rafka.sim.clients.scripted_client import (
+    DropConnection,
+    ScriptedClient,
+    SimClient,
+    Wait,
+    WorkloadScript,
+    WorkloadSubscript,
+)
+from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.oracles.ledger import Violation
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.tenants.client import tenant_script
+from rafka.sim.tenants.listeners import PORTS, TenantNetwork, tenant_change
+from rafka.sim.tenants.oracle import PARTITIONS_MAX, TenantOracle, contents
+from rafka.sim.world.world import World
+
+REMOVAL_S: Final = 30
+_SETTINGS: Final = {"id": "new", "max.partitions": PARTITIONS_MAX, "max.groups": 4, "max.storage.bytes": 2000}
+
+
+class TenantWorkload:
+    """The clients of the tenants. At the end all tenants are deleted."""
+
+    def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
+        self._world = world
+        self._shared = shared
+        self._chance = chance
+        self._oracle = TenantOracle(shared.ledger)
+        self._operators = RoutedClients(world, chance)
+        self._incarnations = count(1)
+
+    def set_up(self) -> None:
+        """Do nothing: clients also meet brokers that have never had a tenant."""
+
+    def factories(self) -> dict[str, Callable[[], SimClient]]:
+        """Return the function that starts the next incarnation of each client."""
+        clients = {
+            f"{name}-{number}": name for name in PORTS for number in range(self._shared.knobs.tenant_clients)
+        }
+        return {
+            "operator": partial(self._operators.start, "operator", self._operate),
+            **{name: partial(self._start, name, tenant) for name, tenant in clients.items()},
+        }
+
+    def drain(self) -> None:
+        """Start the operator that deletes all tenants, and waits until nothing is left of them."""
+        self._operators.start("last-operator", self._delete_all, timeout_ms=20_000)
+
+    def _start(self, name: str, tenant: str) -> SimClient:
+        own = f"{name}.{next(self._incarnations)}"
+        script = tenant_script(tenant, self._oracle, self._shared, self._chance.fork(own))
+        client = ScriptedClient(
+            own, self._world.wrap_script(own, script), TenantNetwork(self._world, tenant), timeout_ms=1500
+        )
+        client.entity = name
+        self._world.join(client)
+        return client
+
+    def _operate(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        while not self._shared.is_over:
+            for name in PORTS:
+                yield from route.ask(tenant_change(name, _SETTINGS))
+            yield Wait(100 + chance.below(500))
+            if chance.happens(0.2):
+                end = {"id": None} if chance.happens(0.5) else {"ttl.ms": 100}
+                yield from route.ask(tenant_change(chance.one_of(*PORTS), end))
+
+    def _delete_all(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        left: list[str] = []
+        for _ in range(REMOVAL_S):
+            for name in PORTS:
+                yield from route.ask(tenant_change(name, {"id": None}))
+            yield Wait(1000)
+            if not (left := (yield from self._remains(route))):
+                self._shared.ledger.count("TN4")
+                return
+        raise Violation("TN4", f"{left[0]} remains {REMOVAL_S} s after its tenant was deleted")
+
+    def _remains(self, route: BrokerRoute) -> WorkloadSubscript:
+        names: list[str] = []
+        for host in self._world.hosts:
+            yield DropConnection()  # the next connection goes to the next host
+            for request in (MetadataRequest(topics=None), ListGroupsRequest(), ListTransactionsRequest()):
+                response = yield from route.ask(request)
+                names += [one.decode(errors="replace") for one in contents(response)]
+            names += host.disk.files
+        return [name for name in names if name.startswith(MARK)]
