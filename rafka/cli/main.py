@@ -26,6 +26,7 @@ GROUPS = (
         "run": "rafka.cli.node.run:run",
         "produce": "rafka.cli.records.produce:produce",
         "consume": "rafka.cli.records.consume:consume",
+        "console": "rafka.cli.web.console:console",
     },
     {
         "topic": "rafka.cli.topic.commands:topic",

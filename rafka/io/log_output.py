@@ -26,6 +26,10 @@ HELD_BYTES_MAX = 1 << 20
 ATOM_BYTES = 4096
 """Bytes that a writable pipe accepts without blocking (PIPE_BUF on Linux; a page)."""
 
+RECENT_LINES: deque[str] = deque(maxlen=300)
+"""The process's last lines, until its console takes them."""
+RECENT_LINE_CHARS = 1000
+
 LogOutput = Callable[[Note], None]
 """Writes a note; never raises and never blocks."""
 
@@ -51,9 +55,15 @@ def open_log_output(
 
     def take(note: Note) -> None:
         if LEVELS.get(note.level, 40) >= least:
-            write(line(note, _stamp(wall_ns())))
+            write(text := line(note, _stamp(wall_ns())))
+            keep_recent(text)
 
     return take
+
+
+def keep_recent(line: str) -> None:
+    """Add a line to RECENT_LINES."""
+    RECENT_LINES.append(line[:RECENT_LINE_CHARS].rstrip())
 
 
 def _writer(stream: TextIO, line: Callable[[Note], str]) -> Callable[[str], None]:

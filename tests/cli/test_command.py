@@ -30,7 +30,7 @@ DOCS = Path(__file__).parents[2] / "docs"
     [
         ("topics", "topic"),
         ("topc", "topic"),
-        ("conusme", "consume"),
+        ("conusme", "consume or console"),
         ("topic lst", "list"),
     ],
 )

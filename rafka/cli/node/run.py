@@ -14,6 +14,7 @@ from rafka.cli.command import Command
 from rafka.cli.lazy import load
 from rafka.cli.options import DEFAULT_BOOTSTRAP, refuse_idle, with_settings
 from rafka.cli.settings.sources import read_settings, with_config
+from rafka.cli.web.run_options import console_of, with_console
 from rafka.core.config.security.sasl import INITIAL_USERS
 from rafka.core.errors import ConfigError, RafkaError
 from rafka.formats.address import split_address
@@ -158,9 +159,11 @@ def with_add_scram(purpose: str) -> Callable[[Callable[..., None]], Callable[...
     help="The size limit of the recording; at least 100 MB.",
 )
 @with_add_scram("A user to store if there is no SCRAM user yet.")
+@with_console
 @click.pass_context
 def run(  # noqa: PLR0913 – one parameter for each option
     ctx: click.Context,
+    /,
     *,
     sources: tuple[str, ...],
     pairs: tuple[str, ...],
@@ -179,6 +182,7 @@ def run(  # noqa: PLR0913 – one parameter for each option
     add_scram: tuple[str, ...],
     secure: bool,
     secure_dir: str | None,
+    **_console_options: object,
 ) -> None:
     """Run a broker until SIGTERM or Ctrl-C."""
     if record is None:
@@ -197,7 +201,8 @@ def run(  # noqa: PLR0913 – one parameter for each option
     else:
         refuse_idle(ctx, ("secure_dir",), "--secure")
         _refuse_downgrade(settings, _data_dir(settings, data_dir))
-    with _format_advised(settings, ctx.params | {"listen": listen, "advertise": advertise}):
+    given = ctx.params | {"listen": listen, "advertise": advertise}
+    with _format_advised(settings, given):
         code = _launcher(workers).run(
             settings=settings,
             data_dir=data_dir,
@@ -211,9 +216,14 @@ def run(  # noqa: PLR0913 – one parameter for each option
             record=record,
             record_bytes=record_bytes,
             about=None if record is None else about(),
-            on_ready=on_ready,
+            on_ready=partial(_announce, [console_of(settings, given), on_ready]),
         )
     ctx.exit(code)
+
+
+def _announce(listeners: Iterable[Callable[[str], None] | None], address: str) -> None:
+    for listener in filter(None, listeners):
+        listener(address)
 
 
 def _add_options(settings: dict[str, str], metrics_listen: str | None, add_scram: tuple[str, ...]) -> None:

@@ -38,7 +38,7 @@ from rafka.core.config.setting import entries
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError, RafkaError
 from rafka.io.broker import DEFAULT_DATA_DIR, StartupReporter, remove_ready_file, settings_of
-from rafka.io.log_output import open_log_output
+from rafka.io.log_output import keep_recent, open_log_output
 from rafka.io.signals import handled_signals
 from rafka.io.storage.auto_format import format_node, is_only_controller
 from rafka.io.storage.datadir import META, identity_of, random_uuid, uuid_text
@@ -144,7 +144,7 @@ class Workers:
     def _start(self, worker: Worker) -> None:
         worker.ready.unlink(missing_ok=True)
         command = [sys.executable, "-c", BEGIN, "run", "--data-dir", str(worker.directory)]
-        command += ["--ready-file", str(worker.ready), *self._options]
+        command += ["--ready-file", str(worker.ready), "--console", "none", *self._options]
         environment = {name: text for name, text in os.environ.items() if name not in OWN_VARIABLES}
         worker.process = subprocess.Popen(  # noqa: S603 – this Python, with our own arguments
             command,
@@ -296,6 +296,7 @@ def forward_output(lines: IO[bytes], worker: int, *, is_json: bool) -> None:
             text = text[:-1] + b', "worker": %d}' % worker
         elif not is_json:
             text += b" worker=%d" % worker
+        keep_recent(text.decode(errors="replace"))
         try:
             sys.stderr.buffer.write(text + b"\n")
             sys.stderr.buffer.flush()

@@ -11,6 +11,8 @@ import click
 from rafka.formats.address import split_address
 
 if TYPE_CHECKING:
+    import socket
+
     from starlette.applications import Starlette
 
     from rafka.web.clients import ClusterAccess
@@ -18,6 +20,7 @@ if TYPE_CHECKING:
     from rafka.web.serving import WebSite
 
 CommandFunction = Callable[..., None]
+CONSOLE, REGISTRY, HTTP_API = "console", "schema registry", "HTTP API"
 _FILE = click.Path(exists=True, dir_okay=False)
 
 
@@ -29,8 +32,8 @@ class HttpListener(NamedTuple):
     certificate: str | None = None
     key: str | None = None
 
-    def site(self, app: "Starlette") -> "WebSite":
-        """Open the socket. Raises RafkaError."""
+    def site(self, app: "Starlette", sock: "socket.socket | None" = None) -> "WebSite":
+        """Open the socket, unless one is given. Raises RafkaError."""
         from rafka.web.serving import WebSite, listen
 
         tls = None
@@ -42,15 +45,28 @@ class HttpListener(NamedTuple):
                 "ssl.key.location": self.key or self.certificate,
             }
             tls = server_context(files)
-        return WebSite(app, listen(*self.address), (self.address[0].strip("*"), *self.hosts), tls)
+        return WebSite(app, sock or listen(*self.address), (self.address[0].strip("*"), *self.hosts), tls)
+
+
+def listen_address(text: str, option: str | None = None) -> tuple[str, int]:
+    """Read HOST:PORT, :PORT for all addresses, or a port of 127.0.0.1. Raises a usage error."""
+    try:
+        return split_address(f"127.0.0.1:{text}" if text.isdecimal() else "*" * text.startswith(":") + text)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint=option) from error
 
 
 def read_listen(_ctx: click.Context, _param: click.Parameter, text: str | None) -> tuple[str, int] | None:
-    """Read HOST:PORT, or a port of 127.0.0.1."""
-    try:
-        return None if text is None else split_address(f"127.0.0.1:{text}" if text.isdecimal() else text)
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from error
+    """Read an option's `listen_address`."""
+    return None if text is None else listen_address(text)
+
+
+def with_services(command: CommandFunction) -> CommandFunction:
+    """Give a command with a console --registry-listen and --http-listen."""
+    for name, what in (("--http-listen", f"the {HTTP_API}"), ("--registry-listen", f"a {REGISTRY}")):
+        text = f"Also serve {what}, in the console's process."
+        command = click.option(name, metavar="HOST:PORT", callback=read_listen, help=text)(command)
+    return command
 
 
 def with_listener(default: str) -> Callable[[CommandFunction], CommandFunction]:

@@ -1,6 +1,7 @@
 import sys
 from importlib import import_module
 from types import ModuleType
+from unittest.mock import ANY
 
 import pytest
 from click.testing import CliRunner
@@ -51,7 +52,7 @@ def test_the_defaults_are_the_documented_ones(start):
         "record": None,
         "record_bytes": 1 << 30,
         "about": None,
-        "on_ready": None,
+        "on_ready": ANY,
     }
 
 

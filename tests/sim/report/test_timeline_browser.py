@@ -1,7 +1,5 @@
 """The timeline in a real browser, as docs/internals/simulation.md describes it, for one node and for three."""
 
-import os
-import shutil
 from itertools import count
 
 import pytest
@@ -11,13 +9,8 @@ from rafka.sim.report.run_log import record
 from rafka.sim.report.timeline import page
 from rafka.sim.shrink import Case
 from rafka.sim.world.broker import CheckedBroker
+from tests.chromium import chromium
 
-NAMES = ("chromium", "chromium-browser", "google-chrome")
-CHROMIUM = os.environ.get("CHROMIUM") or next(filter(None, map(shutil.which, NAMES)), None)
-QUIET = [
-    "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
-    "--disable-component-update", "--disable-sync",
-]  # fmt: skip
 FAULTS = {"net.reset": "heavy", "net.tail": "heavy", "proc.kill": "heavy"}
 TURNS = {1: 500, 3: 3_000}
 """The turn in which the violation occurs, by number of nodes."""
@@ -39,18 +32,8 @@ def failed(nodes):
 
 @pytest.fixture(scope="module")
 def browser():
-    if CHROMIUM is None:
-        pytest.skip("there is no Chromium here: apt-get install chromium, or name one in CHROMIUM")
-    from playwright.sync_api import sync_playwright
-
-    with sync_playwright() as playwright:
-        # Chromium does not start as root with its sandbox on.
-        has_sandbox = os.geteuid() != 0
-        browser = playwright.chromium.launch(
-            executable_path=CHROMIUM, args=QUIET, chromium_sandbox=has_sandbox
-        )
+    with chromium() as browser:
         yield browser
-        browser.close()
 
 
 @pytest.fixture(scope="module", params=[1, 3], ids=["one node", "three nodes"])

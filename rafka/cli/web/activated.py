@@ -1,0 +1,59 @@
+"""The process that `activation.py` starts. Profiles and logins in its environment are not used."""
+
+import json
+import os
+import signal
+import socket
+import threading
+from collections import deque
+from typing import Any, BinaryIO
+
+import click
+from click.core import ParameterSource
+
+from rafka.cli.web.console import ConsoleOptions, with_console_options
+from rafka.core.errors import RafkaError
+
+LOG_LINES_MAX = 2000
+
+
+def parse_options(words: list[str]) -> ConsoleOptions:
+    """Read the words of --console-options. Raises a usage error."""
+    found = []
+
+    @click.command(add_help_option=False)
+    @with_console_options
+    def collect(**given: Any) -> None:
+        if click.get_current_context().get_parameter_source("listen") is not ParameterSource.DEFAULT:
+            raise click.UsageError("give the address with --console, not --listen")
+        found.append(ConsoleOptions(**given))
+
+    collect.main(words, standalone_mode=False)
+    return found[0]
+
+
+def begin() -> None:
+    """Serve the inherited sockets until standard input ends. The cause of a failure goes to standard output."""
+    stream = os.fdopen(os.dup(0), "rb")  # at exit, Python waits for the lock of sys.stdin
+    orders = json.loads(stream.readline())
+    lines: deque[str] = deque(maxlen=LOG_LINES_MAX)
+    threading.Thread(target=_follow, args=(stream, lines), daemon=True).start()
+    try:
+        from rafka.client.security.settings import ClientSecurity
+        from rafka.web.clients import ClusterAccess
+        from rafka.web.serving import serve
+
+        access = ClusterAccess(orders["bootstrap"], ClientSecurity(orders["security"]))
+        sockets = {name: socket.socket(fileno=number) for name, number in orders["sockets"].items()}
+        serve(list(parse_options(orders["words"]).sites(access, sockets, lines.copy).values()), lambda: None)
+    except ModuleNotFoundError as error:
+        print(f"It needs the package {error.name}. Install it with: pip install 'rafka[web]'")
+    except (RafkaError, click.ClickException) as error:
+        print(error)
+
+
+def _follow(stream: BinaryIO, lines: deque[str]) -> None:
+    for line in stream:
+        if line.endswith(b"\n"):
+            lines.append(json.loads(line))
+    os.kill(os.getpid(), signal.SIGTERM)

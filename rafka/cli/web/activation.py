@@ -1,0 +1,153 @@
+"""The console of `rafka run`: the broker holds its sockets, and starts its process at the first connection.
+
+Until then it costs one sleeping thread. The process (`activated.py`) reads its orders and then the broker's log output
+from standard input, and ends when that closes. If it fails, browsers get its message, and a later connection starts
+it again.
+"""
+
+import json
+import select
+import socket
+import sys
+import threading
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+
+from rafka.cli.web.options import CONSOLE
+from rafka.core.config.quorum import EVERYWHERE
+from rafka.core.config.security.sasl import ENABLED_MECHANISMS
+from rafka.core.config.setting import entries
+from rafka.core.config.settings import Listener, Settings
+from rafka.core.effects import Note
+from rafka.core.errors import RafkaError
+from rafka.formats.address import join_address
+from rafka.io.drivers.sockets import listening_socket
+from rafka.io.log_output import RECENT_LINES, LogOutput
+
+DEFAULT_PORTS = (*range(9080, 9090), 0)
+"""The first free one is used. 8080 is left to the application that is being developed beside the broker."""
+FORWARD_S = 0.5
+REFUSAL_S = 2.0
+"""The time after a failed start in which no other is tried."""
+
+
+class ConsoleActivator:
+    """Opens the sockets whose addresses were given, by name. Raises RafkaError.
+
+    words: the console's options; is_automatic: the console takes a default port, once the broker has its own.
+    """
+
+    def __init__(
+        self,
+        addresses: Mapping[str, tuple[str, int]],
+        words: list[str],
+        settings: Callable[[], Settings],
+        notes: LogOutput,
+        *,
+        is_automatic: bool,
+    ) -> None:
+        self._words = [*words, *(f"--allow-host={host}" for host, _ in addresses.values() if host != "*")]
+        self._settings = settings
+        self._notes = notes
+        self._is_automatic = is_automatic
+        self._sockets: dict[str, socket.socket] = {}
+        for name, address in addresses.items():
+            try:
+                self._sockets[name] = listening_socket(*address)
+            except OSError as error:
+                where = join_address(*address)
+                raise RafkaError(
+                    f"the {name} cannot listen at {where}: {error.strerror}; choose another"
+                ) from error
+
+    def start(self, bootstrap: str) -> None:
+        """Name the addresses, and wait for connections. The broker runs on whatever fails here."""
+        for port in DEFAULT_PORTS if self._is_automatic else ():
+            with suppress(OSError):
+                self._sockets[CONSOLE] = listening_socket("127.0.0.1", port)
+                break
+        try:
+            threading.Thread(target=self._serve, args=(bootstrap,), name="console", daemon=True).start()
+        except RuntimeError as error:
+            self._notes(Note("warning", "no console", {"why": str(error)}))
+            return
+        scheme = "https" if any(word.startswith("--tls-cert") for word in self._words) else "http"
+        for name, sock in self._sockets.items():
+            host, port = sock.getsockname()[:2]
+            address = join_address("localhost" if host in EVERYWHERE else host, port)
+            self._notes(Note("info", name, {"url": f"{scheme}://{address}"}))
+
+    def _serve(self, bootstrap: str) -> None:
+        waiting, sockets = select.poll(), {sock.fileno(): sock for sock in self._sockets.values()}
+        for descriptor in sockets:
+            waiting.register(descriptor, select.POLLIN)
+        while waiting.poll():
+            try:
+                problem = self._run_process(bootstrap)
+            except (OSError, RafkaError) as error:
+                problem = str(error)
+            self._notes(Note("warning", "console stopped", {"why": problem}))
+            until = time.monotonic() + REFUSAL_S
+            while (left_s := until - time.monotonic()) > 0:
+                for descriptor, _ in waiting.poll(left_s * 1000):
+                    _refuse(sockets[descriptor], problem)
+
+    def _run_process(self, bootstrap: str) -> str:
+        """Run the console until it ends, and return the reason."""
+        from subprocess import PIPE, Popen
+
+        descriptors = {name: sock.fileno() for name, sock in self._sockets.items()}
+        orders = {"sockets": descriptors, "words": self._words, **_access(self._settings(), bootstrap)}
+        command = [sys.executable, "-c", "from rafka.cli.web.activated import begin; begin()"]
+        # In its own session it does not get the terminal's Ctrl-C.
+        with Popen(  # noqa: S603 – this Python, with our own arguments
+            command, 0, stdin=PIPE, stdout=PIPE, pass_fds=list(descriptors.values()), start_new_session=True
+        ) as process:
+            assert process.stdin is not None
+            assert process.stdout is not None
+            ending = select.poll()
+            ending.register(process.stdout, select.POLLIN)
+            with suppress(BrokenPipeError):
+                process.stdin.write(json.dumps(orders).encode() + b"\n")
+                while True:
+                    while RECENT_LINES:
+                        process.stdin.write(json.dumps(RECENT_LINES.popleft()).encode() + b"\n")
+                    if ending.poll(FORWARD_S * 1000):
+                        break
+            return process.stdout.read().decode().strip() or f"its process ended with code {process.wait()}"
+
+
+def client_listener(settings: Settings) -> Listener:
+    """Return the listener whose address a broker announces."""
+    return next(one for one in settings.listeners if one.name not in settings.membership.controller_names)
+
+
+def _access(settings: Settings, bootstrap: str) -> dict[str, object]:
+    """Return the address and client properties for the broker's listener. They hold none of the broker's identities."""
+    listener = client_listener(settings)
+    security = {"security.protocol": listener.protocol}
+    if "SSL" in listener.protocol:
+        names = (f"ssl.truststore.{part}" for part in ("location", "certificates", "password"))
+        security |= {name: text for name in names if (text := settings.of_listener(listener.name, name))}
+        for one in settings.advertised_listeners:
+            if one.name == listener.name and one.host and one.port:  # the name in the certificate
+                bootstrap = join_address(one.host, one.port)
+    if "SASL" in listener.protocol:
+        enabled = entries((settings.of_listener(listener.name, ENABLED_MECHANISMS) or "").upper())
+        # Each login replaces the user and the password.
+        security |= {"sasl.mechanism": max("PLAIN", *enabled), "sasl.username": "-", "sasl.password": "-"}
+    return {"bootstrap": bootstrap, "security": security}
+
+
+def _refuse(listening: socket.socket, problem: str) -> None:
+    try:
+        with listening.accept()[0] as sock:
+            sock.settimeout(REFUSAL_S)
+            sock.recv(1 << 16)
+            head = "HTTP/1.0 503 Service Unavailable\r\nContent-Type: text/plain; charset=utf-8\r\n\r\n"
+            sock.sendall(
+                f"{head}Rafka's broker is running, but not its console:\n\n{problem}\n\nReload to try again.\n".encode()
+            )
+    except OSError:  # the browser has left, or no descriptor is free
+        time.sleep(FORWARD_S)

@@ -1,0 +1,198 @@
+"""`rafka console`: serve the web console, and in the same process a schema registry and the HTTP API if asked."""
+
+import os
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import ExitStack
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import click
+
+from rafka.cli.command import Command
+from rafka.cli.options import with_bootstrap
+from rafka.cli.web import options
+from rafka.cli.web.extra import web_extra
+from rafka.core.errors import RafkaError
+
+if TYPE_CHECKING:
+    import socket
+
+    from rafka.web.clients import ClusterAccess
+    from rafka.web.serving import WebSite
+
+LOG_BYTES = 256 << 10
+
+
+class ConsoleOptions(NamedTuple):
+    """The options that `rafka run --console-options` takes too."""
+
+    listener: options.HttpListener
+    anonymous: bool
+    read_only: bool
+    masks: tuple[str, ...]
+    registry_url: str | None
+    registry_ca: str | None
+    forward_login: bool
+    connect: str | None
+    oidc_issuer: str | None
+    oidc_client_id: str
+    oidc_scope: str
+
+    def check(self, names: Collection[str], *, needs_login: bool) -> None:
+        """Raise a usage error for a protection that would not hold. names: of the applications to serve."""
+        if self.oidc_issuer and not needs_login:
+            raise click.UsageError("--oidc-issuer needs a SASL listener, and excludes --anonymous")
+        if self.read_only and (options.REGISTRY in names or options.HTTP_API in names):
+            raise click.UsageError(
+                "--read-only does not cover --registry-listen and --http-listen: run them apart"
+            )
+        if self.masks and options.HTTP_API in names:
+            raise click.UsageError("--mask does not cover --http-listen: run `rafka http` apart")
+
+    def sites(
+        self,
+        access: "ClusterAccess",
+        sockets: "Mapping[str, socket.socket]",
+        log_lines: Callable[[], Sequence[str]] | None,
+    ) -> "dict[str, WebSite]":
+        """Return the applications for sockets, both by name. Raises RafkaError or a usage error."""
+        from rafka.web.console.app import console_app
+        from rafka.web.console.settings import ConsoleSettings, OidcSettings
+
+        needs_login = bool(access.security.mechanism) and not self.anonymous
+        self.check(sockets, needs_login=needs_login)
+        sites, url, forwards = {}, self.registry_url, self.forward_login
+        if sock := sockets.get(options.REGISTRY):
+            from rafka.web.registry.app import registry_app
+
+            sites[options.REGISTRY] = self.listener.site(
+                registry_app(access, allows_anonymous=self.anonymous), sock
+            )
+            if url is None:
+                url, forwards = sites[options.REGISTRY].url, True
+        registry = partial(options.registry_client, url, self.registry_ca)
+        if sock := sockets.get(options.HTTP_API):
+            from rafka.web.rest.app import rest_app
+
+            api = rest_app(access, registry(), allows_anonymous=self.anonymous, forwards_login=forwards)
+            sites[options.HTTP_API] = self.listener.site(api, sock)
+        if sock := sockets.get(options.CONSOLE):
+            client = self.oidc_client_id, os.environ.get("RAFKA_OIDC_CLIENT_SECRET"), self.oidc_scope
+            settings = ConsoleSettings(
+                access=access,
+                needs_login=needs_login,
+                oidc=OidcSettings(self.oidc_issuer, *client) if self.oidc_issuer else None,
+                is_read_only=self.read_only,
+                masks=self.masks,
+                registry=registry() if url or self.registry_ca else None,
+                forwards_login=forwards,
+                connect_url=self.connect,
+                log_lines=log_lines,
+            )
+            sites[options.CONSOLE] = self.listener.site(console_app(settings), sock)
+        return sites
+
+
+def _read_masks(_ctx: click.Context, _param: click.Parameter, masks: tuple[str, ...]) -> tuple[str, ...]:
+    """Refuse a mask that looks like a list or a pattern: it would hide nothing."""
+    for mask in masks:
+        name = mask.split(":", 1)[-1]
+        if not name or mask.startswith(":") or name != name.strip() or set(name) & set("*[") or "," in mask:
+            raise click.BadParameter(f"{mask!r} is not one field's name, such as email or 'orders*:email'")
+    return masks
+
+
+def _read_url(_ctx: click.Context, _param: click.Parameter, text: str | None) -> str | None:
+    if text is not None and not text.startswith(("http://", "https://")):
+        raise click.BadParameter("it must begin with http:// or https://")
+    return text
+
+
+def with_console_options(command: options.CommandFunction) -> options.CommandFunction:
+    """Give a command the fields of ConsoleOptions."""
+    url_option = partial(click.option, metavar="URL", callback=_read_url)
+    decorators: list[Callable[[options.CommandFunction], options.CommandFunction]] = [
+        options.with_listener("127.0.0.1:8080"),
+        options.with_anonymous,
+        click.option("--read-only", is_flag=True, help="Refuse every change."),
+        click.option(
+            "--mask",
+            "masks",
+            multiple=True,
+            metavar="[TOPIC:]FIELD",
+            callback=_read_masks,
+            help="Hide the fields and headers of this name; TOPIC may have *. Repeatable.",
+        ),
+        options.with_registry,
+        click.option("--forward-login", is_flag=True, help="Use the registry with each person's login."),
+        url_option(
+            "--connect", envvar="RAFKA_CONNECT", show_envvar=True, help="The REST API of Kafka Connect."
+        ),
+        url_option("--oidc-issuer", help="Offer login at this OpenID provider."),
+        click.option(
+            "--oidc-client-id",
+            default="rafka-console",
+            show_default=True,
+            metavar="ID",
+            help="The console's id there. Its secret, if any, is RAFKA_OIDC_CLIENT_SECRET.",
+        ),
+        click.option("--oidc-scope", default="openid", show_default=True, help="The scopes to ask for."),
+    ]
+    for decorate in reversed(decorators):
+        command = decorate(command)
+    return command
+
+
+@click.command(
+    cls=Command,
+    short_help="Serve the web console.",
+    examples=[
+        "rafka console",
+        "rafka console -b broker:9092 --read-only --mask email",
+        "rafka console --registry-listen 8081 --connect http://127.0.0.1:8083",
+    ],
+)
+@with_console_options
+@options.with_services
+@click.option(
+    "--log-file", type=click.Path(exists=True, dir_okay=False), help="A broker's log output to show."
+)
+@with_bootstrap
+def console(
+    bootstrap: str,
+    registry_listen: tuple[str, int] | None,
+    http_listen: tuple[str, int] | None,
+    log_file: str | None,
+    **given: Any,
+) -> None:
+    """Serve the web console for any Kafka cluster.
+
+    With SASL, each person logs in as a user of the cluster, and the ACLs decide what they see.
+    """
+    chosen = ConsoleOptions(**given)
+    addresses = {
+        options.CONSOLE: chosen.listener.address,
+        options.REGISTRY: registry_listen,
+        options.HTTP_API: http_listen,
+    }
+    with ExitStack() as stack:
+        with web_extra():
+            from rafka.web.serving import listen, serve
+
+            access = options.cluster_access(bootstrap)
+            sockets = {name: stack.enter_context(listen(*one)) for name, one in addresses.items() if one}
+            sites = chosen.sites(access, sockets, partial(_last_lines, log_file) if log_file else None)
+        for site in sites.values():
+            options.check_exposure(site, access, anonymous=chosen.anonymous)
+        lines = "\n".join(f"{name} on {sites[name].url}" for name in sockets)
+        serve(list(sites.values()), lambda: print(lines, flush=True))
+
+
+def _last_lines(path: str) -> list[str]:
+    try:
+        with open(path, "rb") as file:  # noqa: PTH123 – pathlib is slow to import
+            start = file.seek(max(0, file.seek(0, os.SEEK_END) - LOG_BYTES))
+            lines = file.read(LOG_BYTES).splitlines()
+    except OSError as error:
+        raise RafkaError(f"cannot read {path}: {error.strerror}") from error
+    return [line.decode(errors="replace") for line in lines[bool(start) :]]

@@ -1,0 +1,89 @@
+"""The options of `rafka run` for its console."""
+
+import os
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from rafka.cli.web import options
+
+if TYPE_CHECKING:
+    from rafka.io.log_output import LogOutput
+
+
+def with_console(command: options.CommandFunction) -> options.CommandFunction:
+    """Give `rafka run` the options that `console_of` reads."""
+    address = click.option(
+        "--console",
+        envvar="RAFKA_CONSOLE",
+        show_envvar=True,
+        metavar="HOST:PORT|none",
+        help="The address of the web console; by default the first free port of 127.0.0.1 from 9080.",
+    )
+    words = click.option(
+        "--console-options",
+        metavar="TEXT",
+        help="Options of `rafka console`, such as '--read-only --mask email'.",
+    )
+    return address(words(options.with_services(command)))
+
+
+def console_of(settings: Mapping[str, str], given: Mapping[str, Any]) -> Callable[[str], None] | None:
+    """Return the function that starts the console once the broker serves. given: the options of `rafka run`."""
+    from rafka.cli.web.activation import ConsoleActivator, client_listener
+    from rafka.io.broker import settings_of
+    from rafka.io.log_output import open_log_output
+
+    named = {options.REGISTRY: given["registry_listen"], options.HTTP_API: given["http_listen"]}
+    is_automatic = given["console"] is None
+    if not is_automatic and given["console"].lower() != "none":
+        named[options.CONSOLE] = options.listen_address(given["console"], "--console")
+    addresses = {name: one for name, one in named.items() if one}
+    is_possible = os.name == "posix" and "broker" in (settings.get("process.roles") or "broker")
+    if not is_possible or not (addresses or is_automatic):
+        if addresses or given["console_options"]:
+            raise click.UsageError(
+                "a controller, Windows and --console none run no console: use `rafka console`"
+            )
+        return None
+    read = partial(
+        settings_of, settings, *(given[name] for name in ("data_dir", "listen", "advertise", "node_id"))
+    )
+    notes = open_log_output(given["log_level"], given["log_format"])
+    text = given["console_options"] or ""
+    words = _checked(text, addresses, client_listener(read()).protocol, notes) if text or addresses else []
+    return ConsoleActivator(addresses, words, read, notes, is_automatic=is_automatic).start
+
+
+def _checked(
+    text: str, addresses: Mapping[str, tuple[str, int]], protocol: str, notes: "LogOutput"
+) -> list[str]:
+    """Return the words of --console-options. protocol: of the broker's listener. Raises a usage error."""
+    import shlex
+
+    from rafka.cli.web.activated import parse_options
+    from rafka.core.effects import Note
+
+    try:
+        chosen = parse_options(words := shlex.split(text))
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--console-options") from error
+    except click.UsageError as error:
+        raise click.BadParameter(error.format_message(), param_hint="--console-options") from error
+    needs_login = "SASL" in protocol
+    chosen.check(addresses, needs_login=needs_login)
+    if needs_login and chosen.anonymous:
+        raise click.UsageError(
+            "with SASL the broker's console always asks for a login: leave --anonymous out"
+        )
+    if any(host not in ("localhost", "127.0.0.1", "::1") for host, _ in addresses.values()):
+        if not (needs_login or chosen.anonymous):
+            raise click.UsageError(
+                "without SASL, whoever reaches that address can read and delete all data: "
+                "add --secure, or allow it with --console-options=--anonymous"
+            )
+        if needs_login and not chosen.listener.certificate:
+            notes(Note("warning", "console without TLS", {"why": "passwords cross the network unencrypted"}))
+    return words

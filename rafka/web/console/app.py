@@ -1,0 +1,175 @@
+"""The console's routes, and the checks before each: the login, the form's token, read-only mode.
+
+A GET never changes the cluster. A page's module is imported at its first request.
+"""
+
+import secrets
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager, nullcontext
+from pkgutil import resolve_name
+
+from starlette.applications import Starlette
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+from starlette.responses import RedirectResponse, Response
+from starlette.routing import Route
+
+from rafka.client.errors import AuthenticationFailed
+from rafka.core.errors import RafkaError
+from rafka.web.console.errors import error_page
+from rafka.web.console.page import ConsoleState, PageError, PageHandler, PageRequest
+from rafka.web.console.rendering import STATIC, url
+from rafka.web.console.sessions import SessionStore
+from rafka.web.console.settings import ConsoleSettings
+from rafka.web.serving import BODY_BYTES_MAX
+
+VIEWS: Mapping[str, str] = {
+    "/": "cluster:overview",
+    "/rates": "cluster:rates",
+    "/topics": "topics:listing",
+    "/topics/{topic}": "records:browse",
+    "/topics/{topic}/tail": "records:tail",
+    "/topics/{topic}/download": "records:download",
+    "/topics/{topic}/{partition}/{offset}": "records:detail",
+    "/topics/{topic}/{partition}/{offset}/download": "records:download_value",
+    "/topics/{topic}/partitions": "topics:partitions",
+    "/topics/{topic}/settings": "configs:of_topic",
+    "/topics/{topic}/produce": "produce:form",
+    "/brokers/{broker}": "configs:of_broker",
+    "/groups": "groups:listing",
+    "/group": "groups:detail",
+    "/dead-letters": "dead_letters:listing",
+    "/dead-letters/{topic}": "dead_letters:queue",
+    "/transactions": "transactions:listing",
+    "/schemas": "schemas:listing",
+    "/schema": "schemas:detail",
+    "/connectors": "connectors:listing",
+    "/connector": "connectors:detail",
+    "/acls": "acls:listing",
+    "/users": "users:listing",
+    "/quotas": "quotas:listing",
+    "/log": "log_output:listing",
+    "/login": "login:form",
+    "/login/oidc": "oidc:begin",
+    "/login/oidc/callback": "oidc:finish",
+}
+"""The handlers of GET, in the package `pages`."""
+CHANGES: Mapping[str, str] = {
+    "/topics": "topics:create",
+    "/topics/{topic}/delete": "topics:delete",
+    "/topics/{topic}/empty": "topics:delete_records",
+    "/topics/{topic}/partitions": "topics:add_partitions",
+    "/topics/{topic}/settings": "configs:alter",
+    "/topics/{topic}/produce": "produce:one_record",
+    "/topics/{topic}/upload": "produce:upload",
+    "/topics/{topic}/{partition}/{offset}/again": "produce:again",
+    "/group/reset": "groups:reset",
+    "/group/delete": "groups:delete",
+    "/dead-letters/{topic}": "dead_letters:redrive_all",
+    "/dead-letters/{topic}/{partition}/{offset}": "dead_letters:redrive_one",
+    "/transactions/abort": "transactions:abort",
+    "/schemas": "schemas:register",
+    "/schema/compatibility": "schemas:set_compatibility",
+    "/schema/delete": "schemas:delete",
+    "/connectors": "connectors:create",
+    "/connector": "connectors:configure",
+    "/connector/{action}": "connectors:control",
+    "/acls": "acls:create",
+    "/acls/delete": "acls:delete",
+    "/users": "users:set_password",
+    "/users/delete": "users:delete",
+    "/quotas": "quotas:alter",
+    "/quotas/delete": "quotas:delete",
+    "/login": "login:log_in",
+    "/login/end": "login:log_out",
+}
+"""The handlers of POST."""
+MEDIA_TYPES = {"console.css": "text/css", "console.js": "text/javascript", "icon.svg": "image/svg+xml"}
+
+
+def console_app(settings: ConsoleSettings) -> Starlette:
+    """Return the application. It connects to the cluster at the first request."""
+
+    @asynccontextmanager
+    async def lifespan(app: Starlette) -> AsyncIterator[None]:
+        sessions = SessionStore(settings.timeout_ms)
+        try:
+            shared = None if settings.needs_login else await sessions.open(settings.access, None)
+            app.state.console = ConsoleState(settings, sessions, shared)
+            async with settings.registry or nullcontext():
+                yield
+        finally:
+            await sessions.close_all()
+
+    routes = [
+        *(_route("GET", path, name) for path, name in VIEWS.items()),
+        *(_route("POST", path, name) for path, name in CHANGES.items()),
+        *map(_static_route, MEDIA_TYPES),
+    ]
+    return Starlette(routes=routes, lifespan=lifespan, exception_handlers={HTTPException: _refused})
+
+
+def _static_route(name: str) -> Route:
+    headers = {"cache-control": "max-age=31536000, immutable"}
+    response = Response((STATIC / name).read_bytes(), headers=headers, media_type=MEDIA_TYPES[name])
+    return Route(f"/static/{name}", response, methods=["GET"])
+
+
+def _route(method: str, path: str, name: str) -> Route:
+    is_login = path.startswith("/login")
+
+    async def endpoint(request: Request) -> Response:
+        page = await _page_request(request)
+        if page.login is None and not is_login:
+            return _to_login(page)
+        try:
+            if method == "POST":
+                await _read_form(page, is_login=is_login)
+            handler: PageHandler = resolve_name(f"rafka.web.console.pages.{name}")
+            return await handler(page)
+        except RafkaError as error:
+            if isinstance(error, AuthenticationFailed) and page.settings.needs_login and not is_login:
+                await page.state.sessions.close(
+                    page.session
+                )  # the password has changed, or the token expired
+                return _to_login(page)
+            return error_page(page, error)
+        finally:
+            await page.form.close()
+
+    return Route(path, endpoint, methods=[method])
+
+
+async def _page_request(request: Request) -> PageRequest:
+    state: ConsoleState = request.app.state.console
+    page = PageRequest(request, state)
+    page.login = state.shared or await state.sessions.find(request.cookies.get(page.cookie_name, ""))
+    return page
+
+
+async def _read_form(page: PageRequest, *, is_login: bool) -> None:
+    if page.settings.is_read_only and not is_login:
+        raise PageError("This console is read-only.", 403)
+    page.form = await page.request.form(
+        max_files=0 if is_login else 1, max_fields=64, max_part_size=1 << 16 if is_login else BODY_BYTES_MAX
+    )
+    if not secrets.compare_digest(str(page.form.get("token")).encode(errors="replace"), page.token.encode()):
+        raise PageError(
+            "The form is from an earlier session. Load its page again, and repeat the change.", 403
+        )
+
+
+def _to_login(page: PageRequest) -> Response:
+    if page.is_fragment:
+        return error_page(page, PageError("Your session has ended. Load the page again to log in.", 403))
+    return RedirectResponse(url("/login", next=page.link() if page.request.method == "GET" else None), 303)
+
+
+async def _refused(request: Request, error: Exception) -> Response:
+    assert isinstance(error, HTTPException)
+    messages = {
+        404: "There is no such page.",
+        405: "This address only takes a form. Go back to the page that has it.",
+    }
+    message = messages.get(error.status_code, error.detail)
+    return error_page(await _page_request(request), PageError(message, error.status_code))

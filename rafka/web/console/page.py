@@ -1,0 +1,219 @@
+"""A request as a page's handler sees it: its parameters, its session, and the ways to answer."""
+
+import asyncio
+import re
+import secrets
+from base64 import b64encode
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
+
+import attrs
+from starlette.datastructures import FormData
+from starlette.requests import Request
+from starlette.responses import HTMLResponse, RedirectResponse, Response
+
+from rafka.client.errors import check_exists
+from rafka.core.api.metadata_response import MetadataResponseTopic
+from rafka.formats.timestamps import moment_of
+from rafka.web.console.rendering import TEMPLATES, url
+from rafka.web.console.sessions import ConsoleAdmin, ConsoleSession, SessionStore, remember
+from rafka.web.console.settings import ConsoleSettings
+from rafka.web.errors import HttpError
+
+if TYPE_CHECKING:
+    from rafka.web.registry.client import RegistryClient
+
+T = TypeVar("T")
+INT32_MAX, INT64_MAX = (1 << 31) - 1, (1 << 63) - 1
+NAME_CHARS_MAX = 8000
+"""In UTF-8, such a text still fits a string of Kafka's protocol."""
+NOTICES_MAX = 32
+HEADERS = {
+    "content-security-policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
+    "connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
+    "referrer-policy": "same-origin",
+    "cross-origin-resource-policy": "same-origin",
+}
+
+
+class PageError(HttpError):
+    """A request that cannot be served; by default, for a mistake in a form or link."""
+
+    def __init__(self, message: str, status: int = 400) -> None:
+        super().__init__(status, message)
+
+
+class Pagination(NamedTuple, Generic[T]):
+    """A part of a list. start: the index of its first row; number: of the page, from 1."""
+
+    rows: Sequence[T]
+    start: int
+    total: int
+    number: int
+
+
+@attrs.define(repr=False)
+class ConsoleState:
+    """The objects of a running console. shared: the one session without login; token: that of the login form."""
+
+    settings: ConsoleSettings
+    sessions: SessionStore
+    shared: ConsoleSession | None
+    token: str = attrs.Factory(secrets.token_urlsafe)
+    redrives: asyncio.Lock = attrs.Factory(asyncio.Lock)
+
+
+@attrs.define(repr=False)
+class PageRequest:
+    """login: None until a person has logged in."""
+
+    request: Request
+    state: ConsoleState
+    login: ConsoleSession | None = None
+    form: FormData = attrs.Factory(FormData)
+
+    @property
+    def settings(self) -> ConsoleSettings:
+        return self.state.settings
+
+    @property
+    def session(self) -> ConsoleSession:
+        assert self.login is not None, "only the login pages are served without a session"
+        return self.login
+
+    @property
+    def admin(self) -> ConsoleAdmin:
+        return self.session.admin
+
+    @property
+    def token(self) -> str:
+        return (self.login or self.state).token
+
+    @property
+    def cookie_name(self) -> str:
+        """Browsers share cookies among the ports of a host."""
+        return f"rafka-console-{self.request.scope['server'][1]}"
+
+    @property
+    def is_fragment(self) -> bool:
+        """Whether the page's script asks for a part of a page."""
+        return "x-fragment" in self.request.headers
+
+    # ---- parameters, from the path, the form or the query ----------------------------------------------
+
+    def content(self, name: str) -> str:
+        """Return a parameter of any length; "" if it is missing."""
+        for source in (self.request.path_params, self.form, self.request.query_params):
+            if isinstance(found := source.get(name), str):
+                return found
+        return ""
+
+    def text(self, name: str) -> str:
+        if len(found := self.content(name)) > NAME_CHARS_MAX:
+            raise PageError(f"The {name} is longer than {NAME_CHARS_MAX:,} characters.")
+        return found
+
+    def number(self, name: str, default: int | None = None, low: int = 0, high: int = INT64_MAX) -> int:
+        """Return a whole number, which may have commas as the pages print them."""
+        text = self.text(name).strip()
+        if not text and default is not None:
+            return default
+        is_number = re.fullmatch(r"[-+]?([0-9]{1,19}|[0-9]{1,3}(,[0-9]{3}){1,6})", text)
+        if not is_number or not low <= int(text.replace(",", "")) <= high:
+            bounds = f" from {low:,}" * (low >= 0) + f" to {high:,}" * (high < INT64_MAX)
+            raise PageError(f"The {name} must be a whole number{bounds}, not “{text[:40]}”.")
+        return int(text.replace(",", ""))
+
+    def moment(self, name: str) -> int:
+        try:
+            return moment_of(self.text(name).strip())
+        except ValueError as error:
+            raise PageError(str(error)) from error
+
+    def choice(self, name: str, choices: Collection[str]) -> str:
+        """Return one of the choices, by default the first."""
+        found = self.text(name) or next(iter(choices))
+        if found not in choices:
+            raise PageError(f"The parameter {name} must be one of: {', '.join(choices)}.")
+        return found
+
+    def pairs(self, name: str) -> list[tuple[str, str]]:
+        """Return the lines of a text area, each NAME=VALUE."""
+        lines = [line.partition("=") for line in re.split(r"\r?\n", self.content(name)) if line.strip()]
+        for key, equals, _ in lines:
+            if not equals:
+                raise PageError(f"Write the {name} as name=value, one on each line, not “{key[:40]}”.")
+        return [(key.strip(), text) for key, _, text in lines]
+
+    def listed(self, rows: Iterable[T], name_of: Callable[[T], str] = str, size: int = 50) -> Pagination[T]:
+        """Return the requested page of the rows whose names contain the search text."""
+        wanted = self.text("q").strip().casefold()
+        found = [row for row in rows if wanted in name_of(row).casefold()]
+        number = min(self.number("page", 1, low=1), max(1, -(-len(found) // size)))
+        start = (number - 1) * size
+        return Pagination(found[start : start + size], start, len(found), number)
+
+    # ---- the cluster -----------------------------------------------------------------------------------
+
+    async def topic(self, name: str | None = None) -> MetadataResponseTopic:
+        """Fetch the metadata of a topic, by default the page's. Raises BrokerError."""
+        name = self.text("topic") if name is None else name
+        (found,) = (await self.admin.metadata([name])).topics
+        check_exists(found.error_code, name)
+        found.partitions.sort(key=lambda one: one.partition_index)
+        return found
+
+    @property
+    def registry(self) -> "RegistryClient":
+        registry, login = self.settings.registry, self.session.login
+        if registry is None:
+            raise PageError("The console has no schema registry: add --registry or --registry-listen.", 404)
+        if login is None or not self.settings.forwards_login:
+            return registry
+        basic = b64encode(f"{login.user}:{login.password}".encode()).decode()
+        return registry.authorized_by(f"Bearer {login.token}" if login.token else f"Basic {basic}")
+
+    # ---- responses -------------------------------------------------------------------------------------
+
+    def link(self, **changes: object) -> str:
+        """Return the address of this page with some parameters changed; None removes one."""
+        path = "/" + self.request.scope["raw_path"].decode("latin-1").lstrip("/\\")
+        return url(path, **{**self.request.query_params, "done": None, **changes})
+
+    def render(self, template: str, status: int = 200, /, **values: Any) -> Response:
+        notice = self.login.notices.pop(self.content("done"), "") if self.login else ""
+        may_change = not self.settings.is_read_only
+        text = TEMPLATES.get_template(template).render(
+            values, page=self, notice=notice, may_change=may_change
+        )
+        return HTMLResponse(text.encode(errors="backslashreplace"), status, HEADERS)
+
+    def done(self, notice: str, target: str) -> Response:
+        """Go to a page that reports a change. The link holds only an id, so no other site can word a notice."""
+        key = secrets.token_hex(4)
+        remember(self.session.notices, key, notice, NOTICES_MAX)
+        return RedirectResponse(f"{target}{'&' if '?' in target else '?'}done={key}", 303)
+
+    @property
+    def is_confirmed(self) -> bool:
+        return "confirmed" in self.form
+
+    def confirm(
+        self,
+        action: str,
+        effect: str,
+        back: str,
+        *,
+        table: Sequence[Sequence[object]] = (),
+        plan: Mapping[str, object] | None = None,
+    ) -> Response:
+        """Ask before a change, and have the same form sent again.
+
+        table: a header and rows; plan: further fields, so that the change is exactly the one that was shown.
+        """
+        fields = [(name, one) for name, one in self.form.multi_items() if name != "token"]
+        shown = {"action": action, "effect": effect, "back": back, "table": table}
+        return self.render("confirm.html", fields=[*fields, *(plan or {}).items()], **shown)
+
+
+PageHandler = Callable[[PageRequest], Awaitable[Response]]

@@ -1,0 +1,83 @@
+"""The cluster's ACLs."""
+
+from collections.abc import Mapping
+
+from starlette.responses import Response
+
+from rafka.client.errors import BrokerError
+from rafka.core.errors import ErrorCode
+from rafka.core.security.acl.model import (
+    CLUSTER_NAME,
+    OPERATIONS,
+    WILDCARD,
+    Acl,
+    AclOperation,
+    AclPermission,
+    PatternType,
+    ResourceType,
+)
+from rafka.web.console.page import PageError, PageRequest
+
+CHOICES: Mapping[str, Mapping[str, str]] = {
+    "operation": {one.name: one.label for one in AclOperation if one >= AclOperation.ALL},
+    "resource": {one.name: one.label for one in OPERATIONS},
+    "pattern": {one.name: one.label for one in (PatternType.LITERAL, PatternType.PREFIXED)},
+    "permission": {one.name: one.label for one in (AclPermission.ALLOW, AclPermission.DENY)},
+}
+
+
+async def listing(page: PageRequest) -> Response:
+    """Show the ACLs by principal."""
+    try:
+        acls = page.listed(sorted(await page.admin.describe_acls()))
+    except BrokerError as error:
+        if error.code != ErrorCode.SECURITY_DISABLED:
+            raise
+        acls = None
+    return page.render("access/acls.html", acls=acls, choices=CHOICES)
+
+
+async def create(page: PageRequest) -> Response:
+    """Add an ACL. A principal without a type is a user."""
+    acl = _acl(page)
+    acl = acl._replace(
+        principal=("" if ":" in acl.principal else "User:") + acl.principal.strip(),
+        name=CLUSTER_NAME if acl.resource_type == ResourceType.CLUSTER else acl.name.strip(),
+    )
+    if acl.operation not in (AclOperation.ALL, *OPERATIONS[acl.resource_type]):
+        known = ", ".join(one.label for one in OPERATIONS[acl.resource_type])
+        raise PageError(f"The operations on a {acl.resource_type.label} are {known} and All.")
+    if not acl.name or (
+        WILDCARD in acl.name and (acl.name, acl.pattern_type) != (WILDCARD, PatternType.LITERAL)
+    ):
+        raise PageError(
+            "Give a name, a literal * for all resources, or the beginning of names with Prefixed."
+        )
+    if not page.is_confirmed:
+        return page.confirm("Add ACL", f"This rule applies at once: {acl}.", "/acls")
+    await page.admin.create_acls([acl])
+    return page.done(f"Added the rule: {acl}.", "/acls")
+
+
+async def delete(page: PageRequest) -> Response:
+    """Delete exactly one ACL."""
+    acl = _acl(page)
+    if not page.is_confirmed:
+        return page.confirm(
+            "Delete ACL", f"This rule ends at once, also for connected clients: {acl}.", "/acls"
+        )
+    deleted = await page.admin.delete_acls([acl])
+    return page.done(f"Deleted the rule: {acl}." if deleted else "The rule was deleted already.", "/acls")
+
+
+def _acl(page: PageRequest) -> Acl:
+    chosen = {name: page.choice(name, choices) for name, choices in CHOICES.items()}
+    return Acl(
+        page.text("principal"),
+        AclOperation[chosen["operation"]],
+        ResourceType[chosen["resource"]],
+        page.text("name"),
+        PatternType[chosen["pattern"]],
+        page.text("host") or WILDCARD,
+        AclPermission[chosen["permission"]],
+    )

@@ -1,0 +1,118 @@
+"""The connectors of a Kafka Connect cluster, by its REST API. Secrets in their settings never reach a page."""
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from starlette.responses import Response
+
+from rafka.core.security.acl.model import AclOperation
+from rafka.web.console.page import PageError, PageRequest
+from rafka.web.console.permissions import need_cluster_right
+from rafka.web.console.records.content import MASK
+from rafka.web.console.rendering import url
+from rafka.web.console.services import request_json
+
+SECRET_NAME = re.compile(r"pass|pwd|secret|token|credential|jaas|user\.info|auth|key$|keyfile", re.IGNORECASE)
+SECRET_VALUE = re.compile(r"://[^/@\s]*@|(?:password|pwd|secret|token|key)\s*[=:]", re.IGNORECASE)
+ACTIONS = {
+    "pause": ("PUT", "/pause", "Paused", "Its tasks copy no records until it is resumed."),
+    "resume": ("PUT", "/resume", "Resumed", None),
+    "restart": (
+        "POST",
+        "/restart?includeTasks=true",
+        "Restarted",
+        "Its tasks go on from their committed offsets.",
+    ),
+    "delete": ("DELETE", "", "Deleted", "Its tasks stop and its settings are lost. Topics and offsets stay."),
+}
+"""Method, path, the word for the result, and the effect to confirm."""
+
+
+async def listing(page: PageRequest) -> Response:
+    """Show the connectors and their states."""
+    found = await _call(page, "GET", "/connectors?expand=status") if page.settings.connect_url else {}
+    return page.render("services/connectors.html", names=page.listed(sorted(found)), connectors=found)
+
+
+async def detail(page: PageRequest) -> Response:
+    """Show a connector's tasks and settings."""
+    status = await _call(page, "GET", f"{_path(page)}/status")
+    config = await _call(page, "GET", f"{_path(page)}/config")
+    shown = _masked(config)
+    for part in (status["connector"], *status["tasks"]):
+        for name in config.keys() if "trace" in part else ():
+            if shown[name] == MASK:
+                part["trace"] = part["trace"].replace(config[name], MASK)
+    text = json.dumps(shown, indent=2, sort_keys=True, ensure_ascii=False)
+    return page.render("services/connector.html", status=status, config=text)
+
+
+async def create(page: PageRequest) -> Response:
+    """Create a connector."""
+    name = page.text("name").strip()
+    await _call(page, "POST", "/connectors", {"name": name, "config": _config(page)})
+    return page.done(f"Created the connector {name}.", "/connectors")
+
+
+async def configure(page: PageRequest) -> Response:
+    """Replace a connector's settings. A secret that is still masked keeps its value."""
+    name, before = page.text("name"), await _call(page, "GET", f"{_path(page)}/config")
+    after = {key: before.get(key) if one == MASK else one for key, one in _config(page).items()}
+    if page.is_confirmed:
+        await _call(page, "PUT", f"{_path(page)}/config", after)
+        return page.done(f"Changed the settings of {name}.", url("/connector", name=name))
+    old, new = _masked(before), _masked(after)
+    rows = [
+        (key, old.get(key), new.get(key))
+        for key in sorted(before | after)
+        if before.get(key) != after.get(key)
+    ]
+    effect, table = f"{name} restarts its tasks with these changes.", [("Setting", "Now", "After"), *rows]
+    return page.confirm("Change settings", effect, url("/connector", name=name), table=table)
+
+
+async def control(page: PageRequest) -> Response:
+    """Pause, resume, restart or delete a connector."""
+    name, action = page.text("name"), page.choice("action", ACTIONS)
+    method, path, result, effect = ACTIONS[action]
+    if effect and not page.is_confirmed:
+        question = f"{action.capitalize()} connector"
+        return page.confirm(question, f"This {action}s {name}. {effect}", url("/connector", name=name))
+    await _call(page, method, _path(page) + path)
+    return page.done(f"{result} the connector {name}.", "/connectors")
+
+
+async def _call(page: PageRequest, method: str, path: str, body: object = None) -> Any:
+    await need_cluster_right(page, AclOperation.DESCRIBE_CONFIGS if method == "GET" else AclOperation.ALTER)
+    if page.settings.connect_url is None:
+        raise PageError("Start the console with --connect URL to manage connectors.", 404)
+    return await request_json(
+        "Kafka Connect", method, page.settings.connect_url.rstrip("/") + path, json=body
+    )
+
+
+def _path(page: PageRequest) -> str:
+    if not page.text("name").strip("."):
+        raise PageError("The link names no connector.", 404)
+    return url("/connectors", page.text("name"))
+
+
+def _config(page: PageRequest) -> dict[str, object]:
+    try:
+        config = json.loads(page.content("config"))
+    except (ValueError, RecursionError) as error:
+        raise PageError(f"The settings are not valid JSON: {error}") from error
+    match config:
+        case {"config": dict(settings)} | dict(settings):
+            return settings
+        case _:
+            raise PageError("The settings must be a JSON object.")
+
+
+def _masked(config: Mapping[str, object]) -> dict[str, object]:
+    return {
+        name: MASK if one and (SECRET_NAME.search(name) or SECRET_VALUE.search(str(one))) else one
+        for name, one in config.items()
+    }

@@ -1,0 +1,201 @@
+"""Dead-letter queues, and the redrive of letters to the partitions that they came from.
+
+A letter stays in its queue. The offsets of a group record how far "Redrive all" has come, so it does not send a letter
+twice unless it fails between a write and its commit.
+"""
+
+import re
+from collections import Counter
+from collections.abc import Mapping
+from contextlib import suppress
+
+from starlette.responses import Response
+
+from rafka.client.admin import TOPIC
+from rafka.client.errors import NotAuthorized, NotThere
+from rafka.client.offsets import TopicPartition
+from rafka.client.reports.usage import topic_usage
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse
+from rafka.core.record.builder import Record
+from rafka.core.record.reader import RecordRow
+from rafka.formats.units import counted
+from rafka.web.console.page import PageError, PageRequest
+from rafka.web.console.records.content import MASK, ShownRecord
+from rafka.web.console.records.dead_letters import SHARE_PREFIX, LetterOrigin, origin_of
+from rafka.web.console.records.query import (
+    PAGE_RECORDS,
+    RecordQuery,
+    linked_record,
+    ranges_of,
+    ranges_text,
+    record_at,
+)
+from rafka.web.console.records.scan import RecordScan, forward
+from rafka.web.console.rendering import url
+
+QUEUE_NAME = re.compile(r"(?:^|[._-])(?:dlq|dlt|dead[._-]?letters?)(?:$|[._-])", re.IGNORECASE)
+ENABLED = "errors.deadletterqueue.group.enable"
+DESCRIBED_TOPICS_MAX = 1000
+LETTERS_MAX = 10_000
+"""The number of letters in one "Redrive all"."""
+GROUP_PREFIX = "rafka-redrive."
+AUDIENCE = "Every group that reads the topic gets the record again. The letter stays in the queue."
+
+
+async def listing(page: PageRequest) -> Response:
+    """Show the topics that are dead-letter queues by their name or their settings."""
+    topics = {one.name or "": one for one in (await page.admin.metadata(None)).topics}
+    names = set(filter(QUEUE_NAME.search, topics))
+    if 0 < len(topics) <= DESCRIBED_TOPICS_MAX:
+        resources = [
+            DescribeConfigsResource(resource_type=TOPIC, resource_name=name, configuration_keys=[ENABLED])
+            for name in topics
+        ]
+        request = DescribeConfigsRequest(resources=resources)
+        results = (await page.admin.call(request, DescribeConfigsResponse)).results
+        names |= {one.resource_name for one in results for entry in one.configs if entry.value == "true"}
+    queues = page.listed(sorted(names))
+    usages, _ = await page.admin.perform(topic_usage, [topics[name] for name in queues.rows])
+    return page.render("group/queues.html", queues=queues, usages=usages)
+
+
+async def queue(page: PageRequest) -> Response:
+    """Show the letters of a queue, newest first."""
+    query = RecordQuery(page)
+    logs = await query.logs()
+    origins: dict[tuple[int, int], LetterOrigin | None] = {}
+
+    async def select(partition: int, row: RecordRow) -> ShownRecord:
+        origin = origin_of(row[2])
+        if origin and query.decoder.masks and origin.prefix != SHARE_PREFIX:
+            origin = origin._replace(reason=MASK)  # an exception's message often quotes the record
+        origins[partition, row[4]] = origin
+        return await query.decoder.record(partition, row)
+
+    found = await RecordScan(query.fetch, select, True, PAGE_RECORDS, None).page(await query.ranges(logs))
+    if errors := [*query.errors, *found.errors.values()]:
+        raise errors[0]
+    waiting = logs
+    with suppress(NotAuthorized):
+        waiting = await _waiting(page, logs)
+    more = page.link(rest=ranges_text(found.rest)) if found.rest else None
+    return page.render(
+        "group/letters.html", letters=found.records, origins=origins, waiting=waiting, more=more
+    )
+
+
+async def redrive_one(page: PageRequest) -> Response:
+    """Send one letter back."""
+    place, letter = await linked_record(page)
+    target, record = await _Originals(page).of(letter)
+    back = url("/dead-letters", place.topic)
+    if not page.is_confirmed:
+        return page.confirm("Redrive letter", f"This appends the failed record to {target}. {AUDIENCE}", back)
+    async with page.session.producer() as producer:
+        sent = await producer.send(
+            target.topic, record.value, key=record.key, headers=record.headers, partition=target.partition
+        )
+    return page.done(f"Redrove the letter to offset {sent.offset} of {target}.", back)
+
+
+async def redrive_all(page: PageRequest) -> Response:
+    """Send back the letters that were waiting when the question was asked."""
+    query = RecordQuery(page)
+    logs, back = await query.logs(), url("/dead-letters", query.topic)
+    if query.errors:
+        raise query.errors[0]
+    if page.is_confirmed:
+        plan = ranges_of(page.content("plan"))
+        async with page.state.redrives:
+            ranges = {index: range(logs[index].start, plan[index].stop) for index in plan if index in logs}
+            return page.done(await _redrive(page, query, await _waiting(page, ranges)), back)
+    plan, room = {}, LETTERS_MAX
+    targets: Counter[str] = Counter()
+    for partition, offsets in (await _waiting(page, logs)).items():
+        plan[partition] = offsets[:room]
+        room -= len(plan[partition])
+        async for rows, _ in forward(query.fetch, partition, plan[partition]):
+            origins = (origin_of(row[2]) for row in rows)
+            targets.update(one.topic if one else "(none named: skipped)" for one in origins)
+    effect = (
+        f"This appends the failed records of {counted(targets.total(), 'letter')} to their topics, including letters "
+        "that were redriven singly. Every group that reads those topics gets them again. The letters stay in the queue."
+    )
+    if not room:
+        effect += f" One redrive takes at most {LETTERS_MAX:,} letters: repeat it for the rest."
+    table = [("To topic", "Letters"), *targets.most_common()]
+    return page.confirm("Redrive all", effect, back, table=table, plan={"plan": ranges_text(plan)})
+
+
+async def _waiting(page: PageRequest, logs: Mapping[int, range]) -> dict[int, range]:
+    """Return the offsets that "Redrive all" has not passed."""
+    topic = page.text("topic")
+    done = await page.admin.group_offsets(GROUP_PREFIX + topic)
+    return {
+        index: range(max(log.start, done.get(TopicPartition(topic, index), 0)), log.stop)
+        for index, log in logs.items()
+    }
+
+
+async def _redrive(page: PageRequest, query: RecordQuery, ranges: Mapping[int, range]) -> str:
+    async def commit(partition: int, offset: int) -> None:
+        offsets = {TopicPartition(query.topic, partition): offset}
+        await page.admin.alter_group_offsets(GROUP_PREFIX + query.topic, offsets)
+
+    originals, sent, skipped = _Originals(page), 0, []
+    async with page.session.producer() as producer:
+        for partition, offsets in ranges.items():
+            await commit(partition, offsets.start)  # without the right to commit, nothing is sent
+            async for rows, rest in forward(query.fetch, partition, offsets):
+                records = []
+                for row in rows:
+                    try:
+                        (topic, index), one = await originals.of(row)
+                    except PageError as error:
+                        skipped.append(str(error))
+                        continue
+                    records.append(
+                        await producer.enqueue(
+                            topic, one.value, key=one.key, headers=one.headers, partition=index
+                        )
+                    )
+                await producer.flush()
+                sent += len([await producer.confirmed(one) for one in records])
+                await commit(partition, min(rest.start, offsets.stop))
+    return f"Redrove {counted(sent, 'letter')}." + (
+        f" Skipped {len(skipped):,}. {skipped[0]}" if skipped else ""
+    )
+
+
+class _Originals:
+    """Restores the records that letters stand for."""
+
+    def __init__(self, page: PageRequest) -> None:
+        self._page = page
+        self._partitions: dict[str, int] = {}
+
+    async def of(self, letter: RecordRow) -> tuple[TopicPartition, Record]:
+        """Return a letter's record and its partition. Raises PageError if either is lost."""
+        key, value, headers, _, offset = letter
+        if (origin := origin_of(headers)) is None:
+            raise PageError(f"The letter at offset {offset} has no headers that name its origin.")
+        place = TopicPartition(origin.topic, origin.partition)
+        if origin.topic not in self._partitions:
+            self._partitions[origin.topic] = 0
+            with suppress(NotThere):
+                self._partitions[origin.topic] = len((await self._page.topic(origin.topic)).partitions)
+        if origin.partition >= self._partitions[origin.topic]:
+            raise PageError(f"The letter at offset {offset} came from {place}, which no longer exists.")
+        if origin.prefix == SHARE_PREFIX:  # such a letter lacks the record's headers, and may lack all of it
+            is_copy = (key, value) != (None, None)
+            original = await record_at(self._page, place, origin.offset)
+            if original is not None and (not is_copy or original[:2] == (key, value)):
+                return place, Record(*original[:3])
+            if not is_copy:
+                raise PageError(
+                    f"The letter at offset {offset} holds no copy of its record, which is deleted."
+                )
+        return place, Record(
+            key, value, tuple(one for one in headers if not one[0].startswith(origin.prefix))
+        )

@@ -1,0 +1,43 @@
+"""The end of a broker's log output."""
+
+import json
+import re
+from contextlib import suppress
+from typing import NamedTuple
+
+from starlette.responses import Response
+
+from rafka.core.security.acl.model import AclOperation
+from rafka.web.console.page import PageRequest
+from rafka.web.console.permissions import need_cluster_right
+
+LEVELS = ("debug", "info", "warning", "error")
+LINE = re.compile(r"\[?(\d{4}-[\d-]+[T ][\d:.,]+)Z?\]? +(debug|info|warn|error)(?:ing)? +(.*)", re.IGNORECASE)
+"""A line of Rafka or of Apache Kafka."""
+
+
+class LogLine(NamedTuple):
+    time: str
+    level: str
+    text: str
+
+
+async def listing(page: PageRequest) -> Response:
+    """Show the lines from a level up, newest first."""
+    await need_cluster_right(page, AclOperation.DESCRIBE_CONFIGS)
+    hidden = LEVELS[: LEVELS.index(page.choice("level", LEVELS))]
+    lines = map(_parsed, reversed(page.settings.log_lines() if page.settings.log_lines else ()))
+    shown = page.listed((one for one in lines if one.level not in hidden), lambda one: one.text, 200)
+    return page.render("log.html", lines=shown, levels=LEVELS)
+
+
+def _parsed(line: str) -> LogLine:
+    if line.startswith("{"):
+        with suppress(ValueError, KeyError, RecursionError):
+            fields = json.loads(line)
+            head = [str(fields.pop(name)) for name in ("time", "level", "name")]
+            line = " ".join(head + [f"{name}={one}" for name, one in fields.items()])
+    found = LINE.fullmatch(line)
+    if found is None:
+        return LogLine("", "", line)
+    return LogLine(found[1].replace("T", " "), found[2].lower().replace("warn", "warning"), found[3])

@@ -1,0 +1,248 @@
+"""Writes records: one from a form, many from a file, or a copy of one."""
+
+import asyncio
+import json
+from collections.abc import Callable, Iterator
+from itertools import islice
+
+from starlette.datastructures import UploadFile
+from starlette.responses import Response
+
+from rafka.core.errors import RafkaError
+from rafka.core.record.builder import Record
+from rafka.formats.documents import documents, element
+from rafka.formats.envelope import read_envelopes
+from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, split, text_of, without_marks
+from rafka.formats.table import TableFormat
+from rafka.formats.units import counted
+from rafka.web.console.errors import explained
+from rafka.web.console.page import PageError, PageRequest
+from rafka.web.console.records.query import RecordQuery, linked_record
+from rafka.web.console.rendering import url
+from rafka.web.serving import BODY_BYTES_MAX
+
+KEY_ENCODINGS = {"text": "Text", "hex": "Hex", "schema": "JSON, encoded by the topic's latest schema"}
+VALUE_ENCODINGS = {
+    "text": "Text",
+    "json": "JSON",
+    "msgpack": "JSON, encoded as MessagePack",
+    **KEY_ENCODINGS,
+    "null": "Null (a tombstone)",
+}
+FILE_KINDS = {
+    "auto": "Detect",
+    "json": "JSON lines or an array: each is a value",
+    "records": "Whole records, as downloaded",
+    "csv": "CSV with a header: each row is a JSON object",
+    "lines": "Text: each line is a value",
+}
+CHARSETS = ("auto", "cp1252", "cp1250", "cp1251", "latin-1", "shift-jis", "gb18030")
+SEPARATORS = {"auto": None, "comma": ",", "semicolon": ";", "tab": "\t", "bar": "|"}
+FIELDS = ("key", "key_encoding", "value", "value_encoding", "headers", "partition")
+OPTION_NAMES = {
+    ", or --binary for raw bytes": "",
+    "--encoding": "“Encoding”",
+    "--header-line": "“Header line”",
+    "--csv-separator": "“Separator”",
+    "--json-lines": "“Whole records”",
+    "--json-array": "“JSON lines”",
+}
+"""The fields of the form that stand for the options in the parsers' messages."""
+RECORDS_PER_FLUSH = 2000
+
+
+async def form(page: PageRequest) -> Response:
+    """Show the forms, filled in from a record if the link names one."""
+    return await _form(page, await _draft(page) if page.text("offset") else {})
+
+
+async def one_record(page: PageRequest) -> Response:
+    """Write the record of the form. After a mistake the form keeps its contents."""
+    partitions = len((await page.topic()).partitions)
+    try:
+        key = (
+            await _encoded(page, "key", page.choice("key_encoding", KEY_ENCODINGS))
+            if page.content("key")
+            else None
+        )
+        value = await _encoded(page, "value", page.choice("value_encoding", VALUE_ENCODINGS))
+        headers = tuple((name, text.encode()) for name, text in page.pairs("headers"))
+        partition = page.number("partition", high=partitions - 1) if page.text("partition") else None
+        return await _send(page, Record(key, value, headers), partition)
+    except RafkaError as error:
+        return await _form(page, {name: page.content(name) for name in FIELDS}, explained(error))
+
+
+async def again(page: PageRequest) -> Response:
+    """Append an exact copy of a record to its partition."""
+    place, row = await linked_record(page)
+    if page.is_confirmed:
+        return await _send(page, Record(*row[:3]), place.partition)
+    effect = (
+        f"This appends a copy of offset {row[4]} to {place}. Every group that reads the topic will get it."
+    )
+    return page.confirm("Produce again", effect, url("/topics", *place, row[4]))
+
+
+async def upload(page: PageRequest) -> Response:
+    """Write the records of a file. The file is parsed twice, so a mistake in it sends nothing."""
+    topic, partitions = page.text("topic"), len((await page.topic()).partitions)
+    notices: list[str] = []
+    try:
+        total = await asyncio.to_thread(_count, _entries(page, notices.append), partitions)
+    except InputError as error:
+        return await _form(
+            page, {}, PageError(f"Nothing was sent. Line {error.line}: {_reworded(str(error))}")
+        )
+    entries, sent = _entries(page, lambda _: None), 0
+    async with page.session.producer() as producer:
+        while some := list(islice(entries, RECORDS_PER_FLUSH)):
+            deliveries = [
+                await producer.enqueue(
+                    topic,
+                    one.value,
+                    key=one.key,
+                    headers=one.headers,
+                    partition=index,
+                    timestamp=one.timestamp,
+                )
+                for _, one, index in some
+            ]
+            await producer.flush()
+            sent += sum(one.error is None for one in deliveries)
+            for entry, delivery in zip(some, deliveries, strict=True):
+                if delivery.error is not None:
+                    why = explained(delivery.error)
+                    raise PageError(
+                        f"{sent:,} of {total:,} records were sent. Line {entry.line}: {why}", why.status
+                    )
+    remarks = "".join(f" Note: {_reworded(notice)}." for notice in notices)
+    return page.done(f"Sent {counted(sent, 'record')}.{remarks}", url("/topics", topic))
+
+
+async def _form(page: PageRequest, draft: dict[str, str], problem: PageError | None = None) -> Response:
+    return page.render(
+        "topic/produce.html",
+        200 if problem is None else problem.status,
+        problem=problem,
+        partitions=len((await page.topic()).partitions),
+        draft=dict.fromkeys(FIELDS, "") | draft,
+        key_encodings=KEY_ENCODINGS,
+        value_encodings=VALUE_ENCODINGS,
+        kinds=FILE_KINDS,
+        charsets=CHARSETS,
+        separators=list(SEPARATORS),
+        bytes_max=BODY_BYTES_MAX,
+    )
+
+
+async def _draft(page: PageRequest) -> dict[str, str]:
+    """Return a record as the form's fields. Bytes that a field would change are written in hex."""
+    place, row = await linked_record(page)
+    decoder = RecordQuery(page).decoder
+    if decoder.masks:
+        raise PageError("A record of a topic with masked fields cannot be edited.", 403)
+    record = await decoder.record(place.partition, row)
+    headers = "\n".join(f"{name}={one.text}" for name, one in record.headers)
+    draft = {"partition": str(place.partition), "headers": headers}
+    for name, data, content in (("key", row[0], record.key), ("value", row[1], record.value)):
+        plain = {"text": "text", "JSON": "json", "MessagePack": "msgpack", "hex": "hex", "null": "null"}
+        text, encoding = content.text, plain.get(content.kind, "schema")
+        if data and ("\r" in text or (name == "key" and ("\n" in text or encoding == "msgpack"))):
+            text, encoding = data.hex(" "), "hex"
+        draft |= {name: text, f"{name}_encoding": encoding}
+    return draft
+
+
+async def _encoded(page: PageRequest, name: str, encoding: str) -> bytes | None:
+    text = page.content(name).replace("\r\n", "\n")  # browsers send each line end as CR LF
+    try:
+        match encoding:
+            case "null":
+                return None
+            case "hex":
+                return bytes.fromhex(text)
+            case "json":
+                json.loads(text)
+            case "msgpack":
+                import msgpack
+
+                return bytes(msgpack.packb(json.loads(text)))
+            case "schema":
+                registry = page.registry
+                latest = await registry.get(
+                    url("/subjects", f"{page.text('topic')}-{name}", "versions", "latest")
+                )
+                return await registry.encode(json.loads(text), schema_id=latest["id"])
+            case _:
+                pass
+    except (ValueError, OverflowError, RecursionError) as error:
+        raise PageError(
+            f"The {name} is not valid {'hex' if encoding == 'hex' else 'JSON'}: {error}"
+        ) from error
+    return text.encode()
+
+
+async def _send(page: PageRequest, record: Record, partition: int | None) -> Response:
+    topic = page.text("topic")
+    async with page.session.producer() as producer:
+        sent = await producer.send(
+            topic, record.value, key=record.key, headers=record.headers, partition=partition
+        )
+    return page.done(f"Wrote offset {sent.offset} of partition {sent.partition}.", url("/topics", topic))
+
+
+def _entries(page: PageRequest, notify: Callable[[str], None]) -> Iterator[InputRecord]:
+    """Yield the records of the form's file. Raises InputError."""
+    file = page.form.get("file")
+    if not isinstance(file, UploadFile) or not file.filename:
+        raise PageError("Choose a file.")
+    charset, key = page.choice("charset", CHARSETS), page.text("key_field").strip() or None
+
+    def text() -> Iterator[bytes]:
+        file.file.seek(0)
+        chunks = iter(lambda: file.file.read(CHUNK_BYTES), b"")
+        return without_marks(text_of(chunks, None if charset == "auto" else charset, cr_ends_lines=True))
+
+    kind = page.choice("kind", FILE_KINDS)
+    kind = _kind_of(file.filename, next(text())) if kind == "auto" else kind
+    if key is not None and kind in ("records", "lines"):
+        raise PageError("A key field applies only to CSV and to JSON values.")
+    if kind == "csv":
+        separator = SEPARATORS[page.choice("separator", SEPARATORS)]
+        yield from TableFormat(separator, page.number("line", 0, 1, 10_000) or None, key, None).entries(
+            text(), notify
+        )
+    elif kind == "json":
+        yield from (element(one, key) for one in documents(text()))
+    elif kind == "records":
+        for entry in read_envelopes(documents(text()), notify, is_base64=False):
+            yield entry._replace(partition=None) if page.text("repartition") else entry
+    else:
+        lines = (pair for first, some in split(text()) for pair in enumerate(some, first))
+        yield from (InputRecord(number, Record(None, line)) for number, line in lines if line.strip())
+
+
+def _kind_of(name: str, head: bytes) -> str:
+    if name.lower().endswith((".csv", ".tsv", ".xlsx", ".xls", ".zip", ".gz")):  # the parser refuses archives
+        return "csv"
+    if b"\0" in head:
+        raise InputError(1, "the file is not text")
+    if head.startswith(b'{"topic": ') and b', "offset": ' in head[:400]:
+        return "records"
+    return "json" if "json" in name.lower().rpartition(".")[2] or head.lstrip().startswith(b"{") else "lines"
+
+
+def _count(entries: Iterator[InputRecord], partitions: int) -> int:
+    count = 0
+    for entry in entries:
+        if (entry.partition or 0) >= partitions:
+            raise InputError(entry.line, f"there is no partition {entry.partition}: tick “Ignore partitions”")
+        count += 1
+    return count
+
+
+def _reworded(message: str) -> str:
+    for option, field in OPTION_NAMES.items():
+        message = message.replace(option, field)
+    return message

@@ -1,0 +1,62 @@
+"""The quotas of users, client ids and addresses."""
+
+import re
+
+from starlette.responses import Response
+
+from rafka.core.quota import entity as quota
+from rafka.web.console.page import PageError, PageRequest
+
+DEFAULT_NAME = "<default>"
+KEYS = {
+    quota.PRODUCER_BYTE_RATE: "Produced bytes a second",
+    quota.CONSUMER_BYTE_RATE: "Consumed bytes a second",
+    quota.REQUEST_PERCENTAGE: "Percent of a thread's time",
+    quota.MUTATION_RATE: "Partitions created or deleted a second",
+    quota.CONNECTION_RATE: "New connections a second",
+}
+
+
+async def listing(page: PageRequest) -> Response:
+    """Show each quota of each entity."""
+    rows = [
+        ({kind: DEFAULT_NAME if name is None else name for kind, name in one.entity.items()}, key, limit)
+        for one in await page.admin.describe_client_quotas()
+        for key, limit in one.values.items()
+    ]
+    return page.render("access/quotas.html", quotas=page.listed(rows), keys=KEYS, default_name=DEFAULT_NAME)
+
+
+async def alter(page: PageRequest) -> Response:
+    """Set one quota."""
+    if not re.fullmatch(r"[0-9]{1,19}(\.[0-9]+)?", limit := page.text("limit").strip()):
+        raise PageError("The limit must be a positive number, without a unit or separators.")
+    entity, key = _entity(page), page.choice("key", KEYS)
+    if not page.is_confirmed:
+        effect = (
+            f"This sets {key} of {quota.entity_text(entity)} to {limit}. Clients above it are slowed down."
+        )
+        return page.confirm("Set quota", effect, "/quotas")
+    await page.admin.alter_client_quotas(dict(entity), {key: float(limit)})
+    return page.done(f"Set {key} of {quota.entity_text(entity)}.", "/quotas")
+
+
+async def delete(page: PageRequest) -> Response:
+    """Remove one quota."""
+    entity, key = _entity(page), page.text("key")
+    if not page.is_confirmed:
+        effect = (
+            f"This removes {key} of {quota.entity_text(entity)}. A more general quota, if any, then applies."
+        )
+        return page.confirm("Remove quota", effect, "/quotas")
+    await page.admin.alter_client_quotas(dict(entity), {key: None})
+    return page.done(f"Removed {key} of {quota.entity_text(entity)}.", "/quotas")
+
+
+def _entity(page: PageRequest) -> quota.QuotaEntity:
+    names = {kind: page.text(kind) for kind in quota.ENTITY_TYPES if page.text(kind)}
+    if not names:
+        raise PageError(
+            f"Name a user, a client id or an address; {DEFAULT_NAME} stands for each without its own."
+        )
+    return quota.entity_of((kind, None if name == DEFAULT_NAME else name) for kind, name in names.items())

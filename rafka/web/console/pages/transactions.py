@@ -1,0 +1,34 @@
+"""Transactional ids, open ones first, and hanging transactions."""
+
+import time
+
+from starlette.responses import Response
+
+from rafka.client.reports.transactions import hanging_transactions, list_transactions
+from rafka.formats.units import counted
+from rafka.web.console.page import PageRequest
+
+
+async def listing(page: PageRequest) -> Response:
+    """Show the transactions. The search for hanging ones asks every partition, so it runs on demand."""
+    found = sorted(await page.admin.perform(list_transactions), key=lambda one: not one.is_open)
+    return page.render(
+        "transactions.html",
+        transactions=page.listed(found, lambda one: one.transactional_id),
+        hanging=await page.admin.perform(hanging_transactions, None) if page.text("hanging") else None,
+        now_ms=time.time_ns() // 1_000_000,
+    )
+
+
+async def abort(page: PageRequest) -> Response:
+    """Abort the open transaction of an id."""
+    name = page.text("id")
+    if page.is_confirmed:
+        await page.admin.abort_transaction(name)
+        return page.done(f"Fenced the producer of {name}, and aborted its open transaction.", "/transactions")
+    places = (await page.admin.describe_transaction(name)).partitions
+    effect = (
+        f"This aborts the open transaction of {name} in {counted(len(places), 'partition')}, and fences its producer, "
+        "which must then be restarted. Consumers with read_committed never get the transaction's records."
+    )
+    return page.confirm("Abort transaction", effect, "/transactions", table=[("Topic", "Partition"), *places])

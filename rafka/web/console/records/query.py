@@ -1,0 +1,148 @@
+"""The records that a link asks for: partitions, start, key, filter and formats."""
+
+import re
+from collections.abc import Mapping
+
+from rafka.client.errors import NotAuthorized
+from rafka.client.offsets import EARLIEST, LATEST, TopicPartition, ask_leaders
+from rafka.client.reports.records import FetchedBatch, fetch_batches, next_record
+from rafka.core.record.reader import RecordRow
+from rafka.web.console.page import PageError, PageRequest
+from rafka.web.console.records.content import (
+    FORMATS,
+    SCHEMA_KINDS,
+    ContentDecoder,
+    RecordContent,
+    ShownRecord,
+    structured,
+)
+from rafka.web.console.records.filters import parse_filter
+from rafka.web.console.records.scan import CODECS, FETCH_BYTES, RecordPage, RecordScan
+from rafka.web.errors import HttpError
+
+STARTS = {"newest": "Newest", "oldest": "Oldest", "offset": "Offset", "time": "Time"}
+PAGE_RECORDS = 50
+SEARCH_S = 1.0
+"""The time after which a search returns the records that it has found, with a link that continues it."""
+RANGE = re.compile(r"([0-9]{1,9})\.([0-9]{1,18})-([0-9]{1,18})")
+
+
+class RecordQuery:
+    """A query on the page's topic. errors: of the partitions that cannot be read now. Raises RafkaError."""
+
+    def __init__(self, page: PageRequest) -> None:
+        self.topic = page.text("topic")
+        self.start = page.choice("from", STARTS)
+        self.errors: list[Exception] = []
+        formats = page.choice("key_format", FORMATS), page.choice("format", FORMATS)
+        self.decoder = ContentDecoder(self._by_schema, page.settings.masks_of(self.topic), *formats)
+        self._page = page
+        self._key = page.text("key")
+        self._filter = parse_filter(text) if (text := page.text("filter").strip()) else None
+        self._isolation = int(bool(page.text("committed")))
+        self._registry_error: str | None = None
+
+    @property
+    def is_search(self) -> bool:
+        return bool(self._key) or self._filter is not None
+
+    async def logs(self) -> dict[int, range]:
+        """Return the offsets that each chosen partition holds."""
+        indexes = [one.partition_index for one in (await self._page.topic()).partitions]
+        if self._page.text("partition"):
+            indexes = [self._page.number("partition", high=len(indexes) - 1)]
+        starts = await self._offsets(indexes, EARLIEST)
+        ends = await self._offsets(list(starts), LATEST)
+        return {index: range(starts[index], ends[index]) for index in sorted(ends)}
+
+    async def ranges(self, logs: Mapping[int, range]) -> dict[int, range]:
+        """Return the parts of the logs that the query covers."""
+        if rest := ranges_of(self._page.content("rest")):
+            return {
+                index: range(max(log.start, rest[index].start), min(log.stop, rest[index].stop))
+                for index, log in logs.items()
+                if index in rest
+            }
+        if self.start == "time":
+            starts = await self._offsets(list(logs), self._page.moment("position"))
+        else:
+            starts = dict.fromkeys(logs, self._page.number("position") if self.start == "offset" else 0)
+        return {
+            index: range(max(logs[index].start, at), logs[index].stop)
+            for index, at in starts.items()
+            if at >= 0
+        }
+
+    async def page(self, ranges: Mapping[int, range], *, is_backward: bool) -> RecordPage:
+        scan = RecordScan(
+            self.fetch, self.select, is_backward, PAGE_RECORDS, SEARCH_S if self.is_search else None
+        )
+        found = await scan.page(ranges)
+        for error in found.errors.values():
+            if isinstance(error, NotAuthorized):
+                raise error
+        self.errors += found.errors.values()
+        return found
+
+    async def fetch(self, partition: int, offset: int) -> list[FetchedBatch]:
+        place = TopicPartition(self.topic, partition)
+        return await self._page.admin.perform(fetch_batches, place, offset, FETCH_BYTES, self._isolation)
+
+    async def select(self, partition: int, row: RecordRow) -> ShownRecord | None:
+        """Return a record if it has the key and passes the filter."""
+        if self._key and (await self.decoder.key(row[0])).text != self._key:
+            return None
+        record = await self.decoder.record(partition, row)
+        return record if self._filter is None or self._filter(record) else None
+
+    async def _offsets(self, indexes: list[int], timestamp: int) -> dict[int, int]:
+        wanted = {TopicPartition(self.topic, index): timestamp for index in indexes}
+        found, errors = await self._page.admin.perform(ask_leaders, wanted, self._isolation)
+        self.errors += errors
+        return {place.partition: one.offset for place, one in found.items()}
+
+    async def _by_schema(self, data: bytes) -> RecordContent:
+        """Decode by the registry. Once it has failed to answer, or a record has timed out, it is not asked again."""
+        if self._registry_error is not None:
+            raise PageError(self._registry_error)
+        try:
+            decoded = await self._page.registry.decode(data)
+        except HttpError as error:
+            if error.status >= 500:
+                self._registry_error = str(error)
+            raise
+        if decoded is None:
+            raise PageError("the bytes do not begin with a schema id")
+        return structured(f"{SCHEMA_KINDS[decoded.kind]} #{decoded.schema_id}", decoded.value)
+
+
+async def record_at(page: PageRequest, place: TopicPartition, offset: int) -> RecordRow | None:
+    """Return the record at exactly this offset. The topic's metadata must have been fetched."""
+    row = await page.admin.perform(next_record, place, offset, CODECS)
+    return row if row is not None and row[4] == offset else None
+
+
+async def linked_record(page: PageRequest) -> tuple[TopicPartition, RecordRow]:
+    """Return the record that the page's path names. Raises PageError."""
+    partitions = len((await page.topic()).partitions)
+    place, offset = TopicPartition(page.text("topic"), page.number("partition")), page.number("offset")
+    row = await record_at(page, place, offset) if place.partition < partitions else None
+    if row is None:
+        why = "it is deleted, not written yet, or a transaction's marker"
+        raise PageError(f"{place} has no record at offset {offset}: {why}.", 404)
+    return place, row
+
+
+def ranges_text(ranges: Mapping[int, range]) -> str:
+    """Write ranges of offsets, by partition, for a link."""
+    return "_".join(f"{index}.{one.start}-{one.stop}" for index, one in ranges.items())
+
+
+def ranges_of(text: str) -> dict[int, range]:
+    """Read the result of `ranges_text`. Raises PageError."""
+    ranges = {}
+    for part in filter(None, text.split("_")):
+        if (found := RANGE.fullmatch(part)) is None:
+            raise PageError("The link is incomplete or damaged.")
+        ranges[int(found[1])] = range(int(found[2]), int(found[3]))
+    return ranges

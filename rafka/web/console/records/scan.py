@@ -1,0 +1,150 @@
+"""Reads ranges of offsets in either direction, and merges partitions into a page by time.
+
+Memory holds one fetch and two pages of previews, however many partitions there are. A page takes a prefix of each
+partition's range and returns the rest, so paging shows each record once, whatever the timestamps are.
+"""
+
+import heapq
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from itertools import islice
+from typing import NamedTuple
+
+import attrs
+
+from rafka.client.errors import ClientError
+from rafka.client.reports.records import FetchedBatch
+from rafka.core.errors import CorruptRecord
+from rafka.core.record.reader import RecordRow
+from rafka.net.compression import Compression
+from rafka.web.console.records.content import RecordContent, ShownRecord
+
+FETCH_BYTES = 256 << 10
+FIRST_WINDOW = 64
+PREVIEW_CHARS = 240
+CODECS = Compression()
+
+BatchSource = Callable[[int, int], Awaitable[list[FetchedBatch]]]
+"""Fetches up to FETCH_BYTES by partition and offset."""
+RecordSelector = Callable[[int, RecordRow], Awaitable[ShownRecord | None]]
+
+
+class RecordPreview(NamedTuple):
+    partition: int
+    offset: int
+    timestamp: int
+    key: RecordContent
+    value: RecordContent
+    size: int
+
+
+@attrs.define
+class RecordPage:
+    """rest: the offsets that later pages cover; scanned: the number of records examined; errors: by partition."""
+
+    rest: dict[int, range]
+    records: list[RecordPreview] = attrs.Factory(list)
+    scanned: int = 0
+    errors: dict[int, Exception] = attrs.Factory(dict)
+
+
+async def forward(
+    fetch: BatchSource, partition: int, rest: range
+) -> AsyncIterator[tuple[list[RecordRow], range]]:
+    """Yield the records of each batch, oldest first, with the offsets that remain."""
+    while rest:
+        batches = await fetch(partition, rest.start)
+        if not batches:
+            raise ClientError(f"offset {rest.start} has just been deleted: load the page again")
+        for one in batches:
+            rows = one.rows(CODECS, rest.start, rest.stop)
+            rest = range(max(rest.start, one.header.last_offset) + 1, rest.stop)
+            yield rows, rest
+            if not rest:
+                return
+
+
+async def backward(
+    fetch: BatchSource, partition: int, rest: range
+) -> AsyncIterator[tuple[list[RecordRow], range]]:
+    """Yield the records of each batch, newest first, with the offsets that remain.
+
+    A log is only read forwards. The window before the end is adapted until one fetch covers it.
+    """
+    window = FIRST_WINDOW
+    while rest:
+        start = max(rest.start, rest.stop - window)
+        batches = await fetch(partition, start)
+        reached = batches[-1].header.last_offset + 1 if batches else rest.stop
+        if reached < rest.stop:
+            window = max(1, min(reached - start, rest.stop - reached))
+            continue
+        batches = [one for one in batches if one.header.base_offset < rest.stop]
+        for one in reversed(batches):
+            rows = one.rows(CODECS, rest.start, rest.stop)
+            rest = range(rest.start, one.header.base_offset)
+            yield rows[::-1], rest
+        rest = range(rest.start, min(start, rest.stop))
+        yield [], rest
+        if 2 * sum(len(one.data) for one in batches) < FETCH_BYTES:
+            window *= 2
+
+
+@attrs.frozen
+class RecordScan:
+    """A search for `limit` records. budget_s: after this time it returns fewer; None: it reads on."""
+
+    fetch: BatchSource
+    select: RecordSelector
+    is_backward: bool
+    limit: int
+    budget_s: float | None
+
+    async def page(self, ranges: Mapping[int, range]) -> RecordPage:
+        page = RecordPage({partition: rest for partition, rest in ranges.items() if rest})
+        for partition in page.rest:
+            found: list[RecordPreview] = []
+            try:
+                await self._read(page, partition, found)
+            except (ClientError, CorruptRecord) as error:
+                page.errors[partition] = error
+            merged = heapq.merge(page.records, found, key=lambda one: self._rank(one.timestamp))
+            page.records = list(islice(merged, self.limit))
+            for one in reversed(list(merged)):
+                self._resume_at(page, one.partition, one.offset)
+        page.rest = {partition: rest for partition, rest in page.rest.items() if rest}
+        return page
+
+    async def _read(self, page: RecordPage, partition: int, found: list[RecordPreview]) -> None:
+        """Add the partition's records that may belong on the page."""
+        began = time.monotonic()
+        is_full = len(page.records) == self.limit
+        worst = max((self._rank(one.timestamp) for one in page.records), default=0)
+        read = backward if self.is_backward else forward
+        async for rows, rest in read(self.fetch, partition, page.rest[partition]):
+            for index, row in enumerate(rows):
+                is_late = index > 0 and self._is_late(page, began)
+                if is_late or len(found) == self.limit or (is_full and self._rank(row[3]) >= worst):
+                    self._resume_at(page, partition, row[4])
+                    return
+                page.scanned += 1
+                if record := await self.select(partition, row):
+                    contents = _preview(record.key), _preview(record.value)
+                    found.append(RecordPreview(*record[:3], *contents, record.size))
+            page.rest[partition] = rest
+            if len(found) == self.limit or self._is_late(page, began):
+                return
+
+    def _is_late(self, page: RecordPage, began: float) -> bool:
+        return self.budget_s is not None and time.monotonic() - began >= self.budget_s / len(page.rest)
+
+    def _rank(self, timestamp: int) -> int:
+        return -timestamp if self.is_backward else timestamp
+
+    def _resume_at(self, page: RecordPage, partition: int, offset: int) -> None:
+        rest = page.rest[partition]
+        page.rest[partition] = range(rest.start, offset + 1) if self.is_backward else range(offset, rest.stop)
+
+
+def _preview(content: RecordContent) -> RecordContent:
+    return content._replace(text=content.text[:PREVIEW_CHARS], data=None)

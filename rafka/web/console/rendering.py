@@ -1,0 +1,89 @@
+"""The templates and their filters. Every value is escaped, and no template marks one as safe."""
+
+import re
+from collections.abc import Callable, Iterator
+from functools import cache
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote, urlencode
+from zlib import crc32
+
+from jinja2 import Environment, FileSystemLoader, StrictUndefined
+
+from rafka.formats.address import join_address
+from rafka.formats.timestamps import iso
+from rafka.formats.units import counted, size_text, time_text
+
+JSON_TOKEN = re.compile(r'("(?:[^"\\]++|\\.?)*+"?)(?=(\s*+:)?)|\{\s*+\}|\[\s*+\]|[^\s"{}\[\],:]+|\S')
+INVISIBLE = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
+INDENT_MAX = 24
+STATIC = Path(__file__).with_name("static")
+
+
+def url(path: str, /, *names: object, **query: object) -> str:
+    """Return a link. names: further segments of the path; query: parameters, without those that are None."""
+    pairs = urlencode({key: one for key, one in query.items() if one is not None}, errors="replace")
+    return "/".join([path, *(quote(str(name), safe="") for name in names)]) + (pairs and f"?{pairs}")
+
+
+@cache
+def _asset(name: str) -> str:
+    """Return the link to a static file. It changes with the contents, so browsers may keep the file."""
+    return url("/static", name, v=crc32((STATIC / name).read_bytes()))
+
+
+def visible(text: str) -> str:
+    """Write as escapes the characters that a browser would drop, or that reorder the text around them."""
+    return INVISIBLE.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+
+
+def json_tokens(text: str, *, is_indented: bool) -> Iterator[tuple[str, str]]:
+    """Yield the style and text of each token. Numbers keep their digits, and the text may be cut off."""
+    depth = 0
+    for found in JSON_TOKEN.finditer(text):
+        word = found[0]
+        depth += (word in ("{", "[")) - (word in ("}", "]"))
+        line = "\n" + "  " * min(depth, INDENT_MAX) if is_indented else ""
+        if found[1]:
+            yield "name" if found[2] else "string", word
+        elif word in ("{", "[", ","):
+            yield "", word + (line or " " * (word == ","))
+        elif word in ("}", "]"):
+            yield "", line + word
+        elif word == ":":
+            yield "", ": "
+        else:
+            yield "literal", word
+
+
+def _setting_hint(text: str | None, name: str) -> str:
+    """Return a setting's milliseconds or bytes in larger units."""
+    if text is None or not re.fullmatch(r"[0-9]{5,19}", text):
+        return ""
+    if int(text) == (1 << 63) - 1:
+        return "no limit"
+    return time_text(int(text) / 1000) if name.endswith(".ms") else size_text(int(text)) * ("bytes" in name)
+
+
+def _or_dash(write: Callable[[Any], str]) -> Callable[[Any], str]:
+    return lambda figure: "–" if figure is None else write(figure)
+
+
+TEMPLATES = Environment(
+    loader=FileSystemLoader(Path(__file__).with_name("templates")),
+    autoescape=True,
+    undefined=StrictUndefined,
+    auto_reload=False,
+    trim_blocks=True,
+    lstrip_blocks=True,
+)
+TEMPLATES.globals.update(url=url, asset=_asset, address=join_address, json_tokens=json_tokens)
+TEMPLATES.filters.update(
+    number=_or_dash(lambda count: f"{round(count):,}"),
+    size=_or_dash(size_text),
+    duration=_or_dash(lambda seconds: time_text(seconds) if seconds else "0 s"),
+    time=_or_dash(lambda ms: iso(ms).replace("T", " ").removesuffix("Z") if ms >= 0 else "–"),
+    counted=counted,
+    visible=visible,
+    setting_hint=_setting_hint,
+)

@@ -1,0 +1,32 @@
+"""Requests to the HTTP services that the operator has named: Kafka Connect and an OpenID provider."""
+
+import ssl
+from functools import cache
+from typing import Any
+
+from rafka.web.console.page import PageError
+
+TIMEOUT_S = 30
+_system_trust = cache(ssl.create_default_context)
+
+
+async def request_json(service: str, method: str, address: str, **options: Any) -> Any:
+    """Return the JSON of a response; None if it is empty. Raises PageError, without the address and its password."""
+    import httpx2
+
+    try:
+        async with httpx2.AsyncClient(timeout=TIMEOUT_S, verify=_system_trust(), trust_env=False) as client:
+            response = await client.request(method, address, **options)
+    except (httpx2.HTTPError, httpx2.InvalidURL) as error:
+        raise PageError(f"{service} does not answer: {str(error) or type(error).__name__}", 503) from error
+    try:
+        body = response.json() if response.content else None
+    except ValueError as error:
+        raise PageError(
+            f"{service} answers {response.status_code} without JSON: check its URL.", 503
+        ) from error
+    if not response.is_success:
+        fields = body if isinstance(body, dict) else {}
+        why = fields.get("message") or fields.get("error") or response.reason_phrase
+        raise PageError(f"{service} refuses: {why}", 404 if response.status_code == 404 else 400)
+    return body

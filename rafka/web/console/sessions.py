@@ -1,0 +1,146 @@
+"""The people who use a console. Each has connections under their own login, so the brokers enforce ACLs and quotas.
+
+Sessions live in memory only. A console without login has one session, which all browsers share.
+"""
+
+import secrets
+import time
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from typing import Concatenate, ParamSpec, TypeVar
+
+import attrs
+
+from rafka.client.aio import Producer
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.topology import Topology
+from rafka.client.script import Steps, call, persist
+from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.errors import RafkaError
+from rafka.core.message import Message
+from rafka.web.clients import ClusterAccess, Login, ScriptAdmin
+from rafka.web.console.rates import RateHistory
+
+T = TypeVar("T")
+R = TypeVar("R", bound=Message)
+V = TypeVar("V")
+P = ParamSpec("P")
+SESSIONS_MAX = 200
+USER_SESSIONS_MAX = 10
+SESSION_S = 8 * 3600
+PRODUCER_BUFFER_BYTES = 16 << 20
+
+
+class ConsoleAdmin(ScriptAdmin):
+    """An admin that retries scripts only as long as a person will wait."""
+
+    async def perform(
+        self, script: Callable[Concatenate[Topology, P], Steps[T]], /, *args: P.args, **named: P.kwargs
+    ) -> T:
+        limit_ms = self.machine.settings.request_timeout_ms // 8
+        return await self.run(
+            persist(lambda: script(self.topology, *args, **named), limit_ms=limit_ms), "the request"
+        )
+
+    async def call(self, request: Message, response: type[R], node: int | None = None) -> R:
+        return await self.perform(lambda _: call(request, response, node=node))
+
+    async def metadata(self, topics: list[str] | None) -> MetadataResponse:
+        """Fetch the metadata of these topics (None: all), which scripts then use."""
+        return await self.perform(lambda topology: fetch_metadata(topics, topology))
+
+
+@attrs.define(eq=False, repr=False)
+class ConsoleSession:
+    """login: None in the shared session; token: the secret in each form; notices: the results of changes, by id."""
+
+    login: Login | None
+    access: ClusterAccess
+    admin: ConsoleAdmin
+    resources: AsyncExitStack
+    ends_at: float
+    cookie: str = attrs.Factory(secrets.token_urlsafe)
+    token: str = attrs.Factory(secrets.token_urlsafe)
+    notices: dict[str, str] = attrs.Factory(dict)
+    rates: dict[str | None, RateHistory] = attrs.Factory(dict)
+
+    @property
+    def user(self) -> str | None:
+        return None if self.login is None else self.login.user
+
+    def producer(self) -> Producer:
+        """Return a new producer. The topic's limit decides on the size of a record."""
+        timeout_ms = self.admin.machine.settings.request_timeout_ms
+        return Producer(
+            self.access.bootstrap,
+            security=self.access.security,
+            client_id="rafka-console",
+            allow_auto_create_topics=False,
+            request_timeout_ms=timeout_ms,
+            topic_timeout_ms=timeout_ms,
+            delivery_timeout_ms=3 * timeout_ms,
+            buffer_memory=PRODUCER_BUFFER_BYTES,
+            max_request_size=PRODUCER_BUFFER_BYTES,
+        )
+
+
+class SessionStore:
+    """The open sessions, by cookie."""
+
+    def __init__(self, timeout_ms: int) -> None:
+        self._timeout_ms = timeout_ms
+        self._sessions: dict[str, ConsoleSession] = {}
+
+    async def open(
+        self, access: ClusterAccess, login: Login | None, life_s: float = SESSION_S
+    ) -> ConsoleSession:
+        """Start a session. Raises ClientError unless a broker accepts the user, and RafkaError at the limit."""
+        admin = ConsoleAdmin(
+            access.bootstrap,
+            security=access.security,
+            client_id="rafka-console",
+            request_timeout_ms=self._timeout_ms,
+            operation_timeout_ms=2 * self._timeout_ms,
+        )
+        async with AsyncExitStack() as resources:
+            await resources.enter_async_context(admin)
+            if login is not None:
+                await admin.metadata([])
+                await self._make_room(login.user)
+            ends_at = time.monotonic() + min(life_s, SESSION_S)
+            session = ConsoleSession(login, access, admin, resources.pop_all(), ends_at)
+        self._sessions[session.cookie] = session
+        return session
+
+    async def find(self, cookie: str) -> ConsoleSession | None:
+        await self._expire()
+        return self._sessions.get(cookie)
+
+    async def close(self, session: ConsoleSession) -> None:
+        if self._sessions.pop(session.cookie, None) is not None:
+            await session.resources.aclose()
+
+    async def close_all(self) -> None:
+        for session in list(self._sessions.values()):
+            await self.close(session)
+
+    async def _expire(self) -> None:
+        for session in [one for one in self._sessions.values() if one.ends_at <= time.monotonic()]:
+            await self.close(session)
+
+    async def _make_room(self, user: str) -> None:
+        """End the user's oldest sessions. One user never ends those of another."""
+        await self._expire()
+        for session in [one for one in self._sessions.values() if one.user == user][: 1 - USER_SESSIONS_MAX]:
+            await self.close(session)
+        if len(self._sessions) >= SESSIONS_MAX:
+            raise RafkaError(
+                f"The console has reached its limit of {SESSIONS_MAX} sessions. Try again later."
+            )
+
+
+def remember(cache: dict[T, V], key: T, item: V, size_max: int) -> None:
+    """Add an item to a dictionary, and drop the oldest beyond a size."""
+    cache[key] = item
+    if len(cache) > size_max:
+        del cache[next(iter(cache))]

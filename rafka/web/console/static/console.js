@@ -1,0 +1,206 @@
+// The server renders and escapes all HTML. This script moves parts of it into the page, and handles keys.
+
+const PAGE_ROWS = 50;
+const LIVE_ROWS_MAX = 500;
+const POSITIONS = { offset: "1200", shift: "-100", time: "15m or 2026-03-01 12:00", datetime: "15m or 2026-03-01 12:00" };
+
+const find = (selector, root = document) => root.querySelector(selector);
+const findAll = (selector, root = document) => [...root.querySelectorAll(selector)];
+const element = (name, properties) => Object.assign(document.createElement(name), properties);
+const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+
+function on(type, selector, handle) {
+  document.addEventListener(type, (event) => {
+    const target = event.target.closest?.(selector);
+    if (target) handle(target, event);
+  });
+}
+
+/** Fetches a part of a page. After a failure it shows the cause and returns null. */
+async function load(url) {
+  let problem = "The console does not answer, so this page may be out of date.";
+  let part = null;
+  try {
+    const response = await fetch(url, { headers: { "x-fragment": "1" } });
+    const { content } = element("template", { innerHTML: await response.text() });
+    if (response.ok) part = content;
+    else problem = content.textContent;
+  } catch (error) {
+    if (!(error instanceof TypeError)) throw error;
+  }
+  find("#outage").replaceChildren(...(part ? [] : [element("p", { className: "notice bad", role: "alert", textContent: problem })]));
+  return part;
+}
+
+function setParameter(name, value) {
+  const url = new URL(location);
+  if (value) url.searchParams.set(name, value);
+  else url.searchParams.delete(name);
+  history.replaceState(null, "", url);
+}
+
+// ---- parts that refresh themselves, unless a person is working in them
+
+async function refresh(region) {
+  const isInUse = () => find(":focus-visible, :active", region) || !getSelection().isCollapsed;
+  for (let pause = "now" in region.dataset ? 0 : region.dataset.seconds * 1000; ; ) {
+    await sleep(pause);
+    const began = performance.now();
+    const fresh = document.hidden ? null : (await load(region.dataset.refresh))?.getElementById(region.id);
+    if (fresh && !isInUse() && fresh.innerHTML !== region.innerHTML) {
+      const scrolled = findAll(".scroll", region).map((one) => one.scrollLeft);
+      region.replaceChildren(...fresh.childNodes);
+      findAll(".scroll", region).forEach((one, index) => (one.scrollLeft = scrolled[index]));
+    }
+    pause = Math.max(region.dataset.seconds * 1000, Math.min(10 * (performance.now() - began), 20_000));
+  }
+}
+findAll("[data-refresh]").forEach(refresh);
+
+// ---- the record browser
+
+on("click", "tr.record", async (row, event) => {
+  if (event.ctrlKey || event.metaKey || (!event.target.closest("a") && !getSelection().isCollapsed)) return;
+  event.preventDefault();
+  const link = find("a", row);
+  link.ariaExpanded = link.ariaExpanded !== "true";
+  if (link.ariaExpanded === "false") return row.nextElementSibling.remove();
+  const cell = element("td", { colSpan: row.cells.length });
+  row.insertAdjacentElement("afterend", element("tr", { className: "opened" })).append(cell);
+  cell.append((await load(link.href)) ?? "");
+});
+
+let search = null;
+
+/** Appends the next records. A search goes on until it has a page of them, or is stopped. */
+async function loadMore() {
+  if (search) return void (search.isStopped = true);
+  search = { isStopped: false };
+  for (let count = 0; !search.isStopped; ) {
+    const link = find("#more a");
+    const label = link.textContent;
+    link.textContent = "Stop";
+    const part = await load(link.href);
+    link.textContent = label;
+    if (!part) break;
+    const rows = findAll("tr.record", part);
+    const hadFocus = document.activeElement === link;
+    find(".records tbody").append(...rows);
+    find("#more").replaceWith(find("#more", part));
+    if (hadFocus) find("#more a")?.focus({ preventScroll: true });
+    if ((count += rows.length) >= PAGE_ROWS || !find("[data-unfinished]")) break;
+  }
+  search = null;
+}
+on("click", "#more a", (_, event) => {
+  event.preventDefault();
+  loadMore();
+});
+if (find("[data-unfinished]")) loadMore();
+
+async function follow(button) {
+  const body = find(".records tbody");
+  button.ariaPressed = new URL(location).searchParams.has("live");
+  button.onclick = () => {
+    button.ariaPressed = button.ariaPressed !== "true";
+    setParameter("live", button.ariaPressed === "true" && "on");
+  };
+  for (let url = button.dataset.tail; ; await sleep(700)) {
+    const isWatched = button.ariaPressed === "true" && !document.hidden && !find(".opened");
+    const part = isWatched && (await load(url));
+    if (!part) continue;
+    url = find("table", part).dataset.tail;
+    find("#outage").append(...findAll(".notice", part));
+    const rows = findAll("tr", part);
+    rows.forEach((row) => row.classList.add("arrived"));
+    body.prepend(...rows);
+    if (body.rows.length > LIVE_ROWS_MAX) find("#more").hidden = true; // it would continue after a gap
+    while (body.rows.length > LIVE_ROWS_MAX) body.deleteRow(-1);
+  }
+}
+findAll("#live").forEach(follow);
+
+/** Shows the topic's saved filters after a change to their set. They stay in this browser. */
+function savedFilters(change) {
+  const key = `rafka-filters:${location.pathname}`;
+  const filters = new Set(JSON.parse(localStorage.getItem(key)));
+  if (change?.(filters)) localStorage.setItem(key, JSON.stringify([...filters]));
+  find("#saved").replaceChildren();
+  for (const filter of filters) {
+    const onclick = () => savedFilters((all) => all.delete(filter));
+    find("#saved").appendChild(element("span")).append(
+      element("a", { href: `?${new URLSearchParams({ filter })}`, textContent: filter }),
+      " ",
+      element("button", { type: "button", textContent: "×", ariaLabel: `Forget ${filter}`, onclick }),
+    );
+  }
+}
+on("click", "#save", ({ form }) => savedFilters((all) => form.filter.value.trim() && all.add(form.filter.value.trim())));
+
+on("click", "[data-copy]", (button) => {
+  // navigator.clipboard is missing on plain HTTP away from loopback.
+  const fill = (event) => {
+    event.clipboardData.setData("text/plain", JSON.parse(button.dataset.copy));
+    event.preventDefault();
+  };
+  document.addEventListener("copy", fill);
+  const label = (button.dataset.label ??= button.textContent);
+  button.textContent = document.execCommand("copy") ? "Copied" : "Not copied";
+  document.removeEventListener("copy", fill);
+  setTimeout(() => (button.textContent = label), 2000);
+});
+
+// ---- forms
+
+function showPositions() {
+  for (const input of findAll("[data-for]")) {
+    input.placeholder = POSITIONS[input.form.elements[input.dataset.for].value] ?? "";
+    input.disabled = input.parentElement.hidden = !input.placeholder;
+    input.required = true;
+  }
+}
+on("change", "select", showPositions);
+on("change", "[data-megabytes]", (input) => {
+  const isTooLarge = input.files[0]?.size > input.dataset.megabytes * 1e6;
+  input.setCustomValidity(isTooLarge ? `Send a file above ${input.dataset.megabytes} MB with rafka produce --file.` : "");
+});
+on("submit", "form[method=post]", (form, event) => {
+  if (form.ariaBusy) event.preventDefault(); // a double click must not produce twice
+  form.ariaBusy = "true";
+});
+addEventListener("pageshow", () => {
+  findAll("form").forEach((form) => (form.ariaBusy = null));
+  showPositions();
+});
+on("click", "[data-open]", (button) => document.getElementById(button.dataset.open).showModal());
+on("click", "[data-close]", (button) => button.closest("dialog").close());
+on("click", "[data-back]", () => history.back());
+on("click", "#theme", () => {
+  const { dataset } = document.documentElement;
+  const isDark = dataset.theme ? dataset.theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
+  dataset.theme = isDark ? "light" : "dark";
+  document.cookie = `rafka-theme=${dataset.theme}; path=/; max-age=31536000; samesite=lax`;
+});
+
+// ---- keys
+
+let isAfterG = false;
+on("keydown", "body", (_, event) => {
+  const { key } = event;
+  if (event.target.closest("input, textarea, select, dialog") || event.ctrlKey || event.metaKey || event.altKey) return;
+  if (isAfterG) findAll("[data-key]").find((link) => link.dataset.key === key)?.click();
+  else if (key === "?") find("#keys").showModal();
+  else if (key === "/") {
+    find("[type=search]")?.focus();
+    event.preventDefault();
+  } else if (key === "j" || key === "k") {
+    const links = findAll("td:first-child > a");
+    links[Math.max(0, links.indexOf(document.activeElement) + (key === "j" ? 1 : -1))]?.focus();
+  }
+  isAfterG = key === "g" && !isAfterG;
+});
+
+showPositions();
+if (location.search.includes("done=")) setParameter("done", null);
+find(".side nav")?.scrollTo({ left: (find(".side [aria-current]")?.offsetLeft ?? 0) - 120 });
+if (find("#saved")) savedFilters();

@@ -1,0 +1,187 @@
+"""Tokens, read-only mode, login, and what ACLs let a person see."""
+
+from base64 import urlsafe_b64encode
+from collections import defaultdict
+from hashlib import sha256
+from urllib.parse import urlencode
+
+import pytest
+from starlette.applications import Starlette
+from starlette.responses import JSONResponse, RedirectResponse
+from starlette.routing import Route
+
+import rafka.testing
+from rafka.client import ClientSecurity
+from rafka.testing.issuer import Issuer
+from rafka.web.clients import ClusterAccess
+from rafka.web.console.app import CHANGES, VIEWS
+from rafka.web.console.settings import OidcSettings
+from tests.web.console.support import MARKUP, console_of
+from tests.web.support import served
+
+
+def paths(routes, topic="t"):
+    return [
+        path.format_map(defaultdict(int, topic=topic)) for path in routes if not path.startswith("/login")
+    ]
+
+
+def test_every_change_needs_the_token_and_the_consoles_own_origin(console):
+    token = console.go("/topics").forms["Create"][1]["token"]
+    for path in paths(CHANGES):
+        post = console.client.post
+        assert post(path, params={"token": token}).status_code == 403
+        assert post(path, data={"token": "ü"}).status_code == 403
+        assert post(path, data={"token": token}, headers={"origin": "http://localhost:1"}).status_code == 403
+    assert console.client.get("/", headers={"host": "rebound.example"}).status_code == 403
+
+
+@pytest.mark.parametrize("text", ["", MARKUP, "9" * 19, "\0é" * 3000], ids=range(4))
+def test_no_parameter_breaks_a_page(console, topic, text):
+    token = console.go("/topics").forms["Create"][1]["token"]
+    names = ["id", "name", "subject", "count", "principal", "user", "limit", "value", "position", "settings"]
+    for path in paths(VIEWS, topic):
+        assert console.go(path, **dict.fromkeys(names[:2], text)).status < 500, path
+    for path in paths(CHANGES, topic):
+        assert (
+            console.client.post(path, data=dict.fromkeys(names, text) | {"token": token}).status_code < 500
+        ), path
+
+
+def test_a_read_only_console_offers_no_change_and_refuses_all(broker, topic):
+    broker.produce(topic, "a")
+    with console_of(broker, is_read_only=True) as console:
+        assert [path for path in paths(VIEWS, topic) if 'method="post"' in console.go(path).html] == []
+        assert all("is read-only" in console.client.post(path).text for path in paths(CHANGES, topic))
+
+
+def provider_app(issuer):
+    """An OpenID provider at which admin is logged in. A code is its challenge."""
+
+    async def discovery(request):
+        return JSONResponse(
+            {f"{name}_endpoint": f"{request.base_url}{name}" for name in ("authorization", "token")}
+        )
+
+    async def authorization(request):
+        query = request.query_params
+        return RedirectResponse(
+            f"{query['redirect_uri']}?"
+            + urlencode({"code": query["code_challenge"], "state": query["state"]})
+        )
+
+    async def token(request):
+        form = await request.form()
+        if form["code"] == "expired":
+            return JSONResponse({"access_token": issuer.token("admin", iat=1, exp=2)})
+        assert (
+            urlsafe_b64encode(sha256(form["code_verifier"].encode()).digest()).decode() == form["code"] + "="
+        )
+        assert request.headers["authorization"] == "Basic Y29uc29sZTpz"
+        return JSONResponse({"access_token": issuer.token("admin"), "expires_in": 3600})
+
+    routes = {
+        "/.well-known/openid-configuration": discovery,
+        "/authorization": authorization,
+        "/token": token,
+    }
+    return Starlette(routes=[Route(path, one, methods=["GET", "POST"]) for path, one in routes.items()])
+
+
+@pytest.fixture(scope="module")
+def secure_console():
+    """A console that was itself started with the super user's login."""
+    with Issuer() as issuer, served(provider_app(issuer)) as provider:
+        settings = {
+            "sasl.enabled.mechanisms": "SCRAM-SHA-512,OAUTHBEARER",
+            "listener.name.sasl_ssl.oauthbearer.sasl.jaas.config": "OAuthBearerLoginModule required;",
+            **issuer.broker_settings(),
+        }
+        with rafka.testing.broker(secure=True, settings=settings) as broker:
+            for topic in ("open", "listed", "closed"):
+                broker.produce(topic, f"in {topic}")
+            oidc = OidcSettings(str(provider.base_url), "console", "s")
+            access = ClusterAccess(broker.bootstrap, ClientSecurity(broker.client_settings()))
+            with console_of(
+                broker, access=access, needs_login=True, oidc=oidc, connect_url=oidc.issuer
+            ) as page:
+                yield page, {"user": "admin", "password": broker.client_settings()["sasl.password"]}
+
+
+@pytest.fixture
+def login(secure_console):
+    secure_console[0].client.cookies.clear()
+    return secure_console[0]
+
+
+@pytest.fixture
+def admin(secure_console):
+    return secure_console[1]
+
+
+def test_nothing_is_served_without_a_login(login):
+    token = login.forms["Log in"][1]["token"]
+    responses = [login.client.get(path) for path in paths(VIEWS)]
+    responses += [login.client.post(path, data={"token": token}) for path in paths(CHANGES)]
+    assert {one.headers["location"].partition("?")[0] for one in responses} == {"/login"}
+    refused = login.press("Log in", user="admin", password="mistaken")
+    assert (refused.status, "mistaken" in refused.html) == (403, False)
+    assert login.press("Log in", user="admin").status == 400
+    assert not login.client.cookies
+
+
+def test_a_login_returns_to_the_link_and_a_logout_ends_the_session(login, admin):
+    page = login.go("/topics/closed", filter="in c").press("Log in", **admin)
+    assert page.values == ["in closed"]
+    for target in ("//elsewhere.example", "/\\elsewhere.example", "http://elsewhere.example"):
+        assert page.client.get("/login", params={"next": target}).headers["location"] == "/"
+    cookies = dict(page.client.cookies)
+    page.press("Log out admin")
+    page.client.cookies.update(cookies)
+    assert page.go("/topics").url.path == "/login"
+
+
+def test_a_person_sees_and_changes_what_the_acls_allow(login, admin):
+    page = login.press("Log in", **admin).go("/users").press("Save", name="ann", password=MARKUP)
+    assert page.press("Save", name="ann", password="other").status == 409
+    for operation, name in (("READ", "open"), ("DESCRIBE", "listed")):
+        page.go("/acls").press("Continue", principal="ann", operation=operation, name=name).press("Add ACL")
+    assert page.go("/acls").press("Continue", principal="ann", name="open*").status == 400
+
+    page = page.press("Log out admin").press("Log in", user="ann", password=MARKUP)
+    assert "Topics 2" in page.text
+    assert [row[0] for row in page.go("/topics").rows] == ["listed", "open"]
+    assert page.go("/topics/open").values == ["in open"]
+    assert {
+        page.go(path).status for path in ("/rates", "/groups", "/dead-letters", "/topics/open/partitions")
+    } == {200}
+    for path in (
+        "/topics/closed",
+        "/topics/listed",
+        "/topics/listed/download",
+        "/acls",
+        "/users",
+        "/log",
+        "/connectors",
+    ):
+        assert page.go(path).status == 403, path
+    assert page.go("/topics/open/produce").press("Send record", value="x").status == 403
+
+    page = page.press("Log out ann").press("Log in", **admin)
+    assert [row[3] for row in page.go("/acls").press("Delete").press("Delete ACL").rows] == ["Topic listed"]
+    page.go("/users", q="ann").press("Delete").press("Delete user")
+    assert page.press("Log out admin").press("Log in", user="ann", password=MARKUP).status == 403
+
+
+def test_single_sign_on(login):
+    page = login.go("/topics/closed").click("Single sign-on")
+    assert page.values == ["in closed"]
+    assert "Log out admin" in page.forms
+
+
+def test_single_sign_on_needs_its_own_state_and_a_token_that_the_broker_accepts(login):
+    assert login.go("/login/oidc/callback", code="x", state="").status == 403
+    state = login.client.get("/login/oidc").next_request.url.params["state"]
+    assert login.go("/login/oidc/callback", code="x", state="other").status == 403
+    assert login.go("/login/oidc/callback", code="expired", state=state).status == 403
+    assert login.go("/topics").url.path == "/login"

@@ -1,0 +1,249 @@
+"""The console as a person uses it, in Chromium.
+
+With --rewrite the tests renew the pictures of docs/console.md. CONSOLE_PICTURES=DIR saves one of every page.
+"""
+
+import os
+import re
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+import rafka.testing
+from rafka.client import ClientSecurity
+from rafka.web.clients import ClusterAccess
+from rafka.web.console.records import query
+from rafka.web.registry.app import registry_app
+from rafka.web.registry.client import RegistryClient
+from tests.chromium import chromium
+from tests.cli.process import ROOT, until
+from tests.web.console import shop
+from tests.web.console.support import MARKUP, connect_app, console_of
+from tests.web.support import served
+
+pytestmark = pytest.mark.browser
+
+DESKTOP, PHONE = {"width": 1280, "height": 760}, {"width": 390, "height": 760}
+AXE_OPTIONS = {"resultTypes": ["violations"], "preload": False}
+PAGES = [
+    *("/", "/brokers/1?q=replica", "/topics", f"/topics/{shop.LONG_NAME}", "/topics/orders/0/5"),
+    *("/topics/orders/partitions", "/topics/orders/settings?q=retention", "/topics/orders/produce"),
+    *(
+        "/groups",
+        "/group?id=billing",
+        "/dead-letters",
+        "/dead-letters/dlq.emails",
+        "/transactions",
+        "/quotas",
+        "/log",
+    ),
+    *("/schemas", "/schema?subject=orders-value", "/connectors", "/connector?name=orders-to-postgres"),
+]
+
+
+class Person:
+    """A tab. problems: the errors in the browser's console, and the findings of `inspect`."""
+
+    def __init__(self, tab, is_rewriting):
+        self.tab, self.problems, self._is_rewriting = tab, [], is_rewriting
+        tab.set_default_timeout(60_000)
+        tab.on("console", lambda message: message.type == "error" and self.problems.append(message.text))
+        tab.on("pageerror", lambda error: self.problems.append(str(error)))
+
+    def open(self, console, path):
+        self.tab.goto(str(console.url.join(path)))
+
+    def press(self, name, role="button"):
+        self.tab.wait_for_load_state()
+        self.tab.get_by_role(role, name=name, exact=True).first.click()
+
+    def field(self, label):
+        self.tab.wait_for_load_state()
+        return self.tab.locator(f'label:has(> span:text-is("{label}")) > :last-child')
+
+    def sees(self, text):
+        self.tab.get_by_text(text).locator("visible=true").first.wait_for()
+        self.tab.wait_for_load_state()
+
+    def inspect(self, name):
+        """Check accessibility on a desktop in light colours, and on a phone in dark ones."""
+        from axe_playwright_python.sync_playwright import Axe
+
+        self.tab.evaluate(Axe().axe_script)
+        for size, scheme, rules in ((PHONE, "dark", {"runOnly": ["color-contrast"]}), (DESKTOP, "light", {})):
+            self.tab.set_viewport_size(size)
+            self.tab.emulate_media(color_scheme=scheme)
+            if folder := os.environ.get("CONSOLE_PICTURES"):
+                self.tab.screenshot(
+                    path=Path(folder, f"{size['width']}-{re.sub(r'[^a-z]+', '-', name)[:40]}.png")
+                )
+            found = self.tab.evaluate(
+                "async (options) => (await axe.run(options)).violations", rules | AXE_OPTIONS
+            )
+            self.problems += [f"{name}: {one['id']}: {one['nodes'][0]['html'][:200]}" for one in found]
+            if self.tab.evaluate("document.documentElement.scrollWidth") > size["width"]:
+                self.problems.append(f"{name} is wider than {size['width']} pixels")
+
+    def picture(self, name, height):
+        if self._is_rewriting:
+            self.tab.set_viewport_size(DESKTOP | {"height": height})
+            self.tab.screenshot(path=ROOT / f"docs/images/console-{name}.png")
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with chromium() as browser:
+        yield browser
+
+
+@pytest.fixture
+def person(browser, request):
+    with browser.new_context(
+        viewport=DESKTOP, permissions=["clipboard-read"], reduced_motion="reduce"
+    ) as context:
+        person = Person(context.new_page(), request.config.getoption("--rewrite"))
+        yield person
+    assert person.problems == []
+
+
+@pytest.fixture(scope="module")
+def console(broker):
+    with (
+        served(registry_app(ClusterAccess(broker.bootstrap))) as registry,
+        served(connect_app(shop.CONNECTORS)) as connect,
+    ):
+        shop.fill(broker, registry)
+        services = {"registry": RegistryClient(str(registry.base_url)), "connect_url": str(connect.base_url)}
+        with console_of(broker, log_lines=shop.LOG_LINES.copy, **services) as page:
+            yield page
+
+
+def test_every_page_is_accessible_and_fits_a_phone(person, console):
+    for path in PAGES:
+        person.open(console, path)
+        person.inspect(path)
+
+
+def test_a_record_is_found_opened_and_copied_by_keyboard(person, console):
+    tab, text = person.tab, '$.total > 230 and $.items[*].sku == "PEAR-1"'
+    person.open(console, "/log")
+    for keys in ("gt", "/orders\n", "j\n", f"/{text}\n"):
+        with tab.expect_navigation():
+            tab.keyboard.type(keys)
+    tab.locator("#more a").wait_for(state="detached")
+    tab.keyboard.type("jjjk\n")
+    person.sees("trace-id")
+    person.inspect("records")
+    person.picture("records", 760)
+    person.press("Copy value")
+    copied = tab.evaluate("navigator.clipboard.readText()")
+    assert copied == tab.locator(".record td:last-child").nth(1).inner_text()
+    with tab.expect_download() as download:
+        person.press("Download value", "link")
+    assert Path(download.value.path()).read_text() == copied
+
+    tab.get_by_text("Formats, saved filters").click()
+    person.press("Save filter")
+    person.press("Theme")
+    person.open(console, "/topics/orders")
+    assert tab.evaluate("getComputedStyle(document.body).colorScheme") == "dark"
+    person.press("Load more", "link")
+    tab.locator(".record").nth(99).wait_for()
+    with tab.expect_navigation():
+        person.press(text, "link")
+    assert person.field("Filter").input_value() == text
+
+
+def test_a_long_search_goes_on_by_itself(person, console, broker, monkeypatch):
+    monkeypatch.setattr(query, "SEARCH_S", 0)
+    broker.produce("inventory", "the needle", *["hay"] * 8)
+    person.open(console, "/topics/inventory?filter=needle")
+    person.sees("the needle")
+
+
+def test_a_new_topic_is_followed_live_and_gets_a_file(person, console, broker):
+    person.open(console, "/topics")
+    person.press("New topic")
+    person.inspect("dialog")
+    person.field("Name").fill("returns")
+    person.press("Create")
+    person.sees("No records")
+    person.press("Live")
+    broker.produce("returns", MARKUP)
+    person.sees(MARKUP)
+    person.press("Produce", "link")
+    person.tab.set_input_files(
+        "[type=file]", {"name": "a.csv", "mimeType": "text/csv", "buffer": b"a;b\r\n1;2\r\n"}
+    )
+    person.press("Send file")
+    person.sees("Sent 1 record")
+    person.press("Produce", "link")
+    person.field("Value").fill("two\nlines")
+    person.press("Send record")
+    person.sees("Wrote offset 2")
+    assert broker.records("returns")[1:] == [(None, b'{"a":"1","b":"2"}'), (None, b"two\nlines")]
+
+
+def test_a_reset_is_previewed(person, console, broker):
+    person.open(console, "/group?id=search-index")
+    person.press("Reset offsets")
+    person.field("Move to").select_option(label="A shift by")
+    person.field("Position").fill("-25")
+    person.press("Preview")
+    person.sees("will read 75 records again")
+    person.inspect("preview")
+    person.picture("reset", 400)
+    person.press("Reset offsets")
+    person.sees("Reset the offsets of 3 partitions")
+    assert set(broker.committed("search-index").values()) == {15}
+
+
+def test_a_cluster_shows_its_rates_and_then_a_lost_broker(person, request):
+    with rafka.testing.cluster(topics=shop.TOPICS) as cluster, console_of(cluster) as console:
+        person.tab.emulate_media(color_scheme="dark")
+        person.open(console, "/")
+        for turn in count():
+            for name in ("orders", "page-views", "payments"):
+                cluster.produce(name, *[shop.order(turn)] * shop.TOPICS[name] * (30 + turn * turn % 47))
+            person.tab.wait_for_timeout(500)
+            if person.tab.get_by_text("Busiest").count() and turn > 80 * request.config.getoption(
+                "--rewrite"
+            ):
+                break
+        person.picture("cluster", 760)
+        person.tab.goto("about:blank")
+        cluster.node(3).stop()
+        until(lambda: "Broker 3 is down" in console.go("/").text, "the loss is known")
+        person.open(console, "/")
+        person.sees("Partitions with lagging replicas")
+        person.inspect("degraded")
+        person.tab.close()
+
+
+def test_a_secure_cluster_from_the_login_to_its_outage(person):
+    with rafka.testing.broker(secure=True) as broker:
+        access = ClusterAccess(broker.bootstrap, ClientSecurity(broker.client_settings()))
+        with console_of(broker, access=access, needs_login=True) as console:
+            person.open(console, "/")
+            person.inspect("login")
+            person.field("User").fill("admin")
+            person.field("Password").fill(broker.client_settings()["sasl.password"])
+            person.press("Log in")
+            person.sees("No topics yet")
+            for path in ("/", "/topics", "/users", "/schemas", "/acls"):
+                person.open(console, path)
+                person.inspect(f"empty {path}")
+            person.press("New ACL")
+            person.field("Principal").fill("alice")
+            person.field("Name").fill("orders")
+            person.press("Continue")
+            person.press("Add ACL")
+            person.sees("Added the rule")
+            person.inspect("acls")
+            person.open(console, "/topics/missing")
+            person.inspect("missing")
+            person.open(console, "/")
+        person.sees("The console does not answer")
+    person.tab.close()
+    person.problems[:] = [one for one in person.problems if not one.startswith("Failed to load resource")]

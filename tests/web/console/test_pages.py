@@ -1,0 +1,200 @@
+"""The pages of the cluster, topics, groups, transactions and services."""
+
+import json
+import time
+
+import pytest
+
+import rafka.testing
+from rafka.client import Admin, ClientError, Consumer, Producer
+from rafka.web.clients import ClusterAccess
+from rafka.web.console.rates import RateHistory, TopicTotals
+from rafka.web.registry.app import registry_app
+from rafka.web.registry.client import RegistryClient
+from tests.cli.process import until
+from tests.web.console.support import MARKUP, commit, connect_app, console_of
+from tests.web.support import served
+
+
+def test_the_life_of_a_topic(broker, console):
+    page = console.go("/topics").press(
+        "Create", name="life", partitions="2", settings="retention.ms = 3600000\r\n"
+    )
+    assert "Created the topic life" in page.text
+    assert "already exists" in console.go("/topics").press("Create", name="life").text
+    broker.produce("life", "a", "b", "c")
+    page = page.click("Partitions").press("Continue", count="3").press("Add partitions")
+    assert [row[5] for row in page.rows] == ["2", "1", "0"]
+    assert "Records in 24 hours 3" in page.text
+
+    settings = page.click("Settings")
+    name, value, source = settings.rows[0]
+    assert name.startswith("retention.ms")
+    assert name.endswith(".")
+    assert value.startswith("3600000 60 min")
+    assert source.startswith("topic instead of")
+    assert settings.press("Change", value="soon").press("Change setting").status == 400
+    assert settings.press("Change", value="7200000").press("Change setting").rows[0][1].startswith("7200000")
+    assert "Reset" not in settings.press("Reset", reset="yes").press("Change setting").forms
+
+    question = settings.press("Delete records")
+    assert "deletes 3 records" in question.text
+    broker.produce("life", "later")
+    assert question.press("Delete records").values == ["later"]
+
+    question = settings.press("Delete topic")
+    assert "life" not in question.press("Delete topic").links
+    assert console.go("/topics/life").status == 404
+    broker.produce("life", "another topic of that name")
+    assert question.press("Delete topic").status == 409
+
+
+def test_topics_are_listed_a_page_at_a_time(broker, console):
+    with Admin(broker.bootstrap) as admin:
+        for number in range(52):
+            admin.create_topic(f"many-{number:02}")
+    page = console.go("/topics", q="MANY")
+    assert len(page.rows) == 50
+    assert [row[0] for row in page.click("Next").rows] == ["many-50", "many-51"]
+    assert MARKUP in console.go("/topics", q=MARKUP).text
+
+
+@pytest.mark.parametrize("name", [MARKUP, "..", "a/b?c#d %2F+"], ids=range(3))
+def test_a_reset_shows_its_effect_and_then_has_exactly_that(broker, console, topic, name):
+    broker.produce(topic, *"abcde", partition=0, timestamp=int(time.time() - 3 * 86_400) * 1000)
+    commit(broker, name, {(topic, 0): 2})
+    assert [name, "3", "3 days", "Empty"] in [row[:4] for row in console.go("/groups").rows]
+    page = console.go("/groups").click(name)
+    assert page.click(f"{topic}-0").values == ["c", "d", "e"]
+    assert page.press("Preview", to="shift", position="-9").rows == [[topic, "0", "2", "0", "reads 2 again"]]
+    assert page.press("Preview", to="datetime", position="4d", topic=topic).values == [
+        "reads 2 again",
+        "starts here",
+    ]
+    question = page.press("Preview", to="latest")
+    assert "skip 3 records" in question.text
+    assert broker.committed(name) == {(topic, 0): 2}
+    broker.produce(topic, "later", partition=0)
+    question.press("Reset offsets")
+    assert broker.committed(name) == {(topic, 0): 5}
+    assert name not in page.press("Delete group").press("Delete group").links
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_a_group_with_members_is_shown_and_not_reset(broker, console, topic, protocol):
+    broker.produce(topic, "a")
+    options = {"group_protocol": protocol, "client_id": MARKUP, "auto_offset_reset": "earliest"}
+    with Consumer(broker.bootstrap, topic, group_id=protocol, **options) as consumer:
+        next(iter(consumer))
+        page = console.go("/group", id=protocol)
+        assert f"Type {protocol.capitalize()}" in page.text
+        assert page.rows[-1][0] == MARKUP
+        assert "has 1 active member" in page.press("Preview").text
+
+
+def test_an_open_transaction_is_aborted(broker, console, topic):
+    with (
+        pytest.raises(ClientError),
+        Producer(broker.bootstrap, transactional_id=MARKUP) as producer,
+        producer.transaction(),
+    ):
+        producer.send(topic, b"undone", partition=0)
+        question = console.go("/transactions").press("Abort")
+        assert question.rows == [[topic, "0"]]
+        assert question.press("Abort transaction").status == 200
+    assert console.go(f"/topics/{topic}").values == ["undone"]
+    assert console.go(f"/topics/{topic}", committed="on").values == []
+    assert "No transaction hangs" in console.go("/transactions").click("Find hanging transactions").text
+
+
+def test_a_quota_is_set_and_removed(console):
+    page = (
+        console.go("/quotas")
+        .press("Continue", user="<default>", limit="1024", **{"client-id": MARKUP})
+        .press("Set quota")
+    )
+    assert [row[2] for row in page.rows] == ["1,024"]
+    assert page.press("Continue", user="a", limit="1,5").status == 400
+    assert page.press("Remove").press("Remove quota").rows == []
+
+
+def test_rates_ignore_topics_that_appear_shrink_or_are_unavailable():
+    history = RateHistory()
+    history.add({"a": TopicTotals(10, 900), "b": TopicTotals(None, None), "c": TopicTotals(0, 0)}, 0, 0)
+    history.add(dict.fromkeys("abcd", TopicTotals(30, 100)), 1, 2)
+    assert list(history.samples) == [(2, 25, 50)]
+    assert (history.busiest, history.due_s) == ([(15, "c"), (10, "a")], 11)
+
+
+def test_a_stopped_broker_is_named_and_the_console_outlives_it():
+    with rafka.testing.broker() as broker, console_of(broker, timeout_ms=200) as console:
+        broker.stop()
+        page = console.go("/topics")
+        assert page.status == 503
+        assert "The cluster does not answer" in page.text
+        broker.start()
+        until(lambda: "No topics" in page.click("Try again").text, "the console connects again")
+
+
+def test_the_cluster_page_leads_to_a_brokers_settings(console):
+    page = console.go("/")
+    assert "Status Healthy" in page.text
+    assert page.click(page.rows[0][0]).rows[0][2].startswith("broker")
+
+
+def test_log_output_is_filtered_by_level(broker):
+    lines = [
+        "2026-03-01T12:00:00.123Z info    serving port=1",
+        json.dumps({"time": "2026-03-01T12:00:01.000Z", "level": "error", "name": "failed", "why": MARKUP}),
+        "[2026-03-01 12:00:02,000] WARN from Kafka",
+    ]
+    with console_of(broker, log_lines=lambda: lines) as page:
+        assert [row[1] for row in page.rows] == ["warning", "error", "info"]
+        assert page.go("/log", level="error").values == [f"failed why={MARKUP}"]
+
+
+def test_the_secrets_of_a_connector_are_hidden_and_survive_an_edit(broker):
+    config = {"topics": "a", "connection.password": "hunter2", "connection.url": "pg://me:hunter3@db/x"}
+    configs = {MARKUP: config}
+    with (
+        served(connect_app(configs)) as connect,
+        console_of(broker, connect_url=str(connect.base_url)) as console,
+    ):
+        page = console.go("/connectors").click(MARKUP)
+        question = page.press("Preview", config=page.forms["Preview"][1]["config"].replace('"a"', '"b"'))
+        assert question.rows == [["topics", "a", "b"]]
+        assert "hunter" not in page.html + question.html + question.press("Change settings").html
+    assert configs == {MARKUP: config | {"topics": "b"}}
+
+
+def avro(*fields):
+    return json.dumps(
+        {"type": "record", "name": "Order", "fields": [{"name": "item", "type": "string"}, *fields]}
+    )
+
+
+def test_schemas_are_registered_and_encode_and_decode_records(broker, topic):
+    with (
+        served(registry_app(ClusterAccess(broker.bootstrap))) as registry,
+        console_of(broker, registry=RegistryClient(str(registry.base_url))) as console,
+    ):
+        proto = 'syntax = "proto3"; message Key { string id = 1; }'
+        console.go("/schemas").press("Register", subject=f"{topic}-key", kind="PROTOBUF", schema=proto)
+        page = console.go("/schemas").press("Register", subject=f"{topic}-value", schema=avro())
+        form = console.go(f"/topics/{topic}/produce")
+        form.press(
+            "Send record",
+            key='{"id": "k"}',
+            key_encoding="schema",
+            value='{"item": "pear"}',
+            value_encoding="schema",
+        )
+        assert broker.records(topic) == [(b"\0\0\0\0\1\0\n\1k", b"\0\0\0\0\2\x08pear")]
+        (row,) = console.go(f"/topics/{topic}", filter="$.item == pear and key.id == k").rows
+        assert row[-2:] == ['Protobuf #1 {"id": "k"}', 'Avro #2 {"item": "pear"}']
+
+        changed = avro({"name": "count", "type": "int", "doc": MARKUP})
+        assert page.press("Register", schema=changed).status == 409
+        page = page.press("Change", level="NONE").press("Register", schema=changed)
+        assert '+ "name": "count"' in page.text
+        assert [row[1] for row in page.press("Delete subject").press("Delete subject").rows] == ["Protobuf"]

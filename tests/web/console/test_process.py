@@ -1,0 +1,111 @@
+"""The console of `rafka run`, and `rafka console`, as processes."""
+
+import re
+import signal
+import socket
+from pathlib import Path
+
+import httpx2
+import pytest
+from click.testing import CliRunner
+
+from rafka.cli.main import rafka
+from tests.cli.process import ENVIRONMENT, ROOT, Background, running, until
+from tests.web.console.support import Page
+
+
+@pytest.fixture
+def visit():
+    with httpx2.Client(trust_env=False, timeout=120, follow_redirects=True) as client:
+
+        def visit(url):
+            client.base_url = url
+            return Page(client, client.get(url))
+
+        yield visit
+
+
+def url_of(broker, name="console"):
+    return next(
+        found[1] for line in broker.process.stderr if (found := re.search(rf" {name} url=(\S+)", line))
+    )
+
+
+def children(broker):
+    return [
+        pid
+        for task in Path(f"/proc/{broker.process.pid}/task").iterdir()
+        for pid in (task / "children").read_text().split()
+    ]
+
+
+def test_two_brokers_start_their_consoles_at_the_first_page_and_take_them_along(tmp_path, visit):
+    with (
+        running(tmp_path / "a") as first,
+        running(tmp_path / "b", "--console-options", "--read-only") as second,
+    ):
+        url = url_of(second)
+        assert url_of(first) != url
+        assert children(second) == []
+        page = visit(url)
+        assert "Read-only" in page.text
+        assert second.bootstrap in page.text
+        assert (len(children(first)), len(children(second))) == (0, 1)
+        until(lambda: "serving host=" in page.go("/log").text, "the log output arrives")
+        assert first.stop() == 0
+        assert first.out == f"Rafka is ready: bootstrap.servers={first.bootstrap}\n"
+        second.stop(signal.SIGKILL)  # returns only when the console has closed standard error too
+        assert "Traceback" not in second.err
+
+
+def test_without_the_extra_the_page_says_how_to_install_it(tmp_path, visit, monkeypatch):
+    (tmp_path / "jinja2.py").write_text("raise ModuleNotFoundError(name='jinja2')")
+    monkeypatch.setitem(ENVIRONMENT, "PYTHONPATH", f"{tmp_path}:{ROOT}")
+    with running(tmp_path / "data") as broker:
+        page = visit(url_of(broker))
+        assert (page.status, "pip install 'rafka[web]'" in page.text) == (503, True)
+        (tmp_path / "jinja2.py").unlink()
+        until(lambda: page.go("/topics").status == 200, "the console starts once it is installed")
+
+
+def test_the_console_of_a_secure_broker_asks_for_a_login_and_uses_its_registry(tmp_path, visit, monkeypatch):
+    properties = tmp_path / "data-secure/admin.properties"
+    monkeypatch.setitem(ENVIRONMENT, "RAFKA_COMMAND_CONFIG", str(properties))
+    with running(tmp_path / "data", "--secure", "--registry-listen", "0") as broker:
+        assert visit(f"{url_of(broker, 'schema registry')}/subjects").status == 401
+        password = re.search(r'password="(\w+)"', properties.read_text())[1]
+        page = visit(url_of(broker)).press("Log in", user="admin", password=password)
+        assert "Status Healthy" in page.text
+        assert "No subjects" in page.go("/schemas").text
+
+
+def test_the_command_serves_another_brokers_log_file(broker, tmp_path, visit):
+    (tmp_path / "log").write_bytes(b"old\n" * 100_000 + b"last \xff\r\n")
+    with Background(broker, "console", "--listen", "0", "--log-file", tmp_path / "log") as process:
+        assert visit(process.stdout.readline().split()[-1]).go("/log").values[0] == "last \ufffd"
+        process.terminate()
+        assert process.wait() == 0
+
+
+@pytest.mark.parametrize(
+    ("words", "problem"),
+    [
+        ("run --console :0", "add --secure"),
+        ("run --console {taken}", "the console cannot listen at"),
+        ("run --console nowhere", "not host:port"),
+        ("run --console none --console-options=--read-only", "run no console"),
+        ("run --console-options=--readonly", "No such option"),
+        ("run --registry-listen 0 --console-options=--read-only", "does not cover"),
+        ("console --listen {taken}", "cannot listen"),
+        ("console --mask email,phone", "one field's name"),
+        ("console --listen 0 --http-listen 0 --mask email", "does not cover"),
+        ("console --listen 0 --oidc-issuer http://127.0.0.1:{taken}", "needs a SASL listener"),
+    ],
+)
+def test_refusals(words, problem, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        result = CliRunner().invoke(rafka, words.format(taken=taken.getsockname()[1]).split())
+    assert result.exit_code in (1, 2)
+    assert problem in result.stderr
+    assert list(tmp_path.iterdir()) == []

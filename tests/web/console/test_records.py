@@ -1,0 +1,183 @@
+"""Browsing, producing and redriving records."""
+
+import json
+
+import msgpack
+import pytest
+
+from rafka.client import Admin, Producer
+from tests.web.console.support import MARKUP, console_of, reject_all
+
+START_MS = 1_700_000_000_000
+
+
+@pytest.fixture(scope="module")
+def numbers(broker):
+    broker.create_topic("numbers", 2, retention_ms=-1)
+    with Producer(broker.bootstrap, compression_type="zstd") as producer:
+        for n in range(120):
+            producer.enqueue(
+                "numbers", b"%d" % n, key=b"k%d" % (n % 40), partition=n % 2, timestamp=START_MS + n * 1000
+            )
+    return "/topics/numbers"
+
+
+@pytest.mark.parametrize(
+    ("query", "wanted"),
+    [
+        ({}, range(119, -1, -1)),
+        ({"from": "oldest"}, range(120)),
+        ({"from": "offset", "position": "55", "partition": "1"}, range(111, 120, 2)),
+        ({"from": "offset", "position": "1,000"}, []),
+        ({"from": "time", "position": "2023-11-14 22:15:00"}, range(100, 120)),
+        ({"from": "time", "position": "15m"}, []),
+        ({"key": "k1"}, [81, 41, 1]),
+        ({"filter": "value < 6 and partition == 0"}, [4, 2, 0]),
+    ],
+)
+def test_pages_and_the_download_have_the_records_of_a_query(console, numbers, query, wanted):
+    page = console.go(numbers, **query)
+    lines = console.client.get(page.links["Download"]).text.splitlines()
+    assert sorted(int(json.loads(line)["value"]) for line in lines) == sorted(wanted)
+    values = page.values
+    while link := page.links.get("Load more") or page.links.get("Search further"):
+        values += (page := page.go(link)).values
+    assert list(map(int, values)) == list(wanted)
+
+
+@pytest.mark.parametrize(
+    ("query", "problem"),
+    [
+        ({"partition": "2"}, "from 0 to 1"),
+        ({"from": "offset", "position": "9" * 19}, "whole number"),
+        ({"from": "time", "position": MARKUP}, "neither a time"),
+        ({"filter": "$.a =="}, "The filter needs"),
+        ({"rest": "0.1"}, "damaged"),
+    ],
+)
+def test_a_mistake_is_shown_below_the_form(console, numbers, query, problem):
+    page = console.go(numbers, **query)
+    assert problem in page.text
+    assert "Show" in page.forms
+
+
+def test_the_tail_has_only_new_records_and_counts_those_that_it_skips(broker, console, topic):
+    broker.produce(topic, "old")
+    page = console.go(f"/topics/{topic}")
+    broker.produce(topic, "new")
+    assert (page := page.go(page.attributes["data-tail"])).values == ["new"]
+    broker.produce(topic, *["x"] * 60)
+    assert (page := page.go(page.attributes["data-tail"])).values == ["x"] * 50 + [
+        "10 offsets skipped to keep up"
+    ]
+    assert page.go(page.attributes["data-tail"]).values == []
+
+
+def test_contents_stay_text_and_copies_are_exact(broker, console, topic):
+    values = [MARKUP, json.dumps({MARKUP: "\ud800"}), b"\xff\0", "\na\nb", "a\r\nb", "", None]
+    broker.produce(topic, *values, key=MARKUP, headers={"<marquee>": MARKUP}, partition=1)
+    assert MARKUP in console.go(f"/topics/{topic}", filter=MARKUP[3:]).values
+    for original in broker.records(topic, details=True):
+        page = console.go(f"/topics/{topic}/1/{original.offset}")
+        assert console.client.get(page.links["Download value"]).content == (original.value or b"")
+        assert "Wrote offset" in page.press("Produce again").press("Produce again").text
+        assert "Wrote offset" in page.click("Edit a copy").press("Send record").text
+        for copy in broker.records(topic, details=True)[-2:]:
+            assert (copy.key, copy.value, copy.headers) == (original.key, original.value, original.headers)
+    assert console.go(f"/topics/{topic}/1/999").status == console.go(f"/topics/{topic}/5/0").status == 404
+
+
+def test_a_refused_record_stays_in_the_form(broker, console, topic):
+    page = console.go(f"/topics/{topic}/produce").press("Send record", value="{oops", value_encoding="json")
+    assert "not valid JSON" in page.text
+    assert page.forms["Send record"][1]["value"] == "{oops"
+    assert page.press("Send record", value="x" * 1_100_000, value_encoding="text").status == 400
+    page.press("Send record", value='{"a": 1}', value_encoding="msgpack")
+    assert broker.records(topic) == [(None, msgpack.packb({"a": 1}))]
+
+
+@pytest.mark.parametrize(
+    ("name", "data", "charset"),
+    [
+        ("a.CSV", "ID;city\r\n7;Köln\r\n".encode("utf-16"), "auto"),
+        ("b.csv", "ID,city\r7,Köln".encode("cp1252"), "cp1252"),
+        ("c.jsonl", '\ufeff{"ID": "7", "city": "Köln"}\r\n\r\n'.encode(), "auto"),
+        ("d.json", '[\n{"ID": "7",\n"city": "Köln"}]'.encode(), "auto"),
+    ],
+    ids=range(4),
+)
+def test_files_are_read_as_people_save_them(broker, console, topic, name, data, charset):
+    console.go(f"/topics/{topic}/produce").press(
+        "Send file", file=(name, data), key_field="ID", charset=charset
+    )
+    assert broker.records(topic) == [(b"7", '{"ID":"7","city":"Köln"}'.encode())]
+
+
+def test_a_mistake_in_a_file_sends_nothing(broker, console, topic):
+    form = console.go(f"/topics/{topic}/produce")
+    assert "Line 3: invalid JSON" in form.press("Send file", file=("a.jsonl", b"{}\n{}\n{x}\n")).text
+    assert "“Encoding” cp1252" in form.press("Send file", file=("a.csv", b"a,b\n1,\xf6\n")).text
+    assert "workbook" in form.press("Send file", file=("a.xlsx", b"PK\3\4\0\0")).text
+    assert "Choose a file" in form.press("Send file").text
+    assert broker.records(topic) == []
+
+
+def test_a_download_can_be_produced_again(broker, console, topic):
+    broker.produce(topic, (b"\xff", b"\0\xfe"), ("k", None), headers={"h": b"\x80"}, partition=1)
+    data = console.client.get(f"/topics/{topic}/download").content
+    assert (
+        "Sent 2 records"
+        in console.go(f"/topics/{topic}/produce").press("Send file", file=("x.jsonl", data)).text
+    )
+    records = [
+        (one.partition, one.timestamp, one.key, one.value, one.headers)
+        for one in broker.records(topic, details=True)
+    ]
+    assert records[:2] == records[2:]
+
+
+def test_no_page_filter_or_download_reveals_a_masked_field(broker, topic):
+    broker.produce(topic, '{"user": {"email": "secret"}, "n": "public"}', headers={"Email": "secret"})
+    with console_of(broker, masks=["test_*:user.email", "other:n"]) as console:
+        for path in ("", "/tail", "/download", "/0/0", "/0/0/download"):
+            text = console.client.get(f"/topics/{topic}{path}?format=hex").text
+            assert ("public" in text, "secret" in text) == (True, False)
+        assert console.go(f"/topics/{topic}", filter="secr").rows == []
+        assert console.go(f"/topics/{topic}/produce", partition=0, offset=0).status == 403
+
+
+def test_the_letters_of_a_share_group_are_redriven_with_their_headers_and_only_once(broker, console, topic):
+    broker.produce(topic, "a", "b", "c", key="k", headers={"h": "1"}, partition=1)
+    reject_all(broker, topic, "workers", copies=False)
+    assert ["workers", "share"] in [row[::4] for row in console.go("/groups").rows]
+    queue = console.go("/dead-letters").click(f"dlq.{topic}")
+    queue.press("Redrive").press("Redrive letter")
+    with Admin(broker.bootstrap) as admin:
+        admin.delete_records({(topic, 1): 1})
+    question = queue.press("Redrive all")
+    assert question.rows == [[topic, "3"]]
+    assert (
+        "Redrove 2 letters. Skipped 1. The letter at offset 0 holds no copy"
+        in question.press("Redrive all").text
+    )
+    assert "Redrove 0 letters" in question.press("Redrive all").text
+    found = [(one.partition, one.value, one.headers) for one in broker.records(topic, details=True)[2:]]
+    assert found == [(1, value, (("h", b"1"),)) for value in (b"c", b"b", b"c")]
+
+
+def test_the_letters_of_connect_streams_and_spring_are_redriven(broker, console, topic):
+    for prefix, number in (
+        ("__connect.errors.", "1"),
+        ("__streams.errors.", "1"),
+        ("kafka_dlt-original-", b"\0\0\0\1"),
+    ):
+        origin = {f"{prefix}topic": topic, f"{prefix}partition": number, f"{prefix}offset": number}
+        broker.produce("mixed.DLT", "v", headers={"own": "x", f"{prefix}message": MARKUP} | origin)
+    broker.produce("mixed.DLT", "no origin")
+    broker.produce("mixed.DLT", "bad origin", headers=origin | {f"{prefix}topic": MARKUP})
+    question = console.go("/dead-letters").click("mixed.DLT").press("Redrive all")
+    broker.produce("mixed.DLT", "later", headers=origin)
+    assert "Redrove 3 letters. Skipped 2." in question.press("Redrive all").text
+    assert [(one.value, one.headers) for one in broker.records(topic, details=True)] == [
+        (b"v", (("own", b"x"),))
+    ] * 3
