@@ -33,6 +33,7 @@ GROUPS = (
         "group": "rafka.cli.group.commands:group",
         "txn": "rafka.cli.txn.commands:txn",
         "broker": "rafka.cli.broker.commands:broker",
+        "tenant": "rafka.cli.tenant.commands:tenant",
         "quota": "rafka.cli.quota.commands:quota",
         "user": "rafka.cli.user.commands:user",
         "audit": "rafka.cli.audit.commands:audit",

@@ -38,6 +38,15 @@ def topic_settings(ctx: click.Context, param: click.Parameter, incomplete: str) 
     return _settings(TOPIC_SETTINGS.values(), incomplete, "" if param.name == "keys" else "=")
 
 
+def tenant_settings(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
+    """Suggest the settings of a tenant: NAME= where a value is to follow."""
+    from rafka.core.metadata.tenants.settings import TENANT_SETTINGS
+
+    del ctx
+    settable = [one for one in TENANT_SETTINGS.values() if one.name != "id"]
+    return _settings(settable, incomplete, "" if param.name == "keys" else "=")
+
+
 def group_settings(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
     """Suggest the settings of a group: NAME= where a value is to follow."""
     from rafka.core.config.group import GROUP_SETTINGS

@@ -1,5 +1,14 @@
 """Counts, sizes and durations as text."""
 
+import re
+
+_UNITS = {"b": 1} | {
+    f"{one}{tail}": base**power
+    for power, one in enumerate("kmgt", 1)
+    for tail, base in (("b", 1000), ("ib", 1024))
+}
+_SIZE = re.compile(r"(\d{1,20}(?:\.\d+)?) ?([kmgt]i?b|b)(?:/s)?", re.IGNORECASE | re.ASCII)
+
 
 def counted(count: int, one: str, many: str = "") -> str:
     """Return a count with its noun. many: an irregular plural."""
@@ -12,6 +21,12 @@ def size_text(size_bytes: int) -> str:
     while size >= 1000 and len(units) > 1:
         size, units = size / 1000, units[1:]
     return f"{size:.0f} {units[0]}" if units[0] == "B" else f"{size:.1f} {units[0]}"
+
+
+def without_unit(text: str) -> str:
+    """Turn a size or a rate such as 1.5MiB or 2MB/s into its number of bytes. Any other text stays as it is."""
+    size = _SIZE.fullmatch(text)
+    return str(round(float(size[1]) * _UNITS[size[2].lower()])) if size else text
 
 
 def time_text(seconds: float) -> str:

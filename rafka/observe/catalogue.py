@@ -174,6 +174,41 @@ JWKS_AGE = Metric(
     "rafka_sasl_jwks_age_seconds", GAUGE, "Time since the issuer's keys were last fetched.", ("listener",)
 )
 
+TENANT_STORAGE = Metric(
+    "rafka_tenant_storage_bytes", GAUGE, "Size of a tenant's partitions that this broker leads.", ("tenant",)
+)
+TENANT_PARTITIONS = Metric(
+    "rafka_tenant_partitions", GAUGE, "A tenant's partitions that this broker leads.", ("tenant",)
+)
+TENANT_GROUPS = Metric(
+    "rafka_tenant_groups", GAUGE, "A tenant's groups that this broker coordinates.", ("tenant",)
+)
+TENANT_CONNECTIONS = Metric("rafka_tenant_connections", GAUGE, "A tenant's open connections.", ("tenant",))
+TENANT_REQUESTS = Metric(
+    "rafka_tenant_requests_total", COUNTER, "A tenant's authorized requests.", ("tenant",)
+)
+TENANT_PRODUCED = Metric(
+    "rafka_tenant_produced_bytes_total", COUNTER, "Bytes of the batches that a tenant has sent.", ("tenant",)
+)
+TENANT_FETCHED = Metric(
+    "rafka_tenant_fetched_bytes_total",
+    COUNTER,
+    "Bytes of the batches that a tenant has fetched.",
+    ("tenant",),
+)
+TENANT_LIMITS = Metric(
+    "rafka_tenant_limit_units",
+    GAUGE,
+    "A tenant's limit, in bytes, partitions, groups or connections.",
+    ("tenant", "limit"),
+)
+TENANT_REFUSALS = Metric(
+    "rafka_tenant_refused_requests_total",
+    COUNTER,
+    "Requests refused at a tenant's limit of storage, groups or connections.",
+    ("tenant", "limit"),
+)
+
 QUOTA_RATE = Metric(
     "rafka_quota_limit_units",
     GAUGE,

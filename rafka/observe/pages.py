@@ -27,6 +27,7 @@ from rafka.observe.quotas import put_quotas
 from rafka.observe.readiness import unready
 from rafka.observe.share_groups import put_share_groups
 from rafka.observe.tally import CodecCounters, Tally
+from rafka.observe.tenants import put_tenants
 from rafka.observe.topic_labels import TopicLabels
 
 Process = Sequence[tuple[Metric, float]]
@@ -93,6 +94,7 @@ class Pages:
         put_share_groups(page, self._node)
         put_clients(page, self._node, now)
         put_authentication(page, self._node, now)
+        put_tenants(page, self._node)
         put_quotas(page, self._node)
         put_audit(page, self._node)
         for metric, number in process:

@@ -21,7 +21,7 @@ from rafka.core.api.incremental_alter_configs_response import IncrementalAlterCo
 from rafka.core.errors import RafkaError
 
 TOPIC, BROKER, GROUP = 2, 4, 32
-SET, DELETE = 0, 1
+SET, DELETE, APPEND, SUBTRACT = range(4)
 OWN, GROUPS_OWN = 1, 8
 SOURCES = {
     OWN: "topic",
@@ -99,13 +99,25 @@ def check_names(wire: BrokerConnection, resource: ConfigTarget, keys: Collection
 
 def alter(wire: BrokerConnection, resource: ConfigTarget, changes: ConfigChanges) -> None:
     """Apply all changes or none. Raises RafkaError."""
-    configs = [
+    code, message = apply_steps(wire, resource, steps_of(changes))
+    check(code, str(resource), message)
+
+
+def steps_of(changes: ConfigChanges) -> list[AlterableConfig]:
+    """Return the operations that make the changes."""
+    return [
         AlterableConfig(name=key, config_operation=DELETE if text is None else SET, value=text)
         for key, text in changes.items()
     ]
-    asked = AlterConfigsResource(resource_type=resource.kind, resource_name=resource.name, configs=configs)
+
+
+def apply_steps(
+    wire: BrokerConnection, resource: ConfigTarget, steps: list[AlterableConfig]
+) -> tuple[int, str | None]:
+    """Apply all operations or none, and return the error code and its message. Raises RafkaError."""
+    asked = AlterConfigsResource(resource_type=resource.kind, resource_name=resource.name, configs=steps)
     answer = wire.call(IncrementalAlterConfigsRequest(resources=[asked]), IncrementalAlterConfigsResponse)
-    check(answer.responses[0].error_code, str(resource), answer.responses[0].error_message)
+    return answer.responses[0].error_code, answer.responses[0].error_message
 
 
 def as_data(entry: DescribedConfig) -> dict[str, object]:

@@ -1,6 +1,5 @@
 """`rafka quota`: list, set, remove and explain client quotas."""
 
-import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import TypeVar
 
@@ -25,10 +24,9 @@ from rafka.core.quota.entity import (
     keys_of,
     wrong_quota,
 )
+from rafka.formats.units import without_unit
 
 F = TypeVar("F", bound=Callable[..., None])
-_UNITS = {"b": 1, "kb": 10**3, "mb": 10**6, "gb": 10**9, "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30}
-_BYTE_RATE = re.compile(r"(\d{1,20}(?:\.\d+)?) ?([kmg]i?b|b)(?:/s)?", re.IGNORECASE | re.ASCII)
 
 
 def _with_entity(command: F) -> F:
@@ -172,9 +170,8 @@ def _check_key(key: str, keys: Sequence[str]) -> None:
 def _parsed(pair: str, keys: Sequence[str]) -> tuple[str, float]:
     key, _, text = pair.partition("=")
     _check_key(key, keys)
-    size = _BYTE_RATE.fullmatch(text) if key.endswith("byte_rate") else None
     try:
-        number = float(round(float(size[1]) * _UNITS[size[2].lower()]) if size else text)
+        number = float(without_unit(text) if key.endswith("byte_rate") else text)
     except ValueError:
         raise click.UsageError(
             f"{pair!r} is not KEY=NUMBER; a byte rate may end in kB, MB, GB, KiB, MiB or GiB"

@@ -1,0 +1,23 @@
+"""The tests of real clients that depend most on names, unchanged, inside a tenant."""
+
+import pytest
+
+from tests.clients import test_confluent_consumer_protocol as protocols
+from tests.clients import test_confluent_share as shares
+from tests.clients import test_transactions as transactions
+from tests.clients.conftest import SETTINGS
+from tests.process.tenant_broker import tenant_broker
+
+test_transaction_with_offsets = transactions.test_confluent_commits_records_with_a_members_offsets
+test_fencing = transactions.test_confluent_is_fenced_by_its_successor
+test_transactions_of_aiokafka = transactions.test_aiokafka_commits_and_aborts
+test_share_group = shares.test_a_released_record_returns_and_the_others_do_not
+test_both_group_protocols = (
+    protocols.test_a_running_group_changes_its_protocol_both_ways_and_keeps_its_offsets
+)
+
+
+@pytest.fixture(scope="module")
+def bootstrap(tmp_path_factory):
+    with tenant_broker(tmp_path_factory.mktemp("tenant"), SETTINGS) as (broker, _):
+        yield broker.address
