@@ -18,7 +18,6 @@ from random import Random
 
 from peers import ROOT
 
-from rafka.core.record.builder import build_batch
 from rafka.sim.tenants.client import creation, produce_request
 from rafka.sim.tenants.listeners import tenant_change
 from rafka.testing.ports import steady_ports
@@ -30,7 +29,12 @@ from tests.process.restartable_broker import RestartableBroker
 WARM_UP_S = 1
 NOISY_BYTES = 16_000
 QUIET_RATE = 1000
-CASES = (("idle", 0, True), ("at its quota", 1, True), ("at 10 x", 10, True), ("at 10 x, no quota", 10, False))
+CASES = (
+    ("idle", 0, True),
+    ("at its quota", 1, True),
+    ("at 10 x", 10, True),
+    ("at 10 x, no quota", 10, False),
+)
 
 
 def produce(address, topic_id, size, rate, start, end):
@@ -56,7 +60,10 @@ def noise(clients, *load):
 def set_up(stack):
     """Start a broker; return the operator's connection, and the address and the topic id of each tenant."""
     directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="rafka-bench-")))
-    addresses = {name: f"127.0.0.1:{port}" for name, port in zip(("admin", "quiet", "noisy"), steady_ports(3), strict=True)}
+    addresses = {
+        name: f"127.0.0.1:{port}"
+        for name, port in zip(("admin", "quiet", "noisy"), steady_ports(3), strict=True)
+    }
     config = directory / "broker.properties"
     config.write_text(
         f"listeners={','.join(f'{name}://{address}' for name, address in addresses.items())}\n"
@@ -75,7 +82,9 @@ def set_up(stack):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--seconds", type=float, default=3)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--quota", type=int, default=5_000_000)
@@ -90,10 +99,14 @@ def main():
             sent = process.submit(noise, factor, *noisy, NOISY_BYTES, args.quota / NOISY_BYTES, *span)
             p99 = statistics.quantiles(produce(*quiet, 100, QUIET_RATE, *span), n=100)[-1]
             results[name].append((p99, sent.result() * NOISY_BYTES / args.seconds))
-    medians = {name: [statistics.median(one) for one in zip(*runs, strict=True)] for name, runs in results.items()}
+    medians = {
+        name: [statistics.median(one) for one in zip(*runs, strict=True)] for name, runs in results.items()
+    }
     base = medians["at its quota"][0]
     for name, (p99, rate) in medians.items():
-        print(f"neighbour {name:18} {rate / 1e6:6.1f} MB/s   p99 {p99 * 1000:7.3f} ms  {p99 / base - 1:+5.0%}")
+        print(
+            f"neighbour {name:18} {rate / 1e6:6.1f} MB/s   p99 {p99 * 1000:7.3f} ms  {p99 / base - 1:+5.0%}"
+        )
     sys.exit(medians["at 10 x"][0] > 1.2 * base)
 
 

@@ -17,6 +17,7 @@ from rafka.cli.network.errors import CONTROLLER_HINT, Unavailable
 from rafka.cli.network.retry import ANSWER_S, at_most
 from rafka.client.drivers.direct import DirectConnection
 from rafka.client.errors import AuthenticationFailed, Unanswered
+from rafka.client.network.topology import tenant_refusal
 from rafka.client.security.refusals import NEEDS_TLS
 from rafka.core.errors import RafkaError, RemoteProtocolError
 from rafka.core.message import Message
@@ -98,6 +99,8 @@ class BrokerConnection:
         )
         with self._exchange():
             (response,) = self._direct.exchange(request, version_max=version_max)
+        if refusal := tenant_refusal(response):
+            raise RafkaError(f"{self.address} refuses the tenant: {refusal.message}")
         assert isinstance(response, answer), "the request decides the class of its answer"
         return response
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from rafka.client.errors import check
-from rafka.client.network.topology import Topology, metadata_request
+from rafka.client.network.topology import Topology, metadata_request, tenant_refusal
 from rafka.client.script import Steps, call
 from rafka.core.api.metadata_response import MetadataResponse
 
@@ -11,6 +11,8 @@ from rafka.core.api.metadata_response import MetadataResponse
 def fetch_metadata(names: Iterable[str] | None, topology: Topology | None = None) -> Steps[MetadataResponse]:
     """Fetch the metadata of these topics (None: all) from any broker, and update the topology if one is given."""
     response = yield from call(metadata_request(names), MetadataResponse)
+    if refusal := tenant_refusal(response):
+        raise refusal
     check(response.error_code, "metadata", resource="the metadata")
     if topology is not None:
         topology.learn(response)

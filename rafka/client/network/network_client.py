@@ -31,7 +31,7 @@ from rafka.client.errors import (
     Unsupported,
 )
 from rafka.client.network.link import BrokerLink, InFlightRequest, LinkState, ResponseHandler
-from rafka.client.network.topology import Topology, metadata_request
+from rafka.client.network.topology import Topology, metadata_request, tenant_refusal
 from rafka.client.outputs import ClientOutbox, Dial, FetchToken, HangUp, Transmit
 from rafka.client.script import GENERAL
 from rafka.client.security.refusals import missing_login, refusal_of, sasl_probe
@@ -454,7 +454,7 @@ class NetworkClient:
     def answered(self, call: InFlightRequest, now: Now) -> None:
         """Handle a Metadata response, or its loss."""
         self._metadata = None
-        answer, self.metadata_error = call.answer, call.error
+        answer, self.metadata_error = call.answer, call.error or tenant_refusal(call.answer)
         if not isinstance(answer, MetadataResponse) or answer.error_code:
             self._metadata_failures += 1
             self._is_stale = True

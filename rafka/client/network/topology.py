@@ -6,9 +6,10 @@ the newest offsets would be out of range.
 
 from collections.abc import Iterable
 
-from rafka.client.errors import RETRIABLE
+from rafka.client.errors import RETRIABLE, BrokerError
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseTopic
+from rafka.core.errors import ErrorCode
 from rafka.core.shape import value
 from rafka.core.types import ZERO_UUID, Uuid
 
@@ -101,3 +102,13 @@ def metadata_request(names: Iterable[str] | None, *, may_create: bool = False) -
     """Return the request for the brokers and these topics; None: all topics."""
     topics = None if names is None else [MetadataRequestTopic(name=name) for name in names]
     return MetadataRequest(topics=topics, allow_auto_topic_creation=may_create)
+
+
+def tenant_refusal(response: object) -> BrokerError | None:
+    """Return the error in a Metadata response from a broker that does not admit the connection to a tenant."""
+    code = response.error_code if isinstance(response, MetadataResponse) else 0
+    if code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+        return BrokerError(code, "the tenant", "it does not exist, or this user does not belong to it")
+    if code == ErrorCode.POLICY_VIOLATION:
+        return BrokerError(code, "the tenant", "it has reached max.connections")
+    return None

@@ -59,8 +59,9 @@ def test_mistakes_are_explained(cli, words, code, why):
     assert why in " ".join(cli(f"tenant {words}", code).output.split())
 
 
-def test_two_users_of_a_secure_cluster_use_the_same_names(tmp_path, monkeypatch):
-    with testing.cluster(3, secure=True) as cluster:
+@pytest.mark.parametrize("deploy", [testing.broker, pytest.param(testing.cluster, marks=pytest.mark.matrix)])
+def test_two_users_with_logins_use_the_same_names(deploy, tmp_path, monkeypatch):
+    with deploy(secure=True) as cluster:
         login = tmp_path / "admin.properties"
         login.write_text("".join(f"{key}={text}\n" for key, text in cluster.client_settings().items()))
         monkeypatch.setenv("RAFKA_COMMAND_CONFIG", str(login))
@@ -84,6 +85,7 @@ def test_two_users_of_a_secure_cluster_use_the_same_names(tmp_path, monkeypatch)
                 assert [(one.topic(), one.value()) for one in take(consumer, 1)] == [
                     ("orders", user.encode())
                 ]
+        del admin, producer, producers  # or they would keep reconnecting
         cli("tenant alter of-ann --ttl 1s")
         until(
             lambda: (

@@ -5,7 +5,7 @@ import pytest
 from rafka.core.api import APIS
 from rafka.core.api_rules import API_KEYS
 from rafka.core.errors import ErrorCode
-from rafka.core.message import Message, encode
+from rafka.core.message import Message
 from rafka.core.message.field import fields_of
 from rafka.core.metadata.snapshot import records_of_image
 from rafka.core.tenant.image import TENANT
@@ -163,17 +163,30 @@ def state_outside_alpha(world):
     return sorted(text for text in map(repr, state) if "_tenant.alpha." not in text and "'__" not in text)
 
 
+def received(client, request, version):
+    """Return the bytes that a request is answered with."""
+    client.sent.clear()
+    client.send(request, version)
+    client.world.run()
+    if not client.sent and not client.closed:
+        client.world.wait(700)
+    assert client.sent or "closed to tenants" in client.closed or "A name in this tenant" in client.closed
+    return bytes(client.sent)
+
+
 def sweep(world, listener, own_id, foreign_ids):
     """Send every request, and yield the API and the secret of each leak."""
     secrets = [b"beta", b"BETA", b"operator", b"_tenant.alpha", *foreign_ids]
-    client = world.enter(listener, "root" if listener == "PLAINTEXT" else "")
+    user = "root" if listener == "PLAINTEXT" else ""
+    client = world.enter(listener, user)
     for key in sorted(
         world.node.served, key=lambda key: ("Delete" in APIS[key].name, "Commit" in APIS[key].name)
     ):
         api, (low, high) = APIS[key], world.node.served[key]
         for version in range(low, high + 1) if api.name not in LOGIN else ():
             for request in requests_of(api, version, own_id, foreign_ids):
-                answer = bytes(encode(client.ask(request, version, wait_ms=700), version))
+                client = world.enter(listener, user) if client.closed else client
+                answer = received(client, request, version)
                 if (
                     api.name.endswith("Configs")
                     and getattr(request.resources[:1] and request.resources[0], "resource_type", 0) == TENANT

@@ -83,7 +83,13 @@ def test_a_connection_gets_its_tenant_or_is_closed(listener, user, server_name, 
 
 
 def test_a_listener_is_closed_before_its_tenant_exists():
-    assert create(TenantWorld().enter("alpha"), "t").error_code == DENIED
+    world = TenantWorld()
+    assert create(world.enter("alpha"), "t").error_code == DENIED
+    client = world.enter("alpha")
+    client.send(build("Metadata", 12, topics=None), 12)
+    world.run()
+    assert client.closed
+    assert not client.sent, "this version cannot tell a refusal from an empty cluster"
 
 
 def test_brokers_are_advertised_under_the_server_name_of_the_tenant():
@@ -393,9 +399,9 @@ def test_usage_is_described_and_written_to_a_topic():
     usage = {"partitions": 2, "groups": 0, "connections": 1, "requests": 4}
     usage |= {f"{name}.bytes": size for name in ("storage", "produced", "fetched")}
     assert usage_in(operator.ask(describe_request(["alpha"]))) == {ALPHA: usage}
-    page = Page()
+    page = Page(openmetrics=False)
     put_tenants(page, world.node)
-    assert f'rafka_tenant_storage_bytes{{tenant="alpha"}} {size}' in page.text()
+    assert f'rafka_tenant_storage_bytes{{tenant="alpha"}} {size}' in page.text().decode()
     world.wait(7000)
     topics_of(client)
     world.change("alpha", id=None)

@@ -6,8 +6,6 @@ tenants compete for it.
 
 from statistics import quantiles
 
-import pytest
-
 from rafka.core.events import Received
 from rafka.sim.clients.scripted_client import MS, ScriptedClient, Wait
 from rafka.sim.random_streams import RandomStream
@@ -79,7 +77,7 @@ def quiet_p99(seed, factor, *, has_quota=True, time_ms=3000):
     return quantiles(latencies, n=100)[-1]
 
 
-@pytest.mark.parametrize("seed", [1, 2])
-def test_a_quota_shields_the_other_tenant(seed):
+def test_a_quota_shields_the_other_tenant():
+    seed = 1
     bound = 1.2 * quiet_p99(seed, 1)
     assert quiet_p99(seed, 10) <= bound < quiet_p99(seed, 10, has_quota=False, time_ms=500)

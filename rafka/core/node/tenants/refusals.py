@@ -8,6 +8,7 @@ from rafka.core.effects import Close, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.machine import Outbox
+from rafka.core.node.audit.summary import outcomes
 from rafka.core.node.security.refusals import ErrorResults
 from rafka.core.node.tenants.meter import TenantAccount
 from rafka.core.tenant.usage import CONNECTIONS, GROUPS, STORAGE
@@ -32,15 +33,11 @@ class TenantRefusals:
     _noted_until_ns: int = 0
 
     def refuse(self, request: Requested, code: ErrorCode, reason: str, now: Now) -> None:
-        """Answer a request, or close its connection if it has no response."""
-        has_response = getattr(request.body, "acks", None) != 0
-        response = (
-            ErrorResults(request.api_key, request.api_version, code, reason).response(request.body)
-            if has_response
-            else None
-        )
-        self.out.effects.append(Reply(request.conn, request.correlation, response))
-        if response is None:
+        """Answer a request. Close its connection instead if no response can carry the error."""
+        response = ErrorResults(request.api_key, request.api_version, code, reason).response(request.body)
+        if code.name in outcomes(response) and getattr(request.body, "acks", None) != 0:
+            self.out.effects.append(Reply(request.conn, request.correlation, response))
+        else:  # a listing would look like that of an empty cluster
             self.out.effects.append(Close(request.conn, reason))
         if now.mono >= self._noted_until_ns:
             self._noted.clear()
