@@ -37,6 +37,7 @@ GROUPS = (
         "quota": "rafka.cli.quota.commands:quota",
         "user": "rafka.cli.user.commands:user",
         "audit": "rafka.cli.audit.commands:audit",
+        "acl": "rafka.cli.acl.commands:acl",
         "profile": "rafka.cli.profile.commands:profile",
     },
     {

@@ -52,6 +52,14 @@ if TYPE_CHECKING:
     from rafka.client.reports.topic import TopicStatus
     from rafka.client.reports.transactions import ActiveProducer, TransactionDescription
     from rafka.client.reports.usage import PartitionUsage, TopicUsage
+    from rafka.client.security.acls import (
+        Acl,
+        AclFilter,
+        AclOperation,
+        AclPermission,
+        PatternType,
+        ResourceType,
+    )
     from rafka.client.security.settings import ClientSecurity
     from rafka.client.settings import EARLIEST, LATEST
     from rafka.client.share.records import ShareRecord
@@ -66,6 +74,7 @@ else:
             "errors": "BrokerError ClientError Closed CommitFailed Fenced LogTruncated NoOffset "
             "CommitUnknown TransactionAborted TimedOut Unanswered Unsupported AuthenticationFailed NotAuthorized",
             "security.settings": "ClientSecurity",
+            "security.acls": "Acl AclFilter AclOperation AclPermission PatternType ResourceType",
             "offsets": "OffsetAndTimestamp TopicPartition",
             "producer.batches": "Delivery",
             "reports.descriptions": "BrokerAddress ClusterDescription ConfigEntry GroupDescription GroupListing "
@@ -91,6 +100,10 @@ __all__ = [
     "EARLIEST",
     "GROUP",
     "LATEST",
+    "Acl",
+    "AclFilter",
+    "AclOperation",
+    "AclPermission",
     "ActiveProducer",
     "Admin",
     "Assigned",
@@ -123,10 +136,12 @@ __all__ = [
     "PartitionDescription",
     "PartitionLag",
     "PartitionUsage",
+    "PatternType",
     "Producer",
     "ProducerTransaction",
     "QuorumReplica",
     "QuorumStatus",
+    "ResourceType",
     "Revoked",
     "ShareConsumer",
     "ShareRecord",

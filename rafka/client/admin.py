@@ -5,6 +5,7 @@ A request goes to any broker, a partition's leader or a group's coordinator. Ret
 """
 
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from rafka.client.errors import BrokerError, ClientError, Unanswered, check, check_exists
@@ -26,6 +27,7 @@ from rafka.client.reports.descriptions import (
 )
 from rafka.client.reports.groups import describe_any_group, is_share_group
 from rafka.client.script import RequestStep, Steps, call, persist
+from rafka.client.security.acls import create_acls, delete_acls, describe_acls
 from rafka.core.api.create_partitions_request import CreatePartitionsRequest, CreatePartitionsTopic
 from rafka.core.api.create_partitions_response import CreatePartitionsResponse
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
@@ -52,6 +54,7 @@ from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
+from rafka.core.security.acl.model import Acl, AclFilter
 from rafka.core.types import Now
 
 if TYPE_CHECKING:
@@ -147,6 +150,20 @@ class AdminMachine(ClientMachine):
             return describe_topic(reported)
 
         return self.run(persist(once), now, f"describing topic {name}")
+
+    # ---- ACLs ----------------------------------------------------------------------------------------
+
+    def create_acls(self, acls: Iterable[Acl], now: Now) -> Pending[None]:
+        """Add ACLs. Those that exist already are no error."""
+        return self.run(persist(partial(create_acls, list(acls))), now, "creating ACLs")
+
+    def describe_acls(self, wanted: AclFilter | None, now: Now) -> Pending[list[Acl]]:
+        """Return all ACLs, or those that match a filter."""
+        return self.run(persist(partial(describe_acls, wanted or AclFilter())), now, "describing ACLs")
+
+    def delete_acls(self, filters: Iterable[AclFilter | Acl], now: Now) -> Pending[list[Acl]]:
+        """Delete these ACLs, or those that match these filters, and return the deleted ones."""
+        return self.run(persist(partial(delete_acls, list(filters))), now, "deleting ACLs")
 
     # ---- configs -------------------------------------------------------------------------------------
 

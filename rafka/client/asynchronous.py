@@ -29,6 +29,7 @@ from rafka.client.reports.descriptions import (
 )
 from rafka.client.settings import EARLIEST, LATEST
 from rafka.client.share.records import AcknowledgeKind, ShareRecord
+from rafka.core.security.acl.model import Acl, AclFilter
 
 if TYPE_CHECKING:
     from rafka.client.producer.transaction import ProducerTransaction
@@ -458,6 +459,18 @@ class Admin(AsyncClient[admin.AdminMachine]):
     async def describe_topic(self, name: str) -> TopicDescription:
         """Return a topic's id and partitions."""
         return await self._result(self.machine.describe_topic(name, now()))
+
+    async def create_acls(self, acls: Iterable[Acl]) -> None:
+        """Add ACLs. Those that exist already are no error."""
+        await self._result(self.machine.create_acls(acls, now()))
+
+    async def describe_acls(self, wanted: AclFilter | None = None) -> list[Acl]:
+        """Return all ACLs, or those that match a filter."""
+        return await self._result(self.machine.describe_acls(wanted, now()))
+
+    async def delete_acls(self, filters: Iterable[AclFilter | Acl]) -> list[Acl]:
+        """Delete these ACLs, or those that match these filters, and return the deleted ones."""
+        return await self._result(self.machine.delete_acls(filters, now()))
 
     async def describe_configs(self, name: str, kind: int = admin.TOPIC) -> dict[str, ConfigEntry]:
         """Return the configs of a topic, (kind=GROUP) of a group, or (kind=BROKER) of the broker with this id."""

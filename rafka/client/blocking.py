@@ -47,6 +47,7 @@ from rafka.client.settings import (
     ShareConsumerOptions,
 )
 from rafka.client.share.records import AcknowledgeKind, ShareRecord
+from rafka.core.security.acl.model import Acl, AclFilter
 
 if TYPE_CHECKING:
     from rafka.client.producer.transaction import ProducerTransaction
@@ -463,6 +464,18 @@ class Admin(BlockingClient[admin.AdminMachine]):
     def describe_topic(self, name: str) -> TopicDescription:
         """Return a topic's id and partitions."""
         return self._wait(lambda: self.machine.describe_topic(name, now()))
+
+    def create_acls(self, acls: Iterable[Acl]) -> None:
+        """Add ACLs. Those that exist already are no error."""
+        self._wait(lambda: self.machine.create_acls(acls, now()))
+
+    def describe_acls(self, wanted: AclFilter | None = None) -> list[Acl]:
+        """Return all ACLs, or those that match a filter."""
+        return self._wait(lambda: self.machine.describe_acls(wanted, now()))
+
+    def delete_acls(self, filters: Iterable[AclFilter | Acl]) -> list[Acl]:
+        """Delete these ACLs, or those that match these filters, and return the deleted ones."""
+        return self._wait(lambda: self.machine.delete_acls(filters, now()))
 
     def describe_configs(self, name: str, kind: int = admin.TOPIC) -> dict[str, ConfigEntry]:
         """Return the configs of a topic, (kind=GROUP) of a group, or (kind=BROKER) of the broker with this id."""

@@ -49,7 +49,8 @@ COMPARISONS_MAX: Final = 1_000_000
 _CIDR_LEVEL: Final = 32
 _SUCCESS: Final = Refusal(ErrorCode.NONE)
 _DISABLED: Final = Refusal(
-    ErrorCode.SECURITY_DISABLED, "This broker has no authorizer: every client may do everything."
+    ErrorCode.SECURITY_DISABLED,
+    "This broker has no authorizer: every client may do everything. Set authorizer.class.name.",
 )
 _TOO_LARGE: Final = Refusal(
     ErrorCode.INVALID_REQUEST,

@@ -21,8 +21,12 @@ def with_diverging_epoch(data: PartitionData, diverging_epoch: tuple[int, int] |
 def refused_partition(index: int, code: ErrorCode) -> PartitionData:
     """Return a partition's error."""
     data = PartitionData(partition_index=index, error_code=code, high_watermark=-1, records=b"")
-    if code not in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID):
-        data.aborted_transactions = None  # Kafka sends an empty list only for unknown topics
+    if code not in (
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.UNKNOWN_TOPIC_ID,
+        ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+    ):
+        data.aborted_transactions = None  # Kafka sends an empty list only for unknown and denied topics
     return data
 
 

@@ -42,13 +42,16 @@ _ABSENT: Final[dict[str, dict[str, object]]] = {
     "DescribeClientQuotas": {"entries": None},
 }
 """The fields that do not have their default in a refusal."""
+_NULL_PROTOCOL_FROM: Final = 7
 _ALSO_PER_ITEM: Final = (
     "ElectLeaders",
+    "ListPartitionReassignments",
     "AlterPartitionReassignments",
     "DescribeUserScramCredentials",
 )
 """Clients of these APIs may look only at the items, although the response has an error code."""
 _ITEMS: Final[dict[str, Callable[[Any], Iterable[object]]]] = {
+    "DescribeLogDirs": lambda _: (),
     "AlterReplicaLogDirs": lambda body: [topic for one in body.dirs for topic in one.topics],
     "AlterUserScramCredentials": lambda body: sorted(
         {one.name for one in (*body.deletions, *body.upsertions)}
@@ -68,6 +71,8 @@ class ErrorResults:
             "error_message": message,
             **_ABSENT.get(self._api.name, {}),
         }
+        if self._api.name == "JoinGroup" and version >= _NULL_PROTOCOL_FROM:
+            self._values["protocol_name"] = None
 
     def response(self, body: object) -> Any:
         """Return the response that refuses a whole request."""
@@ -91,7 +96,7 @@ class ErrorResults:
             elif isinstance(item, Message):
                 for source in filter(item.__slots__.__contains__, _SOURCES.get(field, ())):
                     setattr(result, field, getattr(item, source))
-        if not self._has_code(kind):
+        if isinstance(item, Message) and not self._has_code(kind):
             self._add_results(result, self._items_of(item))
         return result
 

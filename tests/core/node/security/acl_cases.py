@@ -1,28 +1,39 @@
 """The rights that Kafka documents for each API, a valid request of each, and users who have or lack these rights."""
 
+from rafka.client.security.acls import creation, deletion
 from rafka.core.api import APIS
-from rafka.core.api.create_acls_request import AclCreation, CreateAclsRequest
-from rafka.core.api.delete_acls_request import DeleteAclsFilter, DeleteAclsRequest
-from rafka.core.api_rules import API_KEYS
+from rafka.core.api_rules import API_KEYS, RULES
 from rafka.core.config.security.authorization import STANDARD_AUTHORIZER
 from rafka.core.errors import ErrorCode
-from rafka.core.events import Connected
-from rafka.core.message import Message
+from rafka.core.events import Connected, Disconnected, Requested
+from rafka.core.message import Message, decode, encode
+from rafka.core.node.quorum.config import METADATA_TOPIC, METADATA_TOPIC_ID
 from rafka.core.security.acl.model import (
     CLUSTER_NAME,
     OPERATIONS,
     Acl,
-    AclFilter,
     AclOperation,
     AclPermission,
     ResourceType,
 )
-from rafka.core.security.acl.wire import acl_fields, filter_fields
 from rafka.sim.protocol.requests import NAME, RequestBuilder
 from rafka.sim.random_streams import RandomStream
-from tests.core.node.world import PORT, Client, World
+from tests.core.node.fleet import Fleet
+from tests.core.node.test_quorum_nodes import CLIENTS, CONTROLLERS, creates
+from tests.core.node.world import PORT, Client, World, key_of
 
-SETTINGS = {"authorizer.class.name": STANDARD_AUTHORIZER, "super.users": "User:ANONYMOUS"}
+SETTINGS = {
+    "authorizer.class.name": STANDARD_AUTHORIZER,
+    "super.users": "User:ANONYMOUS",
+    "group.initial.rebalance.delay.ms": "0",
+    **{
+        f"{topic}.{name}": "1"
+        for topic in ("offsets.topic", "transaction.state.log", "share.coordinator.state.topic")
+        for name in ("num.partitions", "replication.factor")
+    },
+    "transaction.state.log.min.isr": "1",
+    "share.coordinator.state.topic.min.isr": "1",
+}
 RIGHTS = {
     f"{kind.label}.{one.label}": (one, kind) for kind, operations in OPERATIONS.items() for one in operations
 }
@@ -77,6 +88,7 @@ _FIELDS = {
     "include_topic_authorized_operations": True,
     "include_cluster_authorized_operations": True,
     "include_authorized_operations": True,
+    "OpData.value": 1.0,
     "validate_only": True,
     "Metadata.allow_auto_topic_creation": False,
 }
@@ -92,6 +104,20 @@ def needed(api, version, *, on_controller=False):
 def request_of(api, version, topic_id, **fields):
     known = {**_FIELDS, "topic_id": topic_id, **fields}
     return RequestBuilder(APIS[API_KEYS[api]], version, known, RandomStream(0, "valid"), 0).build()
+
+
+def request_for(role, api, version, topic_id, **fields):
+    if (role, api) != ("controller", "Fetch"):
+        return request_of(api, version, topic_id, **fields)
+    request = request_of(api, version, METADATA_TOPIC_ID, topic=METADATA_TOPIC, cluster_id="another")
+    (request.replica_state if version >= 15 else request).replica_id = 1000
+    return request
+
+
+def group_creations(topic=NAME):
+    """The requests that create the groups whose offsets `request_of` deletes."""
+    yield request_of("OffsetCommit", 9, None, name=topic), 9
+    yield request_of("AlterShareGroupOffsets", 0, None, **{"AlterShareGroupOffsets.topic_name": topic}), 0
 
 
 def acl(user, right, name="*", **more):
@@ -126,16 +152,6 @@ def users():
     return found
 
 
-def creation(*acls):
-    return CreateAclsRequest(
-        creations=[AclCreation(**acl_fields(one, "resource_pattern_type")) for one in acls]
-    )
-
-
-def deletion(*acls):
-    return DeleteAclsRequest(filters=[DeleteAclsFilter(**filter_fields(AclFilter(*one))) for one in acls])
-
-
 def leaves(content, path=""):
     """Yield the path and the value of every field of a message."""
     if isinstance(content, Message):
@@ -159,10 +175,7 @@ class AclWorld(World):
     """A broker with an authorizer. A connection without a user is the administrator's."""
 
     def __init__(self, **settings):
-        small = {
-            f"{one}.num.partitions": "1" for one in ("transaction.state.log", "share.coordinator.state.topic")
-        }
-        super().__init__(**SETTINGS, **small, **{"group_initial_rebalance_delay_ms": "0", **settings})
+        super().__init__(**SETTINGS | settings)
 
     def login(self, user, host="127.0.0.1"):
         conn = 1 + len(self.clients)
@@ -178,7 +191,57 @@ class AclWorld(World):
     def withdraw(self, *acls):
         assert all(one.matching_acls for one in self.connect().ask(deletion(*acls)).filter_results)
 
-    def start_coordinators(self):
-        for key_type, key in enumerate(("g", "t", "g:AAAAAAAAAAAAAAAAAAAAAg:0")):
-            request = request_of("FindCoordinator", 6, None, key_type=key_type, coordinator_keys=(key,))
-            assert not self.connect().ask(request).coordinators[0].error_code
+
+def coordinator_lookups():
+    for key_type, key in enumerate(("g", "t", "g:AAAAAAAAAAAAAAAAAAAAAg:0")):
+        yield request_of("FindCoordinator", 6, None, key_type=key_type, coordinator_keys=(key,))
+
+
+def ask_as(host, user, body, version=None, port=CLIENTS, peer="127.0.0.1"):
+    """Ask a host of a fleet, with the request and the response encoded on the way."""
+    version = APIS[key_of(body)].last_stable_version if version is None else version
+    host.conns += 1
+    conn, body = host.conns, decode(type(body), version, memoryview(bytearray(encode(body, version))))
+    host.node.handle(Connected(conn, f"{peer}:5", "127.0.0.1", port, principal=f"User:{user}"), host.now)
+    host.node.handle(Requested(conn, 1, key_of(body), version, "test", body), host.now)
+    host.run()
+    host.cluster.until(lambda: conn in host.answers)
+    response = host.sent(host.answers.pop(conn))
+    host.node.handle(Disconnected(conn, "done"), host.now)
+    return decode(type(response), version, encode(response, version))
+
+
+class Matrix:
+    """A cluster of one node, with a topic, the coordinators and all `users`."""
+
+    def __init__(self):
+        fleet = Fleet(1)
+        self.host = host = fleet.found(1, **SETTINGS)
+        fleet.serve()
+        self.topic_id = host.answer(creates(NAME)).topics[0].topic_id
+        for request in (
+            *coordinator_lookups(),
+            creation(*(one for acls in users().values() for one in acls)),
+        ):
+            host.answer(request)
+        for request, version in group_creations():
+            ask_as(host, "ANONYMOUS", request, version)
+
+    def ask(self, user, role, api, version, **fields):
+        port = CONTROLLERS if role == "controller" else CLIENTS
+        return ask_as(
+            self.host, user, request_for(role, api, version, self.topic_id, **fields), version, port
+        )
+
+
+def versions_of(api):
+    found = APIS[API_KEYS[api]]
+    return range(found.request.VERSIONS[0], found.last_stable_version + 1)
+
+
+CASES = [
+    (role, rule.api.name)
+    for rule in RULES.values()
+    for role in rule.api.listeners
+    if not rule.api.name.startswith("Sasl")  # the session answers these
+]

@@ -1,0 +1,254 @@
+"""`rafka acl`: add, list, remove, explain and learn ACLs."""
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, TypeVar
+
+import attrs
+import click
+
+from rafka.cli.acl.arguments import (
+    acls_of,
+    check_effective,
+    host_of,
+    principal_of,
+    resource_of,
+    resource_text,
+    word_of,
+)
+from rafka.cli.acl.explanation import broker_settings, explain_right
+from rafka.cli.command import CommandGroup
+from rafka.cli.network.admin import admin_of
+from rafka.cli.network.scripts import explained_errors
+from rafka.cli.options import refuse_idle, with_broker
+from rafka.cli.terminal.output import show_json, show_listing
+from rafka.cli.terminal.text import printable
+from rafka.core.errors import RafkaError
+from rafka.core.security.acl.model import (
+    OPERATIONS,
+    WILDCARD,
+    Acl,
+    AclFilter,
+    AclOperation,
+    AclPermission,
+    PatternType,
+    ResourceType,
+)
+
+F = TypeVar("F", bound=Callable[..., None])
+Words = tuple[str, ...]
+
+_for_user = click.option(
+    "--for", "user", required=True, metavar="USER", help="A user's name, a principal, or '*' for all."
+)
+
+
+def _with_action(*, required: bool) -> Callable[[F], F]:
+    parameters = (
+        click.argument("action", required=required),
+        click.argument(
+            "resources", nargs=-1, required=required, metavar="RESOURCE..." if required else "[RESOURCE]..."
+        ),
+        click.option(
+            "-g", "--group", "groups", multiple=True, metavar="ID", help="Also: be a member of this group."
+        ),
+        click.option(
+            "--transactional-id", "ids", multiple=True, metavar="ID", help="Also: use this transactional id."
+        ),
+    )
+
+    def decorate(command: F) -> F:
+        for parameter in reversed(parameters):
+            command = parameter(command)
+        return command
+
+    return decorate
+
+
+def _with_scope(command: F) -> F:
+    prefix = click.option("--prefix", is_flag=True, help="Cover every name that starts with the given ones.")
+    hosts = click.option(
+        "--host", "hosts", multiple=True, metavar="ADDRESS", help="Only from this IP address or CIDR range."
+    )
+    return prefix(
+        hosts(
+            click.option("--deny", is_flag=True, help="Deny instead of allow. A denial always wins.")(command)
+        )
+    )
+
+
+@click.group(
+    cls=CommandGroup,
+    short_help="Decide what each user may do.",
+    examples=["rafka acl add --for alice produce orders", "rafka acl explain --as alice produce orders"],
+)
+def acl() -> None:
+    """Manage access control lists. The brokers need authorizer.class.name."""
+
+
+@acl.command(
+    short_help="Allow or deny an action.",
+    examples=[
+        "rafka acl add --for alice produce orders",
+        "rafka acl add --for billing consume orders --group billing",
+        "rafka acl add --for shop all shop. group:shop. --prefix --host 10.0.0.0/8",
+        "rafka acl add --for '*' delete,alter orders --deny",
+    ],
+)
+@_for_user
+@_with_action(required=True)
+@_with_scope
+@with_broker
+def add(*, prefix: bool, hosts: Words, deny: bool, bootstrap: str, as_json: bool, **words: Any) -> None:
+    """Add ACLs, and show them. Those that exist already stay as they are.
+
+    ACTION is produce, consume, all, or operations with commas between them: read, write, create, delete, alter,
+    describe, describe-configs, alter-configs, cluster-action, idempotent-write, create-tokens, describe-tokens,
+    two-phase-commit.
+
+    RESOURCE is a topic, cluster, group:NAME, transactional-id:NAME, user:NAME or delegation-token:ID. The name '*'
+    stands for all of its type.
+    """
+    acls = _scoped(acls_of(**words), list(map(host_of, hosts)), prefix=prefix, deny=deny)
+    for one in acls:
+        check_effective(one, is_prefix=prefix)
+    with explained_errors(), admin_of(bootstrap) as admin:
+        admin.create_acls(acls)
+    _show(acls, as_json=as_json)
+
+
+@acl.command(
+    "list", short_help="Show ACLs.", examples=["rafka acl list", "rafka acl list orders --for alice"]
+)
+@click.argument("resource", required=False)
+@click.option("--for", "user", metavar="USER", help="Only those that apply to this user.")
+@with_broker
+def list_(*, resource: str | None, user: str | None, bootstrap: str, as_json: bool) -> None:
+    """Show all ACLs, or those that apply to a resource or a user, also by a prefix or by '*'."""
+    kind, name = (ResourceType.ANY, None) if resource is None else resource_of(resource)
+    principals = [None] if user is None else list(dict.fromkeys(map(principal_of, (user, WILDCARD))))
+    with explained_errors(), admin_of(bootstrap) as admin:
+        found = [
+            admin.describe_acls(AclFilter(one, AclOperation.ANY, kind, name, PatternType.MATCH))
+            for one in principals
+        ]
+    _show([one for acls in found for one in acls], as_json=as_json)
+
+
+@acl.command(
+    short_help="Remove ACLs.",
+    examples=["rafka acl remove --for alice produce orders", "rafka acl remove --for alice --all --dry-run"],
+)
+@_for_user
+@_with_action(required=False)
+@_with_scope
+@click.option("--all", "everything", is_flag=True, help="Remove every ACL of the user, denials too.")
+@click.option("--dry-run", is_flag=True, help="Show the ACLs, and remove none.")
+@with_broker
+def remove(
+    *,
+    prefix: bool,
+    hosts: Words,
+    deny: bool,
+    everything: bool,
+    dry_run: bool,
+    bootstrap: str,
+    as_json: bool,
+    **words: Any,
+) -> None:
+    """Remove the ACLs that `rafka acl add` makes of the same words, and show them.
+
+    If one of them does not exist, the others are removed and the exit code is 1.
+    """
+    if words["action"] is not None if everything else not words["resources"]:
+        raise click.UsageError("give either ACTION and RESOURCE, or --all")
+    if everything:
+        refuse_idle(click.get_current_context(), ("groups", "ids", "prefix", "hosts", "deny"), "an ACTION")
+    named = [] if everything else _scoped(acls_of(**words), hosts, prefix=prefix, deny=deny)
+    filters = [AclFilter(*one) for one in named] or [AclFilter(principal_of(words["user"]))]
+    with explained_errors(), admin_of(bootstrap) as admin:
+        found = (
+            [one for wanted in filters for one in admin.describe_acls(wanted)]
+            if dry_run
+            else admin.delete_acls(filters)
+        )
+    if found:
+        _show(found, as_json=as_json)
+    if dry_run and not as_json:
+        click.echo("dry run: nothing was changed")
+    if (absent := sorted(set(named) - set(found))) or not found:
+        which = f'"{absent[0]}"' if absent else f"for {filters[0].principal}"
+        raise RafkaError(printable(f"there is no ACL {which}: `rafka acl list` shows those that exist"))
+
+
+@acl.command(
+    short_help="Say whether a user may do something, and by which rule.",
+    examples=[
+        "rafka acl explain --as alice produce orders",
+        "rafka acl explain --as bob consume orders -g billing --host 10.1.2.3",
+    ],
+)
+@click.option("--as", "user", required=True, metavar="USER", help="A user's name, or a principal.")
+@_with_action(required=True)
+@click.option("--host", metavar="ADDRESS", help="The IP address from which the user connects.")
+@with_broker
+def explain(*, host: str | None, bootstrap: str, as_json: bool, **words: Any) -> None:
+    """Show the rule that decides each right that an action needs. The exit code is 1 if one is denied.
+
+    ACTION and RESOURCE are those of `rafka acl add`.
+    """
+    if host is not None and (host == WILDCARD or "/" in host_of(host)):
+        raise click.UsageError("--host is the IP address of one client")
+    rights = []
+    for one in acls_of(**words):
+        check_effective(one)
+        operations = OPERATIONS[one.resource_type] if one.operation is AclOperation.ALL else [one.operation]
+        rights += [one._replace(operation=operation) for operation in operations]
+    with explained_errors(), admin_of(bootstrap) as admin:
+        settings = broker_settings(admin)
+        found = [explain_right(admin, settings, right, host or "") for right in rights]
+    if as_json:
+        show_json([attrs.asdict(one) for one in found])  # type: ignore[arg-type]  # a value is an attrs class
+    for decided in () if as_json else found:
+        verb = "may" if decided.allowed else "may not"
+        lines = (
+            f"{decided.principal} {verb} {decided.operation} {decided.resource}",
+            f"rule: {decided.rule}",
+            *decided.notes,
+        )
+        click.echo("\n  ".join(map(printable, lines)))
+    if not all(one.allowed for one in found):
+        click.get_current_context().exit(1)
+
+
+def _scoped(acls: list[Acl], hosts: Sequence[str], *, prefix: bool, deny: bool) -> list[Acl]:
+    return [
+        one._replace(
+            host=host,
+            permission=AclPermission.DENY if deny else AclPermission.ALLOW,
+            pattern_type=PatternType.PREFIXED
+            if prefix and one.resource_type is not ResourceType.CLUSTER
+            else PatternType.LITERAL,
+        )
+        for one in acls
+        for host in dict.fromkeys(hosts or [WILDCARD])
+    ]
+
+
+def _show(acls: Iterable[Acl], *, as_json: bool) -> None:
+    rows = [
+        (
+            one.principal,
+            resource_text(one),
+            one.pattern_type.name.lower(),
+            one.permission.name.lower(),
+            word_of(one.operation),
+            one.host,
+        )
+        for one in acls
+    ]
+    show_listing(
+        ("principal", "resource", "pattern", "permission", "operation", "host"),
+        sorted(rows),
+        as_json=as_json,
+        keys=2,
+    )
