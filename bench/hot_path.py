@@ -16,9 +16,11 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
+from rafka.client.security.acls import Acl, AclOperation, ResourceType, creation
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.config.security.authorization import AUTHORIZER, STANDARD_AUTHORIZER, SUPER_USERS
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Fill, Listen, Send, Stop
 from rafka.core.events import Connected, Filled, Listening, Received
@@ -42,9 +44,12 @@ DISK = ("Write", "Sync", "Read", "Truncate", "Rename", "Unlink", "MakeDir", "Syn
 class World:
     """A disk of no latency that forgets appended bytes, so that memory stays flat."""
 
-    def __init__(self, flush: str, validation: str = "auto", *, is_observed: bool = False) -> None:
+    def __init__(
+        self, flush: str, validation: str = "auto", *, is_observed: bool = False, has_acls: bool = False
+    ) -> None:
         settings = Settings.from_pairs(
             {"listeners": "PLAINTEXT://127.0.0.1:9092", "flush": flush, "record.validation": validation}
+            | ({AUTHORIZER: STANDARD_AUTHORIZER, SUPER_USERS: "User:admin"} if has_acls else {})
         )
         identity = NodeIdentity(1, "bench", Uuid(b"b" * 16), "/bench")
         self.node = Node(settings, identity, SystemEntropy(), Compression())
@@ -110,6 +115,7 @@ def main() -> None:
     parser.add_argument("--idempotent", action="store_true")
     parser.add_argument("--fetch", action="store_true")
     parser.add_argument("--observed", action="store_true", help="with the pages of metrics around it")
+    parser.add_argument("--acls", action="store_true", help="with an authorizer and 101 ACLs")
     parser.add_argument("--profile", action="store_true")
     parser.add_argument("--rounds", type=int, help="run N rounds untimed, to count instructions")
     args = parser.parse_args()
@@ -117,9 +123,23 @@ def main() -> None:
         measure(args)
 
 
-def measure(args: argparse.Namespace) -> None:
-    world = World(args.flush, args.validation, is_observed=args.observed)
+def grant(world: World, conn: ConnId) -> None:
+    users = ["ANONYMOUS", *range(100)]
+    request = creation(
+        *(Acl(f"User:{user}", AclOperation.ALL, ResourceType.TOPIC, "bench") for user in users)
+    )
+    world.events.append(Connected(conn, "127.0.0.1:39999", "127.0.0.1", 9092, principal="User:admin"))
+    world.events.append(
+        received(conn, request_bytes(request, api_key=30, version=3, correlation_id=1, client_id="b"))
+    )
     world.settle()
+
+
+def measure(args: argparse.Namespace) -> None:
+    world = World(args.flush, args.validation, is_observed=args.observed, has_acls=args.acls)
+    world.settle()
+    if args.acls:
+        grant(world, ConnId(args.connections + 1))
     for conn in range(1, args.connections + 1):
         world.events.append(Connected(ConnId(conn), f"127.0.0.1:{40000 + conn}", "127.0.0.1", 9092))
     create = CreateTopicsRequest(

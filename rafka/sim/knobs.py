@@ -6,6 +6,8 @@ about to wrap more than they need a fault.
 
 import attrs
 
+from rafka.core.client_identity import ANONYMOUS
+from rafka.core.config.security.authorization import AUTHORIZER, STANDARD_AUTHORIZER, SUPER_USERS
 from rafka.core.record.compression import GZIP, LZ4, NONE, SNAPPY, ZSTD
 from rafka.core.shape import value
 from rafka.sim.authentication.settings import sasl_settings
@@ -42,6 +44,7 @@ _CONSUMER_SETTINGS = {
     "group.consumer.assignment.interval.ms": "100",
 }
 STREAMS_SESSION_MS = 1500
+_ACL_SETTINGS = {AUTHORIZER: STANDARD_AUTHORIZER, SUPER_USERS: ANONYMOUS}
 _STREAMS_SETTINGS = {
     "group.streams.session.timeout.ms": str(STREAMS_SESSION_MS),
     "group.streams.heartbeat.interval.ms": "100",
@@ -186,6 +189,8 @@ class Knobs:
     """The clients of a SASL listener, which the nodes also use among themselves; never drawn."""
     tenant_clients: int = 0
     """The clients of each of two tenants, which have listeners of their own; never drawn."""
+    acl_users: int = 0
+    """The users whose rights keep changing, with topics of their own; never drawn."""
     probes: bool = False
     """Whether every listener is sent every API in every version, with valid and invalid input; never drawn."""
     is_beyond: bool = False
@@ -221,6 +226,7 @@ class Knobs:
             **(_STREAMS_SETTINGS if self.stream_threads else {}),
             **(sasl_settings("PLAINTEXT://127.0.0.1:9092", "127.0.0.1") if self.logins else {}),
             **(_AUDIT_SETTINGS if self.has_audit_log else {}),
+            **(_ACL_SETTINGS if self.acl_users else {}),
             **(_PROBE_SETTINGS if self.probes else {}),
             **(_SHARE_SETTINGS if self.share_consumers else {}),
         }

@@ -9,6 +9,7 @@
     authentication default, with SASL between nodes and clients that log in: see authentication/client.py
     streams        default, with a streams group in place of most other clients: see streams/oracle.py
     tenants        default, with two tenants that are deleted and created again: see tenants/oracle.py
+    acls           default, with users whose rights change while they work: see acls/oracle.py
     transactions   default, with transactional producers in place of most other clients: see transactions/oracle.py
     beyond-budget  everything, and disks that lie about syncs
     protocol       default, and every API in every version at every listener: see protocol/prober.py
@@ -113,6 +114,21 @@ PROFILES: Mapping[str, Profile] = {
         _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
         flush_os=0.0,
         knobs={"tenant_clients": 2, "producers": 1, "readers": 0, "groups": 0, "has_admin": False},
+    ),
+    "acls": Profile(
+        "acls",
+        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        flush_os=0.0,
+        knobs={
+            "acl_users": 2,
+            "producers": 1,
+            "readers": 0,
+            "groups": 0,
+            "topics": 1,
+            "compacts": False,
+            "retention_ms": -1,
+            "retention_bytes": -1,
+        },
     ),
     "transactions": Profile(
         "transactions",

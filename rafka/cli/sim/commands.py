@@ -51,6 +51,7 @@ Profiles:
   audit            administrators and a reader of the audit log
   share            the consumers of a share group
   authentication   logins with wrong passwords and expiring tokens
+  acls             users whose rights change while they work
   streams          the members of a streams group
   tenants          two tenants that come and go
   pipeline         an exactly-once application

@@ -99,6 +99,8 @@ class ScriptedClient:
         self.name = name
         self.entity = name
         """The entity in the client's fault keys, shared by all its incarnations."""
+        self.principal = ""
+        """The principal of its connections, as if from a certificate."""
         self.is_done = False
         self.sleeps_until = 0
         """The client's process is paused until this time."""

@@ -13,6 +13,8 @@ import attrs
 
 from rafka.core.api.create_topics_request import CreatableTopic
 from rafka.core.node.node import Node
+from rafka.sim.acls.oracle import AclOracle
+from rafka.sim.acls.workload import AclWorkload
 from rafka.sim.audit.workload import AuditWorkload
 from rafka.sim.authentication.workload import AuthenticationWorkload
 from rafka.sim.chaos.nemesis import Nemesis
@@ -54,6 +56,7 @@ FATAL_FAULTS = ("disk.full", "disk.eio-write", "disk.eio-sync", "disk.eio-read",
 Wrap = Callable[[Boot], Boot]
 OptionalWorkload = (
     AuthenticationWorkload
+    | AclWorkload
     | ConsumerGroupWorkload
     | PipelineWorkload
     | AuditWorkload
@@ -91,6 +94,8 @@ class Run:
         self.knobs = self._adjust_knobs(_scaled(knobs_of(profile, chance.fork("knobs")), clients))
         self.levels = levels_of(profile, chance.fork("levels"), self.knobs.nodes)
         boots = self._boots()
+        if self.knobs.acl_users:
+            boots = list(map(AclOracle(self._count).watching, boots))
         self.world = self._build_world(
             boots if wrap is None else [wrap(boot) for boot in boots], keep_trace=keep_trace, only=only
         )
@@ -115,6 +120,8 @@ class Run:
             self.workloads.append(AuthenticationWorkload(self.world, self.shared, chance.fork("logins")))
         if self.knobs.tenant_clients:
             self.workloads.append(TenantWorkload(self.world, self.shared, chance.fork("tenants")))
+        if self.knobs.acl_users:
+            self.workloads.append(AclWorkload(self.world, self.shared, chance.fork("acls")))
         if self.knobs.copiers:
             self.workloads.append(PipelineWorkload(self.world, self.shared, chance.fork("pipeline")))
         if self.knobs.transactors:
@@ -129,6 +136,9 @@ class Run:
         self.shared.on_trigger_point = self.nemesis.trigger_point
         self._factories: dict[str, ClientFactory] = {}
         self._phase = "boot"
+
+    def _count(self, invariant: str) -> None:
+        self.ledger.count(invariant)
 
     def _adjust_knobs(self, knobs: Knobs) -> Knobs:
         return knobs

@@ -1,11 +1,11 @@
 """The real broker as a world boots it: settings, node and sessions as in `rafka run`, without the driver."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from copy import copy
 
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC
-from rafka.core.effects import Effect, Write
+from rafka.core.effects import Effect, Reply, Write
 from rafka.core.events import Connected, Disconnected, Done, Event, Failed, Synced, Written
 from rafka.core.log.log import Log
 from rafka.core.machine import Entropy
@@ -35,6 +35,9 @@ class CheckedBroker(Server[KafkaProtocol]):
         super().__init__(node, protocol, limits, peers)
         add_sasl(self, node)
         self.core = node
+        self.on_turn: Callable[[list[Reply]], None] | None = None
+        """An oracle that sees each turn, with its responses."""
+        self._replies: list[Reply] = []
         self._touched: dict[str, None] = {}
         """The log directories that the turn touched."""
         self._must_count = False
@@ -60,9 +63,17 @@ class CheckedBroker(Server[KafkaProtocol]):
                 self._touched[effect.file.partition("/")[0]] = None
         return effects
 
+    def _answer(self, reply: Reply) -> None:
+        if self.on_turn is not None:
+            self._replies.append(reply)
+        super()._answer(reply)
+
     def check(self) -> None:
         """Assert every invariant of the sessions, and of the logs that the turn has touched."""
         self._turns += 1
+        if self.on_turn is not None:
+            self.on_turn(self._replies)
+            self._replies.clear()
         if self._must_count or self._effects or self._sendable or not self._turns % ALL_EVERY:
             self._must_count = False
             super().check()

@@ -177,7 +177,14 @@ class SimProcess:
         if wire is not None:
             self._trace.note(self._world.time_ns, CONNECTED, conn)
             self._report(
-                Connected(conn, f"127.0.0.1:{50_000 + conn}", self.host.address, port, self.ports[port])
+                Connected(
+                    conn,
+                    f"127.0.0.1:{50_000 + conn}",
+                    self.host.address,
+                    port,
+                    self.ports[port],
+                    getattr(peer, "principal", ""),
+                )
             )
         return wire
 

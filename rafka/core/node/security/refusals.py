@@ -34,6 +34,9 @@ _CODES: Final = ("error_code", "partition_error_code")
 _ABSENT: Final[dict[str, dict[str, object]]] = {
     "Produce": {"base_offset": -1},
     "Fetch": {"high_watermark": -1, "records": b""},
+    "CreateDelegationToken": dict.fromkeys(
+        ("issue_timestamp_ms", "expiry_timestamp_ms", "max_timestamp_ms"), -1
+    ),
     "DeleteRecords": {"low_watermark": -1},
     "OffsetFetch": {"committed_offset": -1},
     "FindCoordinator": {"node_id": -1, "port": -1},
@@ -42,6 +45,7 @@ _ABSENT: Final[dict[str, dict[str, object]]] = {
     "DescribeClientQuotas": {"entries": None},
 }
 """The fields that do not have their default in a refusal."""
+_FETCH_BY_ID_FROM: Final = 13
 _NULL_PROTOCOL_FROM: Final = 7
 _ALSO_PER_ITEM: Final = (
     "ElectLeaders",
@@ -78,7 +82,8 @@ class ErrorResults:
         """Return the response that refuses a whole request."""
         kind = self._api.response
         response = self._blank(kind)
-        if not self._has_code(kind) or self._api.name in _ALSO_PER_ITEM:
+        is_fetch_by_name = self._api.name == "Fetch" and self._version < _FETCH_BY_ID_FROM
+        if not self._has_code(kind) or is_fetch_by_name or self._api.name in _ALSO_PER_ITEM:
             self._add_results(response, _ITEMS.get(self._api.name, self._items_of)(body))
         return response
 

@@ -7,7 +7,7 @@ from rafka.core.metadata.decision import INT32_MIN, Refusal
 from rafka.core.metadata.image import GROUP, TOPIC
 from rafka.core.node.quorum.config import is_replica_fetch
 from rafka.core.node.security.authorization import rights
-from rafka.core.node.security.authorization.access import AccessRight, RequestAccess
+from rafka.core.node.security.authorization.access import AccessRight, RequestAccess, RequestDeniedError
 from rafka.core.security.acl.model import CLUSTER_NAME, AclOperation, ResourceType
 
 _CONFIG_RESOURCES: Final = {TOPIC: ResourceType.TOPIC, GROUP: ResourceType.GROUP}
@@ -50,9 +50,21 @@ def configs(operation: AclOperation, access: RequestAccess, body: Any) -> Any:
 def create_token(access: RequestAccess, body: Any) -> Any:
     """Require CreateTokens on the owner of a token, unless that is the client (KIP-373)."""
     owner = f"{body.owner_principal_type}:{body.owner_principal_name}"
-    if body.owner_principal_name and owner != access.client.principal:
-        access.require(rights.CREATE_TOKENS, owner)
-    return body
+    if (
+        not body.owner_principal_name
+        or owner == access.client.principal
+        or access.may(rights.CREATE_TOKENS, owner)
+    ):
+        return body
+    response = access.errors(rights.CREATE_TOKENS.refusal).response(body)
+    response.principal_type, response.principal_name = (
+        body.owner_principal_type or "",
+        body.owner_principal_name,
+    )
+    response.token_requester_principal_type, _, response.token_requester_principal_name = (
+        access.client.principal.partition(":")
+    )
+    raise RequestDeniedError(rights.CREATE_TOKENS.refusal, response)
 
 
 def visible_tokens(access: RequestAccess, response: Any) -> Any:

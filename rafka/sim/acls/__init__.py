@@ -1,0 +1,1 @@
+"""The profile `acls`: rights that change while their users produce and fetch."""

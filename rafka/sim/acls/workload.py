@@ -1,0 +1,121 @@
+"""Users who produce and fetch on long-lived connections, and an administrator who keeps changing their rights."""
+
+from collections.abc import Callable
+from functools import partial
+
+from rafka.client.security.acls import creation, deletion
+from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.errors import ErrorCode
+from rafka.core.record.builder import build_batch
+from rafka.core.security.acl.model import (
+    EVERY_USER,
+    WILDCARD,
+    Acl,
+    AclFilter,
+    AclOperation,
+    AclPermission,
+    PatternType,
+    ResourceType,
+)
+from rafka.sim.acls.oracle import PREFIX
+from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients
+from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript
+from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.world.world import World
+
+_STAY = (ErrorCode.NONE, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+"""The results after which a user keeps its connection."""
+
+
+class AclWorkload:
+    """Each user writes its own topic and reads that of the next. Nodes and other clients are super users."""
+
+    def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
+        self._shared = shared
+        self._clients = RoutedClients(world, chance)
+        self._users = [f"{PREFIX}{number}" for number in range(shared.knobs.acl_users)]
+
+    def set_up(self) -> None:
+        """Start the client that creates the topics, and lets everyone find their leaders."""
+        self._clients.start("acl-set-up", self._set_up, timeout_ms=0)
+
+    def factories(self) -> dict[str, Callable[[], SimClient]]:
+        """Return the function that starts the next incarnation of each client."""
+        scripts = {"acl-admin": partial(self._administer)}
+        for number, user in enumerate(self._users):
+            scripts[f"acl-writer-{number}"] = partial(self._write, user)
+            scripts[f"acl-reader-{number}"] = partial(self._read, self._users[number - 1], user)
+        return {name: partial(self._clients.start, name, script) for name, script in scripts.items()}
+
+    def drain(self) -> None:
+        """Nothing is left to check: the oracle has seen every turn."""
+
+    def _set_up(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        topics = [CreatableTopic(name=name, num_partitions=1, replication_factor=-1) for name in self._users]
+        while (yield from route.to_leader(self._users[-1], 0)) is None:
+            yield from route.ask(CreateTopicsRequest(topics=topics))
+        yield from route.ask(creation(Acl(EVERY_USER, AclOperation.DESCRIBE, ResourceType.TOPIC, WILDCARD)))
+
+    def _administer(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        while not self._shared.is_over:
+            user = chance.one_of(*self._users)
+            operation = chance.one_of(AclOperation.READ, AclOperation.WRITE)
+            name = chance.one_of(user, PREFIX, WILDCARD)
+            acl = Acl(
+                chance.one_of(f"User:{user}", EVERY_USER),
+                operation,
+                ResourceType.TOPIC,
+                name,
+                PatternType.PREFIXED if name == PREFIX else PatternType.LITERAL,
+                permission=AclPermission.DENY if chance.happens(0.15) else AclPermission.ALLOW,
+            )
+            yield from route.ask(
+                deletion(AclFilter(operation=operation)) if chance.happens(0.3) else creation(acl)
+            )
+            yield Wait(chance.one_of(1, 30, 200))
+
+    def _write(self, user: str, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        route.client.principal = f"User:{user}"
+        data = [PartitionProduceData(index=0, records=bytes(build_batch([b"guarded"], timestamp=1)))]
+        while not self._shared.is_over:
+            topic = yield from route.to_leader(user, 0)
+            while topic is not None and not self._shared.is_over:
+                rows = [TopicProduceData(name=user, topic_id=topic.topic_id, partition_data=data)]
+                request = ProduceRequest(acks=chance.one_of(1, -1), timeout_ms=500, topic_data=rows)
+                response = yield from route.ask(request, chance.one_of(3, 9, 13))
+                yield Wait(chance.one_of(1, RETRY_MS, 150))
+                if response is None or response.responses[0].partition_responses[0].error_code not in _STAY:
+                    break
+
+    def _read(
+        self, user: str, name: str, _name: str, route: BrokerRoute, chance: RandomStream
+    ) -> WorkloadScript:
+        """Wait at the end of a topic, in a session whose requests name it only when the offset has moved."""
+        route.client.principal = f"User:{user}"
+        offset = 0
+        while not self._shared.is_over:
+            topic = yield from route.to_leader(name, 0)
+            version, session, epoch, sent = chance.one_of(11, 17), 0, 0, -1
+            while topic is not None and not self._shared.is_over:
+                wanted = [FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1000)]
+                rows = (
+                    []
+                    if session and sent == offset
+                    else [FetchTopic(topic=name, topic_id=topic.topic_id, partitions=wanted)]
+                )
+                request = FetchRequest(
+                    max_wait_ms=400, min_bytes=1, session_id=session, session_epoch=epoch, topics=rows
+                )
+                response = yield from route.ask(request, version)
+                if response is None or response.error_code:
+                    break
+                session, epoch, sent = response.session_id, epoch + 1, offset
+                for result in (one for row in response.responses for one in row.partitions):
+                    offset = max(offset, result.high_watermark)
+                    if result.error_code:
+                        yield Wait(RETRY_MS)
+                    if result.error_code not in _STAY:
+                        topic, offset = None, 0

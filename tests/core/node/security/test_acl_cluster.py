@@ -1,0 +1,87 @@
+"""Authorization between nodes: forwarding, a controller that is starting, and a broker that falls behind."""
+
+import pytest
+
+from rafka.client.security.acls import creation, deletion
+from rafka.core.api.envelope_request import EnvelopeRequest
+from rafka.core.api.fetch_request import FetchRequest
+from rafka.core.effects import Ask
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Connected
+from tests.core.coordinator.group.streams.thread import stateful
+from tests.core.node.fleet import Fleet, Machine
+from tests.core.node.security.acl_cases import SETTINGS, acl, ask_as, coordinator_lookups, denials, request_of
+from tests.core.node.test_quorum_nodes import CONTROLLERS, creates
+
+NODES = SETTINGS | {"super.users": "User:node"}
+CREATE = acl("alice", "Topic.Create", host="10.0.0.0/8")
+
+
+def connect_as_node(host, port):
+    host.conns += 1
+    host.node.handle(Connected(host.conns, "127.0.0.1:5", "127.0.0.1", port, principal="User:node"), host.now)
+    return host.conns
+
+
+@pytest.fixture
+def hosts(monkeypatch):
+    monkeypatch.setattr(Machine, "connect", connect_as_node)
+    fleet = Fleet(1)
+    controller, broker = fleet.found(1, "controller", **NODES), fleet.add(2, "broker", **NODES)
+    fleet.serve()
+    assert not broker.answer(creation(CREATE)).results[0].error_code
+    return controller, broker
+
+
+@pytest.mark.parametrize(
+    ("user", "peer", "is_allowed"),
+    [("alice", "10.1.1.1", True), ("alice", "11.1.1.1", False), ("bob", "10.1.1.1", False)],
+)
+def test_a_forwarded_request_has_the_rights_of_its_client(hosts, user, peer, is_allowed):
+    controller, broker = hosts
+    assert bool(denials(ask_as(broker, user, creates("t"), peer=peer))) != is_allowed
+    assert ("t" in controller.image.topics) == is_allowed
+
+
+@pytest.mark.parametrize("principal", [None, b"", b"\0\0\x05Us", b"\0\x01\x05User\x02a\0\0"])
+def test_an_envelope_needs_a_principal(hosts, principal):
+    response = hosts[0].answer(
+        EnvelopeRequest(request_principal=principal, client_host_address=bytes(4)), CONTROLLERS
+    )
+    assert response.error_code == ErrorCode.PRINCIPAL_DESERIALIZATION_FAILURE
+
+
+def test_a_broker_creates_internal_topics_with_its_own_rights(hosts):
+    controller, broker = hosts
+    broker.answer(creates("in"))
+    broker.cluster.until(lambda: not broker.answer(next(coordinator_lookups())).coordinators[0].error_code)
+    count = len(controller.image.topics)
+    assert not broker.answer(request_of("StreamsGroupHeartbeat", 0, None, topology=stateful("in"))).error_code
+    broker.cluster.until(lambda: len(controller.image.topics) > count)
+
+
+def test_a_controller_without_metadata_serves_only_super_users():
+    host = Fleet(1).add(2, "controller", **NODES, allow_everyone_if_no_acl_found="true")
+    vote = request_of("Vote", 2, None)
+    assert ask_as(host, "node", vote, port=CONTROLLERS).error_code == 0
+    assert ask_as(host, "alice", vote, port=CONTROLLERS).error_code == ErrorCode.UNKNOWN_SERVER_ERROR
+    assert "super.users" in dict(host.notes)["access denied"]["reason"]
+
+
+def test_a_broker_that_sends_heartbeats_but_misses_a_withdrawal_is_fenced(hosts):
+    controller, broker = hosts
+    fleet, perform, held = broker.cluster, broker.perform, []
+    broker.perform = lambda one: (
+        held.append if isinstance(one, Ask) and isinstance(one.request, FetchRequest) else perform
+    )(one)
+    broker.node.member.lifecycle.controllers = controller.node.quorum
+    bound_ms = 2 * controller.node.settings.broker_session_timeout_ms
+    fleet.wait(bound_ms)
+    assert not controller.image.brokers[2].fenced
+    controller.answer(deletion(CREATE), CONTROLLERS)
+    for _ in range(2):
+        fleet.wait(bound_ms)
+        assert controller.image.brokers[2].fenced
+    del broker.perform
+    fleet.until(lambda: not controller.image.brokers[2].fenced)
+    assert not broker.image.acls.by_id

@@ -1,0 +1,34 @@
+"""The profile passes and repeats, and its oracle finds a right that outlives its ACL."""
+
+import pytest
+
+from rafka.core.node.security.authorization.records import RecordAccess
+from rafka.core.node.security.authorization.stage import AuthorizationStage
+from rafka.sim.profile import profile_of, with_nodes
+from rafka.sim.run import run
+
+
+@pytest.mark.parametrize(
+    ("nodes", "seeds", "invariants"), [(1, (1, 2, 3), "AC1 AC2"), (3, (4,), "AC1 AC2 AC3")]
+)
+def test_rights_hold_under_faults(nodes, seeds, invariants):
+    outcomes = [run(seed, with_nodes(profile_of("acls"), nodes), time_ms=5000) for seed in seeds]
+    assert not [one.violation for one in outcomes if one.violation]
+    assert all(any(one.checked.get(name) for one in outcomes) for name in invariants.split())
+
+
+def test_a_seed_repeats():
+    assert len({run(1, profile_of("acls"), time_ms=1000).trace_hash for _ in range(2)}) == 1
+
+
+@pytest.mark.parametrize(
+    ("owner", "method", "operation"),
+    [(RecordAccess, "fetch_refusals", "Read"), (AuthorizationStage, "metadata_changed", "Write")],
+)
+def test_a_missing_check_is_found(monkeypatch, owner, method, operation):
+    monkeypatch.setattr(owner, method, lambda *_, **__: {})
+    violation = next(
+        filter(None, (run(seed, profile_of("acls"), time_ms=5000).violation for seed in range(20)))
+    )
+    assert violation.startswith("AC1")
+    assert operation in violation
