@@ -436,6 +436,8 @@ class Node:
         while out.moved or quorum.is_due:
             if quorum.is_due:
                 quorum.tick(now)
+                if self.authorization is not None:
+                    self.authorization.metadata_changed(now)
                 self.control.quorum_changed(now)
             moved, out.moved = out.moved, []
             for one in moved if len(moved) == 1 else dict.fromkeys(moved):

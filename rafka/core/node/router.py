@@ -50,6 +50,7 @@ class Router:
     def connected(self, conn: ConnId, client: ClientIdentity) -> None:
         """Register a connection."""
         self.clients[conn] = client
+        self.stages.cleared.pop(conn, None)
         if client.listener.is_controller:
             self._on_controller_listener.add(conn)
 
@@ -103,9 +104,17 @@ class Router:
         """Serve a plain produce. The fast path runs no checks, so it is only for connections that pass them all."""
         if self.is_holding:
             self._held.append(produce)
-        elif produce.conn in self._on_controller_listener or not (
-            self._try_staged(produce, now) if self.stages.ordered else self.try_plain(produce, now)
+            return
+        if produce.conn in self._on_controller_listener:
+            is_served = False
+        elif not self.stages.ordered or (
+            (topics := self.stages.cleared.get(produce.conn))
+            and (produce.head.topic or produce.head.topic_id) in topics
         ):
+            is_served = self.try_plain(produce, now)
+        else:
+            is_served = self._try_staged(produce, now)
+        if not is_served:
             self.route(requested(produce), now)
 
     def _try_staged(self, produce: PlainProduce, now: Now) -> bool:

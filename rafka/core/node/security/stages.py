@@ -69,12 +69,15 @@ class RequestStages:
     plain_observers: list[Callable[[PlainProduce, ClientIdentity, Now], None]] = attrs.field(factory=list)
     """Called for each produce that the fast path has appended."""
     decision_observers: list["DecisionObserver"] = attrs.field(factory=list)
+    cleared: dict[ConnId, dict[str | bytes, None]] = attrs.field(factory=dict)
+    """The topics, by name and id, whose plain produces need no stage. Only a stage that is alone fills it."""
     _stages: dict[StageOrder, RequestStage] = attrs.field(factory=dict)
     amendments: dict[ConnId, dict[int, list[Amendment]]] = attrs.field(factory=dict)
 
     def add(self, position: StageOrder, stage: RequestStage) -> None:
         """Put a stage in its position, also while the node runs."""
         self._stages[position] = stage
+        self.cleared.clear()
         self.ordered = tuple(self._stages[one] for one in sorted(self._stages))
 
     def admit(self, request: Requested, client: ClientIdentity, now: Now) -> Requested | None:
@@ -93,6 +96,7 @@ class RequestStages:
     def disconnected(self, conn: ConnId) -> None:
         """Forget a connection, whose responses can no longer be sent."""
         self.amendments.pop(conn, None)
+        self.cleared.pop(conn, None)
         for stage in self.ordered:
             stage.disconnected(conn)
 

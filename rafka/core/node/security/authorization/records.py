@@ -46,19 +46,19 @@ class RecordAccess:
     clients: dict[ConnId, ClientIdentity]
     grants: dict[ConnId, ConnectionGrants] = attrs.field(factory=dict)
     _departed: dict[ConnId, ClientIdentity] = attrs.field(factory=dict)
-    """The producers that have disconnected last. Their requests with acks=0 may still wait for validation."""
+    """The clients that have disconnected last. Their requests with acks=0 may still wait for validation."""
 
     def disconnected(self, conn: ConnId) -> None:
         """Forget a connection's rights."""
         grants = self.grants.pop(conn, None)
-        if grants is not None and grants.writable:
+        if grants is not None:
             self._departed[conn] = grants.client
             if len(self._departed) > _DEPARTED_MAX:
                 del self._departed[next(iter(self._departed))]
 
     def remember(self, conn: ConnId, granted: Iterable[tuple[AccessRight, str]], now: Now) -> None:
         """Cache the rights by which a Produce was admitted."""
-        if (grants := self._current(conn, now)) is not None:
+        if (grants := self.current(conn, now)) is not None:
             for right, name in granted:
                 self._cache(grants, right, name)
 
@@ -68,7 +68,7 @@ class RecordAccess:
             return {}
         body: Any = request.body
         grants, topics = (
-            self._current(request.conn, now),
+            self.current(request.conn, now),
             [one.name or one.topic_id for one in body.topic_data],
         )
         owner = body.transactional_id
@@ -80,7 +80,7 @@ class RecordAccess:
         self, conn: ConnId, keys: Iterable[tuple[TopicNameOrId, int]], now: Now, *, is_follower: bool
     ) -> dict[TopicNameOrId, ErrorCode]:
         """Return the errors by topic of the partitions of a fetch."""
-        grants = self._current(conn, now)
+        grants = self.current(conn, now)
         if conn == LOCAL_CONN or (
             is_follower and self._may(grants, "Fetch", rights.CLUSTER_ACTION, CLUSTER_NAME, now)
         ):
@@ -96,7 +96,7 @@ class RecordAccess:
         """Return the errors by topic of the partitions of a ShareFetch or a ShareAcknowledge."""
         body: Any = request.body
         api = type(body).__name__.removesuffix("Request")
-        grants, topics = self._current(request.conn, now), [topic for topic, _ in keys]
+        grants, topics = self.current(request.conn, now), [topic for topic, _ in keys]
         if not self._may(grants, api, rights.READ_GROUP, body.group_id, now):
             return dict.fromkeys(topics, ErrorCode.TOPIC_AUTHORIZATION_FAILED)  # clients know no other here
         return self._refusals(grants, api, rights.READ_TOPIC, topics, now)
@@ -146,7 +146,7 @@ class RecordAccess:
             cached = grants.writable if right == rights.WRITE_TOPIC else grants.readable
             cached[topic.name] = cached[topic.topic_id] = None
 
-    def _current(self, conn: ConnId, now: Now) -> ConnectionGrants | None:
+    def current(self, conn: ConnId, now: Now) -> ConnectionGrants | None:
         """Return a connection's valid cache; None if its client is no longer known."""
         client = self.clients.get(conn) or self._departed.get(conn)
         if client is None:

@@ -22,7 +22,7 @@ from rafka.core.machine import Outbox
 from rafka.core.message.base import replaced
 from rafka.core.metadata.decision import Refusal
 from rafka.core.node.broker_client import LOCAL_CONN
-from rafka.core.node.quorum.raft_manager import RaftManager
+from rafka.core.node.quorum.raft_manager import MS, RaftManager
 from rafka.core.node.security.authorization import rights
 from rafka.core.node.security.authorization.access import AccessPolicy, RequestAccess, RequestDeniedError
 from rafka.core.node.security.authorization.records import RecordAccess
@@ -33,7 +33,7 @@ from rafka.core.plain_produce import PRODUCE, PlainProduce
 from rafka.core.security.acl.authorizer import Authorizer
 from rafka.core.security.acl.decision import AccessDecision, DefaultRule
 from rafka.core.security.acl.model import CLUSTER_NAME
-from rafka.core.types import ConnId, Now
+from rafka.core.types import ConnId, MonoNs, Now
 
 _RULES: Final = {key: ACCESS_RULES[rule.api.name] for key, rule in RULES.items()}
 _WAITING_READS: Final = {API_KEYS["DescribeTransactions"]} | {
@@ -66,7 +66,7 @@ class AuthorizationStage:
             Authorizer(self._acls, settings.authorization), quorum.image, settings, self._report
         )
         self.records = RecordAccess(self.policy, clients)
-        self._grants = self.records.grants
+        self._cleared_at = -1
         self._logged: dict[tuple[str, ...], None] = {}
         self._logged_until = 0
 
@@ -74,20 +74,31 @@ class AuthorizationStage:
         """Return whether a client has ClusterAction. The decision is not reported."""
         return self.policy.decide(client, "", rights.CLUSTER_ACTION, CLUSTER_NAME).is_allowed
 
-    def allows_plain(self, produce: PlainProduce, client: ClientIdentity, now: Now) -> bool:
+    def allows_plain(self, produce: PlainProduce, _client: ClientIdentity, now: Now) -> bool:
         """See `RequestStage`. A topic's first produce takes the general path, which fills the cache."""
-        grants, head = self._grants.get(produce.conn), produce.head
-        return (
-            grants is not None
-            and (head.topic or head.topic_id) in grants.writable
-            and grants.client is client
-            and grants.changed_at == self._acls.changed_at
-            and now.wall < grants.until_ms
-        )
+        grants, stages = self.records.current(produce.conn, now), self._stages
+        if grants is None:
+            return False
+        if len(stages.ordered) == 1:
+            if not stages.cleared:
+                self._cleared_at = grants.changed_at
+                stages.out.alarms.set(
+                    self._end_clearance, MonoNs(now.mono + (grants.until_ms - now.wall) * MS)
+                )
+            stages.cleared[produce.conn] = grants.writable
+        return (produce.head.topic or produce.head.topic_id) in grants.writable
+
+    def metadata_changed(self, now: Now) -> None:
+        """Have plain produces checked again if the ACLs have changed. The node calls it after applying records."""
+        if self._cleared_at != self._acls.changed_at:
+            self._end_clearance(now)
+
+    def _end_clearance(self, _now: Now) -> None:
+        self._stages.cleared.clear()
 
     def admit(self, request: Requested, client: ClientIdentity, now: Now) -> Requested | None:
         """See `RequestStage`."""
-        if request.api_key == PRODUCE and self._is_cached(request, client, now):
+        if request.api_key == PRODUCE and self._is_cached(request, now):
             return request
         if client.is_forwarded:
             if request.conn >= 0:
@@ -111,12 +122,10 @@ class AuthorizationStage:
         """See `RequestStage`."""
         self.records.disconnected(conn)
 
-    def _is_cached(self, produce: Requested, client: ClientIdentity, now: Now) -> bool:
+    def _is_cached(self, produce: Requested, now: Now) -> bool:
         body: Any = produce.body
-        grants = self._grants.get(produce.conn)
-        if grants is None or grants.client is not client:
-            return False
-        if grants.changed_at != self._acls.changed_at or now.wall >= grants.until_ms:
+        grants = self.records.current(produce.conn, now)
+        if grants is None:
             return False
         for topic in body.topic_data:
             if (topic.name or topic.topic_id) not in grants.writable:
