@@ -18,10 +18,12 @@ from rafka.cli.acl.arguments import (
 from rafka.cli.acl.explanation import broker_settings, explain_right
 from rafka.cli.command import CommandGroup
 from rafka.cli.network.admin import admin_of
+from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import explained_errors
 from rafka.cli.options import refuse_idle, with_broker
 from rafka.cli.terminal.output import show_json, show_listing
 from rafka.cli.terminal.text import printable
+from rafka.cli.timestamps import read_moment
 from rafka.core.errors import RafkaError
 from rafka.core.security.acl.model import (
     OPERATIONS,
@@ -36,6 +38,7 @@ from rafka.core.security.acl.model import (
 
 F = TypeVar("F", bound=Callable[..., None])
 Words = tuple[str, ...]
+_HOUR_MS = 3_600_000
 
 _for_user = click.option(
     "--for", "user", required=True, metavar="USER", help="A user's name, a principal, or '*' for all."
@@ -218,6 +221,48 @@ def explain(*, host: str | None, bootstrap: str, as_json: bool, **words: Any) ->
         click.echo("\n  ".join(map(printable, lines)))
     if not all(one.allowed for one in found):
         click.get_current_context().exit(1)
+
+
+@acl.command(
+    short_help="Derive the least rights that cover what a user has done.",
+    examples=["rafka acl learn --for app1", "rafka acl learn --for app1 --since 7d --apply"],
+)
+@click.option("--for", "user", required=True, metavar="USER", help="A user's name, or a principal.")
+@click.option(
+    "--since",
+    metavar="TIME",
+    callback=read_moment,
+    help="Only from this ISO 8601 time, or an age such as 7d.",
+)
+@click.option("--denied", is_flag=True, help="Also cover the attempts that were denied.")
+@click.option("--apply", "applies", is_flag=True, help="Add the ACLs. None is removed.")
+@with_broker
+def learn(
+    *, user: str, since: int | None, denied: bool, applies: bool, bootstrap: str, as_json: bool
+) -> None:
+    """Show the fewest ACLs that allow exactly what the audit log has of a user.
+
+    The log has each right once an hour, so --since reaches back to the full hour.
+    """
+    from rafka.cli.acl.learning import least_rights
+    from rafka.cli.audit.reader import read_entries
+    from rafka.core.security.audit.entry import ALLOWED, DENIED
+
+    principal = principal_of(user)
+    with ConnectionPool(bootstrap, []) as cluster:
+        entries = read_entries(cluster, since and since - since % _HOUR_MS)
+        acls, warnings = least_rights(entries, principal, (ALLOWED, DENIED) if denied else (ALLOWED,))
+    for warning in warnings:
+        click.echo(f"warning: {printable(warning)}", err=True)
+    if not acls:
+        hint = "" if denied else " that were allowed: --denied includes the others"
+        raise RafkaError(f"the audit log has no requests of {printable(principal)}{hint}")
+    if applies:
+        with explained_errors(), admin_of(bootstrap) as admin:
+            admin.create_acls(acls)
+    _show(acls, as_json=as_json)
+    if not (applies or as_json):
+        click.echo("nothing was changed: --apply adds these ACLs", err=True)
 
 
 def _scoped(acls: list[Acl], hosts: Sequence[str], *, prefix: bool, deny: bool) -> list[Acl]:

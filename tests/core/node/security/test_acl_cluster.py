@@ -83,5 +83,7 @@ def test_a_broker_that_sends_heartbeats_but_misses_a_withdrawal_is_fenced(hosts)
         fleet.wait(bound_ms)
         assert controller.image.brokers[2].fenced
     del broker.perform
+    for fetch in held:
+        perform(fetch)
     fleet.until(lambda: not controller.image.brokers[2].fenced)
     assert not broker.image.acls.by_id

@@ -108,7 +108,7 @@ def test_a_produce_that_waits_for_validation_is_checked_again(is_withdrawn, acks
 def test_a_write_that_waits_for_its_transaction_is_checked_again(world, api, version, right):
     given = world.alice.ask(request_of("InitProducerId", 5, None))
     producer = {"producer_id": given.producer_id, "producer_epoch": given.producer_epoch}
-    records = batch(b"x", base_sequence=0, is_transactional=True, **producer)
+    records = batch(b"x", base_sequence=0, transactional=True, **producer)
     world.admin.send(deletion(right))
     world.alice.send(
         request_of(

@@ -1,0 +1,112 @@
+"""`rafka acl` against a broker, and a real application under the ACLs that it makes."""
+
+import pytest
+from rafka.core.security.audit.entry import AuditEntry
+
+from rafka import testing
+from rafka.cli.acl.learning import least_rights
+from rafka.client import Consumer, NotAuthorized, Producer
+from tests.cli.command import CommandLine
+from tests.clients.support import until
+from tests.core.node.security.acl_cases import SETTINGS
+from tests.jvm.apache import free_ports
+
+
+@pytest.fixture(scope="module")
+def cli():
+    admin, users = free_ports(2)
+    settings = SETTINGS | {
+        "listeners": f"PLAINTEXT://127.0.0.1:{admin},SASL_PLAINTEXT://127.0.0.1:{users}",
+        "sasl.scram.initial.users": "SCRAM-SHA-256=[name=app,password=test]",
+        "audit.log.enable": "true",
+    }
+    with testing.broker(topics={"orders": 1, "payroll": 1}, settings=settings, port=admin) as broker:
+        cli = CommandLine(broker.bootstrap)
+        cli.users = f"127.0.0.1:{users}"
+        yield cli
+
+
+def rights(rows):
+    return [f"{row['operation']} {row['resource']}" for row in rows]
+
+
+def test_acls_are_added_listed_and_removed_by_the_same_words(cli):
+    words = "--for bob consume shop. -g shop. --prefix --host 10.0.0.0/8"
+    added = cli.json(f"acl add {words}")
+    assert rights(added) == ["read group:shop.", "read topic:shop."]
+    assert cli.json(f"acl add {words}") == cli.json("acl list --for user:bob") == added
+    assert cli.json("acl list shop.carts") == added[1:]
+    assert cli.json("acl remove --for bob --all --dry-run") == added
+    assert "there is no ACL" in cli("acl remove --for bob consume shop.", 1).stderr
+    assert cli.json(f"acl remove {words}") == added
+    assert cli.json("acl list --for bob") == []
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "text"),
+    [
+        ("carol Describe a", 0, "Write implies Describe"),
+        ("carol produce a", 0, "depends on --host: Deny"),
+        ("carol produce a --host ::1", 1, "overrides: Allow User:carol to Write Topic a"),
+        ("carol produce a --transactional-id $x", 1, "--for User:carol write 'transactional-id:$x'"),
+        ("carol create a", 0, "Create Cluster"),
+        ("ANONYMOUS all cluster", 0, "super user"),
+    ],
+)
+def test_explain_names_the_rule(cli, words, code, text):
+    for added in ("produce a", "produce a --deny --host ::1", "create cluster"):
+        cli(f"acl add --for carol {added}")
+    assert text in cli(f"acl explain --as {words}", code).stdout
+
+
+@pytest.mark.parametrize(
+    ("words", "why"),
+    [
+        ("add --for a prodce t", "did you mean produce?"),
+        ("add --for a produce shop*", "--prefix"),
+        ("add --for a produce group:g", "a group has no operation write"),
+        ("add --for a produce queue:g", "is not a resource"),
+        ("add --for a produce t --host localhost", "would never match"),
+        ("add --for User: produce t", "empty"),
+        ("remove --for a", "or --all"),
+        ("remove --for a --all --deny", "--deny goes with"),
+    ],
+)
+def test_an_acl_that_could_not_work_is_refused(cli, words, why):
+    assert why in cli(f"acl {words}", 2).stderr
+
+
+def test_an_application_works_with_its_learned_rights_and_can_do_no_more(cli):
+    login = {
+        "security_protocol": "SASL_PLAINTEXT",
+        "sasl_mechanism": "SCRAM-SHA-256",
+        "sasl_username": "app",
+        "sasl_password": "test",
+    }
+
+    def work(topic):
+        with Producer(cli.users, **login) as producer:
+            producer.send(topic, b"x").result()
+        with Consumer(cli.users, group_id="g", auto_offset_reset="earliest", **login) as consumer:
+            consumer.subscribe([topic])
+            until(lambda: consumer.poll(0.2), "a record")
+
+    assert "no requests of User:app" in cli("acl learn --for app", 1).stderr
+    cli("acl add --for app all * group:*")
+    work("orders")
+    until(lambda: cli("audit show --json").stdout.count('"Fetch"'), "the audit log has the reads")
+    assert rights(cli.json("acl learn --for app --apply")) == [
+        "read group:g",
+        "read topic:orders",
+        "write topic:orders",
+    ]
+    cli("acl remove --for app all * group:*")
+    work("orders")
+    with pytest.raises(NotAuthorized):
+        work("payroll")
+
+
+def test_a_client_cannot_teach_a_wildcard():
+    entry = AuditEntry("allowed", "User:a", operation="Read", resource_type="Group", resource="*")
+    acls, warnings = least_rights([entry, AuditEntry("lost")], "User:a", ["allowed"])
+    assert (acls, len(warnings)) == ([], 2)
