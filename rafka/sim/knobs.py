@@ -54,8 +54,7 @@ _STREAMS_SETTINGS = {
 }
 _AUDIT_SETTINGS = {
     "audit.log.enable": "true",
-    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-    "super.users": "User:ANONYMOUS",
+    **_ACL_SETTINGS,
 }
 _SHARE_SETTINGS = {
     "group.share.heartbeat.interval.ms": "300",

@@ -1,11 +1,11 @@
 """`rafka acl` against a broker, and a real application under the ACLs that it makes."""
 
 import pytest
-from rafka.core.security.audit.entry import AuditEntry
 
 from rafka import testing
 from rafka.cli.acl.learning import least_rights
 from rafka.client import Consumer, NotAuthorized, Producer
+from rafka.core.security.audit.entry import AuditEntry
 from tests.cli.command import CommandLine
 from tests.clients.support import until
 from tests.core.node.security.acl_cases import SETTINGS

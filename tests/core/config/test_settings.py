@@ -190,7 +190,7 @@ def test_an_unknown_name_suggests_the_nearest():
 
 def test_unsupported_kafka_settings_are_refused_or_have_no_effect():
     assert "TLS" in refused(ssl_provider="SunJSSE").why
-    assert "remove" in refused(super_users="User:a").hint
+    assert "remove" in refused(config_providers="file").hint
     assert Settings.from_pairs({"super.users": ""}).warnings == ()
     (warning,) = Settings.from_pairs({"num.io.threads": "8"}).warnings
     assert warning.startswith("num.io.threads does nothing")

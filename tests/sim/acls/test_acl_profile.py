@@ -8,13 +8,15 @@ from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
 
 
-@pytest.mark.parametrize(
-    ("nodes", "seeds", "invariants"), [(1, (1, 2, 3), "AC1 AC2"), (3, (4,), "AC1 AC2 AC3")]
-)
-def test_rights_hold_under_faults(nodes, seeds, invariants):
-    outcomes = [run(seed, with_nodes(profile_of("acls"), nodes), time_ms=5000) for seed in seeds]
-    assert not [one.violation for one in outcomes if one.violation]
-    assert all(any(one.checked.get(name) for one in outcomes) for name in invariants.split())
+@pytest.mark.parametrize(("nodes", "invariants"), [(1, "AC1 AC2"), (3, "AC1 AC2 AC3")])
+def test_rights_hold_under_faults(nodes, invariants):
+    unchecked = set(invariants.split())
+    for seed in range(4, 30):
+        outcome = run(seed, with_nodes(profile_of("acls"), nodes), time_ms=5000)
+        assert outcome.violation == "", seed
+        if not (unchecked := unchecked - outcome.checked.keys()):
+            break
+    assert not unchecked
 
 
 def test_a_seed_repeats():

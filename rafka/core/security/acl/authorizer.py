@@ -136,4 +136,6 @@ def _is_in_range(pattern: str, host: str) -> bool:
         return False
     if isinstance(address, IPv6Address):
         address = address.ipv4_mapped or address  # an IPv4 client of a dual-stack listener
+    if isinstance(network, IPv6Network) and address.version == 4 and network.network_address.ipv4_mapped:
+        address = IPv6Address(f"::ffff:{address}")
     return network is not None and address in network

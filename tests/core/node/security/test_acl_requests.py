@@ -3,9 +3,15 @@
 import pytest
 
 from rafka.client.security.acls import creation, deletion
+from rafka.core.api.describe_delegation_token_response import (
+    DescribedDelegationToken,
+    DescribedDelegationTokenRenewer,
+    DescribeDelegationTokenResponse,
+)
 from rafka.core.api.describe_topic_partitions_request import DescribeTopicPartitionsRequest
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.api.share_acknowledge_request import AcknowledgementBatch
+from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.acls import CHANGES_MAX
 from rafka.core.record.builder import build_batch
@@ -217,6 +223,24 @@ def test_listings_leave_out_hidden_resources(world):
                 {NAME, "secret"} & {*texts(one.ask(request, version))} for one in (world.admin, world.alice)
             ]
             assert seen == [{NAME, "secret"}, {NAME}], api
+
+
+def test_a_token_is_listed_to_its_parties_and_to_those_who_may_describe_it(world):
+    world.grant(
+        acl("auditor", "User.DescribeTokens", "User:owner"), acl("holder", "DelegationToken.Describe", "id")
+    )
+    token = DescribedDelegationToken(principal_type="User", principal_name="owner", token_id="id")
+    token.renewers = [DescribedDelegationTokenRenewer(principal_type="User", principal_name="renewer")]
+
+    def list_all(event, _client, _now):
+        world.node.out.effects.append(
+            Reply(event.conn, event.correlation, DescribeDelegationTokenResponse(tokens=[token]))
+        )
+
+    request = request_of("DescribeDelegationToken", 3, None)
+    world.node.router.routes[request.API_KEY] = (), list_all
+    users = ["owner", "renewer", "auditor", "holder", "alice"]
+    assert [user for user in users if not world.login(user).ask(request).tokens] == ["alice"]
 
 
 def test_pages_of_topics_skip_the_hidden_ones(world):
