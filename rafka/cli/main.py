@@ -41,6 +41,10 @@ GROUPS = (
         "profile": "rafka.cli.profile.commands:profile",
     },
     {
+        "registry": "rafka.cli.web.apis:registry",
+        "http": "rafka.cli.web.apis:http",
+    },
+    {
         "health": "rafka.cli.health:health",
         "bench": "rafka.cli.bench.command:bench",
         "balance": "rafka.cli.balance.command:balance",

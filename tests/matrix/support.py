@@ -61,22 +61,22 @@ def needs(*programs: str) -> pytest.MarkDecorator:
     return pytest.mark.skipif(bool(missing), reason=f"needs {', '.join(missing)}, not found on the PATH")
 
 
-def go_program() -> str:
+def go_program(folder: str = "go") -> str:
     """The program of Go's clients, built if its sources changed."""
-    source = HERE / "go"
+    source = HERE / folder
     sources = sorted([*source.glob("*.go"), source / "go.mod", source / "go.sum"])
-    with made("go", *sources, cache=CACHE) as (directory, empty):
+    with made(folder.replace("/", "-"), *sources, cache=CACHE) as (directory, empty):
         if empty:
             output = str(directory / "matrix")
             make(["go", "build", "-mod=readonly", "-ldflags=-s -w", "-o", output, "."], source)
     return str(directory / "matrix")
 
 
-def js_program() -> str:
+def js_program(folder: str = "js") -> str:
     """The script of JavaScript's clients beside its modules, installed if the lock file changed."""
-    source = HERE / "js"
+    source = HERE / folder
     sources = sorted([*source.glob("*.js"), source / "package.json", source / "package-lock.json"])
-    with made("js", *sources, cache=CACHE) as (directory, empty):
+    with made(folder.replace("/", "-"), *sources, cache=CACHE) as (directory, empty):
         if empty:
             for path in sources:
                 shutil.copy(path, directory)

@@ -85,24 +85,25 @@ class _Reader:
 
 async def read_records(call: RestCall) -> Response:
     """Read a page of records, by default the first. Its cursor leads to the next page."""
-    limit, wait_s = _number(call, "limit"), _number(call, "wait_ms") / 1000
+    limit, wait_until = _number(call, "limit"), time.monotonic() + _number(call, "wait_ms") / 1000
+    deadline, size_bytes = wait_until + TIMEOUT_MS / 1000, 0
     lines: list[bytes] = []
-    size_bytes, began = 0, time.monotonic()
+
+    def has_room() -> bool:
+        return len(lines) < limit and size_bytes < PAGE_BYTES and time.monotonic() < deadline
+
     async with _reading(call, "earliest") as reader:
-        while len(lines) < limit and size_bytes < PAGE_BYTES and not call.request.app.state.stopping.done():
-            elapsed_s = time.monotonic() - began
-            if (lines or elapsed_s >= wait_s) and await reader.has_reached_ends():
+        while has_room() and not call.request.app.state.stopping.done():
+            if (lines or time.monotonic() >= wait_until) and await reader.has_reached_ends():
                 break
-            if elapsed_s > wait_s + TIMEOUT_MS / 1000:
-                if lines:
-                    break
-                raise HttpError(503, "The brokers sent no records in time: try again.")
-            for record in await reader.consumer.poll(POLL_S, min(limit - len(lines), 500)):
-                if size_bytes < PAGE_BYTES:
+            for record in await reader.consumer.poll(POLL_S):
+                if has_room():
                     lines.append(await reader.take(record))
                     size_bytes += len(lines[-1])
             if await call.request.is_disconnected():
                 break
+    if not lines and time.monotonic() >= deadline:
+        raise HttpError(503, "The brokers sent no records in time: try again.")
     page = b'{"cursor":"%b","data":[\n%b\n]}\n' % (cursor_text(reader.offsets).encode(), b",\n".join(lines))
     return Response(page, media_type="application/json")
 

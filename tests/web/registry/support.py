@@ -1,6 +1,7 @@
 """Short forms of schemas and of a registry's requests."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 
 from rafka.web.registry.client import subject_path
 
@@ -30,3 +31,17 @@ def register(http, subject, schema, kind="AVRO", **fields):
     return http.post(
         f"{subject_path(subject)}/versions", json={"schema": schema, "schemaType": kind, **fields}
     )
+
+
+def race(http, other, subject):
+    """Register 24 versions through two instances at once."""
+
+    def add(number):
+        return ok(register((http, other)[number % 2], subject, avro("Raced", n=("int", number))))
+
+    with ThreadPoolExecutor(6) as threads:
+        added = sorted(threads.map(add, range(24)), key=lambda one: one["version"])
+        assert [one["version"] for one in added] == list(range(1, 25))
+        assert len({one["id"] for one in added}) == 24
+        for instance in (http, other):
+            assert ok(instance.get(f"/schemas?subjectPrefix={subject}")) == added

@@ -1,7 +1,6 @@
 """Confluent's API over a real broker, by plain HTTP and by Confluent's Python client."""
 
 import json
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from confluent_kafka.schema_registry import SchemaRegistryClient, header_schema_id_serializer
@@ -16,7 +15,7 @@ from rafka.core.errors import RafkaError
 from rafka.web.clients import ClusterAccess
 from rafka.web.registry import store
 from rafka.web.registry.app import registry_app
-from tests.web.registry.support import avro, code, ok, register
+from tests.web.registry.support import avro, code, ok, race, register
 from tests.web.support import served
 
 
@@ -161,16 +160,9 @@ def test_a_schema_beyond_the_topics_limit_is_refused(http, subject):
 
 
 def test_two_instances_never_give_out_an_id_or_version_twice(broker, http, subject):
-    def add(number):
-        return ok(register((http, other)[number % 2], subject, avro("Raced", n=("int", number))))
-
-    with registry(broker) as other, ThreadPoolExecutor(6) as threads:
+    with registry(broker) as other:
         broker.drop_acks(times=3)
-        added = sorted(threads.map(add, range(24)), key=lambda one: one["version"])
-        assert [one["version"] for one in added] == list(range(1, 25))
-        assert len({one["id"] for one in added}) == 24
-        for instance in (http, other):
-            assert ok(instance.get(f"/schemas?subjectPrefix={subject}")) == added
+        race(http, other, subject)
     assert sum(subject.encode() in key for key, _ in broker.records("_schemas")) == 24
 
 

@@ -5,20 +5,23 @@ from collections.abc import Mapping
 from rafka.core.api.create_topics_response import CreatableTopicConfigs
 from rafka.core.config.resolve import Layers, effective, topic_value
 from rafka.core.config.setting import Setting, nearest
-from rafka.core.config.topic import TOPIC_SETTINGS, check_together
+from rafka.core.config.topic import SCHEMA_VALIDATION, TOPIC_SETTINGS, check_together
 from rafka.core.errors import ConfigError, ErrorCode
-from rafka.core.metadata.decision import Refusal
+from rafka.core.metadata.decision import ControllerContext, Refusal
+from rafka.core.metadata.security_support import security_refusal
 
 
-def checked(given: Mapping[str, str], layers: Layers) -> dict[str, str] | Refusal:
+def checked(given: Mapping[str, str], context: ControllerContext) -> dict[str, str] | Refusal:
     """Validate a topic's overrides and return their canonical values."""
     own = parsed(given, TOPIC_SETTINGS, "topic")
     if isinstance(own, Refusal):
         return own
     try:
-        check_together(own, effective(own, layers))
+        check_together(own, effective(own, context.image.layers()))
     except ConfigError as error:
         return refused(error)
+    if any(own.get(name) == "true" for name in SCHEMA_VALIDATION):
+        return security_refusal(context, "checks of schema ids") or own
     return own
 
 
