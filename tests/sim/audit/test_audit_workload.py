@@ -1,0 +1,35 @@
+"""The audit profile passes through crashes, and finds a broken chain and a dropped entry."""
+
+import pytest
+
+from rafka.core.node.audit.appender import AuditAppender
+from rafka.core.node.audit.sender import AuditSender
+from rafka.sim.profile import profile_of, with_nodes
+from rafka.sim.run import run
+
+
+def violations(nodes, seeds):
+    return (run(seed, with_nodes(profile_of("audit"), nodes), time_ms=3000).violation for seed in seeds)
+
+
+@pytest.mark.parametrize(("nodes", "seeds"), [(1, range(1, 4)), (3, range(1, 3))])
+def test_the_audit_log_holds_under_faults(nodes, seeds):
+    assert set(violations(nodes, seeds)) == {""}
+
+
+@pytest.mark.pure
+def test_a_leader_that_does_not_read_its_last_record_is_found(monkeypatch):
+    monkeypatch.setattr(AuditAppender, "_load", lambda *_: None)
+    assert any(one.startswith("AL1") for one in violations(1, range(1, 20)))
+
+
+@pytest.mark.pure
+def test_a_request_that_is_not_recorded_is_found(monkeypatch):
+    add = AuditSender.add
+
+    def forgetful(sender, entry, now, **how):
+        if '"audited-2"' not in entry.request:
+            add(sender, entry, now, **how)
+
+    monkeypatch.setattr(AuditSender, "add", forgetful)
+    assert any(one.startswith("AL2") for one in violations(1, range(1, 20)))
