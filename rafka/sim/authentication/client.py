@@ -52,6 +52,16 @@ class LoginClient:
     chance: RandomStream
     has_steady_clock: bool
 
+    @property
+    def _wall_ms(self) -> int:
+        """The node's time, which in a cluster can differ from its host's; 0 if it is down."""
+        process, node = self.host.process, node_on(self.host)
+        return (
+            node.authentication.time_at(process.now.mono).wall
+            if process and node and node.authentication
+            else 0
+        )
+
     def wrong_credential(self) -> WorkloadScript:
         """Try a credential that was never valid, also to renew a session."""
         forged = SimIssuer(self.chance).token(USER[0], 1 << 42)
@@ -78,9 +88,7 @@ class LoginClient:
 
     def bearer_token(self) -> WorkloadSubscript:
         """Use a bearer token that expires soon, or just has. Return like `_outlast`."""
-        if self.host.process is None:
-            return None
-        expires_ms = self.host.process.now.wall + self.chance.one_of(-1, 5, 200, 600)
+        expires_ms = self._wall_ms + self.chance.one_of(-1, 5, 200, 600)
         credentials = SaslCredentials("OAUTHBEARER", "", self.issuer.token(USER[0], expires_ms))
         return (yield from self._use_token(credentials, expires_ms))
 
@@ -124,7 +132,7 @@ class LoginClient:
 
     def _use_token(self, credentials: SaslCredentials, expires_ms: int) -> WorkloadSubscript:
         process = self.host.process
-        left_ms = SESSION_MS if process is None else expires_ms - process.now.wall + ROUNDING_MS
+        left_ms = expires_ms - self._wall_ms + ROUNDING_MS
         response = yield from self._log_in(credentials)
         if response is None or response.error_code:
             return None

@@ -21,6 +21,10 @@ def test_logins_hold_under_faults(nodes, seeds):
     assert all(any(one.checked.get(name) for one in outcomes) for name in ("AU1", "AU3", "AU5"))
 
 
+def test_tokens_follow_the_corrected_clock_of_a_node():
+    assert run(30, with_nodes(PROFILE, 3)).violation == ""
+
+
 def test_a_seed_repeats():
     assert run(1, PROFILE, time_ms=2000).trace_hash == run(1, PROFILE, time_ms=2000).trace_hash
 
