@@ -99,7 +99,9 @@ class BearerResource:
     def __init__(self, peer: str, scope: MechanismScope) -> None:
         self.scope = scope
         self._peer = peer
-        names = (JAAS_CONFIG, *(OAUTH + name for name in OWN_TOKEN_SETTINGS))
+        names = [OAUTH + name for name in OWN_TOKEN_SETTINGS] + (
+            [JAAS_CONFIG] if scope.jaas_options() else []
+        )
         given = {name: text for name in names if (text := scope.text(name))}
         given |= {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": OAUTHBEARER}
         self._source = TokenSource(ClientSecurity(given))

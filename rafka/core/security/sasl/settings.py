@@ -18,7 +18,7 @@ from rafka.core.errors import ConfigError
 from rafka.core.machine import Entropy
 from rafka.core.security.sasl.client import SaslCredentials
 from rafka.core.security.sasl.credentials import initial_users
-from rafka.core.security.sasl.jaas import parse_jaas
+from rafka.core.security.sasl.jaas import JaasEntry, parse_jaas
 from rafka.core.shape import value
 
 _MODULES: Final = {
@@ -81,17 +81,31 @@ class MechanismScope:
         text = self.text(JAAS_CONFIG)
         if not text:
             return {}
-        entry = parse_jaas(text, override_name(JAAS_CONFIG, self.listener, self.mechanism))
-        module = _MODULES[self.mechanism.partition("-")[0]]
-        if entry.module not in (module, module.rpartition(".")[2]):
-            raise self.error(JAAS_CONFIG, f"{self.mechanism} needs the login module {module}")
-        return entry.options
+        name = override_name(JAAS_CONFIG, self.listener, self.mechanism)
+        entry = parse_jaas(text, name)
+        if _is_for(entry, self.mechanism):
+            return entry.options
+        if name not in self.settings.given and any(_is_for(entry, one) for one in _MODULES):
+            return {}  # the value is shared, and meant for another mechanism
+        raise self.error(JAAS_CONFIG, f"{self.mechanism} needs the login module {_module_of(self.mechanism)}")
+
+
+def _module_of(mechanism: str) -> str:
+    return _MODULES[mechanism.partition("-")[0]]
+
+
+def _is_for(entry: JaasEntry, mechanism: str) -> bool:
+    return f".{_module_of(mechanism)}".endswith(f".{entry.module}")
 
 
 def check_sasl(settings: Settings, entropy: Entropy) -> None:
     """Raise the ConfigError that a node with these settings would meet."""
-    sasl_listeners(settings)
-    peer_credentials(settings)
+    in_use = [name for one in sasl_listeners(settings).values() for name in one.mechanisms]
+    in_use += [one.mechanism for one in peer_credentials(settings).values()]
+    general = MechanismScope(settings, "", "").text(JAAS_CONFIG)
+    if general and in_use and not any(_is_for(parse_jaas(general), one) for one in in_use):
+        why = "no enabled mechanism uses its login module"
+        raise ConfigError(JAAS_CONFIG, HIDDEN, why, f"set {names.ENABLED_MECHANISMS}")
     initial_users(settings, entropy)
 
 

@@ -52,6 +52,7 @@ def test_a_mechanisms_value_wins_over_its_listeners_and_the_general_one():
         ({"listeners": "C://h:1", "sasl.enabled.mechanisms": "PLAIN"}, "no listener has SASL"),
         ({"listener.name.c.sasl.enabled.mechanisms": "PLAIN"}, "C has no SASL"),
         ({"sasl.scram.initial.user": "planted"}, "did you mean sasl.scram.initial.users"),
+        ({"sasl.jaas.config": "PlainLoginModule required user_a=planted;"}, "no enabled mechanism"),
         (CLUSTER, "needs a login"),
         (CLUSTER | {"sasl.mechanism.controller.protocol": "PLAIN"}, "does not offer"),
         *(
@@ -82,3 +83,12 @@ def test_a_password_and_its_salted_form_give_one_credential(text):
         for secret in (f'password="{text}"', f"saltedpassword={salted}")
     )
     assert (one, one.name) == (other, text)
+
+
+def test_a_shared_login_module_applies_to_its_own_mechanism():
+    pairs = {
+        "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256",
+        "sasl.jaas.config": "PlainLoginModule required user_a=b;",
+    }
+    listener = sasl_listeners(Settings.from_pairs(BASE | CLUSTER | pairs))["B"]
+    assert [one.passwords for one in listener.mechanisms.values()] == [{"a": "b"}, {}]
