@@ -43,7 +43,7 @@ function setParameter(name, value) {
 
 async function refresh(region) {
   const isInUse = () => find(":focus-visible, :active", region) || !getSelection().isCollapsed;
-  for (let pause = "now" in region.dataset ? 0 : region.dataset.seconds * 1000; ; ) {
+  for (let pause = region.hasAttribute("data-now") ? 0 : region.dataset.seconds * 1000; ; ) {
     await sleep(pause);
     const began = performance.now();
     const fresh = document.hidden ? null : (await load(region.dataset.refresh))?.getElementById(region.id);
