@@ -575,9 +575,11 @@ def _fold_config(
     """Set a setting, or remove it if its value is null or unsupported. Return whether it is set."""
     own = configs.get(record.resource_name, {})
     text = record.value if settings is None else None  # without a table, any value is kept
-    if settings is not None and record.name in settings and record.value is not None:
+    setting = None if settings is None else settings.get(record.name)
+    # Apache Kafka's controller may store a listener's security settings. Here only the static ones apply.
+    if setting is not None and not setting.per_listener and record.value is not None:
         with suppress(ConfigError):
-            text = settings[record.name].parse(record.value)
+            text = setting.parse(record.value)
     if text is None:
         own.pop(record.name, None)
     else:

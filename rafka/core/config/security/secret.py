@@ -5,7 +5,7 @@ from typing import Final
 HIDDEN: Final = "[hidden]"
 
 
-class Secret:
+class Secret:  # noqa: PLW1641 – a secret is never a key
     """A text that only `reveal` returns. Printed or pickled, as in a flight recording, it is `HIDDEN`."""
 
     __slots__ = ("_text",)
@@ -19,9 +19,6 @@ class Secret:
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Secret) and self._text == other._text
-
-    def __hash__(self) -> int:
-        return hash(self._text)
 
     def __repr__(self) -> str:
         return HIDDEN

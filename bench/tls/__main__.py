@@ -1,19 +1,22 @@
 """Requests a second and broker CPU over TLS, of Rafka and Apache Kafka side by side.
 
-    python bench/tls.py [--peers DIR] [--seconds 1] [--rounds 2] [--warmup 20] [--only rafka]
+    python bench/tls [--peers DIR] [--seconds 1] [--rounds 2] [--warmup 20] [--only rafka]
 
-Both brokers have the same certificate and leave flushing to the system. tls_load.go repeats one request; the end
+Both brokers have the same certificate and leave flushing to the system. load.go repeats one request; the end
 offset proves that every produce was stored. Rounds alternate, and the best counts. Needs Linux, Go and a JDK.
 """
 
 import argparse
 import os
 import subprocess
+import sys
 import tempfile
 import time
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import NamedTuple
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from kafka.record.default_records import DefaultRecordBatchBuilder
@@ -134,7 +137,7 @@ def main():
     args = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="rafka-bench-") as temp, ExitStack() as stack:
         files, program = init_directory(Path(temp, "tls")), Path(temp, "load")
-        subprocess.run(["go", "build", "-o", program, ROOT / "bench" / "tls_load.go"], check=True)
+        subprocess.run(["go", "build", "-o", program, Path(__file__).with_name("load.go")], check=True)
         settings = [f"{name}={text}" for name, text in files.server_settings().items()]
         settings.append("listener.security.protocol.map=PLAINTEXT:SSL,CONTROLLER:PLAINTEXT")
         targets = [Target(Rafka(Path(temp), "os", "auto", settings), program, files.ca, stack)]
