@@ -264,7 +264,7 @@ def test_a_directory_that_cannot_be_used_is_refused_at_once(tmp_path):
 
 def test_a_broker_starts_without_a_recording_where_the_volume_is_full(tmp_path, monkeypatch):
     class Driver:
-        def run(self, machine, data_dir):
+        def run(self, machine, data_dir, tls):
             assert not isinstance(machine, FlightRecorder)
             return 0
 
@@ -275,7 +275,12 @@ def test_a_broker_starts_without_a_recording_where_the_volume_is_full(tmp_path, 
     notes = []
     record = RecordingOptions(str(tmp_path), 1 << 20, {})
     choice = DriverChoice("stub", "a test", lambda _: Driver())
-    assert _serve(choice, Settings.from_pairs({}), IDENTITY, StartupReporter(notes.append, None), record) == 0
+    assert (
+        _serve(
+            choice, Settings.from_pairs({}), IDENTITY, StartupReporter(notes.append, None), record, tls=None
+        )
+        == 0
+    )
     (note,) = notes
     assert (note.level, note.name) == ("error", "not recorded")
     assert "No space left on device" in note.fields["why"]

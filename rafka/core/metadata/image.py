@@ -572,12 +572,15 @@ def changed_broker(broker: BrokerImage, record: BrokerRegistrationChangeRecord) 
 def _fold_config(
     configs: dict[str, dict[str, str]], settings: Mapping[str, Setting] | None, record: ConfigRecord
 ) -> bool:
-    """Set a setting, or remove it if its value is null or unsupported. Return whether it is set."""
+    """Set a setting, or remove it if it is null, unsupported or a listener's. Return whether it is set."""
     own = configs.get(record.resource_name, {})
     text = record.value if settings is None else None  # without a table, any value is kept
-    setting = None if settings is None else settings.get(record.name)
-    # Apache Kafka's controller may store a listener's security settings. Here only the static ones apply.
-    if setting is not None and not setting.per_listener and record.value is not None:
+    if (
+        settings
+        and (setting := settings.get(record.name))
+        and not setting.per_listener
+        and record.value is not None
+    ):
         with suppress(ConfigError):
             text = setting.parse(record.value)
     if text is None:
