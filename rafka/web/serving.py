@@ -1,6 +1,7 @@
 """Serves Starlette applications with uvicorn, each on its own socket, in one asyncio loop."""
 
 import asyncio
+import os
 import signal
 import socket
 import ssl
@@ -75,6 +76,7 @@ def serve(sites: Sequence[WebSite], on_ready: Callable[[], object]) -> None:
             for number in (signal.SIGINT, signal.SIGTERM):
                 signal.signal(number, signal.SIG_DFL)
 
+    os.environ["PYTHONSAFEPATH"] = "1"  # worker processes must not import from the current directory
     asyncio.run(main())
 
 

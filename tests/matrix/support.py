@@ -61,14 +61,27 @@ def needs(*programs: str) -> pytest.MarkDecorator:
     return pytest.mark.skipif(bool(missing), reason=f"needs {', '.join(missing)}, not found on the PATH")
 
 
-def go_program(folder: str = "go") -> str:
+def go_program(folder: str = "go", *, cgo: bool = False) -> str:
     """The program of Go's clients, built if its sources changed."""
     source = HERE / folder
     sources = sorted([*source.glob("*.go"), source / "go.mod", source / "go.sum"])
     with made(folder.replace("/", "-"), *sources, cache=CACHE) as (directory, empty):
         if empty:
             output = str(directory / "matrix")
-            make(["go", "build", "-mod=readonly", "-ldflags=-s -w", "-o", output, "."], source)
+            make(
+                [
+                    "env",
+                    f"CGO_ENABLED={cgo:d}",
+                    "go",
+                    "build",
+                    "-mod=readonly",
+                    "-ldflags=-s -w",
+                    "-o",
+                    output,
+                    ".",
+                ],
+                source,
+            )
     return str(directory / "matrix")
 
 
