@@ -21,7 +21,7 @@ spec:
   selector:
     matchLabels: {app: rafka}
 ---
-# Rafka has no authentication: only this namespace reaches the brokers, and only the nodes reach the controllers.
+# Authentication is off here: only this namespace reaches the brokers, and only the nodes reach the controllers.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

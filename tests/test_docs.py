@@ -29,6 +29,7 @@ import pytest
 
 from rafka.cli.settings.files import read_config
 from rafka.core.config.settings import Settings
+from rafka.testing.ports import steady_ports
 from tests.cli.process import rafka, until
 
 ROOT = Path(__file__).parents[1]
@@ -38,6 +39,8 @@ READY = re.compile(r"^Rafka is ready: bootstrap\.servers=(\S+)$", re.MULTILINE)
 DOCUMENTED = "127.0.0.1:9092"
 PAGES_AT = "127.0.0.1:9644"
 """Where the pages of metrics are in the documents; here on a free port."""
+NODE_AT = re.compile(r"(?<=127\.0\.0\.1:)97([1-3])([1-3])")
+"""A listener of a cluster that a page configures itself: 97, the node, the listener. Here on a free port."""
 
 
 class Block(NamedTuple):
@@ -58,6 +61,7 @@ class Reader:
         self.log = place / "log"
         self.background = []
         self.printed = ""
+        self.node_ports = []
         self.bootstrap = DOCUMENTED
         with socket.socket() as free:
             free.bind(("127.0.0.1", 0))
@@ -86,6 +90,12 @@ class Reader:
 
     def follow(self, block):
         block = Block(block.kind, block.code.replace(PAGES_AT, self.pages_at))
+        if NODE_AT.search(block.code):
+            self.environment.pop("RAFKA_LISTEN", None)
+            ports = self.node_ports = self.node_ports or steady_ports(9)
+            block = Block(
+                block.kind, NODE_AT.sub(lambda at: str(ports[3 * int(at[1]) + int(at[2]) - 4]), block.code)
+            )
         match block.kind.split():
             case ["bash"]:
                 self.run(["bash", "-euo", "pipefail", "-c", block.code])

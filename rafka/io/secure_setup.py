@@ -20,7 +20,7 @@ from rafka.client.security.users import new_password
 from rafka.core.config.properties import read_properties
 from rafka.core.config.quorum import CONTROLLER_NAMES, EVERYWHERE
 from rafka.core.config.security.authorization import AUTHORIZER, STANDARD_AUTHORIZER, SUPER_USERS
-from rafka.core.config.security.listeners import PROTOCOLS, TLS_PROTOCOLS
+from rafka.core.config.security.listeners import PROTOCOLS, TLS_PROTOCOLS, override_name
 from rafka.core.config.security.sasl import (
     BROKER_MECHANISM,
     CONTROLLER_MECHANISM,
@@ -70,9 +70,9 @@ class SecureSetup:
             self.settings.setdefault(SIGNING_KEY, self._secret("token"))
         except OSError as error:
             raise RafkaError(f"cannot keep keys in {self.directory}: {error.strerror}") from error
-        self.settings.setdefault(
-            JAAS_CONFIG, export.java_properties(self.login(NODE, node_password))[names.JAAS]
-        )
+        jaas = export.java_properties(self.login(NODE, node_password))[names.JAAS]
+        for listener in () if JAAS_CONFIG in given else _listener_names(given):
+            self.settings.setdefault(override_name(JAAS_CONFIG, listener, self._mechanism), jaas)
         users = [_credential(ADMIN, one, self.password) for one in SCRAM_MECHANISMS]
         users += [_credential(NODE, self._mechanism, node_password), given.get(INITIAL_USERS, "")]
         self.settings[INITIAL_USERS] = " ".join(users)
@@ -138,16 +138,20 @@ def _scram_mechanism(given: Mapping[str, str]) -> str:
     return max(usable)
 
 
+def _listener_names(given: Mapping[str, str]) -> list[str]:
+    listeners = entries(f"{given['listeners']},{given.get(CONTROLLER_NAMES, '')}".upper())
+    return [one.partition("://")[0] for one in listeners]
+
+
 def _switches(given: Mapping[str, str], mechanism: str) -> dict[str, str]:
     """Return the defaults that turn TLS, SASL and ACLs on. Raises ConfigError if a given setting turns one off."""
     if not given.get(AUTHORIZER, STANDARD_AUTHORIZER).strip():
         raise ConfigError(AUTHORIZER, "", "a secure broker needs the authorizer", "leave it out")
-    listeners = entries(f"{given['listeners']},{given.get(CONTROLLER_NAMES, '')}".upper())
     mapped = dict(
         one.replace(" ", "").partition(":")[::2] for one in entries(given.get(PROTOCOL_MAP, "").upper())
     )
     protocols = {}
-    for name in (one.partition("://")[0] for one in listeners):
+    for name in _listener_names(given):
         protocols[name] = mapped.get(name, name if name in PROTOCOLS else PROTOCOL)
         if protocols[name] not in TLS_PROTOCOLS:
             raise ConfigError(

@@ -24,7 +24,7 @@ MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"]
 PASSWORD = 'p@ss "w=o,r;d'
 PACKAGE = "org.apache.kafka.common.security"
 LISTENERS = {"PLAINTEXT": "PLAINTEXT", "LOGIN": "SASL_SSL", "BRIEF": "SASL_SSL", "MUTUAL": "SSL"}
-BRIEF_MS = 1500
+BRIEF_MS = 3000
 """The lifetime of a session on the listener BRIEF."""
 
 

@@ -101,6 +101,7 @@ def test_java(java, site):
     check_program(command, len(logins), "SaslAuthenticationException")
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("way", WAYS)
 def test_librdkafka(site, way):
     one = login(site, way)
@@ -141,6 +142,7 @@ def keywords(one, provider):
 READING = {"auto_offset_reset": "earliest", "fetch_max_wait_ms": 50}
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("way", WAYS)
 def test_kafka_python(site, way):
     one = login(site, way)
@@ -156,6 +158,7 @@ def test_kafka_python(site, way):
         assert next(consumer).value == b"hello"
 
 
+@pytest.mark.matrix
 @pytest.mark.parametrize("way", WAYS)
 def test_aiokafka(site, way):
     one = login(site, way)

@@ -9,6 +9,7 @@ from functools import partial
 
 import pytest
 
+from rafka.cli.settings.files import read_config
 from rafka.client import (
     Admin,
     AuthenticationFailed,
@@ -220,6 +221,8 @@ def test_commands_read_the_files_of_java_and_librdkafka(site, mechanism):
         "txn list",
         "group list",
         "balance",
+        "acl list",
+        "quota list",
         "bench --duration 1 --max-disk 10 --connections 2",
     ],
 )
@@ -272,6 +275,7 @@ def test_the_life_of_a_user(site, tmp_path):
     file = tmp_path / "carol.properties"
     site.run("user create c=a,rol --iterations 5000 -o", file)
     assert file.stat().st_mode & 0o777 == 0o600
+    until(lambda: logs_in(site, read_config(str(file))), "the change applies")
     assert site.json("topic list", config=file) == []
     assert "already" in site.run("user create c=a,rol --generate", code=1).stderr
     site.run("user password c=a,rol --password-file -", input="pä\\ßⅨ\r\n".encode("utf-16"))
@@ -302,6 +306,7 @@ def test_a_refused_user_command_changes_nothing(rafka_site, tmp_path):
 def test_the_life_of_a_delegation_token(site, tmp_path):
     file = tmp_path / "job.properties"
     made = site.json("user token create --lifetime 2h --renewer bob -o", file)
+    until(lambda: logs_in(site, read_config(str(file))), "the change applies")
     site.run("produce", site.topic(), "as alice", config=file)
     assert "not with a delegation token" in site.run("user token create", config=file, code=1).stderr
     assert [(one["id"], one["owner"], one["renewers"]) for one in site.json("user token list")] == [
@@ -309,4 +314,24 @@ def test_the_life_of_a_delegation_token(site, tmp_path):
     ]
     assert site.json("user token renew --for 10m", made["id"])["expires"] < made["expires"]
     site.run("user token expire", made["id"])
+    until(lambda: not logs_in(site, read_config(str(file))), "the change applies")
     assert "delegation token's id" in site.run("topic list", config=file, code=1).stderr
+
+
+def test_a_member_hears_of_a_forbidden_topic_and_reads_it_once_it_may(rafka_site):
+    site, topic = rafka_site, rafka_site.topic()
+    site.run("produce", topic, "x")
+    site.run("acl add --for gina read", f"group:{topic}")
+    login = {"security": site.login("OAUTHBEARER"), "sasl_oauthbearer_token": site.issuer.token("gina")}
+    with Consumer(
+        site.address, topic, group_id=topic, auto_offset_reset="earliest", heartbeat_interval_ms=50, **login
+    ) as consumer:
+        with pytest.raises(NotAuthorized, match=f"{topic}: not authorized for the topic"):
+            consumer.poll()
+        site.run("acl add --for gina read", topic)
+
+        def records():
+            with suppress(NotAuthorized):
+                return consumer.poll(0.1)
+
+        assert until(records, "the right applies")[0].value == b"x"

@@ -63,8 +63,8 @@ from rafka.core.errors import ConfigError
 from rafka.core.shape import value
 
 ERRORS_MAX = 30
-SECRETS = ("password", "secret", "jaas", "sasl.scram", "passphrase", "keystore.key")
-"""Parts of the names of settings whose values no error shows."""
+SECRETS = ("password", "passphrase", "secret", "jaas", "sasl.scram", "keystore.key", "user_")
+"""Parts of the names of settings whose values no error shows. user_: a JAAS option on a line of its own."""
 ALIASES = {"broker.id": "node.id", "log.dir": "log.dirs"}
 """Other names of settings, as older configurations have them."""
 
@@ -322,9 +322,10 @@ def _judge(key: str, text: str) -> str | None:
     from rafka.core.config.unserved import unserved
 
     found = unserved(key)
-    shown = HIDDEN if any(part in key.lower() for part in SECRETS) else text
+    hint = _nearest(key) if found is None else ""
+    shown = HIDDEN if any(part in f"{key.lower()} {hint}" for part in SECRETS) else text
     if found is None:
-        raise ConfigError(key, shown, "there is no such setting", _nearest(key))
+        raise ConfigError(key, shown, "there is no such setting", hint)
     if not found.harmless and text.strip() != found.default:
         raise ConfigError(key, shown, found.reason, "remove it")
     return f"{key} does nothing: {found.reason}" if found.harmless else None

@@ -3,12 +3,15 @@
 import socket
 import threading
 from contextlib import contextmanager, suppress
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
 
 from rafka.cli.main import rafka
 from rafka.cli.network import connection as wire
+from rafka.core.api.metadata_request import MetadataRequest
+from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.api.sasl_handshake_response import SaslHandshakeResponse
 
 
@@ -98,3 +101,15 @@ def test_an_unknown_host_is_called_that(monkeypatch):
     assert (
         said.stderr == "Error: cannot connect to broker.invalid:9092: there is no host named broker.invalid\n"
     )
+
+
+def test_a_command_waits_out_a_throttle_time_and_says_so(scripted, monkeypatch, capsys):
+    pauses = []
+    clock = SimpleNamespace(sleep=pauses.append, monotonic=lambda: 0, monotonic_ns=lambda: 0)
+    monkeypatch.setattr("rafka.client.drivers.direct.time", clock)
+    scripted.answers["MetadataRequest"] = MetadataResponse(throttle_time_ms=60_000)
+    with wire.BrokerConnection(scripted.bootstrap) as connection:
+        for _ in range(2):
+            connection.call(MetadataRequest(), MetadataResponse)
+    assert pauses == [60]
+    assert "waiting 60 s: this client is over its quota" in capsys.readouterr().err

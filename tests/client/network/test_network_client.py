@@ -269,3 +269,22 @@ def test_the_keywords_are_the_fields_of_the_settings():
     assert ClientOptions.__annotations__.keys() == general.keys()
     assert ProducerOptions.__annotations__.keys() == general.keys() | fields(ProducerSettings).keys()
     assert ConsumerOptions.__annotations__.keys() == general.keys() | fields(ConsumerSettings).keys()
+
+
+def test_a_throttled_link_pauses_and_its_requests_do_not_time_out():
+    class Throttling(Cluster):
+        def on_init_producer_id(self, node, request):
+            times.append(net.time)
+            answer = super().on_init_producer_id(node, request)
+            answer.throttle_time_ms = 5_000
+            return answer
+
+    times = []
+    _machine, net, owner = client(Throttling({}), request_timeout_ms=1_000)
+    ask(net, owner)
+    net.run(until=lambda: owner.answers)
+    ask(net, owner)
+    net.run(20_000)
+    assert [call.error for call in owner.answers] == [None, None]
+    assert 5_000 * MS <= times[1] - times[0] <= 5_010 * MS
+    assert net.dialled == [1]

@@ -7,6 +7,8 @@ from rafka.client.drivers import oauth
 from rafka.client.security import properties as names
 from rafka.core.types import Now
 from rafka.testing.issuer import Issuer
+from rafka.tls.authority import init_directory
+from rafka.tls.contexts import server_context
 
 
 def source(settings):
@@ -37,3 +39,17 @@ def test_a_token_is_renewed_at_half_life_and_outlasts_an_outage(monkeypatch):
 def test_a_callback_must_return_a_token(token):
     with pytest.raises(AuthenticationFailed):
         source({names.BEARER: lambda: token}).token()
+
+
+def test_the_certificate_of_an_endpoint_is_verified(tmp_path, monkeypatch):
+    monkeypatch.setenv("no_proxy", "*")
+    tls = init_directory(tmp_path)
+    context = server_context(tls.server_settings())
+    with Issuer({"app": "secret"}) as issuer:
+        accept = issuer._server.get_request
+        issuer._server.get_request = lambda: (context.wrap_socket(accept()[0], server_side=True), ("", 0))
+        url = issuer.token_url.replace("http:", "https:")
+        settings = {names.ENDPOINT: url, names.CLIENT_ID: "app", names.CLIENT_SECRET: "secret"}
+        with pytest.raises(AuthenticationFailed, match=r"not trusted .* set https.ca.location"):
+            source(settings).token()
+        assert source(settings | {"https.ca.location": tls.ca}).token().count(".") == 2
