@@ -6,7 +6,7 @@ from tests.clients import test_confluent_consumer_protocol as protocols
 from tests.clients import test_confluent_share as shares
 from tests.clients import test_transactions as transactions
 from tests.clients.conftest import SETTINGS
-from tests.process.tenant_broker import tenant_broker
+from tests.clients.tenant_broker import tenant_broker
 
 test_transaction_with_offsets = transactions.test_confluent_commits_records_with_a_members_offsets
 test_fencing = transactions.test_confluent_is_fenced_by_its_successor

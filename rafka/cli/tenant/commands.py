@@ -30,8 +30,8 @@ from rafka.formats.units import without_unit
 SETTABLE = [name for name in TENANT_SETTINGS if name != "id"]
 
 
-def _read_name(_ctx: click.Context, _param: click.Parameter, name: str) -> str:
-    if name is not None and (wrong := wrong_with_tenant(name)):
+def _read_name(ctx: click.Context, _param: click.Parameter, name: str) -> str:
+    if not ctx.resilient_parsing and (wrong := wrong_with_tenant(name)):
         raise click.BadParameter(wrong)
     return name
 

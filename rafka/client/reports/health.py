@@ -7,7 +7,7 @@ advertised address forever.
 from collections import defaultdict
 from collections.abc import Iterable
 
-from rafka.client.errors import ClientError, Unsupported, is_retriable
+from rafka.client.errors import ClientError, NotAuthorized, Unsupported, is_retriable
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
@@ -82,7 +82,7 @@ def _quorum(metadata: MetadataResponse) -> Steps[tuple[bool, QuorumStatus | None
     """Return whether a controller is active, and the quorum if there is one."""
     try:
         return True, (yield from describe_quorum(CONTROLLER_MS, CONTROLLER_MS))
-    except Unsupported:  # Apache Kafka with ZooKeeper
+    except (Unsupported, NotAuthorized):  # Apache Kafka with ZooKeeper, or a tenant
         return metadata.controller_id >= 0, None
     except ClientError as error:
         if not is_retriable(error):

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api_rules import EARLY, RULES, ApiRule, Family
-from rafka.core.client_identity import FORWARDED_CLIENT, ClientIdentity
+from rafka.core.client_identity import ANONYMOUS, FORWARDED_CLIENT, ClientIdentity
 from rafka.core.events import Requested
 from rafka.core.node.quorum.config import is_replica_fetch
 from rafka.core.node.requests.produce import requested
@@ -80,7 +80,7 @@ class Router:
         client = self.clients.get(request.conn)
         if client is None:
             client = FORWARDED_CLIENT.with_client_id(request.client_id)
-        elif self.is_holding and not _is_early(request):
+        elif self.is_holding and not _is_early(request, client):
             self._held.append(request)
             return
         elif client.client_id != request.client_id:
@@ -141,6 +141,8 @@ class Router:
                 self.route(request, now)
 
 
-def _is_early(request: Requested) -> bool:
+def _is_early(request: Requested, client: ClientIdentity) -> bool:
+    if client.principal != ANONYMOUS and not client.listener.is_controller:
+        return isinstance(request.body, ApiVersionsRequest)  # the user may turn out to belong to a tenant
     rule = RULES[request.api_key]
     return rule.has(EARLY) or (rule.family is Family.FETCH and is_replica_fetch(request))

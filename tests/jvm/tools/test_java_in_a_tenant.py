@@ -3,11 +3,11 @@
 import pytest
 
 from tests.clients.support import create, offsets, producer_of, send
+from tests.clients.tenant_broker import tenant_broker
 from tests.jvm import test_applications as applications
 from tests.jvm import test_transactions as transactions
 from tests.jvm.conftest import SETTINGS
 from tests.jvm.support import MARKS, tool
-from tests.process.tenant_broker import tenant_broker
 
 pytestmark = MARKS
 

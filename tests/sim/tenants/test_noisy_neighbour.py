@@ -39,7 +39,7 @@ def world_with_cpu(seed):
         server.handle = handle_slowly
         return server
 
-    world = World(seed, boot, latencies=HostLatencies(disk_ns=50_000, net_ns=100_000, turn_ns=10_000))
+    world = World(seed, boot, latencies=HostLatencies(disk_ns=10_000, net_ns=10_000, turn_ns=2_000))
     return world
 
 
