@@ -21,7 +21,7 @@ import signal
 import socket
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -37,8 +37,8 @@ PAGES = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
 FENCE = re.compile(r"^```([\w ]*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 READY = re.compile(r"^Rafka is ready: bootstrap\.servers=(\S+)$", re.MULTILINE)
 DOCUMENTED = "127.0.0.1:9092"
-PAGES_AT = "127.0.0.1:9644"
-"""Where the pages of metrics are in the documents; here on a free port."""
+HTTP_ADDRESSES = ("127.0.0.1:9644", "127.0.0.1:8081", "127.0.0.1:8082")
+"""Where the documents have the metrics, the schema registry and the HTTP API; here they are on free ports."""
 NODE_AT = re.compile(r"(?<=127\.0\.0\.1:)97([1-3])([1-3])")
 """A listener of a cluster that a page configures itself: 97, the node, the listener. Here on a free port."""
 
@@ -63,9 +63,11 @@ class Reader:
         self.printed = ""
         self.node_ports = []
         self.bootstrap = DOCUMENTED
-        with socket.socket() as free:
-            free.bind(("127.0.0.1", 0))
-            self.pages_at = f"127.0.0.1:{free.getsockname()[1]}"
+        self.addresses = {}
+        with ExitStack() as held:
+            for documented in HTTP_ADDRESSES:
+                free = held.enter_context(socket.create_server(("127.0.0.1", 0)))
+                self.addresses[documented] = f"127.0.0.1:{free.getsockname()[1]}"
         commands = place / "bin"
         commands.mkdir()
         for name, words in {"rafka": "-m rafka", "python": "", "python3": ""}.items():
@@ -89,7 +91,8 @@ class Reader:
             (self.work / ".venv" / stamp).touch()
 
     def follow(self, block):
-        block = Block(block.kind, block.code.replace(PAGES_AT, self.pages_at))
+        for documented, actual in self.addresses.items():
+            block = Block(block.kind, block.code.replace(documented, actual))
         if NODE_AT.search(block.code):
             self.environment.pop("RAFKA_LISTEN", None)
             ports = self.node_ports = self.node_ports or steady_ports(9)
