@@ -15,7 +15,7 @@ from rafka.cli.terminal.text import printable
 from rafka.cli.timestamps import read_moment
 from rafka.core.errors import RafkaError
 from rafka.core.security.audit.chain import head_of
-from rafka.core.security.audit.entry import EVENTS, AuditEntry
+from rafka.core.security.audit.entry import EVENTS, LOGIN_FAILED, AuditEntry
 from rafka.core.security.audit.verifier import FINDINGS_MAX, AuditVerifier
 from rafka.core.tenant.names import visible_name, visible_principal
 from rafka.formats.timestamps import iso
@@ -132,7 +132,9 @@ def _show_as_text(verifier: AuditVerifier) -> None:
 
 
 def _matches(entry: AuditEntry, user: str | None, resource: str | None, tenant: str | None) -> bool:
-    principals = entry.principal, visible_principal(entry.principal)
+    principals = [entry.principal, visible_principal(entry.principal)]
+    if entry.event == LOGIN_FAILED:  # only the reason names the user
+        principals += re.findall(r"User:.*", entry.result)
     return (
         tenant in (None, entry.tenant)
         and (user is None or user in principals or f"User:{user}" in principals)

@@ -8,7 +8,7 @@ from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopi
 from rafka.core.api.describe_client_quotas_request import DescribeClientQuotasRequest
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.errors import ErrorCode
-from rafka.core.events import Connected
+from rafka.core.events import Connected, Requested
 from rafka.core.quota import cost
 from rafka.core.recording.frozen import freeze, thaw
 from rafka.observe.page import Page
@@ -17,8 +17,10 @@ from tests.core.node.fleet import Fleet
 from tests.core.node.quota.quota_requests import ALICE, INVALID, altering
 from tests.core.node.requests.test_fetch import Topic, rows, values
 from tests.core.node.requests.test_produce import batch, only, producing
+from tests.core.node.security.acl_cases import SETTINGS
 from tests.core.node.share.sharing import deliveries
 from tests.core.node.share.test_share_consumers import Queue
+from tests.core.node.test_quorum_nodes import CLIENTS
 from tests.core.node.world import PORT, Client, World
 
 TEST = {"client-id": "test"}
@@ -299,3 +301,15 @@ def test_a_cluster_shares_one_mutation_quota_and_replicates_without_quota():
     assert (refused.topics[0].error_code, refused.throttle_time_ms > 80_000) == (OVER, True)
     leader = fleet.hosts[first.image.topic("t").partitions[0].leader]
     assert [only(leader.answer(producing(topic_id, KILOBYTE))).error_code for _ in range(3)] == [0] * 3
+
+
+@pytest.mark.parametrize(("user", "is_exempt"), [("ANONYMOUS", True), ("eve", False)])
+def test_the_client_id_of_a_node_exempts_only_with_cluster_action(user, is_exempt):
+    fleet = Fleet(1)
+    host = fleet.found(1, **SETTINGS)
+    fleet.serve()
+    host.answer(altering({"user": None}, producer_byte_rate=1))
+    host.node.handle(Connected(10**6, "10.0.0.6:1", host.name, CLIENTS, principal=f"User:{user}"), host.now)
+    host.node.handle(Requested(10**6, 1, 0, 9, "node-2-dead-letters", producing("t", KILOBYTE)), host.now)
+    host.run()
+    assert (host.answers[10**6].throttle_time_ms == 0) == is_exempt
