@@ -49,7 +49,7 @@ class AdmissionStage:
     def __attrs_post_init__(self) -> None:
         self.listeners = tenant_listeners(self.settings.given)
         for conn, client in self.router.clients.items():  # from before the first tenant
-            if not client.tenant:
+            if not client.tenant and not self.router.is_holding:
                 self._admitted[conn] = client.principal
 
     def admit(self, request: Requested, client: ClientIdentity, now: Now) -> Requested | None:
