@@ -105,27 +105,7 @@ class Run:
             self.world, self.ledger, self.knobs, chance.fork("scene"), history, self.PREFIX
         )
         self.keyed = keyed_of(self.shared, self.world, chance.fork("keyed"))
-        self.workloads: list[OptionalWorkload] = []
-        if self.knobs.has_quotas:
-            self.workloads.append(QuotaWorkload(self.world, self.shared, chance.fork("quotas")))
-        if self.knobs.has_audit_log:
-            self.workloads.append(AuditWorkload(self.world, self.shared, chance.fork("audit")))
-        if self.knobs.share_consumers:
-            self.workloads.append(ShareWorkload(self.world, self.shared, chance.fork("shares")))
-        if self.knobs.group_consumers:
-            self.workloads.append(ConsumerGroupWorkload(self.world, self.shared, chance.fork("consumers")))
-        if self.knobs.stream_threads:
-            self.workloads.append(StreamsWorkload(self.world, self.shared, chance.fork("streams")))
-        if self.knobs.logins:
-            self.workloads.append(AuthenticationWorkload(self.world, self.shared, chance.fork("logins")))
-        if self.knobs.tenant_clients:
-            self.workloads.append(TenantWorkload(self.world, self.shared, chance.fork("tenants")))
-        if self.knobs.acl_users:
-            self.workloads.append(AclWorkload(self.world, self.shared, chance.fork("acls")))
-        if self.knobs.copiers:
-            self.workloads.append(PipelineWorkload(self.world, self.shared, chance.fork("pipeline")))
-        if self.knobs.transactors:
-            self.workloads.append(TransactionWorkload(self.world, self.shared, chance.fork("transactions")))
+        self.workloads = self._optional_workloads()
         self.nemesis = Nemesis(
             self.world,
             chance.fork("nemesis"),
@@ -136,6 +116,22 @@ class Run:
         self.shared.on_trigger_point = self.nemesis.trigger_point
         self._factories: dict[str, ClientFactory] = {}
         self._phase = "boot"
+
+    def _optional_workloads(self) -> list[OptionalWorkload]:
+        knobs = self.knobs
+        kinds: list[tuple[int, type[OptionalWorkload], str]] = [
+            (knobs.has_quotas, QuotaWorkload, "quotas"),
+            (knobs.has_audit_log, AuditWorkload, "audit"),
+            (knobs.share_consumers, ShareWorkload, "shares"),
+            (knobs.group_consumers, ConsumerGroupWorkload, "consumers"),
+            (knobs.stream_threads, StreamsWorkload, "streams"),
+            (knobs.logins, AuthenticationWorkload, "logins"),
+            (knobs.tenant_clients, TenantWorkload, "tenants"),
+            (knobs.acl_users, AclWorkload, "acls"),
+            (knobs.copiers, PipelineWorkload, "pipeline"),
+            (knobs.transactors, TransactionWorkload, "transactions"),
+        ]
+        return [kind(self.world, self.shared, self.chance.fork(name)) for knob, kind, name in kinds if knob]
 
     def _count(self, invariant: str) -> None:
         self.ledger.count(invariant)

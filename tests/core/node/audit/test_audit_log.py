@@ -244,7 +244,7 @@ def test_a_node_that_cannot_store_its_entries_stops_and_logs_them():
 
 def test_all_nodes_write_one_chain_through_a_change_of_leader():
     fleet = Fleet(1)
-    fleet.found(1, "controller", **SETTINGS, **ON)
+    fleet.found(1, "controller", **SETTINGS | {"offsets.topic.replication.factor": "3"}, **ON)
     brokers = [fleet.add(node, "broker", **SETTINGS, **ON) for node in (2, 3, 4)]
     fleet.serve()
     fleet.wait(4000)
