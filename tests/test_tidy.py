@@ -8,6 +8,7 @@ from graphlib import CycleError, TopologicalSorter
 
 import click
 import pytest
+import uvicorn
 
 from tools.source_tree import ROOT, import_graph, parse
 
@@ -208,7 +209,9 @@ def unused_names(modules, used_elsewhere=()):
 
 
 CALLED_BY_LIBRARIES = [
-    name for base in (asyncio.Protocol, click.Group, click.Option, click.ParamType) for name in dir(base)
+    name
+    for base in (asyncio.Protocol, click.Group, click.Option, click.ParamType, uvicorn.Server)
+    for name in dir(base)
 ] + ["persistent_id", "persistent_load", "reducer_override"]  # pickle's
 CALLED_BY_LIBRARIES += ["do_GET", "do_POST", "log_message"]  # http.server's
 

@@ -31,6 +31,8 @@ LOGIN_S = 300.0
 CALLERS_MAX = 256
 READERS_MAX = 128
 """The number of requests with which one caller may read topics at once."""
+WRITERS_MAX = 128
+IDLE_PRODUCERS_MAX = 32
 RECORD_BYTES_MAX = 8 << 20
 
 
@@ -97,13 +99,14 @@ class ScriptAdmin(Admin):
 
 
 class Caller:
-    """The clients that all requests of one login share. They connect when they are first used."""
+    """The clients of one login. They connect when they are first used."""
 
     def __init__(self, access: ClusterAccess, client_id: str) -> None:
         self._bootstrap = access.bootstrap
         self._options = access.options | ClientOptions(client_id=client_id, operation_timeout_ms=TIMEOUT_MS)
         self._clients = AsyncExitStack()
-        self._producer: Producer | None = None
+        self._idle: list[tuple[Producer, AsyncExitStack]] = []
+        self._writers = 0
         self._readers = 0
         self.admin = ScriptAdmin(self._bootstrap, **self._options)
         self.since = time.monotonic()
@@ -113,22 +116,41 @@ class Caller:
         await self._clients.enter_async_context(self.admin)
 
     async def close(self) -> None:
-        if self._producer is not None:
-            self._producer.machine.abandon()  # no request waits for its records
+        while self._idle:
+            await self._idle.pop()[1].aclose()
         await self._clients.aclose()
 
-    async def producer(self) -> Producer:
-        if self._producer is None:
-            self._producer = Producer(
-                self._bootstrap,
-                linger_ms=0,
-                allow_auto_create_topics=False,
-                delivery_timeout_ms=2 * TIMEOUT_MS,
-                max_request_size=RECORD_BYTES_MAX,
-                **self._options,
+    @asynccontextmanager
+    async def producer(self) -> AsyncIterator[Producer]:
+        """Lend a producer to one request. In a shared one, a refused record would fail the others in its batch."""
+        if self._writers >= WRITERS_MAX:
+            raise HttpError(
+                429, f"A user may produce with {WRITERS_MAX} requests at once: send more records in each."
             )
-            await self._clients.enter_async_context(self._producer)
-        return self._producer
+        producer, opened = self._idle.pop() if self._idle else await self._new_producer()
+        self._writers += 1
+        async with opened:
+            try:
+                yield producer
+            finally:
+                self._writers -= 1
+            if len(self._idle) < IDLE_PRODUCERS_MAX:
+                self._idle.append((producer, opened.pop_all()))
+
+    async def _new_producer(self) -> tuple[Producer, AsyncExitStack]:
+        producer = Producer(
+            self._bootstrap,
+            linger_ms=0,
+            allow_auto_create_topics=False,
+            delivery_timeout_ms=2 * TIMEOUT_MS,
+            max_request_size=RECORD_BYTES_MAX,
+            buffer_memory=RECORD_BYTES_MAX,
+            **self._options,
+        )
+        opened = AsyncExitStack()
+        await opened.enter_async_context(producer)
+        opened.callback(producer.machine.abandon)  # when it is closed, no request waits for its records
+        return producer, opened
 
     @asynccontextmanager
     async def consumer(self, isolation_level: str) -> AsyncIterator[Consumer]:

@@ -1,12 +1,14 @@
 """Produces the records in a request's body, and reports on each in order while more of the body arrives."""
 
 import asyncio
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 from typing import Any, NamedTuple
 
 from starlette.requests import ClientDisconnect
-from starlette.types import Receive, Scope, Send
+from starlette.types import ASGIApp, Receive, Scope, Send
 
+from rafka.client.aio import Producer
 from rafka.client.producer.batches import Delivery
 from rafka.core.errors import RafkaError
 from rafka.formats.documents import Scanner
@@ -34,38 +36,46 @@ class _Report(NamedTuple):
     delivery: Delivery | None = None
 
 
-async def produce_records(call: RestCall) -> "ProduceStream":
+async def produce_records(call: RestCall) -> ASGIApp:
     """Produce one record, or any number of concatenated ones. Each gets a line with its own error_code."""
-    await _update_producer(call)
-    return ProduceStream(call)
+
+    async def respond(_scope: Scope, _receive: Receive, send: Send) -> None:
+        async with _producing(call) as producer:
+            await _ProduceStream(call, producer).respond(send)
+
+    return respond
 
 
 async def produce_batch(call: RestCall) -> JsonObject:
     """Produce a list of records, each with an id."""
-    await _update_producer(call)
     body, exact = _parse(await call.request.body())
     entries = [json_object(one, "An entry") for one in required(body, "entries", list)]
     ids = [required(one, "id", str) for one in entries]
     if not 0 < len(ids) == len(set(ids)) <= BATCH_RECORDS_MAX:
         raise HttpError(400, f"A batch has 1 to {BATCH_RECORDS_MAX} entries with different ids.")
-    reports = [
-        await _enqueue(call, "BatchEntry", *pair) for pair in zip(entries, exact["entries"], strict=True)
-    ]
-    results = [{"id": name} | await _result(call, one) for name, one in zip(ids, reports, strict=True)]
+    async with _producing(call) as producer:
+        reports = [
+            await _enqueue(call, producer, "BatchEntry", *pair)
+            for pair in zip(entries, exact["entries"], strict=True)
+        ]
+        results = [
+            {"id": name} | await _result(call, producer, one) for name, one in zip(ids, reports, strict=True)
+        ]
     return {
         "successes": [one for one in results if one["error_code"] == 200],
         "failures": [one for one in results if one["error_code"] != 200],
     }
 
 
-class ProduceStream:
+class _ProduceStream:
     """A response that reads the request as it goes. Starlette's StreamingResponse would discard the body."""
 
-    def __init__(self, call: RestCall) -> None:
+    def __init__(self, call: RestCall, producer: Producer) -> None:
         self._call = call
+        self._producer = producer
         self._reports: asyncio.Queue[_Report | None] = asyncio.Queue(REPORTS_MAX)
 
-    async def __call__(self, _scope: Scope, _receive: Receive, send: Send) -> None:
+    async def respond(self, send: Send) -> None:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._read())
             report: _Report | None = await self._reports.get()
@@ -93,7 +103,7 @@ class ProduceStream:
         while report is not None:
             if lines and report.delivery is not None and not report.delivery.is_done:
                 await flush()
-            lines.append(dump_json(await _result(self._call, report)) + b"\n")
+            lines.append(dump_json(await _result(self._call, self._producer, report)) + b"\n")
             if self._reports.empty() or len(lines) == RECORDS_PER_TURN:
                 await flush()
             report = await self._reports.get()
@@ -119,17 +129,22 @@ class ProduceStream:
 
     async def _take(self, frame: bytes) -> _Report:
         try:
-            return await _enqueue(self._call, "NewRecord", *_parse(frame))
+            return await _enqueue(self._call, self._producer, "NewRecord", *_parse(frame))
         except HttpError as error:
             return _Report(error_json(error))
 
 
-async def _update_producer(call: RestCall) -> None:
-    """Tell the producer of a topic that has grown, or was created again. It would notice only minutes later."""
-    topology = (await call.caller.producer()).machine.cluster.topology
-    known, (fresh,) = topology.topics.get(call.name("topic_name")), call.metadata.topics
-    if known is not None and (known.topic_id != fresh.topic_id or len(known.leaders) < len(fresh.partitions)):
-        topology.learn(call.metadata)
+@asynccontextmanager
+async def _producing(call: RestCall) -> AsyncIterator[Producer]:
+    """Borrow a producer. It would notice only minutes later that the topic has grown, or was created again."""
+    async with call.caller.producer() as producer:
+        topology = producer.machine.cluster.topology
+        known, (fresh,) = topology.topics.get(call.name("topic_name")), call.metadata.topics
+        if known is not None and (
+            known.topic_id != fresh.topic_id or len(known.leaders) < len(fresh.partitions)
+        ):
+            topology.learn(call.metadata)
+        yield producer
 
 
 def _parse(data: bytes) -> tuple[JsonObject, Any]:
@@ -140,7 +155,9 @@ def _parse(data: bytes) -> tuple[JsonObject, Any]:
         raise HttpError(400, f"The body is not JSON: {error}.") from error
 
 
-async def _enqueue(call: RestCall, shape: str, record: JsonObject, exact: JsonObject) -> _Report:
+async def _enqueue(
+    call: RestCall, producer: Producer, shape: str, record: JsonObject, exact: JsonObject
+) -> _Report:
     try:
         json_object(record, "A record", fields_of(shape))
         partition, timestamp, headers = (
@@ -156,7 +173,6 @@ async def _enqueue(call: RestCall, shape: str, record: JsonObject, exact: JsonOb
                 content, about = await serialize(call, side, record[side], exact[side])
                 if content is not None:
                     contents[side], fields[side] = content, about | {"size": len(content)}
-        producer = await call.caller.producer()
         delivery = await producer.enqueue(
             call.name("topic_name"),
             contents.get("value"),
@@ -170,12 +186,12 @@ async def _enqueue(call: RestCall, shape: str, record: JsonObject, exact: JsonOb
     return _Report(fields, delivery)
 
 
-async def _result(call: RestCall, report: _Report) -> JsonObject:
+async def _result(call: RestCall, producer: Producer, report: _Report) -> JsonObject:
     if (delivery := report.delivery) is None:
         return report.fields
     try:
         if not delivery.is_done:
-            await (await call.caller.producer()).confirmed(delivery)
+            await producer.confirmed(delivery)
         delivery.result()
     except RafkaError as error:
         return error_json(error)

@@ -2,6 +2,7 @@
 
 import json
 from concurrent.futures import ThreadPoolExecutor
+from unittest.mock import patch
 
 from rafka.web.registry.client import subject_path
 
@@ -39,7 +40,7 @@ def race(http, other, subject):
     def add(number):
         return ok(register((http, other)[number % 2], subject, avro("Raced", n=("int", number))))
 
-    with ThreadPoolExecutor(6) as threads:
+    with ThreadPoolExecutor(6) as threads, patch("rafka.web.registry.store.STALE_AFTER_MS", 60_000):
         added = sorted(threads.map(add, range(24)), key=lambda one: one["version"])
         assert [one["version"] for one in added] == list(range(1, 25))
         assert len({one["id"] for one in added}) == 24

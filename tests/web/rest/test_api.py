@@ -3,6 +3,7 @@
 import json
 import re
 import socket
+from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPResponse
 
 import pytest
@@ -150,6 +151,7 @@ def test_a_bad_record_does_not_stop_the_others(http, topic):
         ({"partition_id": 2}, 40403),
         ({"timestamp": "yesterday"}, 400),
         (text("x" * (2 << 20)), 413),
+        (text("x" * (8 << 20)), 413),
         ("{oops}", 400),
     ]
     reports = produce(http, topic, text("a"), *(one for one, _ in bad), text("b"), '{"value":')
@@ -162,6 +164,13 @@ def test_a_bad_record_does_not_stop_the_others(http, topic):
     )
     assert (batch["failures"][0]["id"], batch["successes"][0]["offset"]) == ("1", 2)
     assert read(http, topic)[0] == ["a", "b", "c"]
+
+
+def test_a_record_that_the_broker_refuses_fails_no_other_request(http, topic):
+    records = [text("a"), text("b") | {"timestamp": "2999-01-01"}] * 8
+    with ThreadPoolExecutor(8) as threads:
+        reports = list(threads.map(lambda one: produce(http, topic, one)[0], records))
+    assert [one["error_code"] for one in reports] == [200, 40002] * 8
 
 
 def test_a_record_is_reported_while_the_request_is_still_open(http, topic):
