@@ -180,4 +180,5 @@ def test_acls_are_created_filtered_and_deleted_alike(both):
             yield sorted(acl_of(entry, resource) for resource in found for entry in resource.acls)
         yield [sorted(map(acl_of, one.matching_acls)) for one in ask(deletion(*filters)).filter_results]
 
-    assert list(run(both[1].host.answer)) == list(run(both[0].admin.ask))
+    # The other tests have registered a controller without features, for whose sake Rafka would refuse new ACLs.
+    assert list(run(Matrix().host.answer)) == list(run(both[0].admin.ask))
