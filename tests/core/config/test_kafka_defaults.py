@@ -14,6 +14,8 @@ from rafka.core.config.topic import TOPIC_SETTINGS
 KAFKA = json.loads(Path(__file__).with_name("kafka_defaults.json").read_text("utf-8"))
 PAGE = Path(__file__).parents[3] / "docs" / "coming-from-kafka.md"
 UNREPORTED = {
+    "super.users": "",
+    "allow.everyone.if.no.acl.found": "false",
     "leader.replication.throttled.rate": str(2**63 - 1),
     "follower.replication.throttled.rate": str(2**63 - 1),
     "unclean.leader.election.interval.ms": "300000",

@@ -104,7 +104,7 @@ def test_only_reads_and_group_membership_let_later_requests_pass() -> None:
 
 def test_every_served_write_of_the_controller_is_forwarded() -> None:
     writes = {key for key in World().node.served if key in WRITES and "controller" in APIS[key].listeners}
-    assert {APIS[key].name for key in writes - keys_with(FORWARDED)} == {"CreateAcls", "DeleteAcls"}
+    assert {APIS[key].name for key in writes - keys_with(FORWARDED)} == set()
 
 
 def test_api_versions_behind_update_features_shows_the_new_level() -> None:
