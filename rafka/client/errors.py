@@ -160,7 +160,8 @@ class BrokerError(ClientError):
         self.about = about
         self.message = message
         self.resource = about if resource is None else resource
-        super().__init__(f"{about}: {denial(code, message) or message or self.code.name}")
+        text = f"{self.code.name}: {denial(code, message)}" if code in DENIED else message
+        super().__init__(f"{about}: {text or self.code.name}")
 
 
 class NotAuthorized(BrokerError):

@@ -326,7 +326,7 @@ def test_a_member_hears_of_a_forbidden_topic_and_reads_it_once_it_may(rafka_site
     with Consumer(
         site.address, topic, group_id=topic, auto_offset_reset="earliest", heartbeat_interval_ms=50, **login
     ) as consumer:
-        with pytest.raises(NotAuthorized, match=f"{topic}: not authorized for the topic"):
+        with pytest.raises(NotAuthorized, match=f"{topic}: TOPIC_AUTHORIZATION_FAILED: not authorized"):
             consumer.poll()
         site.run("acl add --for gina read", topic)
 
