@@ -11,6 +11,7 @@ from rafka.core.record.schema_id import SCHEMAS_TOPIC
 
 @click.command(
     cls=Command,
+    short_help="Serve a schema registry.",
     examples=["rafka registry", "rafka registry -b broker:9092 --listen 0.0.0.0:8081 --anonymous"],
 )
 @options.with_listener("127.0.0.1:8081")
@@ -38,7 +39,11 @@ def registry(bootstrap: str, listener: options.HttpListener, anonymous: bool, to
     serve([site], lambda: print(f"schema registry on {site.url}", flush=True))
 
 
-@click.command(cls=Command, examples=["rafka http", "rafka http --registry http://127.0.0.1:8081"])
+@click.command(
+    cls=Command,
+    short_help="Serve records and topics over HTTP.",
+    examples=["rafka http", "rafka http --registry http://127.0.0.1:8081"],
+)
 @options.with_listener("127.0.0.1:8082")
 @options.with_anonymous
 @options.with_registry
