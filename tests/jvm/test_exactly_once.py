@@ -11,10 +11,12 @@ import pytest
 from confluent_kafka import TopicPartition
 
 from rafka.testing.ports import steady_port
+from rafka.web.clients import ClusterAccess
 from tests.clients.support import consumer_of, create, producer_of, until
 from tests.jvm.conftest import SETTINGS
 from tests.jvm.support import FLAGS, HERE, LOGGING, MARKS, jars, tool
 from tests.process.restartable_broker import RestartableBroker
+from tests.web.console.support import console_of
 
 pytestmark = MARKS
 START_SECONDS = 180
@@ -177,4 +179,25 @@ def test_a_source_connector_of_a_distributed_worker_copies_every_record_once(bro
             broker.serve("auto")
             pipeline.advance()
             pipeline.drain()
+            check_the_console(broker.address, url)
     assert [one.value() for one in pipeline.received] == pipeline.sent
+
+
+def check_the_console(bootstrap, url):
+    with console_of(ClusterAccess(bootstrap), connect_url=url) as console:
+
+        def succeeds(page, button, **fields):
+            """Press until the worker accepts: it refuses changes during a rebalance."""
+            until(lambda: page.press(button, **fields).status == 200, button, START_SECONDS)
+
+        def detail():
+            return console.go("/connector", name="copy")
+
+        page = console.go("/connectors").click("copy")
+        assert [row[0] for row in page.rows] == ["Connector", "Task 0"]
+        succeeds(page.press("Pause"), "Pause connector")
+        until(lambda: "Resume" in detail().forms, "the connector pauses", START_SECONDS)
+        succeeds(detail(), "Resume")
+        succeeds(page.press("Restart"), "Restart connector")
+        succeeds(page.press("Delete"), "Delete connector")
+        succeeds(console.go("/connectors"), "Create", name="copy", config=page.forms["Preview"][1]["config"])

@@ -181,7 +181,7 @@ class PageRequest:
         return url(path, **{**self.request.query_params, "done": None, **changes})
 
     def render(self, template: str, status: int = 200, /, **values: Any) -> Response:
-        notice = self.login.notices.pop(self.content("done"), "") if self.login else ""
+        notice = self.login.notices.get(self.content("done"), "") if self.login else ""
         may_change = not self.settings.is_read_only
         text = TEMPLATES.get_template(template).render(
             values, page=self, notice=notice, may_change=may_change

@@ -1,5 +1,6 @@
 """The templates and their filters. Every value is escaped, and no template marks one as safe."""
 
+import json
 import re
 from collections.abc import Callable, Iterator
 from functools import cache
@@ -45,7 +46,7 @@ def json_tokens(text: str, *, is_indented: bool) -> Iterator[tuple[str, str]]:
         depth += (word in ("{", "[")) - (word in ("}", "]"))
         line = "\n" + "  " * min(depth, INDENT_MAX) if is_indented else ""
         if found[1]:
-            yield "name" if found[2] else "string", word
+            yield "name" if found[2] else "string", _unescaped(word)
         elif word in ("{", "[", ","):
             yield "", word + (line or " " * (word == ","))
         elif word in ("}", "]"):
@@ -54,6 +55,14 @@ def json_tokens(text: str, *, is_indented: bool) -> Iterator[tuple[str, str]]:
             yield "", ": "
         else:
             yield "literal", word
+
+
+def _unescaped(string: str) -> str:
+    """Write the escaped letters of a JSON string as themselves."""
+    try:
+        return json.dumps(json.loads(string), ensure_ascii=False) if "\\u" in string else string
+    except ValueError:
+        return string
 
 
 def _setting_hint(text: str | None, name: str) -> str:

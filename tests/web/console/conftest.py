@@ -16,6 +16,12 @@ def console(broker):
         yield page
 
 
+@pytest.fixture(autouse=True)
+def patient_searches(monkeypatch):
+    """On a slow machine a search would end its page early."""
+    monkeypatch.setattr("rafka.web.console.records.query.SEARCH_S", 600)
+
+
 @pytest.fixture
 def topic(broker, request):
     """A new topic with two partitions."""

@@ -94,7 +94,6 @@ def secure_console():
     with Issuer() as issuer, served(provider_app(issuer)) as provider:
         settings = {
             "sasl.enabled.mechanisms": "SCRAM-SHA-512,OAUTHBEARER",
-            "listener.name.sasl_ssl.oauthbearer.sasl.jaas.config": "OAuthBearerLoginModule required;",
             **issuer.broker_settings(),
         }
         with rafka.testing.broker(secure=True, settings=settings) as broker:

@@ -78,9 +78,12 @@ class Person:
                 self.tab.screenshot(
                     path=Path(folder, f"{size['width']}-{re.sub(r'[^a-z]+', '-', name)[:40]}.png")
                 )
+            # A selection stops the page from refreshing during the check.
+            self.tab.evaluate("getSelection().selectAllChildren(document.querySelector('h1'))")
             found = self.tab.evaluate(
                 "async (options) => (await axe.run(options)).violations", rules | AXE_OPTIONS
             )
+            self.tab.evaluate("getSelection().empty()")
             self.problems += [f"{name}: {one['id']}: {one['nodes'][0]['html'][:200]}" for one in found]
             if self.tab.evaluate("document.documentElement.scrollWidth") > size["width"]:
                 self.problems.append(f"{name} is wider than {size['width']} pixels")
@@ -236,6 +239,8 @@ def test_a_secure_cluster_from_the_login_to_its_outage(person):
                 person.inspect(f"empty {path}")
             person.press("New ACL")
             person.field("Principal").fill("alice")
+            person.press("Continue")
+            person.sees("Give a name")
             person.field("Name").fill("orders")
             person.press("Continue")
             person.press("Add ACL")

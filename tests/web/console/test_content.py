@@ -63,7 +63,7 @@ def test_any_bytes_are_shown_in_any_format(value, form):
     )
 )
 def test_indented_json_is_that_of_the_standard_library(data):
-    tokens = json_tokens(json.dumps(data, ensure_ascii=False), is_indented=True)
+    tokens = json_tokens(json.dumps(data), is_indented=True)
     assert "".join(text for _, text in tokens) == json.dumps(data, indent=2, ensure_ascii=False)
 
 

@@ -122,8 +122,17 @@ def test_a_mistake_in_a_file_sends_nothing(broker, console, topic):
     assert broker.records(topic) == []
 
 
+def test_a_refusal_by_the_broker_says_how_much_of_a_file_was_sent(broker, console, topic):
+    page = console.go(f"/topics/{topic}/produce").press(
+        "Send file", file=("a.txt", b"a\n" + b"x" * 1_100_000)
+    )
+    assert "1 of 2 records were sent. Line 2" in page.text
+    assert broker.records(topic) == [(None, b"a")]
+
+
 def test_a_download_can_be_produced_again(broker, console, topic):
     broker.produce(topic, (b"\xff", b"\0\xfe"), ("k", None), headers={"h": b"\x80"}, partition=1)
+    assert "lacks 1 header" in console.go(f"/topics/{topic}/1/0").click("Edit a copy").text
     data = console.client.get(f"/topics/{topic}/download").content
     assert (
         "Sent 2 records"

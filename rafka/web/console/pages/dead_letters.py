@@ -14,13 +14,14 @@ from starlette.responses import Response
 from rafka.client.admin import TOPIC
 from rafka.client.errors import NotAuthorized, NotThere
 from rafka.client.offsets import TopicPartition
+from rafka.client.reports.records import fetch_batches
 from rafka.client.reports.usage import topic_usage
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.record.builder import Record
 from rafka.core.record.reader import RecordRow
 from rafka.formats.units import counted
-from rafka.web.console.page import PageError, PageRequest
+from rafka.web.console.page import INT64_MAX, PageError, PageRequest
 from rafka.web.console.records.content import MASK, ShownRecord
 from rafka.web.console.records.dead_letters import SHARE_PREFIX, LetterOrigin, origin_of
 from rafka.web.console.records.query import (
@@ -29,9 +30,8 @@ from rafka.web.console.records.query import (
     linked_record,
     ranges_of,
     ranges_text,
-    record_at,
 )
-from rafka.web.console.records.scan import RecordScan, forward
+from rafka.web.console.records.scan import CODECS, RecordScan, forward
 from rafka.web.console.rendering import url
 
 QUEUE_NAME = re.compile(r"(?:^|[._-])(?:dlq|dlt|dead[._-]?letters?)(?:$|[._-])", re.IGNORECASE)
@@ -174,6 +174,14 @@ class _Originals:
     def __init__(self, page: PageRequest) -> None:
         self._page = page
         self._partitions: dict[str, int] = {}
+        self._batch: dict[tuple[TopicPartition, int], RecordRow] = {}
+
+    async def _original(self, place: TopicPartition, offset: int) -> RecordRow | None:
+        """Return a record. Its batch is kept, since the next letter is usually of the same one."""
+        if (place, offset) not in self._batch:
+            batches = await self._page.admin.perform(fetch_batches, place, offset, 1)
+            self._batch = {(place, row[4]): row for one in batches for row in one.rows(CODECS, 0, INT64_MAX)}
+        return self._batch.get((place, offset))
 
     async def of(self, letter: RecordRow) -> tuple[TopicPartition, Record]:
         """Return a letter's record and its partition. Raises PageError if either is lost."""
@@ -189,7 +197,7 @@ class _Originals:
             raise PageError(f"The letter at offset {offset} came from {place}, which no longer exists.")
         if origin.prefix == SHARE_PREFIX:  # such a letter lacks the record's headers, and may lack all of it
             is_copy = (key, value) != (None, None)
-            original = await record_at(self._page, place, origin.offset)
+            original = await self._original(place, origin.offset)
             if original is not None and (not is_copy or original[:2] == (key, value)):
                 return place, Record(*original[:3])
             if not is_copy:

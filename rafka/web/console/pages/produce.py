@@ -53,7 +53,7 @@ RECORDS_PER_FLUSH = 2000
 
 async def form(page: PageRequest) -> Response:
     """Show the forms, filled in from a record if the link names one."""
-    return await _form(page, await _draft(page) if page.text("offset") else {})
+    return await _form(page, *await _draft(page)) if page.text("offset") else await _form(page, {})
 
 
 async def one_record(page: PageRequest) -> Response:
@@ -96,9 +96,10 @@ async def upload(page: PageRequest) -> Response:
         )
     entries, sent = _entries(page, lambda _: None), 0
     async with page.session.producer() as producer:
-        while some := list(islice(entries, RECORDS_PER_FLUSH)):
-            deliveries = [
-                await producer.enqueue(
+        for _ in range(0, total, RECORDS_PER_FLUSH):
+            deliveries = []
+            for line, one, index in islice(entries, RECORDS_PER_FLUSH):
+                delivery = await producer.enqueue(
                     topic,
                     one.value,
                     key=one.key,
@@ -106,16 +107,13 @@ async def upload(page: PageRequest) -> Response:
                     partition=index,
                     timestamp=one.timestamp,
                 )
-                for _, one, index in some
-            ]
+                deliveries.append((line, delivery))
             await producer.flush()
-            sent += sum(one.error is None for one in deliveries)
-            for entry, delivery in zip(some, deliveries, strict=True):
-                if delivery.error is not None:
-                    why = explained(delivery.error)
-                    raise PageError(
-                        f"{sent:,} of {total:,} records were sent. Line {entry.line}: {why}", why.status
-                    )
+            failures = [(line, explained(one.error)) for line, one in deliveries if one.error is not None]
+            sent += len(deliveries) - len(failures)
+            if failures:
+                line, why = failures[0]
+                raise PageError(f"{sent:,} of {total:,} records were sent. Line {line}: {why}", why.status)
     remarks = "".join(f" Note: {_reworded(notice)}." for notice in notices)
     return page.done(f"Sent {counted(sent, 'record')}.{remarks}", url("/topics", topic))
 
@@ -136,22 +134,28 @@ async def _form(page: PageRequest, draft: dict[str, str], problem: PageError | N
     )
 
 
-async def _draft(page: PageRequest) -> dict[str, str]:
-    """Return a record as the form's fields. Bytes that a field would change are written in hex."""
+async def _draft(page: PageRequest) -> tuple[dict[str, str], PageError | None]:
+    """Return a record as the form's fields, and a warning. Bytes that a field would change are written in hex."""
     place, row = await linked_record(page)
     decoder = RecordQuery(page).decoder
     if decoder.masks:
         raise PageError("A record of a topic with masked fields cannot be edited.", 403)
     record = await decoder.record(place.partition, row)
-    headers = "\n".join(f"{name}={one.text}" for name, one in record.headers)
-    draft = {"partition": str(place.partition), "headers": headers}
+    lines = [
+        f"{name}={one.text}"
+        for (name, one), (_, data) in zip(record.headers, row[2], strict=True)
+        if one.text.encode() == data and "=" not in name and (name + one.text).isprintable()
+    ]
+    draft = {"partition": str(place.partition), "headers": "\n".join(lines)}
     for name, data, content in (("key", row[0], record.key), ("value", row[1], record.value)):
         plain = {"text": "text", "JSON": "json", "MessagePack": "msgpack", "hex": "hex", "null": "null"}
         text, encoding = content.text, plain.get(content.kind, "schema")
         if data and ("\r" in text or (name == "key" and ("\n" in text or encoding == "msgpack"))):
             text, encoding = data.hex(" "), "hex"
         draft |= {name: text, f"{name}_encoding": encoding}
-    return draft
+    lost = len(row[2]) - len(lines)
+    warning = f"The copy lacks {counted(lost, 'header')} that a line of text cannot hold. “Produce again” keeps all."
+    return draft, PageError(warning, 200) if lost else None
 
 
 async def _encoded(page: PageRequest, name: str, encoding: str) -> bytes | None:

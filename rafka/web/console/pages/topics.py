@@ -1,14 +1,15 @@
 """The list of topics, a topic's partitions and growth, and the changes to a topic as a whole."""
 
 import time
+from contextlib import suppress
 from itertools import pairwise
 
 from starlette.responses import Response
 
-from rafka.client.errors import RETRIABLE, check
+from rafka.client.errors import ClientError
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import TopicPartition
+from rafka.client.offsets import LATEST, TopicPartition
 from rafka.client.reports.records import offsets_at
 from rafka.client.reports.usage import TopicUsage, topic_usage
 from rafka.client.script import Steps
@@ -52,7 +53,7 @@ async def create(page: PageRequest) -> Response:
         replication_factor=page.number("replicas", -1, 1, (1 << 15) - 1),
         configs={key: text.strip() for key, text in page.pairs("settings")},
     )
-    await page.admin.perform(_need_topic, name)
+    await _await_partitions(page, name, 1)
     return page.done(f"Created the topic {name}.", url("/topics", name))
 
 
@@ -98,6 +99,7 @@ async def add_partitions(page: PageRequest) -> Response:
     count, back = page.number("count", low=before + 1, high=INT32_MAX), url("/topics", name, "partitions")
     if page.is_confirmed:
         await page.admin.create_partitions(name, count)
+        await _await_partitions(page, name, count)
         return page.done(f"{name} now has {count:,} partitions.", back)
     effect = (
         f"{name} grows from {before:,} to {count:,} partitions, and cannot shrink again. "
@@ -106,11 +108,16 @@ async def add_partitions(page: PageRequest) -> Response:
     return page.confirm("Add partitions", effect, back)
 
 
-def _need_topic(topology: Topology, name: str) -> Steps[None]:
-    """Raise a retriable error while the broker has not learnt of a new topic."""
-    (topic,) = (yield from fetch_metadata([name], topology)).topics
-    if topic.error_code in RETRIABLE:
-        check(topic.error_code, name)
+async def _await_partitions(page: PageRequest, name: str, count: int) -> None:
+    """Give the brokers a moment to open new partitions, which the next page will read."""
+
+    def probe(topology: Topology) -> Steps[None]:
+        (topic,) = (yield from fetch_metadata([name], topology)).topics
+        indexes = range(max(count, len(topic.partitions)))
+        yield from offsets_at(topology, (TopicPartition(name, index) for index in indexes), LATEST)
+
+    with suppress(ClientError):
+        await page.admin.perform(probe)
 
 
 async def _confirmed_topic_id(page: PageRequest) -> str:

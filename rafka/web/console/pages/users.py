@@ -10,6 +10,7 @@ from rafka.core.api.describe_user_scram_credentials_request import DescribeUserS
 from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
 from rafka.core.security.sasl.scram import ITERATIONS_MIN, SCRAM_MECHANISMS
 from rafka.io.entropy import SystemEntropy
+from rafka.io.secure_setup import NODE
 from rafka.web.console.page import PageError, PageRequest
 
 
@@ -41,6 +42,10 @@ async def delete(page: PageRequest) -> Response:
         effect = (
             f"{name} can no longer log in. Open connections last until they next authenticate. ACLs stay."
         )
+        if name == page.session.user:
+            effect += " This is your own user."
+        if name == NODE:
+            effect += " The nodes log in at each other as this user, so a cluster stops working."
         return page.confirm("Delete user", effect, "/users")
     for mechanism in (await _users(page)).get(name, ()):
         await _alter(page, deletion(name, mechanism))

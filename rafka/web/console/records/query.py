@@ -116,18 +116,14 @@ class RecordQuery:
         return structured(f"{SCHEMA_KINDS[decoded.kind]} #{decoded.schema_id}", decoded.value)
 
 
-async def record_at(page: PageRequest, place: TopicPartition, offset: int) -> RecordRow | None:
-    """Return the record at exactly this offset. The topic's metadata must have been fetched."""
-    row = await page.admin.perform(next_record, place, offset, CODECS)
-    return row if row is not None and row[4] == offset else None
-
-
 async def linked_record(page: PageRequest) -> tuple[TopicPartition, RecordRow]:
     """Return the record that the page's path names. Raises PageError."""
     partitions = len((await page.topic()).partitions)
     place, offset = TopicPartition(page.text("topic"), page.number("partition")), page.number("offset")
-    row = await record_at(page, place, offset) if place.partition < partitions else None
-    if row is None:
+    row = (
+        await page.admin.perform(next_record, place, offset, CODECS) if place.partition < partitions else None
+    )
+    if row is None or row[4] != offset:
         why = "it is deleted, not written yet, or a transaction's marker"
         raise PageError(f"{place} has no record at offset {offset}: {why}.", 404)
     return place, row

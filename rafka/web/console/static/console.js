@@ -16,19 +16,21 @@ function on(type, selector, handle) {
   });
 }
 
-/** Fetches a part of a page. After a failure it shows the cause and returns null. */
-async function load(url) {
-  let problem = "The console does not answer, so this page may be out of date.";
-  let part = null;
+/** Returns a response with its part of a page or, after a failure, with a notice of the cause. */
+async function request(url, options) {
+  const notice = (textContent) => element("p", { className: "notice bad", role: "alert", textContent });
   try {
-    const response = await fetch(url, { headers: { "x-fragment": "1" } });
+    const response = await fetch(url, { ...options, headers: { "x-fragment": "1" } });
     const { content } = element("template", { innerHTML: await response.text() });
-    if (response.ok) part = content;
-    else problem = content.textContent;
-  } catch (error) {
-    if (!(error instanceof TypeError)) throw error;
+    return response.ok ? { response, part: content } : { response, problem: notice(content.textContent) };
+  } catch {
+    return { problem: notice("The console does not answer, so this page may be out of date.") };
   }
-  find("#outage").replaceChildren(...(part ? [] : [element("p", { className: "notice bad", role: "alert", textContent: problem })]));
+}
+
+async function load(url) {
+  const { part, problem } = await request(url);
+  find("#outage").replaceChildren(problem ?? "");
   return part;
 }
 
@@ -165,9 +167,22 @@ on("change", "[data-megabytes]", (input) => {
   input.setCustomValidity(isTooLarge ? `Send a file above ${input.dataset.megabytes} MB with rafka produce --file.` : "");
 });
 on("submit", "form[method=post]", (form, event) => {
-  if (form.ariaBusy) event.preventDefault(); // a double click must not produce twice
+  if (form.ariaBusy) return event.preventDefault(); // a double click must not produce twice
   form.ariaBusy = "true";
+  if (!form.closest("dialog")) return;
+  event.preventDefault();
+  submitDialog(form);
 });
+
+/** Sends a dialog's form, and keeps the dialog open with its contents if that is refused. */
+async function submitDialog(form) {
+  const { response, problem } = await request(form.action, { method: "POST", body: new FormData(form) });
+  if (response?.redirected) return location.assign(response.url);
+  if (response?.ok) return form.submit(); // nothing has changed yet: the answer is a page that asks
+  find(".notice", form)?.remove();
+  form.prepend(problem);
+  form.ariaBusy = null;
+}
 addEventListener("pageshow", () => {
   findAll("form").forEach((form) => (form.ariaBusy = null));
   showPositions();
