@@ -12,7 +12,7 @@ from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import explain, run
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import Size, show_json, show_listing
-from rafka.client.error_messages import meaning
+from rafka.client.errors import meaning
 from rafka.client.reports.brokers import describe_brokers
 from rafka.client.reports.usage import log_dirs
 from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResult

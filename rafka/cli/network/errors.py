@@ -1,7 +1,6 @@
 """Error codes as exceptions, and the codes that commands retry."""
 
-from rafka.client.error_messages import meaning
-from rafka.client.errors import denial
+from rafka.client.errors import denial, meaning
 from rafka.core.errors import ErrorCode, RafkaError
 
 CONTROLLER_HINT = "is a majority of the controllers running?"

@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from rafka.cli.network.errors import TRANSIENT, Unavailable
 from rafka.cli.terminal.progress import CLEAR_LINE
-from rafka.client.error_messages import meaning
+from rafka.client.errors import meaning
 
 T = TypeVar("T")
 

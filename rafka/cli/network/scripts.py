@@ -13,8 +13,7 @@ from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.errors import Unavailable, error_of
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.retry import RetryTimer, at_most
-from rafka.client.error_messages import meaning
-from rafka.client.errors import BrokerError, ClientError, Unanswered, Unsupported
+from rafka.client.errors import BrokerError, ClientError, Unanswered, Unsupported, meaning
 from rafka.client.network.topology import Topology
 from rafka.client.script import RequestStep, Sleep, Steps
 from rafka.core.errors import LocalProtocolError, RafkaError

@@ -2,7 +2,6 @@
 
 from starlette.responses import Response
 
-from rafka.client.error_messages import meaning
 from rafka.client.errors import (
     AuthenticationFailed,
     BrokerError,
@@ -12,6 +11,7 @@ from rafka.client.errors import (
     Unanswered,
     Unsupported,
     is_retriable,
+    meaning,
 )
 from rafka.core.errors import ErrorCode
 from rafka.web.console.page import PageError, PageRequest

@@ -1,6 +1,6 @@
 """Measures the history checkers: parsing, logs, transactions and objects.
 
-    python bench/check.py [--scale 1.0]
+    python bench/simulator/check.py [--scale 1.0]
 
 Prints the best of three runs by CPU time; the figures are only for comparison. A record
 is one value sent or one value read.

@@ -1,9 +1,9 @@
 """How far failures shrink: plant each bug of the zoo, find it, shrink it, and count the faults that are left.
 
-    python bench/shrink.py                  all bugs of the broker simulation
-    python bench/shrink.py L21 T04          some
-    python bench/shrink.py --every 5        one in five
-    python bench/shrink.py --seconds 300    as many as fit, in the order of the zoo
+    python bench/simulator/shrink.py                  all bugs of the broker simulation
+    python bench/simulator/shrink.py L21 T04          some
+    python bench/simulator/shrink.py --every 5        one in five
+    python bench/simulator/shrink.py --seconds 300    as many as fit, in the order of the zoo
 
 Prints a line a bug, and at the end the share that is left with 15 faults or fewer: the goal is 90 %, in 200 runs.
 """

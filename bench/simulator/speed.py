@@ -1,6 +1,6 @@
 """Measures the simulator under client load: events and virtual seconds per second of one core.
 
-    python bench/sim.py [--seeds 20] [--repeats 3] [--profile default] [--top 0]
+    python bench/simulator/speed.py [--seeds 20] [--repeats 3] [--profile default] [--top 0]
 
 An event is a heap entry or an input of the machine. Time is this process's own CPU time, to reduce noise; each seed
 counts with the best of its repeats. With --top N the N functions that take longest are shown, and each package's share.
