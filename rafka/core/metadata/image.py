@@ -13,7 +13,6 @@ Sources: KIP-631, KIP-858 (directories), KIP-966 (eligible leader replicas); Kaf
 """
 
 from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
 from typing import Any, Final, TypeVar
 
 import attrs
@@ -23,10 +22,9 @@ from rafka.core.config.cordoned import ALL, CORDONED, is_cordoned, names_of
 from rafka.core.config.inert import STORED_SETTINGS
 from rafka.core.config.log import LogConfig
 from rafka.core.config.resolve import Layers, broker_origins, log_config
-from rafka.core.config.setting import Setting
 from rafka.core.config.topic import TOPIC_SETTINGS
-from rafka.core.errors import ConfigError
 from rafka.core.message import Message
+from rafka.core.metadata.configs.records import fold_config
 from rafka.core.metadata.features import ELR_FEATURE
 from rafka.core.metadata.opaque_records import CONFIG, QUOTA, OpaqueRecords, apply_opaque, config_key
 from rafka.core.metadata.topics.names import unified
@@ -406,14 +404,14 @@ class Image:
         if record.resource_type == TOPIC:
             if record.resource_name not in self.topics:
                 return
-            is_obeyed = _fold_config(self.topic_configs, TOPIC_SETTINGS, record)
+            is_obeyed = fold_config(self.topic_configs, TOPIC_SETTINGS, record)
             self.changes.configured.append(record.resource_name)
         elif record.resource_type == BROKER:
-            is_obeyed = _fold_config(self.broker_configs, STORED_SETTINGS, record)
+            is_obeyed = fold_config(self.broker_configs, STORED_SETTINGS, record)
             self._log_configs.clear()
             self.changes.configured.append("")
         elif record.resource_type in (CLIENT_METRICS, GROUP, TENANT):
-            is_obeyed = _fold_config(self.configs()[record.resource_type], None, record)
+            is_obeyed = fold_config(self.configs()[record.resource_type], None, record)
             if record.resource_type == TENANT:
                 self.acls.apply_tenant(record, self.offset)
                 self.parsed_tenants = None
@@ -567,30 +565,6 @@ def changed_broker(broker: BrokerImage, record: BrokerRegistrationChangeRecord) 
     if record.cordoned_log_dirs is not None:
         changed = _evolved(changed, cordoned=tuple(record.cordoned_log_dirs))
     return changed
-
-
-def _fold_config(
-    configs: dict[str, dict[str, str]], settings: Mapping[str, Setting] | None, record: ConfigRecord
-) -> bool:
-    """Set a setting, or remove it if it is null, unsupported or a listener's. Return whether it is set."""
-    own = configs.get(record.resource_name, {})
-    text = record.value if settings is None else None  # without a table, any value is kept
-    if (
-        settings
-        and (setting := settings.get(record.name))
-        and not setting.per_listener
-        and record.value is not None
-    ):
-        with suppress(ConfigError):
-            text = setting.parse(record.value)
-    if text is None:
-        own.pop(record.name, None)
-    else:
-        own[record.name] = text
-        configs[record.resource_name] = own
-    if not own:
-        configs.pop(record.resource_name, None)
-    return text is not None
 
 
 def _check_partition(index: int, partition: PartitionImage) -> None:
