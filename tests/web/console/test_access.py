@@ -11,7 +11,7 @@ from starlette.responses import JSONResponse, RedirectResponse
 from starlette.routing import Route
 
 import rafka.testing
-from rafka.client import ClientSecurity
+from rafka.client import Admin, ClientSecurity
 from rafka.testing.issuer import Issuer
 from rafka.web.clients import ClusterAccess
 from rafka.web.console.app import CHANGES, VIEWS
@@ -99,6 +99,11 @@ def secure_console():
         with rafka.testing.broker(secure=True, settings=settings) as broker:
             for topic in ("open", "listed", "closed"):
                 broker.produce(topic, f"in {topic}")
+            with Admin(broker.bootstrap, security=broker.client_settings()) as operator:
+                operator.alter_configs(
+                    "acme", {"id": "new", "users": "User:tina", "admins": "User:tina"}, kind=126
+                )
+            broker.create_user("tina", "of acme")
             oidc = OidcSettings(str(provider.base_url), "console", "s")
             access = ClusterAccess(broker.bootstrap, ClientSecurity(broker.client_settings()))
             with console_of(
@@ -170,6 +175,14 @@ def test_a_person_sees_and_changes_what_the_acls_allow(login, admin):
     assert [row[3] for row in page.go("/acls").press("Delete").press("Delete ACL").rows] == ["Topic listed"]
     page.go("/users", q="ann").press("Delete").press("Delete user")
     assert page.press("Log out admin").press("Log in", user="ann", password=MARKUP).status == 403
+
+
+def test_the_admin_of_a_tenant_sees_nothing_of_the_operator(login, admin):
+    page = login.press("Log in", user="tina", password="of acme")
+    assert page.go("/log").status == page.go("/connectors").status == 403
+    assert "No topics yet" in page.go("/").text
+    assert page.go("/acls").status == 200
+    assert page.press("Log out tina").press("Log in", **admin).go("/log").status == 200
 
 
 def test_single_sign_on(login):
