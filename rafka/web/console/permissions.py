@@ -1,13 +1,12 @@
 """Permissions for the pages whose data no broker guards: they follow the user's rights on the cluster."""
 
-from rafka.client.errors import check
+from contextlib import suppress
+
+from rafka.client.errors import DENIED, Unsupported, check
 from rafka.core.api.describe_cluster_request import DescribeClusterRequest
 from rafka.core.api.describe_cluster_response import DescribeClusterResponse
-from rafka.core.api.describe_user_scram_credentials_request import (
-    DescribeUserScramCredentialsRequest,
-    UserName,
-)
-from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
+from rafka.core.api.describe_delegation_token_request import DescribeDelegationTokenRequest
+from rafka.core.api.describe_delegation_token_response import DescribeDelegationTokenResponse
 from rafka.core.security.acl.model import AclOperation
 from rafka.web.console.page import PageError, PageRequest
 
@@ -23,7 +22,8 @@ async def need_cluster_right(page: PageRequest, operation: AclOperation) -> None
         raise PageError(
             f"This needs ACLs that allow your user Describe and {operation.label} on the cluster.", 403
         )
-    # In a tenant, those rights are on the tenant's own cluster. Credentials are closed there, whatever the rights.
-    probe = DescribeUserScramCredentialsRequest(users=[UserName(name=page.session.user or "")])
-    if (await page.admin.call(probe, DescribeUserScramCredentialsResponse)).error_code:
-        raise PageError("This is for the operators of the whole cluster.", 403)
+    # In a tenant, those rights are on the tenant's own cluster. Only there is an empty list of tokens denied.
+    with suppress(Unsupported):
+        probe = DescribeDelegationTokenRequest(owners=[])
+        if (await page.admin.call(probe, DescribeDelegationTokenResponse)).error_code in DENIED:
+            raise PageError("This is for the operators of the whole cluster.", 403)
