@@ -3,6 +3,7 @@
 It does not see the time inside C functions, such as checksums, codecs and system calls, nor compiled modules.
 """
 
+import gc
 import sys
 from collections import Counter
 from contextlib import contextmanager
@@ -58,9 +59,13 @@ def counted():
     sys._getframe().f_trace_opcodes = (
         True  # Python 3.12 reports opcodes only if a frame asked before `settrace`
     )
+    was_collecting = gc.isenabled()
+    gc.disable()  # finalizers and callbacks of other tests would count as the broker's work
     sys.settrace(costs.called)
     try:
         yield costs
     finally:
         sys.settrace(before)
+        if was_collecting:
+            gc.enable()
     assert costs.total, "nothing was counted"
