@@ -57,6 +57,7 @@ GROUPS = (
         "doctor": "rafka.cli.node.doctor:doctor",
         "format": "rafka.cli.node.storage:format_",
         "tls": "rafka.cli.node.tls:tls",
+        "key": "rafka.cli.node.key:key",
         "random-uuid": "rafka.cli.node.storage:random_uuid",
         "log": "rafka.cli.node.log:log",
     },

@@ -19,6 +19,7 @@ from rafka import core, net
 from rafka.core.config.advertised import with_advertised_hosts
 from rafka.core.config.cordoned import ALL, CORDONED, wrong_with_cordon
 from rafka.core.config.quorum import BROKER, CLUSTER_ID, EVERYWHERE
+from rafka.core.config.security.encryption import uses_encryption
 from rafka.core.config.security.sasl import INITIAL_USERS
 from rafka.core.config.setting import entries
 from rafka.core.config.settings import Settings
@@ -90,7 +91,7 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
         need_unused(obeyed.log_dirs or data_dir)  # if a running node holds the addresses, report that node
         raise
     _check_ready_file(ready_file)
-    _check_record(record, obeyed.log_dirs or data_dir)
+    _check_record(record, obeyed.log_dirs or data_dir, obeyed)
     directory = _open(obeyed.log_dirs or data_dir, obeyed, notes)
     try:
         remove_ready_file(ready_file)  # a killed broker may have left one with a stale address
@@ -349,7 +350,16 @@ def settings_of(
         from rafka.core.security.sasl.settings import check_sasl
 
         check_sasl(settings, SystemEntropy())
-    return settings
+    return with_keys(settings, settings.log_dirs or data_dir)
+
+
+def with_keys(settings: Settings, data_dir: str) -> Settings:
+    """Return the settings with the encryption keys of their file and provider. Raises: ConfigError."""
+    if not any(name.startswith("encryption.") for name in settings.given):
+        return settings
+    from rafka.io.encryption_keys import load_keys
+
+    return load_keys(settings, data_dir)
 
 
 def _check_codecs() -> None:
@@ -417,10 +427,14 @@ def _check_ready_file(path: str | None) -> None:
         raise RafkaError(f"cannot write the ready file {path}; choose another with --ready-file")
 
 
-def _check_record(directory: str | None, data_dir: str) -> None:
-    """Raise RafkaError if the recording directory is the data directory."""
+def _check_record(directory: str | None, data_dir: str, settings: Settings) -> None:
+    """Raise RafkaError if the recording directory is the data directory, or would expose encrypted topics."""
     if directory is not None and os.path.realpath(directory) == os.path.realpath(data_dir):
         raise RafkaError(f"{directory} is the data directory; choose another with --record")
+    if directory is not None and uses_encryption(settings.given):
+        from rafka.io.encryption_keys import check_recording_key
+
+        check_recording_key(settings, data_dir, directory)
 
 
 def remove_ready_file(ready_file: str | None) -> None:

@@ -4,6 +4,7 @@ import contextlib
 import os
 
 from rafka.core.api_rules import API_KEYS
+from rafka.core.config.security.encryption import uses_encryption
 from rafka.core.config.security.sasl import RECORDING_KEY
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError
@@ -29,13 +30,18 @@ def replayed_secrets(settings: Settings) -> dict[str, str]:
     return {
         name: secret.reveal()
         for name, secret in settings.secrets.items()
-        if "sasl." in name or name.startswith("delegation.")
+        if "sasl." in name or name.startswith(("delegation.", "encryption."))
     }
 
 
 def needs_encryption(settings: Settings) -> bool:
     """Whether the settings show that a node's input will hold secrets."""
-    return settings.uses_sasl or RECORDING_KEY in settings.given or bool(replayed_secrets(settings))
+    return (
+        settings.uses_sasl
+        or uses_encryption(settings.given)
+        or RECORDING_KEY in settings.given
+        or bool(replayed_secrets(settings))
+    )
 
 
 def key_path(settings: Settings, directory: str) -> str:

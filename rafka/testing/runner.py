@@ -20,7 +20,7 @@ from rafka.core.machine import Machine
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.node.startup import CANNOT_START, SERVING
 from rafka.core.types import MonoNs, Now, WallMs
-from rafka.io.broker import serving, tls_of, with_oauth
+from rafka.io.broker import serving, tls_of, with_keys, with_oauth
 from rafka.io.drivers.interfaces import Poller
 from rafka.io.drivers.selection import choose
 from rafka.io.entropy import SystemEntropy
@@ -95,6 +95,7 @@ class Runner:
         self._refusal = ""
         self._error: BaseException | None = None
         choice = choose(driver)
+        settings = with_keys(settings, data_dir)
         self._tls = tls_of(settings)
         self._directory = found = open_data_dir(data_dir, None)
         try:

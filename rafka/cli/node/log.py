@@ -19,16 +19,19 @@ from rafka.cli.command import CommandGroup
 from rafka.cli.terminal.output import Size, show_json, show_table
 from rafka.cli.terminal.text import terminal_width
 from rafka.core.errors import RafkaError
+from rafka.core.record.encryption import NO_KEYS, Keyring, MissingKey
 from rafka.formats.timestamps import iso
 
 if TYPE_CHECKING:
     from rafka.core.log.recovery.inspection import LogFinding, LogReport
     from rafka.core.record.batch import Header
 
-CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
+CODECS = {0: "none", 1: "gzip", 2: "snappy", 3: "lz4", 4: "zstd", 7: "encrypted"}
 COLUMNS = ["file", "position", "base", "last", "count", "bytes", "codec", "epoch", "timestamp", "producer"]
 PATH = click.argument("path", type=click.Path(exists=True, path_type=Path))
 JSON = click.option("--json", "as_json", is_flag=True, help="Print JSON, one object a line.")
+KEY_FILE = click.option("--key-file", metavar="FILE", help="The keys of encrypted batches.")
+KEY_PROVIDER = click.option("--key-provider", metavar="MODULE:FUNCTION", help="Get the keys from a plug-in.")
 
 
 @click.group(
@@ -53,8 +56,19 @@ def log() -> None:
     "-o", "--from", "start", type=click.IntRange(min=0), default=0, help="The first offset to show."
 )
 @click.option("-n", "--limit", type=click.IntRange(min=1), help="Show at most N batches.")
+@KEY_FILE
+@KEY_PROVIDER
 @JSON
-def dump(path: Path, *, with_records: bool, start: int, limit: int | None, as_json: bool) -> None:
+def dump(
+    path: Path,
+    *,
+    with_records: bool,
+    start: int,
+    limit: int | None,
+    key_file: str | None,
+    key_provider: str | None,
+    as_json: bool,
+) -> None:
     """Show the record batches in PATH, a partition directory or a segment file.
 
     Times are in UTC; JSON has milliseconds since 1970. `producer` is the producer's id, epoch and base sequence.
@@ -65,7 +79,7 @@ def dump(path: Path, *, with_records: bool, start: int, limit: int | None, as_js
     directory, only = (path, None) if path.is_dir() else (path.parent, path.name)
     if only is not None and not only.endswith(".log"):
         raise click.BadParameter(f"{path} is neither a directory nor a .log file", param_hint="PATH")
-    codecs = Compression()
+    codecs, keyring = Compression(), keyring_from(key_file, key_provider)
     shown = 0
     batches: list[dict[str, Any]] = []
 
@@ -76,7 +90,7 @@ def dump(path: Path, *, with_records: bool, start: int, limit: int | None, as_js
         shown += 1
         facts = facts_of(file, position, header)
         if with_records and not header.is_control:
-            records = [r for r in records_of(batch, codecs) if r.offset >= start]
+            records = [r for r in records_of(decrypted(keyring, batch, header), codecs) if r.offset >= start]
             facts["records"] = [record_of(r.offset, r.timestamp, r.key, r.value, r.headers) for r in records]
         if as_json:
             show_json(facts)
@@ -100,13 +114,20 @@ def dump(path: Path, *, with_records: bool, start: int, limit: int | None, as_js
     "paths", nargs=-1, required=True, type=click.Path(exists=True, file_okay=False, path_type=Path)
 )
 @click.option("--deep", is_flag=True, help="Also decompress every batch and read its records.")
+@KEY_FILE
+@KEY_PROVIDER
 @JSON
-def verify(paths: tuple[Path, ...], *, deep: bool, as_json: bool) -> None:
+def verify(
+    paths: tuple[Path, ...], *, deep: bool, key_file: str | None, key_provider: str | None, as_json: bool
+) -> None:
     """Check the batches, indexes and checkpoints of partition or data directories. Damage gives exit code 1."""
     from rafka.net.compression import Compression
 
     codecs = Compression() if deep else None
-    reports = [inspected(directory, codecs=codecs) for path in paths for directory in logs_in(path)]
+    keyring = keyring_from(key_file, key_provider)
+    reports = [
+        inspected(directory, codecs=codecs, keyring=keyring) for path in paths for directory in logs_in(path)
+    ]
     if as_json:
         for report in reports:
             show_json(report_data(report))
@@ -160,6 +181,25 @@ def repair(path: Path, *, cut: bool, keep_in: Path | None, as_json: bool) -> Non
         click.echo(f"{path} can be opened")
 
 
+# ---- keys ------------------------------------------------------------------------------------------
+
+
+def keyring_from(key_file: str | None, key_provider: str | None) -> Keyring:
+    """Load the keys that the options name. Raises RafkaError."""
+    from rafka.io.encryption_keys import provided_keys, read_key_file
+
+    in_file = read_key_file(key_file, "--key-file") if key_file else {}
+    return Keyring(in_file | (provided_keys(key_provider, "--key-provider") if key_provider else {}))
+
+
+def decrypted(keyring: Keyring, batch: memoryview, header: "Header") -> memoryview:
+    """Return a batch in plain. Raises RafkaError."""
+    try:
+        return keyring.decrypt((batch, header))[0]
+    except MissingKey as error:
+        raise RafkaError(f"{error}: give it with --key-file or --key-provider") from None
+
+
 # ---- finding logs ----------------------------------------------------------------------------------
 
 
@@ -182,7 +222,9 @@ def is_log(path: Path) -> bool:
     return bool(topic and dash) and number.isdecimal() and not (real / META).exists()
 
 
-def inspected(directory: Path, see: Any = None, codecs: Any = None) -> "LogReport":
+def inspected(
+    directory: Path, see: Any = None, codecs: Any = None, keyring: Keyring = NO_KEYS
+) -> "LogReport":
     """Inspect a partition's directory. Raises RafkaError."""
     from rafka.core.log.recovery.inspection import inspect
     from rafka.core.types import File
@@ -191,7 +233,9 @@ def inspected(directory: Path, see: Any = None, codecs: Any = None) -> "LogRepor
     real = directory.resolve()
     if not is_log(real):
         raise RafkaError(f"{directory} is not a partition directory, which has a name such as orders-0")
-    report = ReadOnlyRunner(str(real.parent)).run(inspect(File(real.name), partition_of(real), see, codecs))
+    report = ReadOnlyRunner(str(real.parent)).run(
+        inspect(File(real.name), partition_of(real), see, codecs, keyring)
+    )
     if report is None:
         raise RafkaError(f"{directory} does not exist")
     return report
@@ -326,7 +370,7 @@ def facts_of(file: str, position: int, header: "Header") -> dict[str, Any]:
         "last_offset": header.last_offset,
         "count": header.count,
         "size_bytes": header.size_bytes,
-        "codec": CODECS[header.codec] if header.codec < len(CODECS) else str(header.codec),
+        "codec": CODECS.get(header.codec, str(header.codec)),
         "leader_epoch": header.leader_epoch,
         "max_timestamp": header.max_timestamp,
         "producer": "control" if header.is_control else producer,

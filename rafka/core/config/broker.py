@@ -13,6 +13,7 @@ from rafka.core.config.group_protocols import GROUP_PROTOCOL_SETTINGS
 from rafka.core.config.quorum import ROWS, address_of
 from rafka.core.config.security.audit import AUDIT_ROWS
 from rafka.core.config.security.authorization import AUTHORIZATION_ROWS
+from rafka.core.config.security.encryption import ENCRYPTION_ROWS
 from rafka.core.config.security.listeners import PROTOCOLS
 from rafka.core.config.security.quotas import QUOTA_ROWS
 from rafka.core.config.security.sasl import SASL_ROWS
@@ -428,6 +429,7 @@ BROKER_SETTINGS: dict[str, Setting] = table(
     *ROWS,
     *TLS_ROWS,
     *TENANT_ROWS,
+    *ENCRYPTION_ROWS,
     *SASL_ROWS,
     *AUTHORIZATION_ROWS,
 )

@@ -53,3 +53,5 @@ class LogConfig:
     """auto, full or header. The checks of schema ids make it full."""
     key_schema_validation: bool = False
     value_schema_validation: bool = False
+    encryption_key_ids: tuple[str, ...] = ()
+    """The first encrypts new batches. Empty: the log is plain."""

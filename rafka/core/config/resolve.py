@@ -12,7 +12,8 @@ from collections.abc import Mapping
 
 from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.log import LogConfig
-from rafka.core.config.setting import Setting
+from rafka.core.config.security.encryption import KEY_IDS
+from rafka.core.config.setting import Setting, entries
 from rafka.core.config.throttled import (
     FOLLOWER_RATE,
     FOLLOWER_REPLICAS,
@@ -149,6 +150,7 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
         record_validation="full" if checks_keys or checks_values else values["record.validation"],
         key_schema_validation=checks_keys,
         value_schema_validation=checks_values,
+        encryption_key_ids=entries(values[KEY_IDS]),
         compression_type=values["compression.type"],
         compression_gzip_level=number("compression.gzip.level"),
         compression_lz4_level=number("compression.lz4.level"),

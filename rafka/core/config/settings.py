@@ -63,7 +63,16 @@ from rafka.core.errors import ConfigError
 from rafka.core.shape import value
 
 ERRORS_MAX = 30
-SECRETS = ("password", "passphrase", "secret", "jaas", "sasl.scram", "keystore.key", "user_")
+SECRETS = (
+    "password",
+    "passphrase",
+    "secret",
+    "jaas",
+    "sasl.scram",
+    "keystore.key",
+    "encryption.key",
+    "user_",
+)
 """Parts of the names of settings whose values no error shows. user_: a JAAS option on a line of its own."""
 ALIASES = {"broker.id": "node.id", "log.dir": "log.dirs"}
 """Other names of settings, as older configurations have them."""

@@ -1,4 +1,4 @@
-"""Every topic setting that Kafka 4.4 documents, and Rafka's own `flush` and `record.validation`.
+"""Every topic setting that Kafka 4.4 documents, and Rafka's own `flush`, `record.validation` and `encryption.*`.
 
 A setting that only tunes something absent here is accepted, and its text says that it has no effect.
 
@@ -15,6 +15,7 @@ Sources: `TopicConfig`, `LogConfig` and `ServerTopicConfigSynonyms` of Kafka 4.4
 from collections.abc import Mapping
 
 from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, SEGMENT_BYTES_MIN
+from rafka.core.config.security.encryption import TOPIC_ENCRYPTION_ROWS
 from rafka.core.config.setting import INT32_MAX, INT64_MAX, ConfigType, Setting, entries, table
 from rafka.core.config.throttled import (
     FOLLOWER_RATE,
@@ -97,6 +98,7 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         low=0,
         synonyms=("log.cleaner.delete.retention.ms",),
     ),
+    *TOPIC_ENCRYPTION_ROWS,
     Setting(
         "errors.deadletterqueue.group.enable",
         ConfigType.BOOLEAN,

@@ -9,7 +9,7 @@ from rafka.core.log import roll
 from rafka.core.log.formats.chain import PREFIX_BYTES
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState, PendingWrite
-from rafka.core.record.batch import TRANSACTIONAL, Batch, place
+from rafka.core.record.batch import CODEC_MASK, ENCRYPTED, TRANSACTIONAL, Batch, place
 from rafka.core.record.crc64 import summed
 from rafka.core.types import Now
 
@@ -28,15 +28,18 @@ def append(log: LogState, batches: Sequence[Batch], leader_epoch: int, now: Now)
     """Append validated batches and return the offset of the first record.
 
     Each view is a whole, writable batch, which the log now owns. It is durable once durable_offset has passed it. The
-    caller has checked `refuses` and, for idempotence, `producers.check`.
+    caller has checked `refuses`, `lacks_key` and, for idempotence, `producers.check`.
     """
     assert log.refuses(now) is None
     log.is_copying = False
     first = offset = log.log_end_offset
     if leader_epoch > log.epochs.latest:
         _begin_epoch(log, leader_epoch, offset)
-    for view, header in batches:
+    for batch in batches:
+        view, header = batch
         place(view, offset, leader_epoch)
+        if log.config.encryption_key_ids and not header.is_control:
+            view, header = log.encrypt(view)
         segment = roll.segment_for(log, header, offset, now.wall)
         last_offset = offset + header.last_offset_delta
         _enqueue(log, segment, view, offset, last_offset, header.max_timestamp)
@@ -95,6 +98,8 @@ def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now) -> Non
         if header.leader_epoch > log.epochs.latest:
             _begin_epoch(log, header.leader_epoch, offset)
         segment = roll.segment_for(log, header, offset, now.wall)
+        if header.attributes & CODEC_MASK == ENCRYPTED:
+            log.has_copied_encrypted = True
         if offset > end:
             log.tail.truncate(0)
             segment.dense = None  # both assume that a batch begins at the offset after the previous one

@@ -60,7 +60,9 @@ def must_roll(segment: Segment, header: Header, config: LogConfig, wall_ms: int)
 
 
 def limits_of(segment: Segment | None, config: LogConfig, epoch: int) -> RollLimits | None:
-    """Compute the limits of the active segment; None if it is new or its age goes by the wall clock."""
+    """Compute the limits of the active segment; None if it is new, encrypted, or its age goes by the wall clock."""
+    if config.encryption_key_ids:
+        return None
     if segment is None or segment.size_bytes == 0 or segment.first_timestamp < 0 or segment.begun_ms < 0:
         return None
     limit = config.segment_index_bytes

@@ -28,6 +28,8 @@ from rafka.core.log.segment import Segment, file_name
 from rafka.core.log.traffic import Traffic
 from rafka.core.log.transactions import LogTransactions
 from rafka.core.machine import Outbox
+from rafka.core.record.batch import Batch
+from rafka.core.record.encryption import NO_KEYS
 from rafka.core.script import StartedScript
 from rafka.core.shape import value
 from rafka.core.types import NO_ANSWER, Buffer, File, Now, Token, Uuid
@@ -196,6 +198,10 @@ class LogState:
         "is_swapping": "Whether a compacted segment is replacing its sources on disk.",
         "is_truncating": "Whether a truncation is in progress.",
         "replays": "The number of scripts that are reading the whole log.",
+        # ---- encryption ------------------------------------------------------------------------------
+        "keyring": "Shared by the logs of a node.",
+        "has_copied_encrypted": "Whether the leader has sent an encrypted batch, perhaps ahead of the metadata.",
+        "decryption_error": "The last one that was logged.",
         # ---- health ----------------------------------------------------------------------------------
         "failed": "The last write error, until a write succeeds.",
         "is_offline": "Whether appends are refused for good.",
@@ -256,6 +262,9 @@ class LogState:
         self.is_swapping = False
         self.is_truncating = False
         self.replays = 0
+        self.keyring = NO_KEYS
+        self.has_copied_encrypted = False
+        self.decryption_error = ""
         self.failed: ErrorCode | None = None
         self.is_offline = False
         self.is_damaged = False
@@ -295,6 +304,17 @@ class LogState:
             and self.active is not None
             and self.active.size_bytes > 0
         )
+
+    @property
+    def lacks_key(self) -> bool:
+        """Whether the key for new batches is missing, so that only markers and a leader's batches can be appended."""
+        key_ids = self.config.encryption_key_ids
+        return bool(key_ids) and bool(self.keyring.missing(key_ids[:1]))
+
+    def encrypt(self, batch: Buffer) -> Batch:
+        """Encrypt a batch that has its offset with the topic's current key."""
+        topic_id, index = self.identity
+        return self.keyring.encrypt(batch, self.config.encryption_key_ids[0], topic_id + index.to_bytes(4))
 
     def refuses(self, now: Now) -> ErrorCode | None:
         """Return an error if appends must be refused: the log is offline or held, or the disk was just full."""

@@ -22,8 +22,8 @@ from rafka.core.config.settings import Listener, Settings
 from rafka.core.errors import RafkaError
 from rafka.core.machine import Entropy
 from rafka.core.message import Message
+from rafka.core.metadata.configs.encryption import registered_features
 from rafka.core.metadata.features import (
-    ADVERTISED_FEATURES,
     COORDINATOR_LEVELS,
     ELR_FEATURE,
     LEVEL_MAX,
@@ -127,7 +127,7 @@ def _registration(
         ],
         features=[
             BrokerFeature(name=name, min_supported_version=low, max_supported_version=high)
-            for name, (low, high) in ADVERTISED_FEATURES.items()
+            for name, (low, high) in registered_features(settings).items()
             if name not in COORDINATOR_LEVELS or name in image.features or _may_upgrade(settings)
         ],
         rack=settings.broker_rack,

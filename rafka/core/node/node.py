@@ -34,6 +34,7 @@ from rafka.core.events import (
 from rafka.core.log.log import Log
 from rafka.core.machine import Entropy, Outbox
 from rafka.core.metadata.api_versions import served_versions
+from rafka.core.metadata.configs.encryption import keyring_of
 from rafka.core.metadata.controller import Controller
 from rafka.core.metadata.image import Image
 from rafka.core.node.broker_client import BrokerClient
@@ -113,7 +114,7 @@ class Node:
         self.entropy = entropy
         self.out = out = Outbox()
         self.purgatory = Purgatory()
-        self.partitions = partitions = Partitions(out)
+        self.partitions = partitions = Partitions(out, keyring_of(settings))
         self.image = Image(NodeId(identity.node_id), settings.given, identity.data_dir)
         self.brokers = BrokerClient(out, self.image, settings.membership.inter_broker, self._serve_local)
         hints = LeaderHints(self.image)

@@ -16,6 +16,7 @@ from rafka.core.log.read.index_cache import IndexCache
 from rafka.core.log.traffic import Traffic
 from rafka.core.machine import Outbox
 from rafka.core.record.batch import Batch
+from rafka.core.record.encryption import NO_KEYS, Keyring
 from rafka.core.replication.partition import Partition
 from rafka.core.types import File, Now, Uuid
 
@@ -30,6 +31,7 @@ class Partitions:
     """Every partition of a node."""
 
     out: Outbox
+    keyring: Keyring = NO_KEYS
     unowned: dict[File, None] = attrs.field(factory=dict)
     """Directories found at start-up that are named like logs but belong to no topic."""
     _dirty: list[Partition] = attrs.field(factory=list)
@@ -69,6 +71,7 @@ class Partitions:
         if directory in self.unowned:
             self._put_aside(directory, topic_id)
         log = Log(directory, self.out, config, (topic_id, index), self._restored)
+        log.keyring = self.keyring
         log.traffic = self._traffic.setdefault(topic_id, log.traffic)
         return Partition(topic, topic_id, index, log)
 

@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING
 import attrs
 
 from rafka.core.config.cordoned import CORDONED
+from rafka.core.config.security.encryption import ALLOW_MISSING, KEY_FILE
 from rafka.core.config.settings import Settings
 from rafka.core.effects import List, Listen, Stop, SyncDir, Unlink
 from rafka.core.errors import RafkaError, StorageError
@@ -43,6 +44,7 @@ from rafka.core.log.directory import (
 )
 from rafka.core.log.formats.checkpoint import forget
 from rafka.core.machine import Outbox
+from rafka.core.metadata.configs.encryption import missing_keys
 from rafka.core.metadata.image import NO_LEADER, TopicImage
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.partitions import Partitions, directory_of
@@ -219,8 +221,22 @@ class Startup:
         error = self.control.boot_error
         if error is not None and not self.control.image.brokers:  # otherwise `epochs` tries again
             self.give_up(f"the metadata log cannot be written: {error.name}")
-        elif self.control.is_settled:
+        elif self.control.is_settled and self._check_keys():
             self._recover(self._opening.result)
+
+    def _check_keys(self) -> bool:
+        """Report missing encryption keys, and return whether the start goes on."""
+        is_broker = self.member is None or self.member.is_broker
+        missing = missing_keys(self.control.image, self.partitions.keyring) if is_broker else []
+        if missing and self.settings.given.get(ALLOW_MISSING) != "true":
+            self.give_up(
+                f"{'; '.join(missing)}. No record was changed: give the broker the key, as with {KEY_FILE}, "
+                f"or set {ALLOW_MISSING}=true to serve the other topics"
+            )
+            return False
+        for reason in missing:
+            self.out.note("error", "encryption key missing", reason=reason)
+        return True
 
     def _recover(self, found: str | list[Entry] | None) -> None:
         assert isinstance(found, list)

@@ -31,6 +31,8 @@ CRC_STARTS = 21
 MAGIC = 2
 
 CODEC_MASK = 0x07
+ENCRYPTED = 0x07
+"""The codec of a batch of `encryption.py`. Clients neither send nor receive it."""
 LOG_APPEND_TIME = 0x08
 TRANSACTIONAL = 0x10
 CONTROL = 0x20

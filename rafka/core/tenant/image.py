@@ -5,6 +5,7 @@ from typing import Final
 
 import attrs
 
+from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.setting import entries
 from rafka.core.shape import value
 from rafka.core.tenant.names import prefix_for, prefix_of, tenant_id
@@ -32,6 +33,7 @@ class Tenant:
     admins: tuple[str, ...]
     limits: Mapping[str, int]
     quotas: Mapping[str, float]
+    encryption_key: str | None = None
 
 
 @attrs.define(eq=False)
@@ -78,6 +80,7 @@ def parse_tenant(name: str, own: Mapping[str, str]) -> Tenant:
         principals_in(own.get("admins", "")),
         {key: int(own[key]) for key in _LIMITS if key in own},
         {key: float(own[key]) for key in _QUOTAS if key in own},
+        own.get(ENCRYPTION_KEY),
     )
 
 

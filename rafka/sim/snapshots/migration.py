@@ -33,6 +33,7 @@ from rafka.core.node.replicas.offline_replicas import OfflineReplicas
 from rafka.core.node.requests.fetch import DelayedFetch
 from rafka.core.node.requests.partition_queries import DelayedDeleteRecords
 from rafka.core.node.requests.produce import Cohort, DelayedProduce, PartitionAppend
+from rafka.core.record.encryption import NO_KEYS
 from rafka.core.recording.format import RecordingError
 from rafka.core.recording.frozen import BROKEN
 from rafka.core.replication.partition import Partition
@@ -54,6 +55,9 @@ ADDED: AddedFields = {
     KafkaSession: lambda: {"authenticator": None},
     Log: lambda: {
         "transactions": None,
+        "keyring": NO_KEYS,
+        "has_copied_encrypted": False,
+        "decryption_error": "",
         "points": RecoveryPoints(),
         "start_checkpoint": StartCheckpoint(),
         "deletions": FileDeletions(),

@@ -13,6 +13,8 @@ that offset, merging small ones, and each copy replaces its sources (`swap.py`) 
 a `CpuBudget` bound the work per turn, so clients are served meanwhile. At least the header of each new segment's last
 batch stays, so that recovery can check that a segment ends where the next begins.
 
+In an encrypted log every copied batch gets the topic's current key, so that older keys can be retired.
+
 After every step the cleaner checks that its segments are unchanged. If retention, a truncation or a deletion has
 intervened, it stops and removes its copy.
 
@@ -34,11 +36,13 @@ from rafka.core.log.formats.chain import REWRITTEN, TIMES_VALIDATED
 from rafka.core.log.formats.checkpoint import CLEANED_UP_TO, log_start_text, replace
 from rafka.core.log.log import Log
 from rafka.core.log.read.cpu_budget import CpuBudget
+from rafka.core.log.read.decryption import BATCH_NS
 from rafka.core.log.recovery import recovery_point
 from rafka.core.log.retention import latest_ms
 from rafka.core.log.segment import RELATIVE_OFFSET_MAX, Segment
-from rafka.core.record.batch import HEADER_BYTES, Batch, Header, check, size_at
+from rafka.core.record.batch import ENCRYPTED, HEADER_BYTES, Batch, Header, check, size_at
 from rafka.core.record.compression import Codecs
+from rafka.core.record.encryption import DecryptionError, MissingKey
 from rafka.core.record.stream import CpuSteps
 from rafka.core.script import Script, T
 from rafka.core.shape import value
@@ -47,6 +51,8 @@ from rafka.core.types import Buffer, File, WallMs
 STEP_BYTES = 64 << 10
 """The bytes processed per read; a single batch may be larger."""
 BATCH_BYTES_MAX = 1 << 30
+GROWING_BYTES_MAX = 1 << 30
+"""Plain batches of a larger segment stay plain: encrypted, they might outgrow the positions of an index."""
 
 
 @value
@@ -85,7 +91,7 @@ class Cleaned:
 
 @value
 class Uncleanable:
-    """A cleaning that failed on corrupt data or a disk error."""
+    """A cleaning that failed on corrupt data, a missing key or a disk error."""
 
     error: RafkaError
 
@@ -133,7 +139,7 @@ def clean(
         return (yield from _Cleaner(found, OffsetMap(map_bytes), codecs, wall_ms).run())
     except CleaningAborted:
         return None
-    except (CorruptRecord, StorageError) as error:
+    except (CorruptRecord, DecryptionError, StorageError) as error:
         return None if found.log.is_offline else Uncleanable(error)
 
 
@@ -199,13 +205,19 @@ class _Cleaner:
             for batch, header in (yield from self._batches(segment, position)):
                 if header.last_offset >= limit:
                     return False
-                steps = self.offsets.add(batch, header, self.codecs)
+                steps = self._mapped(batch, header)
                 if self._transactions.is_aborted(header):
                     self.offsets.end_offset = max(start, header.last_offset + 1)
                 elif header.last_offset >= start and not (yield from self._paced(steps, (segment,))):
                     return False
                 position += header.size_bytes
         return True
+
+    def _mapped(self, batch: memoryview, header: Header) -> CpuSteps[bool]:
+        if header.codec == ENCRYPTED:
+            yield BATCH_NS + len(batch)
+            batch, header = self.log.keyring.decrypt((batch, header))
+        return (yield from self.offsets.add(batch, header, self.codecs))
 
     # ---- copying -----------------------------------------------------------------------------------
 
@@ -230,7 +242,7 @@ class _Cleaner:
                 yield from recovery_point.save_now(
                     self.log, new, self.log.end_of(new), is_end=True, is_newest=False
                 )
-        except (CleaningAborted, CorruptRecord, StorageError):
+        except (CleaningAborted, CorruptRecord, DecryptionError, StorageError):
             if new.file.endswith(CLEANED) and not self.log.is_offline:
                 yield Unlink(new.file)  # if that fails, the next start removes it
             raise
@@ -243,6 +255,7 @@ class _Cleaner:
         """Write the retained records, and return whether the copy differs from a single unchanged segment."""
         is_changed = len(group) > 1
         dropped_markers = set()
+        may_grow = sum(segment.size_bytes for segment in group) <= GROWING_BYTES_MAX
         for segment in group:
             position = 0
             while position < segment.size_bytes:
@@ -251,7 +264,11 @@ class _Cleaner:
                 kept: list[Buffer] = []
                 at = new.size_bytes
                 for batch, header in batches:
-                    steps = self._compacted(batch, header, is_last=header.last_offset + 1 == end)
+                    is_encrypted = header.codec == ENCRYPTED or (
+                        may_grow and self.log.config.encryption_key_ids
+                    )
+                    rewrite = self._reencrypted if is_encrypted and not header.is_control else self._compacted
+                    steps = rewrite(batch, header, is_last=header.last_offset + 1 == end)
                     left = yield from self._paced(steps, group)
                     is_changed = is_changed or left is None or (left is not batch and left != batch)
                     if left is not None:
@@ -267,6 +284,18 @@ class _Cleaner:
             # Before the swap: with an entry but no marker, consumers would skip the producer's later transactions.
             self.log.transactions.aborted.remove(dropped_markers, new.base_offset, end)
         return is_changed
+
+    def _reencrypted(self, batch: memoryview, header: Header, *, is_last: bool) -> CpuSteps[Buffer | None]:
+        log = self.log
+        yield 2 * (BATCH_NS + len(batch))
+        left = yield from self._compacted(*log.keyring.decrypt((batch, header)), is_last=is_last)
+        if left is None or len(left) == HEADER_BYTES:
+            return left
+        if not log.config.encryption_key_ids:  # this follower has yet to learn of the key
+            raise CleaningAborted
+        if log.lacks_key:
+            raise MissingKey(f"the key {log.config.encryption_key_ids[0]} is missing")
+        return log.encrypt(left)[0]
 
     def _compacted(self, batch: memoryview, header: Header, *, is_last: bool) -> CpuSteps[Buffer | None]:
         keep = is_last or self.log.producers.needs(header, self.log.durable_offset)

@@ -35,7 +35,7 @@ def scan_batches(log: LogState, offset: int, end: int) -> Script[BatchScan | Err
 
 
 def read_batch_at(log: LogState, offset: int) -> Script[memoryview | ErrorCode | None]:
-    """Read and check the batch that holds an offset; None if it was deleted or compacted away."""
+    """Read, check and decrypt the batch that holds an offset; None if it was deleted or compacted away."""
     return (yield from search.with_retries(log, lambda: _read(log, offset)))
 
 
@@ -75,5 +75,5 @@ def _read(log: LogState, offset: int) -> Script[memoryview | None]:
         return None
     batch = scan.batches[0]
     data = yield from segment_reader.read(log, log.segment_of(offset), batch.position, batch.size_bytes)
-    check(memoryview(data))
-    return memoryview(data)
+    view = memoryview(data)
+    return log.keyring.decrypt((view, check(view)))[0]

@@ -14,6 +14,7 @@ from rafka.core.log.read.segment_reader import Moved
 from rafka.core.log.segment import UNBOUNDED, Segment
 from rafka.core.log.state import LogState
 from rafka.core.record.batch import HEADER_BYTES, LENGTH_OVERHEAD, MAGIC, Header
+from rafka.core.record.encryption import DecryptionError, MissingKey
 from rafka.core.script import Script, T
 
 LOOKUP_BYTES = 16 << 10
@@ -37,6 +38,13 @@ def with_retries(log: LogState, attempt: Callable[[], Script[T]]) -> Script[T | 
         except CorruptRecord:
             log.mark_damaged()
             return ErrorCode.CORRUPT_MESSAGE
+        except DecryptionError as error:
+            if log.decryption_error != str(error):
+                log.decryption_error = str(error)
+                log.out.note("error", "cannot decrypt", log=log.directory, reason=str(error))
+            return (
+                ErrorCode.KAFKA_STORAGE_ERROR if isinstance(error, MissingKey) else ErrorCode.CORRUPT_MESSAGE
+            )
         log.failed_searches = 0
         return found
     return ErrorCode.KAFKA_STORAGE_ERROR

@@ -16,6 +16,7 @@ from rafka.core.log.read.cpu_budget import CpuBudget
 from rafka.core.log.segment import Segment
 from rafka.core.record.batch import NO_TIMESTAMP, Batch
 from rafka.core.record.compression import Codecs
+from rafka.core.record.encryption import Keyring
 from rafka.core.record.stream import CpuSteps, RecordStream
 from rafka.core.script import Script
 
@@ -40,6 +41,7 @@ class TimeScan:
     pause: Callable[[], Script[object]]
     codecs: Codecs
     start_offset: int
+    keyring: Keyring
     _budget: CpuBudget = attrs.field(factory=CpuBudget)
 
     def finds_wrong_header(self) -> Script[bool]:
@@ -95,7 +97,7 @@ class TimeScan:
 
     def first_in(self, batch: Batch, timestamp: int) -> Script[TimestampAndOffset | None]:
         """Find the first record of a batch at or after `timestamp`."""
-        steps = _search(batch, self.codecs, self.start_offset, timestamp)
+        steps = _search(self.keyring.decrypt(batch), self.codecs, self.start_offset, timestamp)
         return (yield from self._budget.run(steps, self.pause))[0]
 
     @property
@@ -114,7 +116,7 @@ class TimeScan:
 
     def largest_in(self, batch: Batch, start_offset: int) -> Script[int]:
         """Return the largest timestamp of a batch's records from `start_offset` on."""
-        steps = _search(batch, self.codecs, start_offset, INT64_MAX + 1)
+        steps = _search(self.keyring.decrypt(batch), self.codecs, start_offset, INT64_MAX + 1)
         return (yield from self._budget.run(steps, self.pause))[1]
 
 

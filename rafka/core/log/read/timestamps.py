@@ -61,7 +61,7 @@ def _first_since(log: LogState, timestamp: int, codecs: Codecs) -> Script[Timest
 def _time_scan(log: LogState, segment: Segment, codecs: Codecs) -> Script[TimeScan]:
     """Decide whether the headers of a segment are trusted. If they are not, bring its spans up to date."""
     read, pause = partial(_span_at, log, segment), partial(segment_reader.read, log, segment, 0, 1)
-    scan = TimeScan(segment, read, pause, codecs, log.log_start_offset)
+    scan = TimeScan(segment, read, pause, codecs, log.log_start_offset, log.keyring)
     if not segment.flags & TIMES_VALIDATED and segment.spans is None:
         if log.config.record_validation == "full":
             segment.distrust_times()

@@ -33,6 +33,7 @@ from rafka.core.log.segment import SUFFIX, Segment, base_offset_of, file_name
 from rafka.core.record.batch import Header
 from rafka.core.record.builder import records_of
 from rafka.core.record.compression import Codecs
+from rafka.core.record.encryption import NO_KEYS, DecryptionError, Keyring, MissingKey, fingerprint_of
 from rafka.core.script import Script
 from rafka.core.shape import value
 from rafka.core.types import File, Uuid
@@ -84,7 +85,11 @@ class LogReport:
 
 
 def inspect(
-    directory: File, partition: int, see: BatchObserver | None = None, codecs: Codecs | None = None
+    directory: File,
+    partition: int,
+    see: BatchObserver | None = None,
+    codecs: Codecs | None = None,
+    keyring: Keyring = NO_KEYS,
 ) -> Script[LogReport | None]:
     """Inspect a log; None: there is no such directory. codecs: records are unpacked and read, too.
 
@@ -94,7 +99,7 @@ def inspect(
     if entries is None:
         return None
     sizes = {entry.name: entry.size for entry in entries if not entry.is_dir}
-    inspector = _Inspector(directory, sizes, see, codecs)
+    inspector = _Inspector(directory, sizes, see, codecs, keyring)
     yield from inspector.all(partition)
     return inspector.report
 
@@ -105,12 +110,14 @@ class _Inspector:
     sizes: Mapping[str, int]
     see: BatchObserver | None
     codecs: Codecs | None
+    keyring: Keyring
     report: LogReport = attrs.field(init=False)
     _seed: int | None = None
     _chain: int = 0
     _links: dict[int, ChainLink] = attrs.field(factory=dict)
     """The links of the current segment, by position."""
     _was_rewritten: bool = False
+    _missing_keys: set[str] = attrs.field(factory=set)
     _last_link: ChainLink | None = None
 
     def __attrs_post_init__(self) -> None:
@@ -196,14 +203,23 @@ class _Inspector:
         if self.see is not None:
             self.see(here.file, position, header, batch)
         if self.codecs is not None and not header.is_control:
-            try:
-                records_of(batch, self.codecs)
-            except CorruptRecord as error:
-                self._found(DAMAGE, here.file, position, f"its records cannot be read: {error.reason}")
+            self._read_records(here.file, position, header, batch)
         self._chain = chained(self._chain, batch)
         link = self._links.get(segment.size_bytes)
         if link is not None and (link.chain, link.end_offset) != (self._chain, here.end_offset):
             self._found(DAMAGE, here.file, position, "the batches up to here differ from those written")
+
+    def _read_records(self, file: str, position: int, header: Header, batch: memoryview) -> None:
+        try:
+            records_of(self.keyring.decrypt((batch, header))[0], self.codecs)
+        except MissingKey as error:
+            if fingerprint_of(batch) not in self._missing_keys:
+                self._missing_keys.add(fingerprint_of(batch))
+                self._found(NOTICE, file, position, f"encrypted records are not read: {error}")
+        except DecryptionError as error:
+            self._found(DAMAGE, file, position, str(error))
+        except CorruptRecord as error:
+            self._found(DAMAGE, file, position, f"its records cannot be read: {error.reason}")
 
     # ---- links, indexes, snapshots and checkpoints -------------------------------------------------
 

@@ -319,7 +319,7 @@ def _checked(
 ) -> dict[str, str] | Refusal:
     """Validate a resource's overrides and return their canonical values."""
     if resource[0] == TOPIC:
-        return checked(wanted, context)
+        return checked(resource[1], wanted, context)
     if resource[0] == GROUP:
         return group_checked(wanted, context.image)
     if resource[0] == CLIENT_METRICS:

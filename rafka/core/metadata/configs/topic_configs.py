@@ -7,11 +7,12 @@ from rafka.core.config.resolve import Layers, effective, topic_value
 from rafka.core.config.setting import Setting, nearest
 from rafka.core.config.topic import SCHEMA_VALIDATION, TOPIC_SETTINGS, check_together
 from rafka.core.errors import ConfigError, ErrorCode
+from rafka.core.metadata.configs.encryption import with_encryption
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.security_support import security_refusal
 
 
-def checked(given: Mapping[str, str], context: ControllerContext) -> dict[str, str] | Refusal:
+def checked(topic: str, given: Mapping[str, str], context: ControllerContext) -> dict[str, str] | Refusal:
     """Validate a topic's overrides and return their canonical values."""
     own = parsed(given, TOPIC_SETTINGS, "topic")
     if isinstance(own, Refusal):
@@ -20,9 +21,9 @@ def checked(given: Mapping[str, str], context: ControllerContext) -> dict[str, s
         check_together(own, effective(own, context.image.layers()))
     except ConfigError as error:
         return refused(error)
-    if any(own.get(name) == "true" for name in SCHEMA_VALIDATION):
-        return security_refusal(context, "checks of schema ids") or own
-    return own
+    checks_schemas = any(own.get(name) == "true" for name in SCHEMA_VALIDATION)
+    refusal = security_refusal(context, "checks of schema ids") if checks_schemas else None
+    return refusal or with_encryption(topic, own, context)
 
 
 def parsed(

@@ -3,10 +3,12 @@
 from collections.abc import Iterator, Mapping
 
 from rafka.core.config.resolve import DYNAMIC_ALL_BROKERS, Origin
+from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.security.tenants import wrong_with_tenant
 from rafka.core.config.setting import ConfigType, Setting
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
+from rafka.core.metadata.configs.encryption import tenant_key_records
 from rafka.core.metadata.configs.topic_configs import parsed
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.image import Image
@@ -14,7 +16,7 @@ from rafka.core.metadata.security_support import security_refusal
 from rafka.core.metadata.tenants.removal import deletion_records, tenant_record
 from rafka.core.metadata.tenants.settings import NEW_ID, TENANT_SETTINGS, TTL, TTL_SETTING
 from rafka.core.tenant.image import LAST_ID, principals_in
-from rafka.core.tenant.names import prefix_of
+from rafka.core.tenant.names import prefix_for, prefix_of
 
 
 def unknown_tenant(name: str) -> Refusal:
@@ -49,9 +51,20 @@ def alter_tenant(name: str, wanted: Mapping[str, str], context: ControllerContex
         return after
     if TTL in after:
         after["expires.at.ms"] = str(context.wall_ms + int(after.pop(TTL)))
+    return _change_settings(name, before, after, context)
+
+
+def _change_settings(
+    name: str, before: Mapping[str, str], after: Mapping[str, str], context: ControllerContext
+) -> list[Message] | Refusal:
     records = _change_users(name, before.get("users", ""), after.get("users", ""), context)
     if isinstance(records, Refusal):
         return records
+    prefix = prefix_for(name, int(after["id"]))
+    of_topics = tenant_key_records(prefix, before.get(ENCRYPTION_KEY), after.get(ENCRYPTION_KEY), context)
+    if isinstance(of_topics, Refusal):
+        return of_topics
+    records += of_topics
     changed = [key for key in {**before, **after} if before.get(key) != after.get(key)]
     records += [tenant_record(name, key, after.get(key)) for key in changed]
     return records if before else [*records, tenant_record("", LAST_ID, after["id"])]

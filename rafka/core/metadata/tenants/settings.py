@@ -7,6 +7,7 @@ id, and the users that have lost their tenant.
 from typing import Final
 
 from rafka.core.client_identity import ANONYMOUS
+from rafka.core.config.security.encryption import ENCRYPTION_KEY, wrong_with_key_name
 from rafka.core.config.setting import ConfigType, Setting, entries, table
 from rafka.core.message.wire import STRING_LENGTH_MAX
 from rafka.core.tenant.names import prefix_of_principal
@@ -45,6 +46,13 @@ TENANT_SETTINGS: Final = table(
     _number("expires.at.ms", "The time at which the tenant is deleted.", high=TIME_MS_MAX),
     Setting("users", ConfigType.LIST, None, "The users that belong to the tenant.", check=_users),
     Setting("admins", ConfigType.LIST, None, "The users that need no ACL in the tenant.", check=_principals),
+    Setting(
+        ENCRYPTION_KEY,
+        ConfigType.STRING,
+        None,
+        "The key that encrypts all its topics.",
+        check=wrong_with_key_name,
+    ),
     _number("max.storage.bytes", "The size of its partitions, without replication."),
     _number("max.partitions", "The partitions of all its topics."),
     _number("max.groups", "Its groups of all types."),

@@ -62,7 +62,7 @@ def plan_topic(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan 
             ErrorCode.INVALID_CONFIG, f"Null value not supported for topic configs: {','.join(nulls)}"
         )
     given = {config.name: config.value for config in wanted.configs if config.value is not None}
-    configs = checked(given, context)
+    configs = checked(wanted.name, given, context)
     if isinstance(configs, Refusal):
         return configs
     placed = _manual(wanted, context.image) if wanted.assignments else _automatic(wanted, context)

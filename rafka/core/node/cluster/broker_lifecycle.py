@@ -37,7 +37,7 @@ from rafka.core.errors import ErrorCode, code_of
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import Alarm, Outbox
 from rafka.core.message import Message
-from rafka.core.metadata.features import ADVERTISED_FEATURES
+from rafka.core.metadata.configs.encryption import registered_features
 from rafka.core.node import channels
 from rafka.core.node.cluster.clock_skew import ClusterClock
 from rafka.core.node.reporter import ControllerLocator
@@ -58,7 +58,8 @@ FATAL_ERRORS: Final = {
     ErrorCode.INVALID_REGISTRATION: "the controller does not take node {node} as it is: another broker has its data "
     "directory's id, so one of the two is a copy; remove the copy, and format a new directory",
     ErrorCode.UNSUPPORTED_VERSION: "the cluster's features are of levels that this version does not know: "
-    "run the version that the other nodes run; `rafka feature list` shows the levels",
+    "run the version that the other nodes run; `rafka feature list` shows the levels. If the cluster has "
+    "encrypted topics, this broker needs their keys: set encryption.key.file",
     ErrorCode.BROKER_ID_NOT_REGISTERED: "the controller does not know node {node}, and takes no unknown ones",
     ErrorCode.CLUSTER_AUTHORIZATION_FAILED: "node {node} is not allowed to join: let its principal act on the cluster",
 }
@@ -134,7 +135,7 @@ def registration_of(
         ],
         features=[
             Feature(name=name, min_supported_version=low, max_supported_version=high)
-            for name, (low, high) in ADVERTISED_FEATURES.items()
+            for name, (low, high) in registered_features(settings).items()
         ],
         rack=settings.broker_rack,
         log_dirs=[directory],

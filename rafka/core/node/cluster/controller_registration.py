@@ -3,6 +3,7 @@
 Source: KIP-919; Kafka's `ControllerRegistrationManager`.
 """
 
+from collections.abc import Mapping
 from typing import Final
 
 import attrs
@@ -14,7 +15,7 @@ from rafka.core.config.settings import Listener
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import Outbox
 from rafka.core.message import Message
-from rafka.core.metadata.features import ADVERTISED_FEATURES
+from rafka.core.metadata.features import ADVERTISED_FEATURES, Range
 from rafka.core.node import channels
 from rafka.core.node.cluster.clock_skew import ClusterClock
 from rafka.core.node.quorum.raft_manager import RaftManager
@@ -87,7 +88,10 @@ class ControllerRegistration:
 
 
 def controller_registration_of(
-    node_id: int, incarnation: Uuid, listeners: list[Listener]
+    node_id: int,
+    incarnation: Uuid,
+    listeners: list[Listener],
+    features: Mapping[str, Range] = ADVERTISED_FEATURES,
 ) -> ControllerRegistrationRequest:
     """Build a controller's registration request. listeners: its controller listeners, as advertised."""
     return ControllerRegistrationRequest(
@@ -99,6 +103,6 @@ def controller_registration_of(
         ],
         features=[
             Feature(name=name, min_supported_version=low, max_supported_version=high)
-            for name, (low, high) in ADVERTISED_FEATURES.items()
+            for name, (low, high) in features.items()
         ],
     )

@@ -22,6 +22,7 @@ from rafka.core.config.quorum import BROKER, CONTROLLER
 from rafka.core.config.settings import Listener, Settings
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import Alarm, Outbox
+from rafka.core.metadata.configs.encryption import registered_features
 from rafka.core.metadata.controller import Controller
 from rafka.core.metadata.features import CORDONED_LEVEL, METADATA_FEATURE
 from rafka.core.metadata.nodes.clock_majority import agreed, reading_of
@@ -116,7 +117,9 @@ class ClusterMembership:
             self.registration = ControllerRegistration(
                 self.out,
                 self.quorum,
-                controller_registration_of(known.node_id, self.incarnation, mine),
+                controller_registration_of(
+                    known.node_id, self.incarnation, mine, registered_features(self.settings)
+                ),
                 None if self.is_broker else self.clock,
             )
             self.registration.register(now)

@@ -2,7 +2,7 @@
 
 Records are never read here: a response is a list of slices of segment files. The positions of the newest batches are in
 memory. For older ones a script reads batch headers from the nearest index entry, and the fetch continues when all its
-scripts are done.
+scripts are done. Slices of encrypted logs reach consumers through `decrypted_replies.py`.
 
 Limits apply in the request's order of partitions: `partition_max_bytes` each, and `max_bytes` (at most fetch.max.bytes)
 in total. The first partition with data returns at least one whole batch, so that no client is stuck.
@@ -50,6 +50,7 @@ from rafka.core.log.segment import BatchLocation
 from rafka.core.machine import Outbox, bind
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
+from rafka.core.node.requests.decrypted_replies import DECRYPTED_BYTES_MAX, DecryptedReplies, EncryptedRead
 from rafka.core.node.requests.fetch_results import (
     records_size,
     refused_partition,
@@ -128,6 +129,7 @@ class _ReadResult:
     size_bytes: int = 0
     is_urgent: bool = False
     """Whether the response must leave at once, as for an error or a diverging epoch."""
+    encrypted: list[EncryptedRead] | None = None
 
 
 @attrs.define(eq=False, repr=False)
@@ -146,6 +148,7 @@ class FetchHandler:
     errors: Counter[int] = attrs.field(factory=Counter)
     """How often each error code was in an answer."""
     throttle: Throttle = attrs.field(init=False)
+    _decrypted: DecryptedReplies = attrs.field(init=False)
     _marked: dict[Ticket, None] = attrs.field(factory=dict)
     _awaited: dict[int, int] = attrs.field(factory=dict)
     """By follower id: the time until which its fetches wait at most SOON_NS."""
@@ -156,6 +159,7 @@ class FetchHandler:
 
     def __attrs_post_init__(self) -> None:
         self.throttle = Throttle(self.hints.image.node_id)
+        self._decrypted = DecryptedReplies(self.out)
 
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
         """Begin a fetch, and answer it if it need not wait."""
@@ -284,6 +288,8 @@ class FetchHandler:
                     missing[key] = None
             elif fetch.replica_id >= 0:
                 data = self._copy(fetch, key, partition, wanted, room - taken.size_bytes, taken, counted)
+            elif partition.log.config.encryption_key_ids:
+                data = self._read_encrypted(fetch, key, partition, min(room, DECRYPTED_BYTES_MAX), taken)
             else:
                 data = self._read(fetch, key, partition, wanted, room - taken.size_bytes, taken)
             has_news = data.error_code != 0 or data.diverging_epoch.epoch != -1
@@ -355,6 +361,17 @@ class FetchHandler:
                     taken.is_urgent = True  # the remaining records need another fetch
             else:
                 taken.is_urgent = True  # the batch will never fit into this response
+        return data
+
+    def _read_encrypted(
+        self, fetch: DelayedFetch, key: SessionKey, partition: Partition, limit: int, taken: _ReadResult
+    ) -> PartitionData:
+        wanted = fetch.context.partitions[key]
+        data = self._read(fetch, key, partition, wanted, limit - taken.size_bytes, taken)
+        if size_bytes := records_size(data):
+            taken.encrypted = taken.encrypted or []
+            taken.encrypted.append(EncryptedRead(partition, data))
+            taken.is_urgent = taken.is_urgent or taken.size_bytes + size_bytes >= limit
         return data
 
     def _copy(
@@ -450,7 +467,10 @@ class FetchHandler:
         response = FetchResponse(
             session_id=context.session_id, responses=topics, node_endpoints=list(hinted.values())
         )
-        self.out.effects.append(Reply(fetch.conn, fetch.correlation, response))
+        if taken.encrypted is None:
+            self.out.effects.append(Reply(fetch.conn, fetch.correlation, response))
+        else:
+            self._decrypted.send(Reply(fetch.conn, fetch.correlation, response), taken.encrypted)
 
     def _mark_idle(self, fetch: DelayedFetch, key: SessionKey) -> None:
         """Skip a partition until it changes, if the reader is caught up and knows the high watermark."""
@@ -543,6 +563,8 @@ def _may_exist_elsewhere(partition: Partition, wanted: FetchPartition, now: Now)
 
 def _may_read(fetch: DelayedFetch, partition: Partition) -> bool:
     """Whether a consumer may read here though another broker leads."""
+    if partition.log.has_copied_encrypted and not partition.log.config.encryption_key_ids:
+        return False
     following = partition.following
     return fetch.version >= FOLLOWERS_FROM and following is not None and following.leader_id >= 0
 

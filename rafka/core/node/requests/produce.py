@@ -246,6 +246,8 @@ class ProduceHandler:
         offset = log.append_plain(view, delta, latest, partition.leader_epoch, now)
         is_plain = offset >= 0
         if not is_plain:
+            if log.lacks_key:
+                return False
             offset = self.partitions.append(partition, [(view, header or Header(view))], now)
         else:
             if header is not None:
@@ -566,6 +568,9 @@ def _accept(partition: Partition, validated: Validated, event: Requested, now: N
     if partition.log.has_open_transaction(header.producer_id) and not header.is_transactional:
         return BatchRejection(ErrorCode.INVALID_TXN_STATE, "the producer has an open transaction")
     view, config = batch[0], partition.log.config
+    if config.encryption_key_ids and partition.log.lacks_key:
+        partition.log.producers.refused(header, now.wall)
+        return BatchRejection(ErrorCode.KAFKA_STORAGE_ERROR, "the broker lacks the topic's encryption key")
     if len(view) > SEGMENT_BYTES_MIN and len(view) > config.segment_bytes:
         why = f"the batch has {len(view)} bytes, but segment.bytes is {config.segment_bytes}"
         return BatchRejection(ErrorCode.RECORD_LIST_TOO_LARGE, why)

@@ -2,7 +2,9 @@
 
 The offsets stay in the state ARCHIVING until their records are committed, so the next leader repeats an interrupted
 write. An unavailable topic is retried without limit. If the settings rule the topic out, the offsets are archived with
-a warning. Source: KIP-1191; Kafka's `ShareGroupDLQStateManager`.
+a warning. Keys and values of an encrypted topic are copied only to an encrypted one.
+
+Source: KIP-1191; Kafka's `ShareGroupDLQStateManager`.
 """
 
 from collections.abc import Iterator, Mapping
@@ -13,6 +15,7 @@ import attrs
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.api.produce_response import ProduceResponse
+from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.errors import CorruptRecord, ErrorCode, code_of
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.log.read.batch_scan import read_batch_at
@@ -127,9 +130,13 @@ class DeadLetterWriter:
         name = prefix_of(self.group_id) + group_config(image, self.group_id).errors_deadletterqueue_topic_name
         topic = image.topic(name)
         if topic is None or not topic.partitions:
-            self.context.brokers.send(self, image.node_id, _creation(name))  # any response leads to a retry
+            creation = _creation(name, image.own_config(self.source.topic).get(ENCRYPTION_KEY))
+            self.context.brokers.send(self, image.node_id, creation)  # any response leads to a retry
             return
         config = image.log_config(name)
+        if originals and self.source.log.config.encryption_key_ids and not config.encryption_key_ids:
+            self._warn("dead letters without keys and values", f"{name} needs {ENCRYPTION_KEY}")
+            originals = {}
         room = min(config.max_message_bytes, config.segment_bytes) - HEADER_BYTES
         letters: list[Record] = []
         for letter in self._letters(offsets, originals, room):
@@ -166,9 +173,12 @@ class DeadLetterWriter:
 
     def _dropped(self, count: int, reason: str) -> None:
         self.context.counters.dropped_dead_letters += count
+        self._warn("dead letters dropped", reason)
+
+    def _warn(self, what: str, reason: str) -> None:
         if reason != self._warned_of:
             self._warned_of = reason
-            self.context.out.note("warning", "dead letters dropped", group=self.group_id, reason=reason)
+            self.context.out.note("warning", what, group=self.group_id, reason=reason)
 
     def _back_off(self, now: Now) -> None:
         self.context.out.alarms.set(self._resume, retry_time(self._failures, now))
@@ -198,11 +208,13 @@ def _misconfiguration(image: Image, group_id: str) -> str | None:
     )
 
 
-def _creation(name: str) -> CreateTopicsRequest:
+def _creation(name: str, encryption_key: str | None) -> CreateTopicsRequest:
     configs = [
         CreatableTopicConfig(name=TOPIC_ENABLED, value="true"),
         CreatableTopicConfig(name="message.timestamp.type", value="CreateTime"),
     ]
+    if encryption_key and not prefix_of(name):  # a tenant's topics inherit theirs
+        configs.append(CreatableTopicConfig(name=ENCRYPTION_KEY, value=encryption_key))
     return CreateTopicsRequest(
         topics=[CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, configs=configs)]
     )

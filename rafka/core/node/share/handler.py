@@ -23,6 +23,7 @@ from rafka.core.metadata.configs.group_configs import group_config
 from rafka.core.metadata.features import SHARE_FEATURE
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
+from rafka.core.node.requests.decrypted_replies import DECRYPTED_BYTES_MAX, DecryptedReplies, EncryptedRead
 from rafka.core.node.requests.leader_hints import LeaderHints
 from rafka.core.node.share.context import ShareContext
 from rafka.core.node.share.leader import SharePartitionLeader
@@ -97,6 +98,7 @@ class ShareFetchHandler:
         self.manager = SharePartitionManager(context, partitions, LeaderHints(context.image), self._wake)
         self._purgatory = purgatory
         self._bytes_max = bytes_max
+        self._decrypted = DecryptedReplies(context.out)
         self._woken: dict[Ticket, None] = {}
         self._latest: dict[ShareSession, DelayedShareRequest] = {}
         """Each session's last request, while it is unanswered."""
@@ -252,10 +254,13 @@ class ShareFetchHandler:
         is_over = now.mono >= until or not sources or has_moved
         if not is_over and sum(sizes.values()) < fetch.min_bytes:
             return until
+        bytes_max = min(fetch.max_bytes, self._bytes_max)
+        if any(sources[key].partition.log.config.encryption_key_ids for key in sizes):
+            bytes_max = min(bytes_max, DECRYPTED_BYTES_MAX)
         budget = FetchBudget(
             delayed.session.member_id,
             fetch.max_records,
-            min(fetch.max_bytes, self._bytes_max),
+            bytes_max,
             fetch.batch_size,
             fetch.share_acquire_mode == RECORD_LIMIT,
         )
@@ -338,9 +343,11 @@ class ShareFetchHandler:
             share_fetch_response if isinstance(event.body, ShareFetchRequest) else share_acknowledge_response
         )
         lock_ms = group_config(self.context.image, session.group_id).share_record_lock_duration_ms
-        self.context.out.effects.append(
-            Reply(event.conn, event.correlation, build(outcomes, self.manager.hints, lock_ms))
-        )
+        reply = Reply(event.conn, event.correlation, build(outcomes, self.manager.hints, lock_ms))
+        if reads := _encrypted_reads(reply.body, delayed.sources or {}):
+            self._decrypted.send(reply, reads)
+        else:
+            self.context.out.effects.append(reply)
 
     def _refuse(self, refusal: _DelayedRefusal, _now: Now) -> None:
         event, (code, message) = refusal.event, refusal.error
@@ -348,6 +355,21 @@ class ShareFetchHandler:
         self.context.out.effects.append(
             Reply(event.conn, event.correlation, kind(error_code=code, error_message=message))
         )
+
+
+def _encrypted_reads(
+    response: object, sources: Mapping[TopicIdPartition, SharePartitionLeader]
+) -> list[EncryptedRead]:
+    topics = response.responses if isinstance(response, ShareFetchResponse) else []
+    parts = (
+        (sources[topic.topic_id, data.partition_index].partition, data)
+        for topic in topics
+        for data in topic.partitions
+        if data.records
+    )
+    return [
+        EncryptedRead(partition, data) for partition, data in parts if partition.log.config.encryption_key_ids
+    ]
 
 
 def _acknowledgements(request: _Request) -> dict[TopicIdPartition, list[AnyAcknowledgementBatch]]:

@@ -76,7 +76,9 @@ class SharePartitionLeader:
         if cache.error is not None:
             code, cache.error = cache.error, None
             return ShareError(code)
-        if self.partition.log.is_offline:
+        log = self.partition.log
+        # Without a key, each attempt would count as a delivery until the records were archived.
+        if log.is_offline or log.keyring.missing(log.config.encryption_key_ids):
             return ShareError(ErrorCode.KAFKA_STORAGE_ERROR)
         if share is None:
             return 0

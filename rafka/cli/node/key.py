@@ -1,0 +1,107 @@
+"""`rafka key`: the keys of encryption at rest. No command prints a key."""
+
+from collections import Counter
+from pathlib import Path
+
+import click
+
+from rafka.cli.command import CommandGroup
+from rafka.cli.node.log import KEY_FILE, KEY_PROVIDER, inspected, keyring_from, logs_in, show_findings
+from rafka.cli.options import with_json
+from rafka.cli.terminal.output import show_json, show_listing
+from rafka.core.config.security.encryption import KEYS_MAX, wrong_with_key_name
+from rafka.core.errors import RafkaError
+from rafka.core.record.batch import Header
+from rafka.core.record.encryption import Keyring, fingerprint_in, fingerprint_of
+
+
+@click.group(
+    cls=CommandGroup,
+    short_help="Make and inspect keys for encryption at rest.",
+    examples=["rafka key create main --key-file rafka.keys"],
+)
+def key() -> None:
+    """Make and inspect the keys that encrypt topics on disk. These commands need no broker."""
+
+
+@key.command(
+    short_help="Add a random key to a key file.", examples=["rafka key create main --key-file rafka.keys"]
+)
+@click.argument("name")
+@click.option("--key-file", required=True, metavar="FILE", help="The key file. A missing one is created.")
+@with_json
+def create(*, name: str, key_file: str, as_json: bool) -> None:
+    """Add a random 256-bit key called NAME to a key file. An existing key is never replaced."""
+    import shlex
+
+    from rafka.io.encryption_keys import append_key, read_key_file
+
+    if wrong := wrong_with_key_name(name):
+        raise click.BadParameter(wrong, param_hint="NAME")
+    try:
+        known = read_key_file(key_file, "--key-file") if Path(key_file).exists() else {}
+        if name in known:
+            raise RafkaError(f"{key_file} already has a key named {name}: choose another name")
+        if len(known) == KEYS_MAX:
+            raise RafkaError(f"{key_file} has {KEYS_MAX} keys, which is the limit: remove retired ones")
+        key_id = Keyring({name: append_key(key_file, name)}).ids[name]
+    except OSError as error:
+        raise RafkaError(f"cannot write {key_file}: {error.strerror}") from None
+    if as_json:
+        show_json({"name": name, "id": key_id, "file": key_file})
+        return
+    click.echo(f"added {key_id} to {key_file}")
+    click.echo("Back the file up: records cannot be read without their key.")
+    click.echo(f"\nNext:\n  rafka run --set encryption.key.file={shlex.quote(key_file)}")
+    click.echo(f"  rafka topic create payments --set encryption.key={name}")
+
+
+@key.command(
+    name="list",
+    short_help="List the names and ids of keys.",
+    examples=["rafka key list --key-file rafka.keys"],
+)
+@KEY_FILE
+@KEY_PROVIDER
+@with_json
+def list_keys(*, key_file: str | None, key_provider: str | None, as_json: bool) -> None:
+    """List the keys of a file or a provider, with the ids that topics have in encryption.key.ids."""
+    if not (key_file or key_provider):
+        raise click.UsageError("give --key-file or --key-provider")
+    rows = [list(one) for one in keyring_from(key_file, key_provider).ids.items()]
+    show_listing(["name", "id"], rows, as_json=as_json)
+
+
+@key.command(
+    short_help="Count the stored records under each key.",
+    examples=["rafka key usage ./data --key-file rafka.keys"],
+)
+@click.argument(
+    "paths", nargs=-1, required=True, type=click.Path(exists=True, file_okay=False, path_type=Path)
+)
+@KEY_FILE
+@KEY_PROVIDER
+@with_json
+def usage(*, paths: tuple[Path, ...], key_file: str | None, key_provider: str | None, as_json: bool) -> None:
+    """Count the records in partition or data directories by their key; those without one are plain.
+
+    Keys that are not given are shown by their fingerprints. Damage makes the counts incomplete, and gives exit code 1.
+    """
+    ids = {fingerprint_in(one): one for one in keyring_from(key_file, key_provider).ids.values()}
+    counts: Counter[str] = Counter()
+    rows: list[list[object]] = []
+    is_damaged = False
+
+    def count(_file: str, _position: int, header: Header, batch: memoryview) -> None:
+        if header.count and not header.is_control:
+            counts[fingerprint_of(batch)] += header.count
+
+    for directory in (directory for path in paths for directory in logs_in(path)):
+        counts.clear()
+        report = inspected(directory, count)
+        rows += ([report.directory, ids.get(one, one) or None, records] for one, records in counts.items())
+        if report.is_damaged:
+            is_damaged = True
+            show_findings(report.findings)
+    show_listing(["log", "key", "records"], rows, as_json=as_json)
+    click.get_current_context().exit(int(is_damaged))

@@ -1,0 +1,75 @@
+"""Holds a response to Fetch or ShareFetch back until its slices of encrypted logs are replaced by plain batches."""
+
+from collections import Counter
+from typing import TYPE_CHECKING, Final, cast
+
+import attrs
+
+from rafka.core.api.fetch_response import PartitionData
+from rafka.core.effects import Reply
+from rafka.core.errors import ErrorCode
+from rafka.core.log.read.decryption import read_decrypted
+from rafka.core.machine import Outbox, bind
+from rafka.core.replication.partition import Partition
+from rafka.core.script import Script, run
+from rafka.core.types import ConnId, FileSlice, Now
+
+if TYPE_CHECKING:
+    from rafka.core.api.share_fetch_response import PartitionData as SharePartitionData
+
+DECRYPTED_BYTES_MAX: Final = 4 << 20
+"""A response of this size takes no more encrypted batches, which unlike slices are held in memory."""
+PIPELINED_MAX: Final = 4
+"""Further concurrent responses of a connection leave without their encrypted batches."""
+
+
+class EncryptedRead:
+    """One partition's part of a response, in the turn in which its slices were cut."""
+
+    __slots__ = ("data", "generation", "partition")
+
+    def __init__(self, partition: Partition, data: "PartitionData | SharePartitionData") -> None:
+        self.partition = partition
+        self.data = data
+        self.generation = partition.log.generation
+
+    def complete(self, plain: bytearray, result: bool | ErrorCode) -> None:
+        """Put the outcome of `read_decrypted` into the response."""
+        data = self.data
+        if result is not True and not isinstance(data, PartitionData):
+            # A member would acknowledge absent records as gaps. They are delivered again when their locks expire.
+            data.acquired_records = []
+            plain.clear()
+        data.records = plain
+        if isinstance(result, ErrorCode) and not plain:
+            data.error_code = self.partition.read_refusal(result)
+
+
+@attrs.define(eq=False, repr=False)
+class DecryptedReplies:
+    """The responses of one handler."""
+
+    out: Outbox
+    _pending: Counter[ConnId] = attrs.field(factory=Counter)
+
+    def send(self, reply: Reply, reads: list[EncryptedRead]) -> None:
+        """Send a response once its reads are complete."""
+        if self._pending[reply.conn] < PIPELINED_MAX:
+            self._pending[reply.conn] += 1
+            run(_read_all(reads), self.out, bind(self._finished, reply))
+            return
+        for read in reads:
+            read.complete(bytearray(), result=False)
+        self.out.effects.append(reply)
+
+    def _finished(self, reply: Reply, _result: None, _now: Now) -> None:
+        self._pending[reply.conn] -= 1
+        if not self._pending[reply.conn]:
+            del self._pending[reply.conn]
+        self.out.effects.append(reply)
+
+
+def _read_all(reads: list[EncryptedRead]) -> Script[None]:
+    for read in reads:
+        plain, slices = bytearray(), cast("list[FileSlice]", read.data.records)
+        read.complete(plain, (yield from read_decrypted(read.partition.log, read.generation, slices, plain)))
