@@ -8,6 +8,7 @@ import attrs
 
 from rafka.core.client_identity import ANONYMOUS
 from rafka.core.config.security.authorization import AUTHORIZER, STANDARD_AUTHORIZER, SUPER_USERS
+from rafka.core.config.security.encryption import KEY_BYTES, key_lines
 from rafka.core.record.compression import GZIP, LZ4, NONE, SNAPPY, ZSTD
 from rafka.core.shape import value
 from rafka.sim.authentication.settings import sasl_settings
@@ -51,6 +52,11 @@ _STREAMS_SETTINGS = {
     "group.streams.assignment.interval.ms": "100",
     "group.streams.initial.rebalance.delay.ms": "50",
     "group.streams.num.standby.replicas": "1",
+}
+ENCRYPTION_KEYS = {name: name.encode() * KEY_BYTES for name in "abc"}
+_ENCRYPTION_SETTINGS = {
+    "encryption.keys": ",".join(key_lines(ENCRYPTION_KEYS)),
+    "encryption.default.key": "a",
 }
 _AUDIT_SETTINGS = {
     "audit.log.enable": "true",
@@ -178,6 +184,8 @@ class Knobs:
     """Whether the clients are under quotas that keep changing; never drawn."""
     has_audit_log: bool = False
     """Whether the audit log is on, with administrators and an auditor; never drawn."""
+    encrypts: bool = False
+    """Whether all topics are encrypted, with keys that keep rotating; never drawn."""
     share_consumers: int = 0
     """The members of a share group, which has a topic and a producer of its own; never drawn."""
     group_consumers: int = 0
@@ -224,6 +232,7 @@ class Knobs:
             **(_CONSUMER_SETTINGS if self.group_consumers or self.tenant_clients else {}),
             **(_STREAMS_SETTINGS if self.stream_threads else {}),
             **(sasl_settings("PLAINTEXT://127.0.0.1:9092", "127.0.0.1") if self.logins else {}),
+            **(_ENCRYPTION_SETTINGS if self.encrypts else {}),
             **(_AUDIT_SETTINGS if self.has_audit_log else {}),
             **(_ACL_SETTINGS if self.acl_users else {}),
             **(_PROBE_SETTINGS if self.probes else {}),

@@ -15,6 +15,7 @@
     protocol       default, and every API in every version at every listener: see protocol/prober.py
     pipeline       default, with rafka.client's transactions and new groups: see pipeline/oracle.py
     share          default, with the consumers of a share group: see share/oracle.py
+    encryption     default, with encrypted topics and disks that damage bytes: see encryption/oracle.py
     exhaustive     every crash of a small run, with every resulting disk state: see runs/crash_enumeration.py
 
 A TOML file may start from one of these:
@@ -179,6 +180,7 @@ PROFILES: Mapping[str, Profile] = {
         flush_os=0.0,
         knobs={"has_audit_log": True, "producers": 1, "readers": 0, "groups": 0, "compacts": False},
     ),
+    "encryption": Profile("encryption", _swarm(*ALL, without=LYING + REPLACING), knobs={"encrypts": True}),
     "exhaustive": Profile("exhaustive", {EVERYWHERE: HEAVY}, time_ms=300, flush_os=0.0),
 }
 

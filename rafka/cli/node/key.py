@@ -53,7 +53,7 @@ def create(*, name: str, key_file: str, as_json: bool) -> None:
     click.echo(f"added {key_id} to {key_file}")
     click.echo("Back the file up: records cannot be read without their key.")
     click.echo(f"\nNext:\n  rafka run --set encryption.key.file={shlex.quote(key_file)}")
-    click.echo(f"  rafka topic create payments --set encryption.key={name}")
+    click.echo(f"  rafka topic create payments --config encryption.key={name}")
 
 
 @key.command(

@@ -48,6 +48,7 @@ Profiles:
   transactions     transactional producers and read_committed consumers
   consumer-groups  a group that mixes both consumer protocols
   quotas           default, under client quotas that keep changing
+  encryption       encrypted topics, rotating keys and damaged bytes
   audit            administrators and a reader of the audit log
   share            the consumers of a share group
   authentication   logins with wrong passwords and expiring tokens

@@ -30,6 +30,7 @@ from rafka.sim.chaos.budget import minority
 from rafka.sim.chaos.stale_metadata import StaleMetadataFaults
 from rafka.sim.clients.library import FETCH_WAIT_MS, LibraryReader
 from rafka.sim.clients.voter_replacement import VoterReplacer
+from rafka.sim.encryption.oracle import decrypted_segment
 from rafka.sim.knobs import SOON_MINUTES, Knobs
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.oracles.liveness import unmet, wrong_clocks
@@ -521,7 +522,8 @@ class ReplicatedRun(MultiHostRun):
         for name in sorted(disk.names_in(key)):
             inode = disk.files.get(name)
             if inode is not None and name.endswith(".log"):
-                for record in records_from(memoryview(bytes(inode.data)), 0, self.shared.codecs)[0]:
+                data = decrypted_segment(bytes(inode.data)) if self.knobs.encrypts else bytes(inode.data)
+                for record in records_from(memoryview(data), 0, self.shared.codecs)[0]:
                     if record.offset >= start:
                         found[record.offset] = (record.value or b"").partition(b"\0")[0].decode()
         return found

@@ -25,6 +25,8 @@ from rafka.sim.clients.scripted_client import ScriptDisconnected, Wait, Workload
 from rafka.sim.clients.shared_state import SharedState, ask_for, learn
 from rafka.sim.clients.workload import ClientFactory, ClientWorkload
 from rafka.sim.consumer_groups.workload import ConsumerGroupWorkload
+from rafka.sim.encryption.oracle import EncryptionOracle
+from rafka.sim.encryption.workload import EncryptionWorkload
 from rafka.sim.knobs import SOON_MINUTES, Knobs, as_dict
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.oracles.memory_audit import audit_start
@@ -61,6 +63,7 @@ OptionalWorkload = (
     | PipelineWorkload
     | AuditWorkload
     | QuotaWorkload
+    | EncryptionWorkload
     | ShareWorkload
     | StreamsWorkload
     | TenantWorkload
@@ -96,6 +99,8 @@ class Run:
         boots = self._boots()
         if self.knobs.acl_users:
             boots = list(map(AclOracle(self._count).watching, boots))
+        if self.knobs.encrypts:
+            boots = list(map(EncryptionOracle(self._count).watching, boots))
         self.world = self._build_world(
             boots if wrap is None else [wrap(boot) for boot in boots], keep_trace=keep_trace, only=only
         )
@@ -121,6 +126,7 @@ class Run:
         knobs = self.knobs
         kinds: list[tuple[int, type[OptionalWorkload], str]] = [
             (knobs.has_quotas, QuotaWorkload, "quotas"),
+            (knobs.encrypts, EncryptionWorkload, "keys"),
             (knobs.has_audit_log, AuditWorkload, "audit"),
             (knobs.share_consumers, ShareWorkload, "shares"),
             (knobs.group_consumers, ConsumerGroupWorkload, "consumers"),

@@ -37,6 +37,7 @@ class CheckedBroker(Server[KafkaProtocol]):
         self.core = node
         self.on_turn: Callable[[list[Reply]], None] | None = None
         """An oracle that sees each turn, with its responses."""
+        self.on_write: Callable[[Write], None] | None = None
         self._replies: list[Reply] = []
         self._touched: dict[str, None] = {}
         """The log directories that the turn touched."""
@@ -61,6 +62,8 @@ class CheckedBroker(Server[KafkaProtocol]):
         for effect in effects:
             if type(effect) is Write:
                 self._touched[effect.file.partition("/")[0]] = None
+                if self.on_write is not None:
+                    self.on_write(effect)
         return effects
 
     def _answer(self, reply: Reply) -> None:
