@@ -23,6 +23,7 @@ from rafka.core.metadata.decision import ControllerContext, ControllerResult, Re
 from rafka.core.metadata.features import METADATA_FEATURE
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.security_support import security_refusal
+from rafka.core.metadata.tenants.limits import refusal_of_long_names
 from rafka.core.security.acl.authorizer import network_of
 from rafka.core.security.acl.index import AclIndex
 from rafka.core.security.acl.model import (
@@ -199,4 +200,4 @@ def _refusal_of_acl(acl: Acl, image: Image, tenant: str) -> Refusal | None:
                 return Refusal(
                     ErrorCode.UNSUPPORTED_VERSION, f"Node {node_id} ignores CIDR ranges: upgrade it."
                 )
-    return None
+    return refusal_of_long_names(tenant, acl.name, acl.principal, acl.host)

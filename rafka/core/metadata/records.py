@@ -12,18 +12,21 @@ are read in every version that Kafka 4.4 knows.
 Sources: Kafka's `MetadataRecordSerde`, `AbstractApiMessageSerde` and `MetadataVersion`; KIP-631.
 """
 
+from collections.abc import Iterable
 from typing import Final
 
-from rafka.core.errors import CorruptRecord, RemoteProtocolError
+from rafka.core.errors import CorruptRecord, LocalProtocolError, RemoteProtocolError
 from rafka.core.message import Message, codec
 from rafka.core.message import decode as decode_message
-from rafka.core.message.wire import put_uvarint, read_uvarint
+from rafka.core.message.wire import STRING_LENGTH_MAX, put_uvarint, read_uvarint
 from rafka.core.stored import METADATA_RECORDS, stored_class
 from rafka.core.types import Buffer
 
 METADATA_VERSION: Final = 25
 """The level of metadata.version that a new cluster begins with: 4.0-IV3."""
 FRAME_VERSION: Final = 1
+BATCH_BYTES_MAX: Final = 32 << 20
+"""Well below the largest response that a node accepts: a batch that no follower can fetch would stop the quorum."""
 _VERSIONS: Final = {0: 3, 3: 2, 5: 2, 17: 2}
 """Record type to the version written, where that is not 0: brokers and partitions know their directories (KIP-858)."""
 
@@ -40,6 +43,21 @@ def encode(record: Message) -> bytes:
     put_uvarint(out, version)
     codec(record.__class__, version).encode(record, out)
     return bytes(out)
+
+
+def encode_batch(records: Iterable[Message]) -> list[bytes]:
+    """Return the values of a new batch. Raises: LocalProtocolError unless every node can fetch and decode them."""
+    values, size_bytes = [], 0
+    for value in map(encode, records):
+        if (size_bytes := size_bytes + len(value)) > BATCH_BYTES_MAX:
+            raise LocalProtocolError(f"the records of one change may have {BATCH_BYTES_MAX} bytes at most")
+        if len(value) > STRING_LENGTH_MAX:  # only the decoder limits strings and arrays
+            try:
+                decode(value)
+            except CorruptRecord as error:
+                raise LocalProtocolError(f"a record could not be read back: {error}") from error
+        values.append(value)
+    return values
 
 
 def decode(value: Buffer) -> Message | None:

@@ -22,6 +22,7 @@ from rafka.core.metadata.decision import ControllerContext, ControllerResult, Re
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.opaque_records import quota_key
 from rafka.core.metadata.security_support import security_refusal
+from rafka.core.metadata.tenants.limits import refusal_of_long_names
 from rafka.core.quota.entity import (
     ANY,
     DEFAULT,
@@ -73,6 +74,8 @@ def alteration_result(entry: Alteration, error: Refusal) -> altered.EntryData:
 
 def _records(entity: QuotaEntity, entry: Alteration, context: ControllerContext) -> list[Message] | Refusal:
     """Return the records for those operations of an entry that change something."""
+    if refusal := refusal_of_long_names(context.client.tenant, *dict(entity).values()):
+        return refusal
     wrong = wrong_entity(entity)
     if context.client.tenant and IP in dict(entity):
         wrong = "A tenant cannot set the quota of an IP address."

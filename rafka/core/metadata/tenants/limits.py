@@ -1,8 +1,20 @@
-"""The controller's check of a tenant's new partitions."""
+"""The controller's checks of a tenant's new partitions, ACLs and quotas."""
+
+from typing import Final
 
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.tenant.names import prefix_of
+
+NAME_BYTES_MAX: Final = 1024
+
+
+def refusal_of_long_names(tenant: str, *names: str | None) -> Refusal | None:
+    """Bound the names in a tenant's ACL or quota. They get its prefix, and every node keeps them in memory."""
+    if tenant and any(len(name.encode()) > NAME_BYTES_MAX for name in names if name):
+        why = f"A name in a tenant's ACL or quota may have {NAME_BYTES_MAX} bytes at most."
+        return Refusal(ErrorCode.INVALID_REQUEST, why)
+    return None
 
 
 def reserve_partitions(topic: str, count: int, context: ControllerContext) -> Refusal | None:

@@ -23,7 +23,7 @@ from rafka.core.log.log import Log
 from rafka.core.machine import Address, CommitWaiter, Entropy, Outbox
 from rafka.core.message import Message
 from rafka.core.metadata.image import Image
-from rafka.core.metadata.records import decode, encode
+from rafka.core.metadata.records import decode, encode_batch
 from rafka.core.node import channels
 from rafka.core.node.cluster.cluster_mismatch import ClusterMismatch
 from rafka.core.node.quorum.config import (
@@ -251,7 +251,7 @@ class RaftManager:
             waiter.lost(refusal, now)
             return
         try:
-            values = [encode(record) for record in records]
+            values = encode_batch(records)
         except LocalProtocolError as error:
             self.out.note("error", "decision cannot be recorded", reason=str(error))
             waiter.lost(ErrorCode.UNKNOWN_SERVER_ERROR, now)
