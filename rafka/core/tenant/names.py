@@ -13,6 +13,8 @@ from typing import Final
 from rafka.core.types import Uuid
 
 MARK: Final = "_tenant."
+RESERVED_USER: Final = "the user's name has a form that is reserved for tenants"
+"""Why no login or certificate may give a stored principal: it would pass for the user after the prefix."""
 _UUID_VERSION: Final = 8
 
 

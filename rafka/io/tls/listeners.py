@@ -21,6 +21,7 @@ from rafka.core.config.security.tls import HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, RE
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Note
 from rafka.core.errors import ConfigError, RafkaError
+from rafka.core.tenant.names import RESERVED_USER, prefix_of
 from rafka.io.log_output import LogOutput
 from rafka.io.tls.server_name import keep_server_names
 from rafka.observe.tally import TlsCounters
@@ -72,6 +73,8 @@ class TlsListener:
         name = mapped_name(self._rules, subject)
         if name is None:
             raise RafkaError(f"no rule of ssl.principal.mapping.rules matches {subject}")
+        if prefix_of(name):
+            raise RafkaError(RESERVED_USER)
         return f"User:{name}"
 
     def reload(self, now: float) -> Iterator[Note]:

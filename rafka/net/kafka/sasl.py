@@ -34,6 +34,7 @@ from rafka.core.node.security.authentication import Authentication
 from rafka.core.security.sasl.login import LoginDeferred, LoginFailure, ServerMechanism, Subject
 from rafka.core.security.sasl.server import OAuthBearerServer
 from rafka.core.security.sasl.settings import SaslListener
+from rafka.core.tenant.names import RESERVED_USER, prefix_of_principal
 from rafka.core.types import ConnId, MonoNs, Now
 from rafka.net.client_warnings import ClientWarnings
 from rafka.net.kafka.session import API_VERSIONS, KafkaProtocol, KafkaSession
@@ -199,6 +200,8 @@ class SaslAuthenticator:
         answer, subject = exchange.evaluate(message, now)
         if isinstance(exchange, OAuthBearerServer) and exchange.rejection:
             self._report("failed", exchange.rejection, now)  # some clients leave without another message
+        if subject and prefix_of_principal(subject.principal):
+            raise LoginFailure(RESERVED_USER)
         if first and subject and (first.principal, first.by_token) != (subject.principal, subject.by_token):
             names = ": ".join(one.principal.replace(":", ".", 1) for one in (first, subject))
             why = f"Cannot change principals during re-authentication from {names}"
