@@ -33,9 +33,10 @@ from rafka.formats.timestamps import iso
 MEANINGS: dict[int, str] = {
     ErrorCode.DELEGATION_TOKEN_AUTH_DISABLED: "they are disabled: set delegation.token.secret.key on all nodes",
     ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED: "log in first, and not with a delegation token",
-    ErrorCode.DELEGATION_TOKEN_OWNER_MISMATCH: "only a token's owner, requester and renewers may do that",
+    ErrorCode.DELEGATION_TOKEN_OWNER_MISMATCH: "only a token's owner and renewers may do that",
     ErrorCode.DELEGATION_TOKEN_EXPIRED: "the token has expired: create another",
     ErrorCode.DELEGATION_TOKEN_NOT_FOUND: "there is no such token any more",
+    ErrorCode.POLICY_VIOLATION: "the owner has too many tokens: expire some",
 }
 
 

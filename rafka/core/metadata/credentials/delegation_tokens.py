@@ -38,6 +38,9 @@ from rafka.core.types import Uuid, uuid_text
 
 PRINCIPALS_BYTES_MAX: Final = 16 << 10
 """The limit for the owner, requester and renewers of one token together."""
+OWNED_MAX: Final = 10_000
+OWNED_RENEWERS_LENGTH_MAX: Final = 1 << 20
+"""The limits for the stored tokens of one owner, who needs no right to create them."""
 SWEEP_MAX: Final = 1000
 """The most tokens that one decision removes."""
 NO_TIME: Final = -1
@@ -135,10 +138,15 @@ def _access_error(context: ControllerContext) -> ErrorCode:
 
 
 def _creation_error(types: set[str], principals: list[str], context: ControllerContext) -> ErrorCode:
+    """Check a new token. principals: its owner, requester and renewers, in this order."""
     if types != {"User"}:
         return ErrorCode.INVALID_PRINCIPAL_TYPE
     if sum(len(one.encode()) for one in principals) > PRINCIPALS_BYTES_MAX:
         return ErrorCode.INVALID_REQUEST
+    owned = [one for one in delegation_tokens(context.image) if one.owner == principals[0]]
+    renewers_length = sum(len(name) for one in owned for name in one.renewers)
+    if len(owned) >= OWNED_MAX or renewers_length >= OWNED_RENEWERS_LENGTH_MAX:
+        return ErrorCode.POLICY_VIOLATION
     refusal = security_refusal(context, "delegation tokens")
     return ErrorCode.NONE if refusal is None else refusal.code
 

@@ -119,3 +119,14 @@ def test_the_hmac_is_neither_stored_nor_printed(world):
     token = world.dial(ALICE).ask(CREATE)
     assert "hmac=[hidden]" in repr(token)
     assert not any(token.hmac in file.data for file in world.disk.files.values() if file)
+
+
+@pytest.mark.parametrize(("limit", "amount"), [("OWNED_MAX", 2), ("OWNED_RENEWERS_LENGTH_MAX", 16)])
+def test_one_user_cannot_fill_the_metadata_with_tokens(world, monkeypatch, limit, amount):
+    monkeypatch.setattr(f"rafka.core.metadata.credentials.delegation_tokens.{limit}", amount)
+    alice = world.dial(ALICE)
+    made = [alice.ask(FOR_BOB) for _ in range(3)]
+    assert [one.error_code for one in made] == [0, 0, ErrorCode.POLICY_VIOLATION]
+    assert world.dial(BOB).ask(CREATE).error_code == 0
+    alice.ask(ExpireDelegationTokenRequest(hmac=made[0].hmac, expiry_time_period_ms=-1))
+    assert alice.ask(FOR_BOB).error_code == 0
