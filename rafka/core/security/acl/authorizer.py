@@ -88,16 +88,22 @@ class Authorizer:
 
     def allows_any(self, principal: str, host: str, operation: AclOperation, kind: ResourceType) -> bool:
         """Return whether the operation is allowed on any resource of a type."""
+        if self.allows(principal, host, operation, kind, _UNUSED_SUFFIX):
+            return True
         index = self.acls.of_tenant(prefix_of_principal(principal))
-        names = (
-            acl.name + _UNUSED_SUFFIX if acl.pattern_type == PatternType.PREFIXED else acl.name
+        acls = [
+            acl
             for owner in (visible_principal(principal), EVERY_USER)
             for acl in index.by_principal.get(owner, {}).values()
-            if acl.resource_type == kind and governs(acl, operation)
+            if acl.resource_type == kind and governs(acl, operation) and host_matches(acl.host, host)
+        ]
+        denials = AclIndex(acl for acl in acls if acl.permission != AclPermission.ALLOW)
+        names = (
+            acl.name + _UNUSED_SUFFIX if acl.pattern_type == PatternType.PREFIXED else acl.name
+            for acl in acls
+            if acl.permission == AclPermission.ALLOW
         )
-        return self.allows(principal, host, operation, kind, _UNUSED_SUFFIX) or any(
-            self.allows(principal, host, operation, kind, name) for name in names
-        )
+        return any(not any(denials.covering(kind, name)) for name in names)
 
 
 def authorizer_of(acls: AclIndex, given: Mapping[str, str]) -> Authorizer | None:

@@ -1,5 +1,6 @@
 """The ACLs of a cluster, indexed so that a check reads only the rules for its resource and its principal."""
 
+from bisect import bisect_right, insort
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
@@ -37,7 +38,9 @@ class AclIndex:
         self.by_id: dict[Uuid, Acl] = {}
         self.by_principal: AclsByPrincipal = {}
         self._by_pattern: dict[tuple[ResourceType, bool, str], AclsByPrincipal] = {}
+        self._counts: Counter[Acl] = Counter()
         self._prefix_lengths: Counter[int] = Counter()
+        self._sorted_lengths: list[int] = []
         self._tenants: dict[str, AclIndex] = {}
         for acl_id, acl in by_id.items():
             self._add(acl_id, acl)
@@ -65,22 +68,25 @@ class AclIndex:
         return self._tenants.get(tenant) or AclIndex() if tenant else self
 
     def __contains__(self, acl: Acl) -> bool:
-        return acl in self._by_pattern.get(_pattern(acl), {}).get(acl.principal, {}).values()
+        return acl in self._counts
 
     def covering(self, resource_type: ResourceType, name: str) -> Iterator[AclsByPrincipal]:
         """Yield the ACLs of each pattern that covers a resource, the most specific first."""
-        lengths = sorted(self._prefix_lengths, reverse=True)
-        prefixes = [(resource_type, True, name[:length]) for length in lengths if length <= len(name)]
+        lengths = self._sorted_lengths[: bisect_right(self._sorted_lengths, len(name))]
+        prefixes = [(resource_type, True, name[:length]) for length in reversed(lengths)]
         keys = (resource_type, False, name), *prefixes, (resource_type, False, WILDCARD)
         return filter(None, map(self._by_pattern.get, keys))
 
     def _add(self, acl_id: Uuid, acl: Acl) -> None:
         self.by_id[acl_id] = acl
+        self._counts[acl] += 1
         if tenant := _tenant_of(acl):
             self._tenants.setdefault(tenant, AclIndex())._add(acl_id, acl.seen_by(tenant))  # noqa: SLF001
         for table in (self.by_principal, self._by_pattern.setdefault(_pattern(acl), {})):
             table.setdefault(acl.principal, {})[acl_id] = acl
         if acl.pattern_type == PatternType.PREFIXED:
+            if len(acl.name) not in self._prefix_lengths:
+                insort(self._sorted_lengths, len(acl.name))
             self._prefix_lengths[len(acl.name)] += 1
 
     def _remove(self, acl_id: Uuid) -> None:
@@ -98,8 +104,15 @@ class AclIndex:
                 del table[acl.principal]
         if not self._by_pattern[pattern]:
             del self._by_pattern[pattern]
-        if acl.pattern_type == PatternType.PREFIXED:
-            self._prefix_lengths -= Counter([len(acl.name)])
+        _decrement(self._counts, acl)
+        if acl.pattern_type == PatternType.PREFIXED and not _decrement(self._prefix_lengths, len(acl.name)):
+            self._sorted_lengths.remove(len(acl.name))
+
+
+def _decrement(counts: Counter[Any], key: object) -> int:
+    """Lower a count and return it. A key that reaches zero is removed."""
+    counts[key] -= 1
+    return counts[key] or counts.pop(key)
 
 
 def _pattern(acl: Acl) -> tuple[ResourceType, bool, str]:

@@ -134,3 +134,12 @@ def test_super_users_without_an_authorizer_get_a_warning():
     settings = Settings.from_pairs({"super.users": "User:CN=a,O=b ; User:c;"})
     assert settings.authorization.super_users == ("User:CN=a,O=b", "User:c")
     assert "every client may do everything" in settings.warnings[0]
+
+
+def test_a_right_on_any_topic_takes_one_pass_over_the_acls(monkeypatch):
+    acls = [Acl("User:alice", AclOperation.WRITE, TOPIC, "a", host=f"192.0.2.{n}") for n in range(100)]
+    compared = []
+    monkeypatch.setattr(f"{Authorizer.__module__}.host_matches", lambda pattern, _: compared.append(pattern))
+    authorizer = Authorizer(AclIndex(acls), AuthorizationSettings(True, (), False))
+    assert not authorizer.allows_any("User:alice", HOST, AclOperation.WRITE, TOPIC)
+    assert len(compared) == len(acls)
