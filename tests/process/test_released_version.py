@@ -24,6 +24,11 @@ from tests.process.trial import QUIET, SETTINGS, Trial
 
 pytestmark = [QUIET, pytest.mark.timeout(400)]
 RELEASE = "d79be88"
+SECURITY_CHANGES = (
+    "tenant create a",
+    "user create a --generate",
+    "quota set --user a producer_byte_rate=1MB",
+)
 
 
 @pytest.fixture(scope="session")
@@ -77,7 +82,12 @@ def test_a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load(release
                     assert "3 does not support this feature" in refused.stderr
                     refused = rafka(*transaction, "--bootstrap", cluster.addresses()[1])
                     assert "rafka feature upgrade" in refused.stderr
+                    for change in SECURITY_CHANGES:
+                        refused = rafka(*change.split(), "--bootstrap", cluster.addresses()[1])
+                        assert "runs a version that ignores" in refused.stderr
         assert coordinator_levels(cluster.bootstrap) == {}
+        for change in SECURITY_CHANGES:  # they need no feature level
+            command_of(ROOT, *change.split(), "--bootstrap", cluster.bootstrap)
         command_of(ROOT, "feature", "upgrade", "--bootstrap", cluster.bootstrap)
         update = FeatureUpdateKey(feature=METADATA_FEATURE, max_version_level=LEVEL_MAX)
         with BrokerConnection(cluster.bootstrap) as wire:

@@ -3,8 +3,6 @@
 A single node has none of them, and does not import this module. Source: KIP-590, KIP-919.
 """
 
-from typing import Any
-
 import attrs
 
 from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest
@@ -18,10 +16,12 @@ from rafka.core.effects import Close, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.metadata.configs.alter_configs import wrong_with_own_cordon
+from rafka.core.metadata.security_support import refusal_for_old_controller
 from rafka.core.node.cluster.envelope_sender import sender_of
 from rafka.core.node.cluster.forward_errors import unanswered
 from rafka.core.node.cluster.membership import ClusterMembership
 from rafka.core.node.router import CheckChain, Router
+from rafka.core.node.security.refusals import ErrorResults
 from rafka.core.types import Now
 
 
@@ -83,16 +83,19 @@ class ClusterChecks:
         return False
 
     def _forward(self, event: Requested, client: ClientIdentity, now: Now) -> bool:
-        """Forward a request from a broker listener, after the one validation that only this broker can make."""
+        """Forward a request from a broker listener, after the validations that only this broker can make."""
         if client.is_forwarded or client.listener.is_controller:
             return False
-        wrong = wrong_with_own_cordon(event.body, self.member.quorum.image)
+        image, leader_id = self.member.quorum.image, self.member.quorum.leader_id
+        wrong = wrong_with_own_cordon(event.body, image) or refusal_for_old_controller(
+            event, image, leader_id
+        )
         if wrong is None:
             self.member.forwarder.forward(event, client, now)
             return True
-        refusal: Any = unanswered(event.api_key, event.api_version, event.body, wrong.code)
-        for result in refusal.responses:
-            result.error_message = wrong.message
+        refusal = ErrorResults(event.api_key, event.api_version, wrong.code, wrong.message).response(
+            event.body
+        )
         self.member.out.effects.append(Reply(event.conn, event.correlation, refusal))
         return True
 
