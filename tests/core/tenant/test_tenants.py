@@ -410,3 +410,10 @@ def test_usage_is_described_and_written_to_a_topic():
     first, last = map(json.loads, re.findall(rb'\{"tenant": "alpha".*?\}', batches))
     assert {name: first[name.replace(".", "_")] for name in usage} == usage
     assert (last["requests"], last["storage_bytes"], last["since_ms"]) == (5, 0, first["since_ms"])
+
+
+def test_a_refusal_repeats_no_null_name_that_its_version_cannot_encode():
+    response = TenantWorld().enter("alpha").ask(build("Metadata", 11, name=None), 11)
+    assert [(one.name, one.error_code) for one in response.topics] == [
+        ("", ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+    ]

@@ -100,7 +100,8 @@ class ErrorResults:
                 ]
             elif isinstance(item, Message):
                 for source in filter(item.__slots__.__contains__, _SOURCES.get(field, ())):
-                    setattr(result, field, getattr(item, source))
+                    if (content := getattr(item, source)) is not None or _fields(kind, self._version)[field]:
+                        setattr(result, field, content)
         if isinstance(item, Message) and not self._has_code(kind):
             self._add_results(result, self._items_of(item))
         return result
@@ -136,5 +137,6 @@ def struct_of(kind: type[Message], field: str) -> type[Message]:
 
 
 @cache
-def _fields(kind: type[Message], version: int) -> tuple[str, ...]:
-    return tuple(field.name for field in fields_of(kind, version) if field.present)
+def _fields(kind: type[Message], version: int) -> dict[str, bool]:
+    """Return the fields of a version, each with whether it may be null."""
+    return {field.name: field.nullable for field in fields_of(kind, version) if field.present}

@@ -19,7 +19,7 @@ def metadata(access: RequestAccess, body: Any) -> Any:
         return body
     by_id = [topic for topic in body.topics if topic.topic_id != ZERO_UUID]
     if access.request.api_version < 12 and (by_id or any(topic.name is None for topic in body.topics)):
-        raise RequestDeniedError(refusal := Refusal(ErrorCode.INVALID_REQUEST), _unusable(access, refusal))
+        raise RequestDeniedError(Refusal(ErrorCode.INVALID_REQUEST))  # 10 and 11 only encode them
     asked = {one.topic_id: replaced(one, name=None) for one in by_id} or {
         one.name: one for one in body.topics
     }
@@ -32,14 +32,6 @@ def metadata(access: RequestAccess, body: Any) -> Any:
         return _creation(access, topic)
 
     return access.withhold(replaced(body, topics=list(asked.values())), check)
-
-
-def _unusable(access: RequestAccess, refusal: Refusal) -> Any:
-    """Versions 10 and 11 can encode ids and null names, but support neither."""
-    response = access.errors(refusal).response(access.request.body)
-    for topic in response.topics:
-        topic.name = topic.name or ""
-    return response
 
 
 def visible_metadata(access: RequestAccess, response: Any) -> Any:
