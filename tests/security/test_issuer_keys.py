@@ -1,11 +1,14 @@
 """A broker follows its issuer's keys through outages and rotations."""
 
 import json
+from http.server import ThreadingHTTPServer
 
 import pytest
 
 from rafka.core.security.sasl.client import SaslCredentials
 from rafka.testing.issuer import Issuer
+from rafka.tls.authority import init_directory
+from rafka.tls.contexts import server_context
 from tests.clients.support import until
 from tests.security.logins import on_new_connection
 from tests.security.nodes import ThreadNode
@@ -60,4 +63,22 @@ def test_keys_come_from_a_file(tmp_path, issuer, encoding):
             "not a JSON Web Key Set" in until(lambda: node.noted(FAILED), "the file is refused")[0]["reason"]
         )
         file.write_text(json.dumps(issuer.jwks()), encoding)
+        assert accepts(node, issuer.token("alice"))
+
+
+def test_keys_come_by_https_only_from_a_trusted_issuer(tmp_path, issuer, monkeypatch):
+    tls = init_directory(tmp_path / "tls")
+
+    def accept_with_tls(server):
+        plain, peer = server.socket.accept()
+        return server_context(tls.server_settings()).wrap_socket(plain, server_side=True), peer
+
+    monkeypatch.setattr(ThreadingHTTPServer, "get_request", accept_with_tls)
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    settings = SETTINGS | issuer.broker_settings() | {f"{JWKS}.url": issuer.jwks_url.replace("http", "https")}
+    with ThreadNode(tmp_path / "data", settings) as node:
+        assert "verify failed" in until(lambda: node.noted(FAILED), "the issuer is refused")[0]["reason"]
+        module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule"
+        settings["sasl.jaas.config"] = f'{module} required ssl.truststore.location="{tls.ca}";'
+        node.restart()
         assert accepts(node, issuer.token("alice"))

@@ -95,3 +95,15 @@ def test_an_option_that_would_undo_the_protection_is_refused(tmp_path, monkeypat
     monkeypatch.chdir(tmp_path)
     assert words in CliRunner().invoke(rafka, f"run {options}").stderr
     assert list(tmp_path.iterdir()) == []
+
+
+def test_secure_workers_forward_the_requests_of_a_tenant(tmp_path):
+    user = tmp_path / "ci.properties"
+    with secure_process(tmp_path, "--workers", "2") as admin:
+        command("tenant create acme --admin ci", config=admin)
+        command("user create ci -o", user, config=admin)
+        command("topic create orders --partitions 2", config=user)
+        command("produce orders one", config=user)
+        assert (
+            command("consume _tenant.acme.1.orders --from-beginning --to-end", config=admin).stdout == "one\n"
+        )
