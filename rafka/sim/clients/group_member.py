@@ -237,6 +237,8 @@ class ScriptedMember:
             for partition in told_of.partitions:
                 if partition.error_code:
                     self.shared.note(self.reader.process, "info", "committed")
+                    if partition.error_code == ErrorCode.UNKNOWN_TOPIC_ID and self.shared.ledger.damaged:
+                        yield Wait(500)  # a damaged metadata log has lost the topic for good
                     return None
                 found[name, partition.partition_index] = partition.committed_offset
         told = {f"{t}-{i}": offset for (t, i), offset in found.items()}
