@@ -6,13 +6,14 @@ copies the fields that identify it. Source: `getErrorResponse` of Kafka's reques
 
 from collections.abc import Callable, Iterable
 from functools import cache
-from typing import Any, Final
+from typing import Any, Final, TypeVar, cast
 
 from rafka.core.api import APIS
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.message.field import fields_of
 
+F = TypeVar("F", bound=Callable[..., object])
 _NAMES: Final = (
     "name",
     "topic",
@@ -122,7 +123,12 @@ class ErrorResults:
         setattr(parent, field, [self.result(kind, item) for item in items])
 
 
-@cache
+def _cached(function: F) -> F:
+    """Cache a function and keep its signature: mypy does not reliably take a message class for `Hashable`."""
+    return cast("F", cache(function))
+
+
+@_cached
 def array_of(kind: type[Message], version: int) -> str:
     """Return the field with the items of a request, a response or a struct: its first array but for `brokers`."""
     present = _fields(kind, version)
@@ -136,7 +142,7 @@ def struct_of(kind: type[Message], field: str) -> type[Message]:
     return next(row[2] for row in kind.SCHEMA if row[0] == field and row[2] is not None)
 
 
-@cache
+@_cached
 def _fields(kind: type[Message], version: int) -> dict[str, bool]:
     """Return the fields of a version, each with whether it may be null."""
     return {field.name: field.nullable for field in fields_of(kind, version) if field.present}

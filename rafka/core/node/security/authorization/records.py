@@ -110,7 +110,7 @@ class RecordAccess:
         now: Now,
     ) -> dict[TopicNameOrId, ErrorCode]:
         cached = {} if grants is None else grants.writable if right is rights.WRITE_TOPIC else grants.readable
-        refusals = {}
+        refusals: dict[str | bytes, ErrorCode] = {}
         for topic in topics:
             if topic in cached or topic in refusals:
                 continue

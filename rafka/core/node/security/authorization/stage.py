@@ -228,7 +228,7 @@ class _ResponseFilter:
                     return access.errors(right.refusal).response(request.body)
         for step in _RULES[request.api_key].after:
             response = step(access, response)
-        if not access.withheld or getattr(response, "error_code", 0):
+        if not access.withheld or getattr(response, "error_code", None):
             return response
         field = array_of(type(response), request.api_version)
         return replaced(response, **{field: [*getattr(response, field), *access.withheld]})
