@@ -40,11 +40,29 @@ PYTHON_TYPES = {
     "records": "Buffer",
 }
 
+HISTORY_EVENT: list[Json] = [
+    {"name": name, "type": kind, "versions": "0+"}
+    for name, kind in {
+        "Kind": "int8",
+        "TimeUs": "int64",
+        "Number": "int32",
+        **dict.fromkeys(("GroupId", "ClientId", "Principal", "ClientHost", "ClientSoftware"), "string"),
+    }.items()
+]
 OURS: dict[str, list[Json]] = {
     "BrokerHeartbeatRequest": [{"name": "ClockMs", "type": "int64", "tag": 10_000, "default": "-1"}],
     "BrokerHeartbeatResponse": [
         {"name": "ClockAheadMs", "type": "int64", "tag": 10_000},
         {"name": "ClocksAgree", "type": "bool", "tag": 10_001},
+    ],
+    "DescribeProducersRequest": [
+        {"name": "HistoryOffset", "type": "int64", "tag": 10_000, "default": "-1"},
+        {"name": "HistoryEpoch", "type": "int32", "tag": 10_001, "default": "-1"},
+    ],
+    "DescribeProducersResponse": [
+        {"name": "HistoryBytes", "type": "int32", "tag": 10_000, "default": "-1"},
+        {"name": "History", "type": "[]HistoryEvent", "tag": 10_001, "fields": HISTORY_EVENT},
+        {"name": "IsWriterHidden", "type": "bool", "tag": 10_002},
     ],
 }
 """Rafka's own fields, under tags that Kafka is unlikely to reach; Kafka's nodes skip them (KIP-482)."""

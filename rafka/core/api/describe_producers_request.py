@@ -27,17 +27,23 @@ class TopicRequest(Message):
 
 
 class DescribeProducersRequest(Message):
-    __slots__ = ("topics",)
+    __slots__ = ("topics", "history_offset", "history_epoch")
     API_KEY: ClassVar[int] = 61
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
         ("topics", "[]struct", TopicRequest, "0+", "", "", (), False),
+        ("history_offset", "int64", None, "0+", "", "10000:0+", -1, False),
+        ("history_epoch", "int32", None, "0+", "", "10001:0+", -1, False),
     )
 
     def __init__(
         self,
         *,
         topics: list[TopicRequest] | None = None,
+        history_offset: int = -1,
+        history_epoch: int = -1,
     ) -> None:
         self.topics: list[TopicRequest] = [] if topics is None else topics
+        self.history_offset: int = history_offset
+        self.history_epoch: int = history_epoch

@@ -91,14 +91,63 @@ class TopicResponse(Message):
         self.partitions: list[PartitionResponse] = [] if partitions is None else partitions
 
 
+class HistoryEvent(Message):
+    __slots__ = (
+        "kind",
+        "time_us",
+        "number",
+        "group_id",
+        "client_id",
+        "principal",
+        "client_host",
+        "client_software",
+    )
+    VERSIONS = range(0, 1)
+    FLEXIBLE_FROM = 0
+    SCHEMA: ClassVar[Schema] = (
+        ("kind", "int8", None, "0+", "", "", 0, False),
+        ("time_us", "int64", None, "0+", "", "", 0, False),
+        ("number", "int32", None, "0+", "", "", 0, False),
+        ("group_id", "string", None, "0+", "", "", "", False),
+        ("client_id", "string", None, "0+", "", "", "", False),
+        ("principal", "string", None, "0+", "", "", "", False),
+        ("client_host", "string", None, "0+", "", "", "", False),
+        ("client_software", "string", None, "0+", "", "", "", False),
+    )
+
+    def __init__(
+        self,
+        *,
+        kind: int = 0,
+        time_us: int = 0,
+        number: int = 0,
+        group_id: str = "",
+        client_id: str = "",
+        principal: str = "",
+        client_host: str = "",
+        client_software: str = "",
+    ) -> None:
+        self.kind: int = kind
+        self.time_us: int = time_us
+        self.number: int = number
+        self.group_id: str = group_id
+        self.client_id: str = client_id
+        self.principal: str = principal
+        self.client_host: str = client_host
+        self.client_software: str = client_software
+
+
 class DescribeProducersResponse(Message):
-    __slots__ = ("throttle_time_ms", "topics")
+    __slots__ = ("throttle_time_ms", "topics", "history_bytes", "history", "is_writer_hidden")
     API_KEY: ClassVar[int] = 61
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
         ("throttle_time_ms", "int32", None, "0+", "", "", 0, False),
         ("topics", "[]struct", TopicResponse, "0+", "", "", (), False),
+        ("history_bytes", "int32", None, "0+", "", "10000:0+", -1, False),
+        ("history", "[]struct", HistoryEvent, "0+", "", "10001:0+", (), False),
+        ("is_writer_hidden", "bool", None, "0+", "", "10002:0+", False, False),
     )
 
     def __init__(
@@ -106,6 +155,12 @@ class DescribeProducersResponse(Message):
         *,
         throttle_time_ms: int = 0,
         topics: list[TopicResponse] | None = None,
+        history_bytes: int = -1,
+        history: list[HistoryEvent] | None = None,
+        is_writer_hidden: bool = False,
     ) -> None:
         self.throttle_time_ms: int = throttle_time_ms
         self.topics: list[TopicResponse] = [] if topics is None else topics
+        self.history_bytes: int = history_bytes
+        self.history: list[HistoryEvent] = [] if history is None else history
+        self.is_writer_hidden: bool = is_writer_hidden

@@ -280,6 +280,14 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         check=_address,
     ),
     Setting(
+        "record.history.bytes",
+        ConfigType.INT,
+        "1048576",
+        "The memory for the writers, syncs and deliveries that `rafka why` shows; 0 keeps none. Rafka's own.",
+        low=0,
+        high=8 << 20,
+    ),
+    Setting(
         "metrics.topics.max",
         ConfigType.INT,
         "200",

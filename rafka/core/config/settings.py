@@ -166,6 +166,7 @@ class Settings:
     broker_heartbeat_interval_ms: int
     initial_broker_registration_timeout_ms: int
     controlled_shutdown_enable: bool
+    record_history_bytes: int = 0
     secrets: Mapping[str, Secret] = {}
     """The values of type PASSWORD. `given` has `HIDDEN` in their place."""
 

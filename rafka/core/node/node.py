@@ -135,6 +135,7 @@ class Node:
         )
         self.control = ControllerRuntime(out, self._controller(entropy), self.quorum)
         self.router = Router(self.produces.try_plain, RequestStages(out), is_holding=self.quorum.has_peers)
+        partitions.history.start(settings.record_history_bytes, self.router.clients)
         self.member = self._member() if self.quorum.has_peers else None
         """None on a single node."""
         self.events = PartitionEvents(self.fetches, self.queries, self.coordinators)
@@ -461,7 +462,10 @@ class Node:
             if log is self.quorum.partition.log:
                 self.quorum.log_moved(now)
             return
-        for waiter in partition.advance():
+        released = partition.advance()
+        if partition.following is None:
+            self.partitions.history.advanced(log, partition.leader_epoch, partition.high_watermark, now)
+        for waiter in released:
             waiter.committed(now)
         if partition.doubts:
             self.produces.leadership_proven(partition)

@@ -10,6 +10,7 @@ import attrs
 
 from rafka.core.config import LogConfig
 from rafka.core.effects import Rename, SyncDir
+from rafka.core.history.store import HistoryStore
 from rafka.core.log.directory import ROOT, name_aside
 from rafka.core.log.log import Log
 from rafka.core.log.read.index_cache import IndexCache
@@ -18,7 +19,7 @@ from rafka.core.machine import Outbox
 from rafka.core.record.batch import Batch
 from rafka.core.record.encryption import NO_KEYS, Keyring
 from rafka.core.replication.partition import Partition
-from rafka.core.types import File, Now, Uuid
+from rafka.core.types import ConnId, File, Now, Uuid
 
 
 def directory_of(topic: str, index: int) -> File:
@@ -34,6 +35,7 @@ class Partitions:
     keyring: Keyring = NO_KEYS
     unowned: dict[File, None] = attrs.field(factory=dict)
     """Directories found at start-up that are named like logs but belong to no topic."""
+    history: HistoryStore = attrs.field(factory=HistoryStore)
     _dirty: list[Partition] = attrs.field(factory=list)
     _by_name: dict[str, dict[int, Partition]] = attrs.field(factory=dict)
     _by_id: dict[Uuid, dict[int, Partition]] = attrs.field(factory=dict)
@@ -97,6 +99,7 @@ class Partitions:
             self._by_id.pop(partition.topic_id, None)
             self._traffic.pop(partition.topic_id, None)
             del self._by_log[partition.log]
+            self.history.forget(partition.log)
             partition.version += 1
         return closed
 
@@ -104,6 +107,7 @@ class Partitions:
         """Stop serving a partition that was reassigned."""
         indexes = self._by_name[partition.topic]
         del indexes[partition.index], self._by_log[partition.log]
+        self.history.forget(partition.log)
         partition.version += 1
         if not indexes:
             del self._by_name[partition.topic]
@@ -122,7 +126,10 @@ class Partitions:
         """Append checked batches, to be flushed at the end of the turn; return the first record's offset."""
         if not partition.is_dirty:
             self.mark(partition)
-        return partition.append(batches, now)
+        offset = partition.append(batches, now)
+        if batches[0][1].is_control:  # a marker is not the previous writer's
+            self.history.appended(partition.log, partition.leader_epoch, offset, ConnId(0), None, -1, now)
+        return offset
 
     def copied(self, partition: Partition) -> None:
         """Schedule the flush of a follower's append for the end of the turn."""

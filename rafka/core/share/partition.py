@@ -19,6 +19,8 @@ from typing import Final, NamedTuple
 import attrs
 
 from rafka.core.errors import ErrorCode
+from rafka.core.history.kinds import HistoryKind
+from rafka.core.history.store import DeliveryChange
 from rafka.core.log.read.batch_scan import ScannedBatch
 from rafka.core.shape import value
 from rafka.core.share.acknowledgements import ACCEPT, REJECT, RELEASE, RENEW, AcknowledgedRange
@@ -95,6 +97,7 @@ class SharePartition:
         self.in_flight = InFlightRanges(start_offset)
         self.version = 0
         self.stored_version = 0
+        self._changes: list[DeliveryChange] = []
         self.next_expiry: int | None = None
         """No acquisition lock expires before this time."""
         for first, last, state, count in combine(stored, start_offset):
@@ -184,6 +187,7 @@ class SharePartition:
         self.in_flight.isolate(first, last)
         one.state, one.member_id = ACQUIRED, budget.member_id
         one.delivery_count += 1
+        self._note(one, HistoryKind.DELIVERED)
         one.first_size = one.first_size or one.size
         self._lock(one, now)
         budget.records -= one.size
@@ -215,9 +219,10 @@ class SharePartition:
                 if kind == RENEW:
                     self._lock(one, now)
                 elif kind == RELEASE:
-                    self._release(one)
+                    self._release(one, HistoryKind.RELEASED)
                 elif kind == REJECT:
                     one.is_rejected = True
+                    self._note(one, HistoryKind.REJECTED)
                     self._give_up(one)
                 else:
                     self._change(one, ACKNOWLEDGED if kind == ACCEPT else ARCHIVED)
@@ -228,7 +233,7 @@ class SharePartition:
         """Release the records of a member whose share session has ended."""
         for one in self.in_flight.ranges:
             if one.state == ACQUIRED and one.member_id == member_id:
-                self._release(one)
+                self._release(one, HistoryKind.ABANDONED)
         self.in_flight.drop_complete()
 
     def expire_locks(self, now: int) -> int:
@@ -237,7 +242,7 @@ class SharePartition:
         expired = [one for one in held if one.locked_until <= now]
         self.next_expiry = min((one.locked_until for one in held if one.locked_until > now), default=None)
         for one in expired:
-            self._release(one)
+            self._release(one, HistoryKind.EXPIRED)
         self.in_flight.drop_complete()
         return sum(one.size for one in expired)
 
@@ -266,7 +271,8 @@ class SharePartition:
                 return ShareError(ErrorCode.INVALID_RECORD_STATE, text)
         return None
 
-    def _release(self, one: InFlightRange) -> None:
+    def _release(self, one: InFlightRange, cause: HistoryKind) -> None:
+        self._note(one, cause)
         if one.delivery_count >= self.rules.delivery_count_limit:
             self._give_up(one)
         else:
@@ -276,8 +282,20 @@ class SharePartition:
         self._change(one, ARCHIVING if self.rules.has_dead_letter_queue else ARCHIVED)
 
     def _change(self, one: InFlightRange, state: int) -> None:
+        if state in (ACKNOWLEDGED, ARCHIVED):
+            self._note(one, HistoryKind.ACCEPTED if state == ACKNOWLEDGED else HistoryKind.ARCHIVED)
         self.version += 1
         one.state, one.member_id, one.version = state, "", self.version
+
+    def _note(self, one: InFlightRange, kind: HistoryKind) -> None:
+        self._changes.append(
+            DeliveryChange(kind, one.first_offset, one.last_offset, one.delivery_count, one.member_id)
+        )
+
+    def take_changes(self) -> list[DeliveryChange]:
+        """Return the events since the last call, for the records' history."""
+        changes, self._changes = self._changes, []
+        return changes
 
     # ---- storage -----------------------------------------------------------------------------------
 

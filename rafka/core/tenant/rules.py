@@ -46,7 +46,7 @@ NAME_FIELDS: Final = {
     "ListOffsets": ("topics.name", "topics.name"),
     "OffsetForLeaderEpoch": ("topics.topic", "topics.topic"),
     "DeleteRecords": ("topics.name", "topics.name"),
-    "DescribeProducers": ("topics.name", "topics.name"),
+    "DescribeProducers": ("topics.name", "topics.name history.group_id?"),
     # Topics and settings
     "CreateTopics": ("topics.name", _TOPICS),
     "CreatePartitions": ("topics.name", "results.name"),

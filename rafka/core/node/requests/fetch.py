@@ -404,6 +404,9 @@ class FetchHandler:
             return refused_partition(wanted.partition, refusal)
         if now is not None:
             node_id, start = fetch.replica_id, wanted.log_start_offset
+            if wanted.fetch_offset > leading.copies[node_id].end_offset:
+                epoch = partition.leader_epoch
+                self.partitions.history.replicated(partition.log, epoch, node_id, wanted.fetch_offset, now)
             has_moved = leading.fetched(node_id, state.replica_epoch, wanted.fetch_offset, start, now)
             if has_moved or partition.purges or partition.doubts:  # both wait for followers
                 self.out.moved.append(partition.log)

@@ -5,6 +5,7 @@ Source: KIP-951; Kafka's `KafkaApis.getCurrentLeader`.
 
 import attrs
 
+from rafka.core.api.produce_response import LeaderIdAndEpoch, NodeEndpoint, ProduceResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.image import Image, PartitionImage
 from rafka.core.types import Uuid
@@ -35,6 +36,22 @@ class LeaderHints:
         """Return a partition's leader and leader epoch."""
         found = self._find(topic, index)
         return (-1, -1) if found is None else (found.leader, found.leader_epoch)
+
+    def add_to(self, response: ProduceResponse) -> None:
+        """Name the leaders of the partitions that a Produce must go to instead."""
+        places: dict[int, NodeEndpoint] = {}
+        for topic in response.responses:
+            name = topic.name or topic.topic_id
+            for result in topic.partition_responses:
+                if result.error_code not in HINTED:
+                    continue
+                leader, epoch = self.leader(name, result.index)
+                result.current_leader = LeaderIdAndEpoch(leader_id=leader, leader_epoch=epoch)
+                place = self.place(leader)
+                if place is not None:
+                    node_id, host, port, rack = place
+                    places[node_id] = NodeEndpoint(node_id=node_id, host=host, port=port, rack=rack)
+        response.node_endpoints = list(places.values())
 
     def place(self, node_id: int) -> HintedEndpoint | None:
         """Return the address of an unfenced broker."""

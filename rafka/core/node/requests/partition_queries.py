@@ -151,8 +151,13 @@ class PartitionQueries:
     def __attrs_post_init__(self) -> None:
         self._lookups = TimeLookups(self.out, self.partitions, self.codecs)
 
-    def handle(self, event: Requested, _client: ClientIdentity, now: Now) -> None:
+    def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
         """Serve a request of the family."""
+        if isinstance(event.body, DescribeProducersRequest) and event.body.history_offset >= 0:
+            from rafka.core.node.requests.record_history import record_history
+
+            self._reply(event, record_history(event.body, self.partitions, client))
+            return
         handlers = {
             "ListOffsets": self._on_list_offsets,
             "DeleteRecords": self._on_delete_records,

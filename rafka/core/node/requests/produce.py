@@ -26,7 +26,6 @@ from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest,
 from rafka.core.api.produce_response import (
     BatchIndexAndErrorMessage,
     LeaderIdAndEpoch,
-    NodeEndpoint,
     PartitionProduceResponse,
     ProduceResponse,
     TopicProduceResponse,
@@ -265,6 +264,7 @@ class ProduceHandler:
         reached = partition.log.log_end_offset
         head = one.head
         line = partition.lines[head.acks]
+        history = self.partitions.history
         if (
             may_join
             and cohort is not None
@@ -272,11 +272,18 @@ class ProduceHandler:
             and cohort.writes == partition.log.writes
             and line.extend(reached, cohort)
         ):
+            previous = cohort.members[-1]
             cohort.members.append(one)
-            return
-        cohort = self._cohorts[partition] = Cohort(self, one, partition)
-        line.wait(reached, cohort)
-        self.purgatory.park(cohort, self._timed_out_together, now, max(cohort.timeout_ms, 0))
+            if previous.conn == one.conn and previous.head is head and history.last_run == cohort.ticket:
+                return  # the history's last entry covers this batch too
+        else:
+            cohort = self._cohorts[partition] = Cohort(self, one, partition)
+            line.wait(reached, cohort)
+            self.purgatory.park(cohort, self._timed_out_together, now, max(cohort.timeout_ms, 0))
+        history.appended(
+            partition.log, partition.leader_epoch, one.base_offset, one.conn, head.client_id, head.acks, now
+        )
+        history.last_run = cohort.ticket
 
     def end_turn(self) -> None:
         """Close the cohorts, since later batches go into another Write, and reset the validation budget."""
@@ -422,23 +429,8 @@ class ProduceHandler:
     def _reply(self, request: DelayedProduce) -> None:
         """Respond, naming the current leader where the client must go elsewhere."""
         if self._is_sent_on and request.is_hinted:
-            self._hint(request.response)
+            self.hints.add_to(request.response)
         self.out.effects.append(Reply(request.conn, request.correlation, request.response))
-
-    def _hint(self, response: ProduceResponse) -> None:
-        places: dict[int, NodeEndpoint] = {}
-        for topic in response.responses:
-            name = topic.name or topic.topic_id
-            for result in topic.partition_responses:
-                if result.error_code not in HINTED:
-                    continue
-                leader, epoch = self.hints.leader(name, result.index)
-                result.current_leader = LeaderIdAndEpoch(leader_id=leader, leader_epoch=epoch)
-                place = self.hints.place(leader)
-                if place is not None:
-                    node_id, host, port, rack = place
-                    places[node_id] = NodeEndpoint(node_id=node_id, host=host, port=port, rack=rack)
-        response.node_endpoints = list(places.values())
 
     def _append(
         self,
@@ -448,7 +440,8 @@ class ProduceHandler:
         now: Now,
         part: PartitionAppend,
     ) -> None:
-        result = part.result
+        result, request = part.result, event.body
+        assert isinstance(request, ProduceRequest)
         batch = _accept(partition, validated, event, now)
         if isinstance(batch, BatchRejection):
             self._refuse(result, batch, None if validated[1] is None else partition)
@@ -461,20 +454,26 @@ class ProduceHandler:
             return
         if isinstance(duplicate, Duplicate):
             result.base_offset = duplicate.base_offset
-            request = event.body
-            assert isinstance(request, ProduceRequest)
             kept = log.durable_offset if request.acks == 1 else partition.high_watermark
             is_committed = duplicate.base_offset + header.last_offset_delta < kept
         else:
             result.base_offset = self.partitions.append(partition, [batch], now)
             is_committed = False
+            self.partitions.history.appended(
+                log,
+                partition.leader_epoch,
+                result.base_offset,
+                event.conn,
+                event.client_id,
+                request.acks,
+                now,
+            )
         result.log_start_offset = log.log_start_offset
         if header.attributes & LOG_APPEND_TIME:
             result.log_append_time_ms = header.max_timestamp
         if not is_committed:
             part.request.expect(part)
-            assert isinstance(event.body, ProduceRequest)
-            partition.lines[event.body.acks].wait(log.log_end_offset, part)
+            partition.lines[request.acks].wait(log.log_end_offset, part)
 
     def _refuse_sequence(self, part: PartitionAppend, verdict: ErrorCode, event: Requested, now: Now) -> None:
         """Refuse a batch by its sequence number.

@@ -5,6 +5,7 @@ from typing import Final
 
 import attrs
 
+from rafka.core.history.store import HistoryStore
 from rafka.core.machine import Outbox
 from rafka.core.metadata.image import Image
 from rafka.core.node.broker_client import BrokerClient
@@ -34,6 +35,7 @@ class ShareContext:
     image: Image
     brokers: BrokerClient
     codecs: Codecs
+    history: HistoryStore
     counters: ShareCounters = attrs.field(factory=ShareCounters)
 
 

@@ -142,6 +142,9 @@ class SharePartitionLeader:
                     self._context, self.key.group_id, self.partition, share, self.advance
                 )
             self._dead_letters.advance(now)
+            log, epoch = self.partition.log, self.persister.leader_epoch
+            for change in share.take_changes():
+                self._context.history.delivered(log, epoch, self.key.group_id, change, now)
             if share.next_expiry is not None:
                 self._context.out.alarms.set(self._expire_locks, MonoNs(share.next_expiry))
         self.persister.advance(now)

@@ -42,7 +42,7 @@ class ShareRoutes:
             from rafka.core.node.share.handler import ShareFetchHandler
 
             node = self.coordinators
-            context = ShareContext(node.out, node.image, node.brokers, node.codecs)
+            context = ShareContext(node.out, node.image, node.brokers, node.codecs, node.partitions.history)
             self.events.shares = ShareFetchHandler(
                 context, node.partitions, self.purgatory, self.settings.fetch_max_bytes, self.access
             )

@@ -126,3 +126,20 @@ def leader_epochs(access: RequestAccess, body: Any) -> Any:
         return None if is_allowed else rights.DESCRIBE_TOPIC.refusal
 
     return access.withhold(body, check)
+
+
+def visible_history(access: RequestAccess, response: Any) -> Any:
+    """Show a group's events with Describe on it, and a record's writer with DescribeConfigs on the topic."""
+    if not response.history:
+        return response
+    body: Any = access.request.body
+    events = [
+        one
+        for one in response.history
+        if not one.group_id or access.holds(rights.DESCRIBE_GROUP, one.group_id)
+    ]
+    if all(access.holds(rights.DESCRIBE_TOPIC_CONFIGS, topic.name) for topic in body.topics):
+        return replaced(response, history=events)
+    blank = dict.fromkeys(("client_id", "principal", "client_host", "client_software"), "")
+    events = [one if one.group_id else replaced(one, **blank) for one in events]
+    return replaced(response, history=events, is_writer_hidden=True)

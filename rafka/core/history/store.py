@@ -1,0 +1,197 @@
+"""The events of the partitions that a node has led, packed into one buffer for each.
+
+An entry stands for a range of offsets: a client's consecutive appends in one turn, a sync, a follower's fetch, or a
+delivery. Adding one emits no effect, and only a query relates entries to records. An offset and a leader epoch name one
+record, so entries stay true when the leader changes.
+
+Over the limit, the longest buffers lose their oldest entries: a busy partition does not erase a quiet one.
+"""
+
+from collections import OrderedDict
+from collections.abc import Hashable, Iterator
+from struct import Struct
+from typing import Final, NamedTuple
+
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.history.kinds import HistoryKind
+from rafka.core.log.log import Log
+from rafka.core.types import ConnId, Now
+
+ACTORS_MAX: Final = 2048
+NAME_CHARS_MAX: Final = 255
+_ENTRY: Final = Struct("<Bhiqqqq")
+"""kind, count, leader epoch, offset, actor, time, other:
+
+    APPENDED    acks            first offset    actor's number    monotonic ns    wall ms
+    SYNCED      flush=fsync?    durable end     -                 monotonic ns    high watermark
+    REPLICATED  -               follower's end  follower's id     monotonic ns    -
+    deliveries  delivery count  first offset    actor's number    wall ms         last offset
+"""
+ENTRY_BYTES: Final = _ENTRY.size
+_pack: Final = _ENTRY.pack
+_APPENDED: Final = int(HistoryKind.APPENDED)
+_SYNCED: Final = int(HistoryKind.SYNCED)
+_REPLICATED: Final = int(HistoryKind.REPLICATED)
+
+
+class HistoryActor(NamedTuple):
+    """A producer's connection, or a member of a share group. name: its client id or member id."""
+
+    name: str = ""
+    principal: str = ""
+    host: str = ""
+    software: str = ""
+    group_id: str = ""
+
+
+class RememberedEvent(NamedTuple):
+    """number: the acks of an append, the id of a follower, or a delivery count."""
+
+    kind: HistoryKind
+    time_us: int
+    number: int = 0
+    actor: HistoryActor | None = None
+
+
+class DeliveryChange(NamedTuple):
+    """An event of a share partition."""
+
+    kind: HistoryKind
+    first_offset: int
+    last_offset: int
+    delivery_count: int
+    member_id: str
+
+
+class HistoryStore:
+    """The history of one node. It keeps nothing until `start`."""
+
+    def __init__(self) -> None:
+        self.bytes_max = 0
+        self.last_run = -1
+        """The caller's number for the last append, by which it knows that no other has come since."""
+        self._room = 0
+        self._clients: dict[ConnId, ClientIdentity] = {}
+        self._entries: dict[Log, bytearray] = {}
+        self._numbers: OrderedDict[Hashable, int] = OrderedDict()
+        self._actors: dict[int, HistoryActor] = {}
+        self._last_number = 0
+
+    def start(self, bytes_max: int, clients: dict[ConnId, ClientIdentity]) -> None:
+        """Set the limit. clients: the router's table of connections."""
+        self.bytes_max = self._room = bytes_max
+        self._clients = clients
+
+    def forget(self, log: Log) -> None:
+        """Drop the entries of a partition that has left this node."""
+        if log in self._entries:
+            self._room += len(self._entries.pop(log))
+
+    def appended(
+        self, log: Log, epoch: int, offset: int, conn: ConnId, client_id: str | None, acks: int, now: Now
+    ) -> None:
+        """Note that a client has written the records from an offset on."""
+        self.last_run = -1
+        if self.bytes_max:
+            number = self._numbers.get((conn, client_id)) or self._producer(conn, client_id)
+            self._add(log, _pack(_APPENDED, acks, epoch, offset, number, now.mono, now.wall))
+
+    def advanced(self, log: Log, epoch: int, high_watermark: int, now: Now) -> None:
+        """Note a leader's durable offset and high watermark."""
+        if log in self._entries:
+            is_synced = log.config.flush_fsync
+            self._add(log, _pack(_SYNCED, is_synced, epoch, log.durable_offset, 0, now.mono, high_watermark))
+
+    def replicated(self, log: Log, epoch: int, node_id: int, end_offset: int, now: Now) -> None:
+        """Note that a follower has stored the records below an offset."""
+        if log in self._entries:
+            self._add(log, _pack(_REPLICATED, 0, epoch, end_offset, node_id, now.mono, 0))
+
+    def delivered(self, log: Log, epoch: int, group_id: str, change: DeliveryChange, now: Now) -> None:
+        """Note an event of a share group. A group's name decides who may see it, so a long one is not cut."""
+        if self.bytes_max and len(group_id) <= NAME_CHARS_MAX:
+            kind, first, last, count, member_id = change
+            name = member_id[:NAME_CHARS_MAX]
+            key = group_id, name
+            number = self._numbers.get(key) or self._register(key, HistoryActor(name, group_id=group_id))
+            self._add(log, _pack(kind, count, epoch, first, number, now.wall, last))
+
+    def events(self, log: Log, epoch: int, offset: int) -> list[RememberedEvent]:
+        """Return the events of the record at an offset, whose batch has this leader epoch."""
+        entries = bytes(self._entries[log]) if log in self._entries else b""
+        return [*self._storage(entries, epoch, offset), *self._deliveries(entries, epoch, offset)]
+
+    def _storage(self, entries: bytes, epoch: int, offset: int) -> list[RememberedEvent]:
+        # The last match counts, since offsets are used again after a failed write.
+        start = -1
+        for index, entry in enumerate(_ENTRY.iter_unpack(entries)):
+            if entry[0] == _APPENDED and entry[2] == epoch and entry[3] <= offset:
+                start = index * ENTRY_BYTES
+        if start < 0:
+            return []
+        _, acks, _, _, number, start_ns, wall_ms = _ENTRY.unpack_from(entries, start)
+        times: dict[tuple[HistoryKind, int], int] = {}
+        is_durable = False
+        for kind, is_synced, its_epoch, end, node_id, ns, watermark in _ENTRY.iter_unpack(entries[start:]):
+            if its_epoch != epoch or end <= offset:
+                continue
+            if kind == _REPLICATED:
+                times.setdefault((HistoryKind.REPLICATED, node_id), ns)
+            elif kind == _SYNCED:
+                if not is_durable:
+                    is_durable = True
+                    times[HistoryKind.SYNCED if is_synced else HistoryKind.WRITTEN, 0] = ns
+                if watermark > offset:
+                    times.setdefault((HistoryKind.COMMITTED, 0), ns)
+        start_us = wall_ms * 1000
+        return [RememberedEvent(HistoryKind.APPENDED, start_us, acks, self._actors.get(number))] + [
+            RememberedEvent(key[0], start_us + (at - start_ns) // 1000, key[1]) for key, at in times.items()
+        ]
+
+    def _deliveries(self, entries: bytes, epoch: int, offset: int) -> Iterator[RememberedEvent]:
+        for kind, count, its_epoch, first, number, wall_ms, last in _ENTRY.iter_unpack(entries):
+            if (
+                kind > _REPLICATED
+                and first <= offset <= last
+                and its_epoch >= epoch
+                and number in self._actors
+            ):
+                yield RememberedEvent(HistoryKind(kind), wall_ms * 1000, count, self._actors[number])
+
+    def _add(self, log: Log, entry: bytes) -> None:
+        entries = self._entries.get(log)
+        if entries is None:
+            self._entries[log] = bytearray(entry)
+        else:
+            entries += entry
+        self._room -= ENTRY_BYTES
+        if self._room < 0:
+            self._trim()
+
+    def _trim(self) -> None:
+        """Free a quarter of the limit. A buffer keeps at most an equal share of what the shorter ones leave."""
+        left = self.bytes_max * 3 // 4 // ENTRY_BYTES
+        self._room = self.bytes_max
+        logs = sorted(self._entries, key=lambda log: len(self._entries[log]))
+        for index, log in enumerate(logs):
+            entries = self._entries.pop(log)
+            if kept := min(len(entries) // ENTRY_BYTES, left // (len(logs) - index)):
+                self._entries[log] = entries[-kept * ENTRY_BYTES :]
+                left -= kept
+                self._room -= kept * ENTRY_BYTES
+
+    def _producer(self, conn: ConnId, client_id: str | None) -> int:
+        key = conn, client_id and client_id[:NAME_CHARS_MAX]
+        actor = HistoryActor(key[1] or "")
+        if (client := self._clients.get(conn)) is not None:
+            software = " ".join([part for part in client.software if part != "unknown"])
+            actor = HistoryActor(actor.name, client.principal[:NAME_CHARS_MAX], client.host, software)
+        return self._numbers.get(key) or self._register(key, actor)
+
+    def _register(self, key: Hashable, actor: HistoryActor) -> int:
+        if len(self._actors) == ACTORS_MAX:
+            del self._actors[self._numbers.popitem(last=False)[1]]
+        self._last_number += 1
+        self._numbers[key] = self._last_number
+        self._actors[self._last_number] = actor
+        return self._last_number
