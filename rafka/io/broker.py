@@ -30,6 +30,7 @@ from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.node.startup import CANNOT_START, SERVING
 from rafka.core.shape import value
 from rafka.io.codecs import MeasuredCodecs
+from rafka.io.diagnostics import serving_diagnostics
 from rafka.io.drivers.interfaces import Driver
 from rafka.io.drivers.selection import DriverChoice, choose
 from rafka.io.drivers.sockets import bound_socket
@@ -104,7 +105,8 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
         )
         _prepare(directory, obeyed, notes)
         recorded = None if record is None else RecordingOptions(record, record_bytes, dict(about or {}))
-        code = _serve(choice, obeyed, identity, reporter, recorded, tls=tls)
+        with serving_diagnostics(identity.data_dir, _facts(identity, obeyed, choice, record)):
+            code = _serve(choice, obeyed, identity, reporter, recorded, tls=tls)
         if not obeyed.membership.is_clustered:
             directory.mark_if_copied()  # at the start the disk may have been too full for the stamp
         if reporter.failure is not None:
@@ -113,6 +115,21 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
     finally:
         directory.close()
         remove_ready_file(ready_file)
+
+
+def _facts(
+    identity: NodeIdentity, settings: Settings, choice: DriverChoice, record: str | None
+) -> dict[str, object]:
+    """Describe the process for `rafka bundle`."""
+    return {
+        "cluster_id": identity.cluster_id,
+        "node_id": identity.node_id,
+        "pid": os.getpid(),
+        "python": sys.version,
+        "driver": choice.name,
+        "recording": record and os.path.realpath(record),
+        "settings": dict(settings.given),
+    }
 
 
 def _open(path: str, settings: Settings, notes: LogOutput) -> DataDir:

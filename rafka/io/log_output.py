@@ -28,6 +28,8 @@ ATOM_BYTES = 4096
 
 RECENT_LINES: deque[str] = deque(maxlen=300)
 """The process's last lines, until its console takes them."""
+LAST_LINES: deque[str] = deque(maxlen=300)
+"""The same lines, which stay for `rafka bundle`."""
 RECENT_LINE_CHARS = 1000
 
 LogOutput = Callable[[Note], None]
@@ -62,8 +64,10 @@ def open_log_output(
 
 
 def keep_recent(line: str) -> None:
-    """Add a line to RECENT_LINES."""
-    RECENT_LINES.append(line[:RECENT_LINE_CHARS].rstrip())
+    """Add a line to RECENT_LINES and LAST_LINES."""
+    kept = line[:RECENT_LINE_CHARS].rstrip()
+    RECENT_LINES.append(kept)
+    LAST_LINES.append(kept)
 
 
 def _writer(stream: TextIO, line: Callable[[Note], str]) -> Callable[[str], None]:

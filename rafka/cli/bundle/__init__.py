@@ -1,0 +1,1 @@
+"""`rafka bundle`: one archive for a bug report."""

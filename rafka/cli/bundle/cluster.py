@@ -1,0 +1,107 @@
+"""The parts of a bundle that any Kafka-compatible cluster supplies, as scripts that return JSON data."""
+
+from rafka.cli.health import as_data
+from rafka.client.admin import BROKER, TOPIC
+from rafka.client.errors import ClientError, check
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.topology import Topology
+from rafka.client.reports.health import cluster_health
+from rafka.client.reports.lag import group_lag
+from rafka.client.reports.problems import problems
+from rafka.client.script import Steps, call
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse, DescribeConfigsResult
+from rafka.core.api.describe_log_dirs_request import DescribeLogDirsRequest
+from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResponse
+from rafka.core.api.list_groups_request import ListGroupsRequest
+from rafka.core.api.list_groups_response import ListGroupsResponse
+from rafka.core.config.security.secret import HIDDEN
+
+DETAILS_MAX = 200
+"""The number of topics with their settings, and of a broker's groups with their lag."""
+_TOPIC_OVERRIDE = 1
+
+
+def health(topology: Topology) -> Steps[object]:
+    """Return the report of `rafka health`."""
+    found = yield from cluster_health(topology)
+    return as_data(found, list(problems(found)))
+
+
+def topics(topology: Topology) -> Steps[object]:
+    """Return the partitions of all topics, and the settings that the first of them override."""
+    found: dict[str, dict[str, object]] = {}
+    for topic in (yield from fetch_metadata(None, topology)).topics:
+        found[topic.name or ""] = {
+            "partitions": {
+                one.partition_index: {
+                    "leader": one.leader_id,
+                    "epoch": one.leader_epoch,
+                    "replicas": one.replica_nodes,
+                    "in_sync": one.isr_nodes,
+                }
+                for one in topic.partitions
+            }
+        }
+    for result in (yield from _configs(TOPIC, sorted(found)[:DETAILS_MAX], None)):
+        result.configs = [one for one in result.configs if one.config_source == _TOPIC_OVERRIDE]
+        found[result.resource_name]["settings"] = None if result.error_code else _values(result)
+    return found
+
+
+def settings(node: int, _topology: Topology) -> Steps[dict[str, str | None]]:
+    """Return a broker's settings in effect."""
+    (result,) = yield from _configs(BROKER, [str(node)], node)
+    check(result.error_code, f"broker {node}", result.error_message)
+    return _values(result)
+
+
+def disks(node: int, _topology: Topology) -> Steps[dict[str, object]]:
+    """Return a broker's directories, with the size of each replica."""
+    response = yield from call(DescribeLogDirsRequest(topics=None), DescribeLogDirsResponse, node=node)
+    check(response.error_code, f"broker {node}")
+    return {
+        result.log_dir: {
+            "error_code": result.error_code,
+            "total_bytes": result.total_bytes,
+            "usable_bytes": result.usable_bytes,
+            "replica_bytes": {
+                f"{topic.name}-{one.partition_index}": one.partition_size
+                for topic in result.topics
+                for one in topic.partitions
+            },
+        }
+        for result in response.results
+    }
+
+
+def groups(node: int, topology: Topology) -> Steps[object]:
+    """Return the groups that a broker coordinates."""
+    listing = yield from call(ListGroupsRequest(), ListGroupsResponse, node=node)
+    check(listing.error_code, "the groups")
+    found: dict[str, dict[str, object]] = {
+        one.group_id: {"type": one.group_type, "state": one.group_state} for one in listing.groups
+    }
+    metadata = yield from fetch_metadata(None if found else [], topology)
+    for name in sorted(found)[:DETAILS_MAX]:
+        try:
+            if lag := (yield from group_lag(topology, metadata, name)):
+                lags = {str(place): one.lag for place, one in lag.partitions.items()}
+                found[name] |= {"members": len(lag.group.members), "lag": lags}
+        except ClientError as error:
+            found[name]["error"] = str(error)
+    return found
+
+
+def _configs(kind: int, names: list[str], node: int | None) -> Steps[list[DescribeConfigsResult]]:
+    resources = [
+        DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=None)
+        for name in names
+    ]
+    return (
+        yield from call(DescribeConfigsRequest(resources=resources), DescribeConfigsResponse, node=node)
+    ).results
+
+
+def _values(result: DescribeConfigsResult) -> dict[str, str | None]:
+    return {one.name: HIDDEN if one.is_sensitive else one.value for one in result.configs}

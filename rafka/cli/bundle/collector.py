@@ -1,0 +1,180 @@
+"""Collects the parts of a bundle in parallel, until one deadline. A part that fails or is late is listed as missing."""
+
+import os
+import re
+import threading
+import time
+from collections.abc import Callable
+from functools import partial
+from http.client import HTTPException
+from queue import Empty, SimpleQueue
+from typing import Any
+from urllib.request import HTTPHandler, HTTPSHandler, OpenerDirector
+
+from rafka.cli.bundle import cluster
+from rafka.cli.network.pool import ConnectionPool
+from rafka.cli.network.scripts import run
+from rafka.client.network.topology import Topology
+from rafka.client.script import Steps
+from rafka.core.config.quorum import EVERYWHERE
+from rafka.core.errors import RafkaError
+from rafka.io.diagnostics import read_diagnostics
+
+LOG_BYTES_MAX = 1 << 20
+METRICS_BYTES_MAX = 8 << 20
+
+
+class BundleCollector:
+    """parts: contents by file name; missing: reasons by file name; recordings: directories by folder.
+
+    Threads only read. Their results are taken, and further reads started, by the thread that calls `wait`.
+    """
+
+    def __init__(self, bootstrap: str, timeout_s: float) -> None:
+        self.parts: dict[str, object] = {}
+        self.missing: dict[str, str] = {}
+        self.recordings: dict[str, str] = {}
+        self._bootstrap = bootstrap
+        self._timeout_s = timeout_s
+        self._deadline = time.monotonic() + timeout_s
+        self._pending: dict[str, Callable[[Any], None] | None] = {}
+        self._results: SimpleQueue[tuple[str, object]] = SimpleQueue()
+
+    def start(self, name: str, read: Callable[[], object], then: Callable[[Any], None] | None = None) -> None:
+        """Begin to read a part, unless that was done. then: gets its content."""
+
+        def work() -> None:
+            try:
+                self._results.put((name, read()))
+            except (RafkaError, OSError, HTTPException, ValueError) as error:
+                self._results.put((name, error))
+
+        if name not in self._pending and name not in self.parts:
+            self._pending[name] = then
+            threading.Thread(target=work, daemon=True).start()
+
+    def wait(self) -> None:
+        """Take results until all are there or the time is up."""
+        while self._pending:
+            try:
+                name, result = self._results.get(timeout=max(self._deadline - time.monotonic(), 0))
+            except Empty:
+                break
+            then = self._pending.pop(name)
+            if isinstance(result, Exception):
+                self.missing[name] = str(result)
+                continue
+            self.parts[name] = result
+            if then is not None:
+                then(result)
+        self.missing |= dict.fromkeys(self._pending, f"no answer within --timeout {self._timeout_s:g}")
+        self.missing = {name: why for name, why in sorted(self.missing.items()) if name not in self.parts}
+
+    def add_cluster(self) -> None:
+        """Ask the cluster, and those of its brokers that run on this machine."""
+        self.start("cluster.json", self._brokers, self._ask_brokers)
+
+    def add_node(self, data_dir: str) -> None:
+        """Ask the node that runs on a data directory."""
+        name = f"the node in {data_dir}"
+        self.start(name, partial(_local_node, data_dir, None), partial(self._take_node, name))
+
+    def add_metrics(self, name: str, address: str) -> None:
+        """Read a metrics page. address: a URL, or host:port."""
+        url = address if "://" in address else f"http://{address}"
+        self.start(name, partial(_page, url if url.count("/") > 2 else f"{url}/metrics", self._timeout_s))
+
+    def _brokers(self) -> object:
+        with ConnectionPool(self._bootstrap, []) as pool:
+            return {"cluster_id": pool.described.cluster_id, "brokers": pool.addresses}
+
+    def _ask(self, script: Callable[[Topology], Steps[object]]) -> object:
+        with ConnectionPool(self._bootstrap, []) as pool:
+            return run(pool, script)
+
+    def _ask_brokers(self, found: dict[str, Any]) -> None:
+        self.start("health.json", partial(self._ask, cluster.health))
+        self.start("topics.json", partial(self._ask, cluster.topics))
+        for node, address in found["brokers"].items():
+            for name, script, then in (
+                ("settings", cluster.settings, partial(self._find_metrics, node, address.rpartition(":")[0])),
+                ("disks", cluster.disks, partial(self._find_node, found["cluster_id"], node)),
+                ("groups", cluster.groups, None),
+            ):
+                self.start(f"node-{node}/{name}.json", partial(self._ask, partial(script, node)), then)
+
+    def _find_metrics(self, node: int, host: str, settings: dict[str, str | None]) -> None:
+        """Read the metrics at the broker's own host, whatever host its settings name."""
+        name, port = f"node-{node}/metrics.txt", (settings.get("metrics.listen") or "").rpartition(":")[2]
+        if port.isdecimal() and int(port):
+            self.add_metrics(name, f"{host}:{port}")
+        else:
+            self.missing[name] = (
+                "the broker has no fixed --metrics-listen port; give --metrics for another address"
+            )
+
+    def _find_node(self, cluster_id: str, node: int, disks: dict[str, object]) -> None:
+        name = f"the log output of node {node}"
+        for data_dir in disks:
+            self.start(
+                name, partial(_local_node, data_dir, (cluster_id, node)), partial(self._take_node, name)
+            )
+
+    def _take_node(self, name: str, facts: dict[str, Any]) -> None:
+        del self.parts[name]
+        node = int(facts["node_id"])
+        self.parts[f"node-{node}/log.txt"] = "".join(f"{line}\n" for line in facts.pop("log"))
+        self.parts[f"node-{node}/stacks.txt"] = facts.pop("stacks")
+        self.parts[f"node-{node}/process.json"] = facts
+        if facts["recording"]:
+            self.recordings[f"node-{node}/recording"] = facts["recording"]
+        host = facts["settings"].get("metrics.listen", "").rpartition(":")[0]
+        self._find_metrics(node, "localhost" if host.strip("[]") in EVERYWHERE else host, facts["settings"])
+
+
+def log_tail(path: str) -> str:
+    """Return the last whole lines of a file or pipe. Raises OSError."""
+    with open(path, "rb", buffering=0) as file:  # noqa: PTH123 – a buffer's lock could hold up the exit
+        data = file.read(4)
+        encoding = {b"\xff\xfe": "utf-16-le", b"\xfe\xff": "utf-16-be"}.get(data[:2], "utf-8")
+        if data.startswith(b"\x1f\x8b"):
+            raise OSError(f"{path} is compressed: unpack it first")
+        if file.seekable():
+            file.seek(max(file.seek(0, os.SEEK_END) - LOG_BYTES_MAX, len(data)))
+        while more := file.read(LOG_BYTES_MAX):
+            data = (data + more)[-LOG_BYTES_MAX:]
+    text = data.decode(encoding, errors="replace").replace("\0", "").removeprefix("\ufeff")
+    if re.fullmatch(r"[0-9a-fA-F]{64}\s*", text):
+        raise OSError(f"{path} is a key, not log output")
+    return text.partition("\n")[2] if len(data) == LOG_BYTES_MAX else text
+
+
+def _local_node(data_dir: str, expected: tuple[str, int] | None) -> dict[str, Any]:
+    advice = "run this on the node's machine as its user, or give --log and --record"
+    try:
+        facts = read_diagnostics(data_dir)
+    except OSError as error:
+        raise RafkaError(f"no Rafka node answers here ({error.strerror or error}); {advice}") from error
+    if expected not in (None, (facts["cluster_id"], facts["node_id"])):
+        raise RafkaError(f"another node runs in {data_dir} here; {advice}")
+    return facts
+
+
+def _page(url: str, timeout_s: float) -> str:
+    opener = OpenerDirector()  # without proxies, redirects and file URLs
+    opener.add_handler(HTTPHandler())
+    opener.add_handler(HTTPSHandler())
+    if not url.startswith(("http://", "https://")) or "@" in url:
+        raise RafkaError("--metrics takes host:port, or an HTTP URL without a login")
+    try:
+        with opener.open(url, timeout=timeout_s) as response:
+            data: bytes = response.read(METRICS_BYTES_MAX + 1)
+    except (OSError, HTTPException) as error:
+        raise RafkaError(
+            f"{url}: {getattr(error, 'reason', error)}; give --metrics for another address"
+        ) from error
+    if response.status != 200:
+        raise RafkaError(f"{url} answers with status {response.status}")
+    if len(data) > METRICS_BYTES_MAX:
+        data = data.rpartition(b"\n")[0] + b"\n# The rest is cut off.\n"
+    return data.decode(errors="replace")

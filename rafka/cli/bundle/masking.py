@@ -1,0 +1,70 @@
+"""Hides secrets by the names of settings, by their form in text, and by their known values."""
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from rafka.core.config.security.secret import HIDDEN
+from rafka.core.config.settings import setting_of
+
+_WORDS = (
+    r"(?:password|passwd|passphrase|secret|token|credentials?|authorization|jaas[._]config|initial[._]users"
+    r"|user[._]info|otlp[._]headers|(?:api|access|private|secret|master|keystore)[._-]?key|key[._]pem)"
+)
+_SECRET_NAME = re.compile(rf"{_WORDS}$", re.IGNORECASE)
+_FORMS = [
+    re.compile(pattern, re.IGNORECASE)
+    for pattern in (
+        r"(-----BEGIN [A-Z ]{0,20}PRIVATE KEY-----)(?s:.*?)(?=-----END|\Z)",
+        r"(?m)^()[a-z0-9+/]{64}\r?$",  # a line of a key whose beginning was cut off
+        rf"""({_WORDS}\\?["']? ?[=:] ?).+""",  # to the end of the line, since quoting varies
+        r"(LoginModule ).+",
+        r"(\bBearer )[\w.~+/=-]+",
+        r"(://)[^\s/]{1,1000}(?=@)",
+        r"()\beyJ[\w-]{8,}[\w.-]*",
+    )
+]
+_QUOTED = re.compile(
+    r"""(?:password|secret|user_\w+)\s*=\s*(?:"([^"]+)"|'([^']+)'|([^\s,;\]]+))""", re.IGNORECASE
+)
+KNOWN_CHARS_MIN = 6
+"""A shorter value would match ordinary text, and the matches would give it away."""
+
+
+class SecretMask:
+    """Learns the secret values in settings, and hides them in all later text."""
+
+    def __init__(self) -> None:
+        self._known: set[str] = set()
+
+    def settings(self, pairs: Mapping[str, str]) -> dict[str, str]:
+        """Return settings without the values of secret and of unknown names."""
+        shown = {}
+        for name, text in pairs.items():
+            setting = setting_of(name)
+            is_secret = (setting and setting.is_secret) or _SECRET_NAME.search(name)
+            if is_secret:
+                parts = [text, *map("".join, _QUOTED.findall(text))]
+                self._known.update(one for one in parts if len(one) >= KNOWN_CHARS_MIN)
+            # A line without a value may be the stray rest of a secret.
+            if setting or (text and re.fullmatch(r"[a-z0-9_-]+(\.[a-z0-9_-]+)+", name)):
+                shown[name] = HIDDEN if is_secret or setting is None else text
+        return shown
+
+    def text(self, text: str) -> str:
+        """Return text without secrets."""
+        for secret in sorted(self._known, key=len, reverse=True):
+            text = text.replace(secret, HIDDEN)
+        for form in _FORMS:
+            text = form.sub(rf"\1{HIDDEN}", text)
+        return text
+
+    def data(self, data: Any, name: str = "") -> Any:
+        """Return JSON data without secrets. name: its key in the enclosing object."""
+        if isinstance(data, dict):
+            return {key: self.data(one, str(key)) for key, one in data.items()}
+        if isinstance(data, list | tuple):
+            return [self.data(one, name) for one in data]
+        if isinstance(data, str):
+            return HIDDEN if _SECRET_NAME.search(name) else self.text(data)
+        return data
