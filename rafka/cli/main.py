@@ -46,6 +46,8 @@ GROUPS = (
     },
     {
         "health": "rafka.cli.health:health",
+        "why": "rafka.cli.records.why:why",
+        "bundle": "rafka.cli.bundle.command:bundle",
         "bench": "rafka.cli.bench.command:bench",
         "balance": "rafka.cli.balance.command:balance",
         "quorum": "rafka.cli.quorum:quorum",

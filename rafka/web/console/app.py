@@ -32,6 +32,7 @@ VIEWS: Mapping[str, str] = {
     "/topics/{topic}/download": "records:download",
     "/topics/{topic}/{partition}/{offset}": "records:detail",
     "/topics/{topic}/{partition}/{offset}/download": "records:download_value",
+    "/topics/{topic}/{partition}/{offset}/why": "why:detail",
     "/topics/{topic}/partitions": "topics:partitions",
     "/topics/{topic}/settings": "configs:of_topic",
     "/topics/{topic}/produce": "produce:form",

@@ -30,6 +30,7 @@ PAGES = [
     *("/", "/brokers/1?q=replica", "/topics", f"/topics/{shop.LONG_NAME}", "/topics/orders/0/5"),
     *("/topics/orders/partitions", "/topics/orders/settings?q=retention", "/topics/orders/produce"),
     *(
+        "/topics/orders/0/5/why",
         "/groups",
         "/group?id=billing",
         "/dead-letters",

@@ -4,7 +4,6 @@ A letter stays in its queue. The offsets of a group record how far "Redrive all"
 twice unless it fails between a write and its commit.
 """
 
-import re
 from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
@@ -14,6 +13,7 @@ from starlette.responses import Response
 from rafka.client.admin import TOPIC
 from rafka.client.errors import NotAuthorized, NotThere
 from rafka.client.offsets import TopicPartition
+from rafka.client.reports.dead_letters import QUEUE_NAME, SHARE_PREFIX, LetterOrigin, origin_of
 from rafka.client.reports.records import fetch_batches
 from rafka.client.reports.usage import topic_usage
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
@@ -23,7 +23,6 @@ from rafka.core.record.reader import RecordRow
 from rafka.formats.units import counted
 from rafka.web.console.page import INT64_MAX, PageError, PageRequest
 from rafka.web.console.records.content import MASK, ShownRecord
-from rafka.web.console.records.dead_letters import SHARE_PREFIX, LetterOrigin, origin_of
 from rafka.web.console.records.query import (
     PAGE_RECORDS,
     RecordQuery,
@@ -34,7 +33,6 @@ from rafka.web.console.records.query import (
 from rafka.web.console.records.scan import CODECS, RecordScan, forward
 from rafka.web.console.rendering import url
 
-QUEUE_NAME = re.compile(r"(?:^|[._-])(?:dlq|dlt|dead[._-]?letters?)(?:$|[._-])", re.IGNORECASE)
 ENABLED = "errors.deadletterqueue.group.enable"
 DESCRIBED_TOPICS_MAX = 1000
 LETTERS_MAX = 10_000

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from rafka.core.record.reader import Headers
 
+QUEUE_NAME = re.compile(r"(?:^|[._-])(?:dlq|dlt|dead[._-]?letters?)(?:$|[._-])", re.IGNORECASE)
 TOPIC_NAME = re.compile(rb"(?!\.\.?$)[\w.-]{1,249}")
 SHARE_PREFIX = "__dlq.errors."
 SPRING_PREFIX = "kafka_dlt-"

@@ -1,0 +1,167 @@
+"""The groups that read a record's partition, and the dead letters that name the record."""
+
+from collections.abc import Sequence
+from typing import Final
+
+import attrs
+
+from rafka.client.admin import GROUP
+from rafka.client.errors import check, check_exists
+from rafka.client.group.requests import offset_fetch_request, read_offsets
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
+from rafka.client.reports.dead_letters import QUEUE_NAME, SHARE_PREFIX, origin_of
+from rafka.client.reports.groups import SHARE
+from rafka.client.reports.records import fetch_batches, offsets_at
+from rafka.client.reports.why.model import GroupProgress, LetterFacts, RecordReport
+from rafka.client.script import PROBE_MS, Steps, call
+from rafka.client.share.offsets import start_offsets
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse
+from rafka.core.api.list_groups_request import ListGroupsRequest
+from rafka.core.api.list_groups_response import ListGroupsResponse
+from rafka.core.api.offset_fetch_response import OffsetFetchResponse
+from rafka.core.record.compression import Codecs
+from rafka.core.record.reader import Headers
+
+QUEUE_SETTING: Final = "errors.deadletterqueue.topic.name"
+QUEUES_MAX: Final = 50
+LETTERS_MAX: Final = 100_000
+LETTER_BYTES_MAX: Final = 64 << 20
+FOUND_MAX: Final = 100
+SHORT_QUEUE: Final = 1000
+"""A partition with more letters is searched only from the record's time, less `CLOCK_SKEW_MS`."""
+CLOCK_SKEW_MS: Final = 60_000
+
+
+def add_groups(topology: Topology, report: RecordReport) -> Steps[None]:
+    """Add the groups that have an offset in the partition, and that the client may describe."""
+    for node in sorted(topology.addresses):
+        with report.optional(f"The groups on broker {node}"):
+            listing = yield from call(ListGroupsRequest(), ListGroupsResponse, node=node, timeout_ms=PROBE_MS)
+            check(listing.error_code, "listing them")
+            for group in listing.groups:
+                kind = group.group_type.lower() or "classic"
+                with report.optional(f"The offset of group {group.group_id}"):
+                    offset = yield from _offset(topology, node, group.group_id, kind, report.place)
+                    if offset is not None:
+                        report.groups.append(
+                            GroupProgress(group.group_id, kind, offset, offset > report.offset)
+                        )
+    report.groups.sort(key=lambda one: one.group)
+    if any(one.type != SHARE for one in report.groups):
+        report.unknown.append(
+            "When and how often a consumer group read it: brokers know only committed offsets."
+        )
+
+
+def _offset(
+    topology: Topology, node: int, group_id: str, kind: str, place: TopicPartition
+) -> Steps[int | None]:
+    if kind == SHARE:
+        starts = yield from start_offsets(node, group_id)
+        return starts[place][0] if place in starts else None
+    response = yield from call(
+        offset_fetch_request(topology, group_id, [place]), OffsetFetchResponse, node=node
+    )
+    position = read_offsets(topology, response, group_id).get(place)
+    return None if position is None else position.offset
+
+
+def letter_facts(headers: Headers) -> LetterFacts | None:
+    """Return the record that a dead letter names; None for any other record."""
+    if not headers or (origin := origin_of(headers)) is None:
+        return None
+    count = dict(headers).get(f"{SHARE_PREFIX}delivery.count") or b""
+    return LetterFacts(*origin[:5], int(count) if count.isdigit() and len(count) < 10 else None)
+
+
+def add_dead_letters(
+    topology: Topology, report: RecordReport, codecs: Codecs, given: Sequence[str]
+) -> Steps[None]:
+    """Search the given topics, the queues of the share groups, and then topics that are named like queues."""
+    topics = [one.name or "" for one in (yield from fetch_metadata(None, topology)).topics]
+    guessed = sorted(filter(QUEUE_NAME.search, topics), key=lambda name: (report.topic not in name, name))
+    configured = yield from _share_queues(report)
+    search, unfinished = _LetterSearch(topology, report, codecs), []
+    for index, name in enumerate(dict.fromkeys([*given, *configured, *guessed])):
+        with report.optional(f"Dead letters in {name}"):
+            if index < QUEUES_MAX and not search.is_spent and (yield from search.topic(name)):
+                report.searched_queues.append(name)
+            else:
+                unfinished.append(name)
+    if unfinished:
+        names = ", ".join(unfinished[:5]) + (" and others" if unfinished[5:] else "")
+        report.unknown.append(f"Further dead letters in {names}: the search reached its limit.")
+
+
+def _share_queues(report: RecordReport) -> Steps[list[str]]:
+    resources = [
+        DescribeConfigsResource(
+            resource_type=GROUP, resource_name=one.group, configuration_keys=[QUEUE_SETTING]
+        )
+        for one in report.groups
+        if one.type == SHARE
+    ]
+    names: list[str] = []
+    if resources:
+        for one in (
+            yield from call(DescribeConfigsRequest(resources=resources), DescribeConfigsResponse)
+        ).results:
+            with report.optional("The dead-letter topic of a group"):
+                check(one.error_code, one.resource_name, one.error_message)
+                names += [entry.value for entry in one.configs if entry.name == QUEUE_SETTING and entry.value]
+    return names
+
+
+@attrs.define
+class _LetterSearch:
+    """Reads queues within one budget. letters, size_bytes: read so far."""
+
+    topology: Topology
+    report: RecordReport
+    codecs: Codecs
+    letters: int = 0
+    size_bytes: int = 0
+
+    @property
+    def is_spent(self) -> bool:
+        found = len(self.report.dead_letters)
+        return self.letters >= LETTERS_MAX or self.size_bytes >= LETTER_BYTES_MAX or found >= FOUND_MAX
+
+    def topic(self, name: str) -> Steps[bool]:
+        """Search a queue, its likeliest partition first; return whether the search came to the end."""
+        (topic,) = (yield from fetch_metadata([name], self.topology)).topics
+        check_exists(topic.error_code, name)
+        count, report = len(topic.partitions), self.report
+        places = [TopicPartition(name, (report.partition + step) % count) for step in range(count)]
+        starts = dict((yield from offsets_at(self.topology, places, EARLIEST)))
+        ends = yield from offsets_at(self.topology, places, LATEST)
+        times = [one.time_us // 1000 for one in report.events if one.kind == "appended"]
+        times += [report.record.timestamp] if report.record else []
+        if times and (long := [one for one in places if ends[one] - starts[one] > SHORT_QUEUE]):
+            starts |= yield from offsets_at(self.topology, long, max(min(times) - CLOCK_SKEW_MS, 0))
+        for place in places:
+            if not (yield from self._partition(place, starts[place], ends[place])):
+                return False
+        return True
+
+    def _partition(self, place: TopicPartition, offset: int, end: int) -> Steps[bool]:
+        report = self.report
+        while 0 <= offset < end and (
+            batches := (yield from fetch_batches(self.topology, place, offset, 1 << 18))
+        ):
+            for batch in batches:
+                for key, value, headers, _, at in batch.rows(self.codecs, offset, end):
+                    if self.is_spent:
+                        return False
+                    self.letters += 1
+                    self.size_bytes += sum(len(one or b"") for one in (key, value, *dict(headers).values()))
+                    one = letter_facts(headers)
+                    if one and (one.topic, one.partition, one.offset) == (*report.place, report.offset):
+                        report.dead_letters.append(
+                            LetterFacts(*place, at, one.consumer, one.reason, one.deliveries)
+                        )
+            offset = max(offset, batches[-1].header.last_offset) + 1
+        return True

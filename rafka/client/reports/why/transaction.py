@@ -1,0 +1,55 @@
+"""The transaction of a record. A read_committed fetch gives its outcome however far away the marker is."""
+
+from typing import Final
+
+from rafka.client.network.topology import Topology
+from rafka.client.reports.records import fetch_batches
+from rafka.client.reports.transactions import describe_producers, list_transactions
+from rafka.client.reports.why.model import RecordReport, TransactionFacts
+from rafka.client.script import Steps
+from rafka.core.record.batch import Header
+from rafka.core.record.builder import Record
+from rafka.core.record.compression import Codecs
+from rafka.core.record.marker import marker_of
+from rafka.core.record.reader import rows_of
+
+SEARCHED_MIB: Final = 16
+
+
+def add_transaction(topology: Topology, report: RecordReport, header: Header, codecs: Codecs) -> Steps[None]:
+    """Add the outcome, the marker and the transactional id. header: that of the record's batch."""
+    stable = yield from fetch_batches(topology, report.place, report.offset, 1, isolation=1)
+    facts = report.transaction = TransactionFacts("unknown", bool(stable))
+    if not stable:
+        producers = yield from describe_producers(topology, [report.place])
+        start = next((one.start_offset for one in producers if one.producer_id == header.producer_id), None)
+        if start is not None and start <= report.offset:
+            facts.outcome = "open"
+    elif stable[0].header.base_offset == header.base_offset and not header.is_control:
+        facts.outcome = "aborted" if stable[0].is_hidden else "committed"
+    if facts.outcome != "open":
+        yield from _add_marker(topology, report, facts, header.producer_id, codecs)
+    for one in (yield from list_transactions(topology, [header.producer_id])):
+        facts.transactional_id = one.transactional_id
+    if facts.transactional_id is None:
+        report.unknown.append(
+            "The transactional id: it has expired or has a new producer id, or you may not describe it."
+        )
+
+
+def _add_marker(
+    topology: Topology, report: RecordReport, facts: TransactionFacts, producer_id: int, codecs: Codecs
+) -> Steps[None]:
+    offset, room = report.offset, SEARCHED_MIB << 20
+    while room > 0 and (batches := (yield from fetch_batches(topology, report.place, offset, 1 << 20))):
+        for batch in batches:
+            room -= len(batch.data)
+            if not batch.header.is_control or batch.header.producer_id != producer_id:
+                continue
+            for key, value, _, timestamp, at in rows_of(batch.data, codecs):
+                if marker := marker_of(batch.header, Record(key, value)):
+                    facts.outcome = "committed" if marker.is_commit else "aborted"
+                    facts.marker_offset, facts.marker_timestamp = at, timestamp
+                    return
+        offset = max(offset, batches[-1].header.last_offset) + 1
+    report.unknown.append(f"The transaction's marker: it is not in the {SEARCHED_MIB} MiB after the record.")

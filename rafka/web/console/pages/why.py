@@ -1,0 +1,26 @@
+"""The history of one record."""
+
+import attrs
+from starlette.responses import Response
+
+from rafka.client.offsets import TopicPartition
+from rafka.client.reports.why.report import explain_record
+from rafka.client.reports.why.text import sections
+from rafka.net.compression import Compression
+from rafka.web.console.page import INT32_MAX, PageError, PageRequest
+from rafka.web.console.records.content import MASK
+
+
+async def detail(page: PageRequest) -> Response:
+    """Show the report of `rafka why`."""
+    place = TopicPartition(page.text("topic"), page.number("partition", high=INT32_MAX))
+    report = await page.admin.perform(explain_record, place, page.number("offset"), Compression())
+    if isinstance(report, str):
+        raise PageError(f"{report}.", 404)
+    letters = [*report.dead_letters, *filter(None, [report.dead_letter_of])]
+    if any(map(page.settings.masks_of, [place.topic, *(one.topic for one in letters)])):
+        # An exception's message often quotes the record.
+        report.dead_letters = [attrs.evolve(one, reason=MASK) for one in report.dead_letters]
+        if report.dead_letter_of:
+            report.dead_letter_of = attrs.evolve(report.dead_letter_of, reason=MASK)
+    return page.render("topic/why.html", report=report, parts=sections(report))
