@@ -15,6 +15,7 @@ from typing import Final, NamedTuple
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.history.kinds import HistoryKind
 from rafka.core.log.log import Log
+from rafka.core.plain_produce import PlainHead, PlainProduce
 from rafka.core.types import ConnId, Now
 
 ACTORS_MAX: Final = 2048
@@ -68,11 +69,11 @@ class HistoryStore:
 
     def __init__(self) -> None:
         self.bytes_max = 0
-        self.last_run = -1
-        """The caller's number for the last append, by which it knows that no other has come since."""
         self._room = 0
         self._clients: dict[ConnId, ClientIdentity] = {}
         self._entries: dict[Log, bytearray] = {}
+        self._followed: dict[Log, tuple[int, list[PlainProduce], int, Now]] = {}
+        """The leader epoch, the produces, the number of them that have entries, and the time."""
         self._numbers: OrderedDict[Hashable, int] = OrderedDict()
         self._actors: dict[int, HistoryActor] = {}
         self._last_number = 0
@@ -84,6 +85,7 @@ class HistoryStore:
 
     def forget(self, log: Log) -> None:
         """Drop the entries of a partition that has left this node."""
+        self._followed.pop(log, None)
         if log in self._entries:
             self._room += len(self._entries.pop(log))
 
@@ -91,10 +93,23 @@ class HistoryStore:
         self, log: Log, epoch: int, offset: int, conn: ConnId, client_id: str | None, acks: int, now: Now
     ) -> None:
         """Note that a client has written the records from an offset on."""
-        self.last_run = -1
+        self._catch_up(log)
         if self.bytes_max:
             number = self._numbers.get((conn, client_id)) or self._producer(conn, client_id)
             self._add(log, _pack(_APPENDED, acks, epoch, offset, number, now.mono, now.wall))
+
+    def follow(self, log: Log, epoch: int, produces: list[PlainProduce], now: Now) -> None:
+        """Note the appends in a list that grows until `end_turn`. One loop costs half as much as a call for each."""
+        if self.bytes_max:
+            if log in self._followed:
+                self._catch_up(log)
+            self._followed[log] = epoch, produces, 0, now
+
+    def end_turn(self) -> None:
+        """Add the entries of the followed lists, and drop the lists."""
+        for log, (epoch, produces, done, now) in self._followed.items():
+            self._add_produces(log, epoch, produces[done:] if done else produces, now)
+        self._followed.clear()
 
     def advanced(self, log: Log, epoch: int, high_watermark: int, now: Now) -> None:
         """Note a leader's durable offset and high watermark."""
@@ -118,6 +133,7 @@ class HistoryStore:
 
     def events(self, log: Log, epoch: int, offset: int) -> list[RememberedEvent]:
         """Return the events of the record at an offset, whose batch has this leader epoch."""
+        self._catch_up(log)
         entries = bytes(self._entries[log]) if log in self._entries else b""
         return [*self._storage(entries, epoch, offset), *self._deliveries(entries, epoch, offset)]
 
@@ -158,13 +174,31 @@ class HistoryStore:
             ):
                 yield RememberedEvent(HistoryKind(kind), wall_ms * 1000, count, self._actors[number])
 
+    def _catch_up(self, log: Log) -> None:
+        """Add the entries of a followed list so far, so that appends stay in the order of their offsets."""
+        if log in self._followed:
+            epoch, produces, done, now = self._followed[log]
+            self._add_produces(log, epoch, produces[done:], now)
+            self._followed[log] = epoch, produces, len(produces), now
+
+    def _add_produces(self, log: Log, epoch: int, produces: list[PlainProduce], now: Now) -> None:
+        number_of, mono, wall, entries = self._numbers.get, now.mono, now.wall, []
+        conn: ConnId | None = None
+        head: PlainHead | None = None
+        for one in produces:
+            if one.conn != conn or one.head is not head:
+                conn, head = one.conn, one.head
+                number = number_of((conn, head.client_id)) or self._producer(conn, head.client_id)
+                entries.append(_pack(_APPENDED, head.acks, epoch, one.base_offset, number, mono, wall))
+        self._add(log, b"".join(entries))
+
     def _add(self, log: Log, entry: bytes) -> None:
         entries = self._entries.get(log)
         if entries is None:
             self._entries[log] = bytearray(entry)
         else:
             entries += entry
-        self._room -= ENTRY_BYTES
+        self._room -= len(entry)
         if self._room < 0:
             self._trim()
 

@@ -107,7 +107,7 @@ def _timeline(report: RecordReport) -> Iterator[ReportLine]:
         if one.group is None and one.kind != "appended":
             ms = (one.time_us - report.events[0].time_us) / 1000
             text += f", after {ms:.2f} ms" if ms < 1000 else f", after {time_text(ms / 1000)}"
-        yield ReportLine(iso(one.time_us // 1000), text)
+        yield ReportLine(iso(one.time_us // 1000).replace("T", " "), text)
 
 
 def _group(report: RecordReport, group: GroupProgress) -> ReportLine:

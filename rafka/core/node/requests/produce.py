@@ -264,7 +264,6 @@ class ProduceHandler:
         reached = partition.log.log_end_offset
         head = one.head
         line = partition.lines[head.acks]
-        history = self.partitions.history
         if (
             may_join
             and cohort is not None
@@ -272,23 +271,18 @@ class ProduceHandler:
             and cohort.writes == partition.log.writes
             and line.extend(reached, cohort)
         ):
-            previous = cohort.members[-1]
             cohort.members.append(one)
-            if previous.conn == one.conn and previous.head is head and history.last_run == cohort.ticket:
-                return  # the history's last entry covers this batch too
-        else:
-            cohort = self._cohorts[partition] = Cohort(self, one, partition)
-            line.wait(reached, cohort)
-            self.purgatory.park(cohort, self._timed_out_together, now, max(cohort.timeout_ms, 0))
-        history.appended(
-            partition.log, partition.leader_epoch, one.base_offset, one.conn, head.client_id, head.acks, now
-        )
-        history.last_run = cohort.ticket
+            return
+        cohort = self._cohorts[partition] = Cohort(self, one, partition)
+        line.wait(reached, cohort)
+        self.purgatory.park(cohort, self._timed_out_together, now, max(cohort.timeout_ms, 0))
+        self.partitions.history.follow(partition.log, partition.leader_epoch, cohort.members, now)
 
     def end_turn(self) -> None:
         """Close the cohorts, since later batches go into another Write, and reset the validation budget."""
         if self._cohorts:
             self._cohorts.clear()
+            self.partitions.history.end_turn()
         if self.backlog.spent:
             self.backlog.spent.clear()
 
