@@ -65,7 +65,7 @@ lint: setup
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-NEEDS_PEERS := jvm or matrix or install or browser
+NEEDS_PEERS := jvm or matrix or install or browser or prometheus
 test check test-peers test-python: export RAFKA_PURE := 1
 # Three workers keep two cores busy, because many tests wait for processes.
 test: lint

@@ -48,6 +48,7 @@ GROUPS = (
         "health": "rafka.cli.health:health",
         "why": "rafka.cli.records.why:why",
         "bundle": "rafka.cli.bundle.command:bundle",
+        "metrics": "rafka.cli.broker.metrics:metrics",
         "bench": "rafka.cli.bench.command:bench",
         "balance": "rafka.cli.balance.command:balance",
         "quorum": "rafka.cli.quorum:quorum",

@@ -79,3 +79,8 @@ class FileSlice:
 Buffer = bytes | bytearray | memoryview
 Piece = Buffer | FileSlice
 """A part of the data sent on a connection."""
+
+
+def request_id(conn: ConnId, correlation: int) -> str:
+    """Return the id of a request in the log output and in spans. It is unique within one process."""
+    return f"{conn}-{correlation}"

@@ -18,6 +18,8 @@ from typing import TYPE_CHECKING
 from rafka import core, net
 from rafka.core.config.advertised import with_advertised_hosts
 from rafka.core.config.cordoned import ALL, CORDONED, wrong_with_cordon
+from rafka.core.config.loggers import NOTE_LEVELS, ROOT
+from rafka.core.config.observability import LOGGER_LEVELS, TRACING_ENDPOINT
 from rafka.core.config.quorum import BROKER, CLUSTER_ID, EVERYWHERE
 from rafka.core.config.security.encryption import uses_encryption
 from rafka.core.config.security.sasl import INITIAL_USERS
@@ -78,12 +80,13 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
     on_ready: called with the bootstrap address before that is announced.
     Raises: RafkaError, in one sentence, when it cannot start; nothing was touched then.
     """
-    obeyed = settings_of(settings, data_dir, listen, advertise, node_id)
-    notes = open_log_output(log_level, log_format)
+    obeyed = settings_of(_with_root_level(settings, log_level), data_dir, listen, advertise, node_id)
+    notes = open_log_output(log_level, log_format, loggers=obeyed.given.get(LOGGER_LEVELS, ""))
     choice = choose(driver)
     for warning in obeyed.warnings:
         notes(Note("warning", "setting", {"what": warning}))
     _check_codecs()
+    _check_tracing(obeyed)
     tls = tls_of(obeyed)
     _check_cordon(obeyed, os.path.abspath(obeyed.log_dirs or data_dir))
     try:
@@ -200,7 +203,7 @@ def _serve(
         node = Node(settings, identity, SystemEntropy(), codecs)
         server = serving(node, settings)
         machine = with_oauth(server, node)
-        return driver.run(_with_metrics(machine, server, driver, choice.name), identity.data_dir, tls)
+        return _drive(driver, _with_metrics(machine, server, driver, choice.name), server, reporter, tls)
     from rafka.io.recorder import begin
     from rafka.io.recording_files import RecordingVolumeFull
     from rafka.io.recording_secrets import SecretDetector, key_path
@@ -217,9 +220,27 @@ def _serve(
         server = serving(node, settings)
         detector = SecretDetector(node.image, server.protocol, key_path(settings, record.directory))
         machine = with_oauth(recorder.around(server, detector), node)
-        return driver.run(_with_metrics(machine, server, driver, choice.name), identity.data_dir, tls)
+        return _drive(driver, _with_metrics(machine, server, driver, choice.name), server, reporter, tls)
     finally:
         recorder.close()
+
+
+def _drive(
+    driver: Driver,
+    machine: Machine,
+    server: Server[KafkaProtocol],
+    notes: LogOutput,
+    tls: "TlsListeners | None",
+) -> int:
+    """Run a broker's machine, with its server's node traced if a collector is configured."""
+    node = server.node
+    assert isinstance(node, Node)
+    with contextlib.ExitStack() as stack:
+        if node.settings.given.get(TRACING_ENDPOINT):
+            from rafka.io.span_exporter import traced
+
+            server.node = stack.enter_context(traced(node, notes))
+        return driver.run(machine, node.identity.data_dir, tls)
 
 
 def _with_metrics(
@@ -377,6 +398,24 @@ def with_keys(settings: Settings, data_dir: str) -> Settings:
     from rafka.io.encryption_keys import load_keys
 
     return load_keys(settings, data_dir)
+
+
+def _with_root_level(pairs: Mapping[str, str], log_level: str) -> Mapping[str, str]:
+    """Add --log-level to logger.levels, from which the node and its replays describe their loggers."""
+    if NOTE_LEVELS.get(log_level, "INFO") == "INFO":
+        return pairs
+    levels = [*entries(pairs.get(LOGGER_LEVELS, "")), f"{ROOT}={NOTE_LEVELS[log_level]}"]
+    return {**pairs, LOGGER_LEVELS: ",".join(levels)}
+
+
+def _check_tracing(settings: Settings) -> None:
+    """Raise RafkaError if a collector is configured and the exporter is not installed."""
+    if settings.given.get(TRACING_ENDPOINT):
+        try:
+            import_module("rafka.io.span_exporter")
+        except ModuleNotFoundError as error:
+            advice = "install it with pip install 'rafka[otel]'"
+            raise RafkaError(f"{TRACING_ENDPOINT} needs the package {error.name}: {advice}") from error
 
 
 def _check_codecs() -> None:

@@ -17,10 +17,9 @@ from collections import deque
 from collections.abc import Callable
 from typing import TextIO
 
+from rafka.core.config.loggers import LEVEL_CHANGED, NOTE_LEVELS, ROOT, LoggerLevels, logger_of
 from rafka.core.effects import Note
 from rafka.core.errors import ConfigError
-
-LEVELS = {"debug": 10, "info": 20, "warning": 30, "error": 40}
 
 HELD_BYTES_MAX = 1 << 20
 ATOM_BYTES = 4096
@@ -41,22 +40,25 @@ def open_log_output(
     form: str = "text",
     stream: TextIO | None = None,
     wall_ns: Callable[[], int] = time.time_ns,
+    loggers: str = "",
 ) -> LogOutput:
-    """Create a log output that writes notes of `level` and above.
+    """Create a log output that writes notes of `level` and above, until a LEVEL_CHANGED note says otherwise.
 
     form: "text" or "json". stream: standard error unless given. wall_ns: the clock of the time stamps.
-    Raises: ConfigError for an unknown level or form.
+    loggers: the setting logger.levels, which overrides `level`. Raises: ConfigError for an unknown level or form.
     """
-    if level not in LEVELS:
+    if level not in NOTE_LEVELS:
         raise ConfigError("log.level", level, "no such level", "debug, info, warning or error")
     if form not in ("text", "json"):
         raise ConfigError("log.format", form, "no such format", "text or json")
-    least = LEVELS[level]
+    levels = LoggerLevels(f"{ROOT}={NOTE_LEVELS[level]},{loggers}".rstrip(","))
     line = _json_line if form == "json" else _text_line
     write = _writer(stream if stream is not None else sys.stderr, lambda note: line(note, _stamp(wall_ns())))
 
     def take(note: Note) -> None:
-        if LEVELS.get(note.level, 40) >= least:
+        if note.name == LEVEL_CHANGED:
+            levels.change(str(note.fields["logger"]), str(note.fields["to"]))
+        if note.name == LEVEL_CHANGED or levels.shows(logger_of(note.name), note.level):
             write(text := line(note, _stamp(wall_ns())))
             keep_recent(text)
 

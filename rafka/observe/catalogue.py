@@ -127,6 +127,41 @@ LAG = Metric(
     "rafka_group_lag_records", GAUGE, "High watermark minus committed offset, excluding deleted records.",
     ("group", "topic"),
 )  # fmt: skip
+LAG_SECONDS = Metric(
+    "rafka_group_lag_seconds",
+    GAUGE,
+    "Age of the oldest record that the group has not committed.",
+    ("group", "topic"),
+)
+RETENTION_LEFT = Metric(
+    "rafka_group_retention_remaining_seconds",
+    GAUGE,
+    "Time until retention may delete a record that the group has not committed.",
+    ("group", "topic"),
+)
+LAG_DELETED = Metric(
+    "rafka_group_deleted_unread_records",
+    GAUGE,
+    "Offsets between the committed offset and the log start.",
+    ("group", "topic"),
+)
+LAG_UNKNOWN = Metric(
+    "rafka_group_unmeasured_partitions",
+    GAUGE,
+    "Partitions with a committed offset whose leader has not reported the lag.",
+    ("group", "topic"),
+)
+UNDER_REPLICATED = Metric(
+    "rafka_partitions_under_replicated", GAUGE, "Partitions led here with a replica that is not in sync."
+)
+WITHOUT_LEADER = Metric(
+    "rafka_partitions_without_leader", GAUGE, "Partitions of the cluster that have no leader."
+)
+KNOWN_CONTROLLERS = Metric(
+    "rafka_known_active_controllers",
+    GAUGE,
+    "1 if this node is or hears from the leader of the metadata quorum, else 0.",
+)
 
 TRANSACTIONAL_IDS = Metric(
     "rafka_transactional_ids", GAUGE, "Transactional ids that this broker coordinates."

@@ -5,15 +5,17 @@ topics and groups. Each partition costs one addition.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from rafka.core.api import APIS
 from rafka.core.coordinator.group.classic import GroupState
 from rafka.core.errors import ErrorCode
 from rafka.core.log.traffic import Traffic
+from rafka.core.metadata.image import NO_LEADER
 from rafka.core.metadata.topics.names import TRANSACTION_STATE
 from rafka.core.node.node import Node
+from rafka.core.raft.roles import Follower, Leader
 from rafka.core.record.compression import CODEC_NAMES
 from rafka.core.types import Uuid
 from rafka.net.kafka.meter import Meter
@@ -125,6 +127,23 @@ def _put_traffic(page: Page, shown: Mapping[str, Traffic]) -> None:
         page.histogram(traffic.batch_records.counts, traffic.batch_records.total, COUNTS, label)
 
 
+def put_replication(page: Page, node: Node) -> None:
+    """Add the state of the cluster as this node's metadata shows it."""
+    under_replicated = without_leader = 0
+    for topic in node.image.topics.values():
+        for one in topic.partitions:
+            without_leader += one.leader == NO_LEADER
+            if one.leader == node.image.node_id:
+                under_replicated += len(one.isr) < len(one.replicas) - len(one.adding_replicas)
+    page.one(of.UNDER_REPLICATED, under_replicated)
+    page.one(of.WITHOUT_LEADER, without_leader)
+    role = (
+        node.quorum.raft.role
+    )  # the leader's id would not do: it outlives the leader until the next election
+    follows = isinstance(role, Follower) and role.has_fetched and not role.is_overdue
+    page.one(of.KNOWN_CONTROLLERS, int(follows or isinstance(role, Leader)))
+
+
 def put_codecs(page: Page, work: Mapping[tuple[str, int, str], CodecCounters]) -> None:
     """Add the codec counters. work: by topic label ("": no particular topic), codec and operation."""
     done = {(topic, CODEC_NAMES[codec], operation): one for (topic, codec, operation), one in work.items()}
@@ -152,8 +171,8 @@ def put_transactions(page: Page, node: Node) -> None:
     page.one(of.TIMED_OUT, counts.timed_out if counts else 0)
 
 
-def put_groups(page: Page, node: Node, pairs_max: int) -> None:
-    """Add the number of groups in each state, and their lag."""
+def put_groups(page: Page, node: Node) -> None:
+    """Add the number of groups in each state."""
     states = dict.fromkeys(GroupState, 0)
     for shard in node.groups.shards.values():
         for group in shard.groups.values():
@@ -168,21 +187,3 @@ def put_groups(page: Page, node: Node, pairs_max: int) -> None:
     page.begin(of.TYPED_GROUPS)
     for labels, count in typed.items():
         page.sample(count, *labels)
-    lags: dict[tuple[str, str], int] = {}
-    for pair, lag in _lags(node):
-        named = pair if pair in lags or len(lags) < pairs_max else (OTHER, OTHER)
-        lags[named] = lags.get(named, 0) + lag
-    page.begin(of.LAG)
-    for pair, lag in lags.items():
-        page.sample(lag, *pair)
-
-
-def _lags(node: Node) -> Iterable[tuple[tuple[str, str], int]]:
-    """Yield (group, topic) and the lag for each committed offset whose partition has a replica on this broker."""
-    for shard in node.groups.shards.values():
-        for group, committed in shard.offsets.of.items():
-            for (topic, index), value in committed.items():
-                partition = node.partitions.find(topic, index)
-                if partition is not None:
-                    unread_from = max(value.offset, partition.log.log_start_offset)
-                    yield (group, topic), max(0, partition.high_watermark - unread_from)

@@ -12,12 +12,14 @@ from rafka.observe.audit import put_audit
 from rafka.observe.authentication import put_authentication
 from rafka.observe.catalogue import Metric
 from rafka.observe.clients import put_clients
+from rafka.observe.lag import put_lag
 from rafka.observe.node import (
     LAGS_PER_TOPIC,
     NS,
     TIMES,
     put_codecs,
     put_groups,
+    put_replication,
     put_requests,
     put_topics,
     put_transactions,
@@ -89,7 +91,9 @@ class Pages:
         put_requests(page, self._server.protocol.meters, self._node)
         put_topics(page, self._node, self._labels)
         put_codecs(page, self._work)
-        put_groups(page, self._node, self._pairs_max)
+        put_groups(page, self._node)
+        put_lag(page, self._node, self._pairs_max)
+        put_replication(page, self._node)
         put_transactions(page, self._node)
         put_share_groups(page, self._node)
         put_clients(page, self._node, now)

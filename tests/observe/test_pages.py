@@ -15,10 +15,13 @@ from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.record.builder import Record, build_batch
 from rafka.net.compression import Compression
 from rafka.net.http import HttpRequest
+from rafka.observe.node import put_replication
+from rafka.observe.page import Page
 from rafka.observe.pages import Pages
 from rafka.observe.tally import Tally
 from tests.core.coordinator.transaction.conftest import TransactionWorld
 from tests.core.node.brokers import Cluster
+from tests.core.node.fleet import Fleet
 from tests.core.node.replicas.test_manager import Producer
 from tests.core.node.requests.test_groups import Groups
 from tests.core.node.world import World
@@ -160,3 +163,21 @@ def test_transactions_are_counted():
         'rafka_transactions_total{state="aborted"} 1',
         "rafka_transaction_timeouts_total 1",
     } <= set(get(world, "/metrics")[1].splitlines())
+
+
+def test_a_broker_counts_a_controller_only_while_it_hears_from_it():
+    fleet = Fleet(1)
+    fleet.found(1, "controller")
+    broker = fleet.add(2, "broker")
+    fleet.serve()
+
+    def has_controller():
+        page = Page(openmetrics=False)
+        put_replication(page, broker.node)
+        return b"\nrafka_known_active_controllers 1" in page.text()
+
+    assert has_controller()
+    fleet.apart.add(1)
+    fleet.until(lambda: not has_controller())
+    fleet.apart.clear()
+    fleet.until(has_controller)

@@ -16,6 +16,7 @@ from rafka.client.errors import meaning
 from rafka.client.reports.brokers import describe_brokers
 from rafka.client.reports.usage import log_dirs
 from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResult
+from rafka.core.config.loggers import NOTE_LEVELS
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.formats.address import join_address
 
@@ -89,6 +90,42 @@ def config(
     configs.show_settings(entries)
     if node is None and len(cluster.nodes) > 1:
         click.echo(f"these are the settings of broker {asked}; give an id to see another's", err=True)
+
+
+@broker.command(
+    short_help="Show or change log levels.",
+    examples=[
+        "rafka broker loggers",
+        "rafka broker loggers 1 --set rafka.request=DEBUG",
+        "rafka broker loggers --delete rafka.storage",
+    ],
+)
+@with_broker_id
+@click.option("--set", "pairs", multiple=True, metavar="LOGGER=LEVEL", help="Set a level. Repeatable.")
+@click.option("--delete", "keys", multiple=True, metavar="LOGGER", help="Use the root's level. Repeatable.")
+@with_broker
+def loggers(
+    *, node: int | None, pairs: tuple[str, ...], keys: tuple[str, ...], bootstrap: str, as_json: bool
+) -> None:
+    """Show or change the log levels of all running brokers, or of the broker ID.
+
+    The levels are TRACE, DEBUG, INFO, WARN, ERROR and FATAL. A change lasts until the broker restarts.
+    """
+    changes = {
+        name: level and NOTE_LEVELS.get(level.lower(), level.upper())
+        for name, level in configs.read_changes(pairs, keys).items()
+    }
+    rows: list[list[object]] = []
+    with ConnectionPool(bootstrap, []) as cluster:
+        for one in sorted(_selected(cluster, node)):
+            wire, resource = cluster.node(one), configs.ConfigTarget(configs.BROKER_LOGGER, str(one))
+            if changes:
+                configs.alter(wire, resource, changes)
+            rows += (
+                [one, entry.name, entry.value]
+                for entry in configs.describe(wire, resource, list(changes) or None)
+            )
+    show_listing(["broker", "logger", "level"], rows, as_json=as_json, keys=2)
 
 
 @broker.command(

@@ -20,7 +20,7 @@ from rafka.core.api.incremental_alter_configs_request import (
 from rafka.core.api.incremental_alter_configs_response import IncrementalAlterConfigsResponse
 from rafka.core.errors import RafkaError
 
-TOPIC, BROKER, GROUP = 2, 4, 32
+TOPIC, BROKER, BROKER_LOGGER, GROUP = 2, 4, 8, 32
 SET, DELETE, APPEND, SUBTRACT = range(4)
 OWN, GROUPS_OWN = 1, 8
 SOURCES = {
@@ -44,7 +44,7 @@ class ConfigTarget(NamedTuple):
     name: str
 
     def __str__(self) -> str:
-        if self.kind != BROKER:
+        if self.kind not in (BROKER, BROKER_LOGGER):
             return self.name
         return f"broker {self.name}" if self.name else "all brokers"
 

@@ -10,6 +10,7 @@ Sources: `SocketServerConfigs`, `ServerLogConfigs`, `CleanerConfig` and `GroupCo
 from rafka.core.config.coordinators import COORDINATOR_ROWS
 from rafka.core.config.cordoned import CORDONED
 from rafka.core.config.group_protocols import GROUP_PROTOCOL_SETTINGS
+from rafka.core.config.observability import OBSERVABILITY_ROWS
 from rafka.core.config.quorum import ROWS, address_of
 from rafka.core.config.security.audit import AUDIT_ROWS
 from rafka.core.config.security.authorization import AUTHORIZATION_ROWS
@@ -432,6 +433,7 @@ BROKER_SETTINGS: dict[str, Setting] = table(
     ),
     *GROUP_PROTOCOL_SETTINGS.values(),
     *COORDINATOR_ROWS,
+    *OBSERVABILITY_ROWS,
     *QUOTA_ROWS,
     *AUDIT_ROWS,
     *ROWS,

@@ -45,6 +45,7 @@ class Log(LogState):
     # Reads by time.
     offset_for_timestamp = timestamps.offset_for_timestamp
     max_timestamp = timestamps.max_timestamp
+    batch_header = timestamps.batch_header
     batch_timestamp = timestamps.batch_timestamp
 
     # Removal at the start and at the end.

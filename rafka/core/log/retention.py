@@ -63,6 +63,27 @@ def expired(
     return count
 
 
+def time_left_ms(segments: Sequence[Segment], offset: int, config: LogConfig, wall_ms: int) -> int | None:
+    """Return the time until the segment of an offset expires if nothing is appended to it; None: no time limit."""
+    if not config.cleanup_delete or config.retention_ms < 0:
+        return None
+    times = [latest_ms(one, wall_ms) for one in segments if one.base_offset <= offset]
+    return max(0, max(times) + config.retention_ms - wall_ms) if times else 0
+
+
+def bytes_left(segments: Sequence[Segment], offset: int, config: LogConfig) -> int | None:
+    """Return the growth after which the segment of an offset exceeds retention.bytes; None: no size limit."""
+    if not config.cleanup_delete or config.retention_bytes < 0:
+        return None
+    if not segments or offset < segments[0].base_offset or not config.retention_bytes:
+        return 0
+    if offset >= segments[-1].base_offset:  # the active segment fills up first
+        return config.retention_bytes + max(0, config.segment_bytes - segments[-1].size_bytes)
+    return max(
+        0, config.retention_bytes - sum(one.size_bytes for one in segments if one.base_offset > offset)
+    )
+
+
 def latest_ms(segment: Segment, wall_ms: int) -> int:
     """Return the time of a segment's newest record; without timestamps, of its last append as far as is known."""
     if segment.max_timestamp >= 0:

@@ -50,6 +50,7 @@ from rafka.core.types import ZERO_UUID, NodeId, Uuid
 
 TOPIC: Final = 2
 BROKER: Final = 4
+BROKER_LOGGER: Final = 8
 CLIENT_METRICS: Final = 16
 GROUP: Final = 32
 """Resource types of ConfigRecord and of the requests about settings (Kafka's `ConfigResource.Type`)."""

@@ -69,14 +69,19 @@ class BrokerClient:
             return NO_LEADER
         return found.partitions[partition_for(key, len(found.partitions))].leader
 
-    def send(self, sender: Asker, node_id: int, request: Message) -> Token:
-        """Send a request. `sender` gets the response or the failure, with the returned token."""
+    def send(
+        self, sender: Asker, node_id: int, request: Message, channel: channels.Channel | None = None
+    ) -> Token:
+        """Send a request. `sender` gets the response or the failure, with the returned token.
+
+        channel: instead of the usual one of its API.
+        """
         name = type(request).__name__.removesuffix("Request")
         is_local = node_id == self.image.node_id
         broker = None if is_local else self.image.brokers.get(node_id)
         address = None if broker is None else broker.address(self.listener)
         if address is not None:
-            return _CHANNELS[name].send(self.out, sender, address, request)
+            return (channel or _CHANNELS[name]).send(self.out, sender, address, request)
         self.out.last_token += 1
         token, api = Token(self.out.last_token), APIS[API_KEYS[name]]
         self._open[token] = sender, api.last_stable_version

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, get_args
 
 from rafka.core.api_rules import FORWARDED, RULES, Family
 from rafka.core.client_identity import ClientIdentity, identify
+from rafka.core.config.observability import LAG_INTERVAL_ROW, number_of
 from rafka.core.config.security.audit import is_audited
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.group.partitioner import partition_for
@@ -39,6 +40,7 @@ from rafka.core.metadata.controller import Controller
 from rafka.core.metadata.image import Image
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.config.dynamic import DynamicConfig
+from rafka.core.node.config.local_resources import CONFIG_APIS, LocalResources
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.log_manager import LogManager
 from rafka.core.node.metadata_publisher import MetadataPublisher
@@ -77,6 +79,7 @@ from rafka.core.types import MonoNs, NodeId, Now, Uuid
 if TYPE_CHECKING:
     from rafka.core.node.audit.stage import AuditStage
     from rafka.core.node.cluster.membership import ClusterMembership
+    from rafka.core.node.lag.monitor import LagMonitor
     from rafka.core.node.security.authentication import Authentication
     from rafka.core.node.security.authorization.stage import AuthorizationStage
 
@@ -173,6 +176,8 @@ class Node:
         self.quotas = QuotaPublisher(self.router.stages, self.control, self._route_held)
         self.authentication = self._authentication() if self.settings.uses_sasl else None
         self.audit = self._audit() if is_audited(self.settings.given) else None
+        local = LocalResources(self.router, self.partitions, self.image)
+        self.lag = self._lag_monitor(local)
         quorum = QuorumHandler(self.quorum, self.member)
         transactions = TransactionRoutes(self.coordinators, self.produces, self.settings)
         shares = ShareRoutes(
@@ -207,8 +212,17 @@ class Node:
             handlers |= {Family.RAFT: quorum.handle_replica, Family.ENVELOPE: cluster.handle_envelope}
             rules = [rule for rule in rules if any(role in rule.api.listeners for role in roles)]
             chain = [*cluster.chain(), *chain]
+        chain = [(local.take, lambda rule: rule.api.name in CONFIG_APIS), *chain]
         self.router.add(rules, handlers, chain)
         self.served.update(served_versions(self.router.routes))
+
+    def _lag_monitor(self, local: LocalResources) -> "LagMonitor | None":
+        interval_ms = int(number_of(LAG_INTERVAL_ROW, self.settings.given))
+        if self.settings.metrics_listen is None or not interval_ms:
+            return None
+        from rafka.core.node.lag.monitor import LagMonitor
+
+        return LagMonitor(self.coordinators, local.lag_reader, interval_ms)
 
     def _authorization(self) -> "AuthorizationStage":
         """Add the authorizer's stage, and give it to the handlers whose requests wait."""
@@ -387,6 +401,8 @@ class Node:
             self.quotas.publish(now)
             self.tenants.publish(now)
             self.publisher.begin(now)
+            if self.lag is not None:
+                self.lag.schedule(now)
         if self.startup.stage is Stage.SERVING:
             self._is_starting = self.startup.epochs.is_pending
             self.log_manager.begin(now)
@@ -422,6 +438,8 @@ class Node:
             self.events.shares.close(now)
         self.log_manager.end()
         self.tenants.end()
+        if self.lag is not None:
+            self.lag.end()
         self.replicas.end()
         member, epoch = self.member, -1
         if member is not None:

@@ -94,6 +94,10 @@ class Router:
             if admitted is None:
                 return
             request = admitted
+        self.serve(request, client, now)
+
+    def serve(self, request: Requested, client: ClientIdentity, now: Now) -> None:
+        """Pass a request that the stages have admitted through the checks to its handler."""
         checks, handler = self.routes[request.api_key]
         for check in checks:
             if check(request, client, now):

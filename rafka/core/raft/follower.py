@@ -73,7 +73,7 @@ def on_fetch_response(raft: Replica, message: FetchResponse, now: int) -> None:
         return
     role.is_cut_off = False
     role.deadline = now + raft.settings.fetch_timeout_ns
-    role.has_fetched = True
+    role.has_fetched, role.is_overdue = True, False
     role.retry_at = now
     if message.diverging is not None:
         truncate(raft, role, message.diverging, now)

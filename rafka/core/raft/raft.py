@@ -181,6 +181,7 @@ class Raft(Replica):
             return
         role.deadline = now + self.settings.fetch_timeout_ns
         role.retry_at = now
+        role.is_overdue = True
         self._discover_leader()
         follower.fetch(self, role, now)
 

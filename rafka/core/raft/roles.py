@@ -92,6 +92,8 @@ class Follower:
     has_fetched: bool = False
     is_leader_gone: bool = False
     is_cut_off: bool = False
+    is_overdue: bool = False
+    """Whether an observer's fetch timeout has passed since the leader's last response."""
     snapshot: SnapshotId | None = None
     """The snapshot being fetched."""
     snapshot_data: bytearray = attrs.field(factory=bytearray)

@@ -221,7 +221,13 @@ def array_of(typecode: str, data: bytes) -> Any:
     return found
 
 
+def unwrapped(machine: Machine) -> Machine:
+    """Rebuild a wrapper that only watches a machine, as that machine."""
+    return machine
+
+
 OURS: dict[str, Any] = {
+    "unwrapped": unwrapped,
     "instance_of": instance_of,
     "set_fields": set_fields,
     "view_of": view_of,

@@ -22,6 +22,7 @@ import attrs
 
 from rafka.compiled import FINDER
 from rafka.core.config.broker import AUTO_UPGRADE
+from rafka.core.config.observability import LAG_INTERVAL
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Effect, Fill
 from rafka.core.errors import RafkaError
@@ -417,7 +418,8 @@ def broker_of(header: RecordingHeader, chance: Entropy) -> CheckedBroker:
         Uuid(bytes.fromhex(str(recorded["directory_id"]))),
         str(recorded["data_dir"]),
     )
-    held_back = {AUTO_UPGRADE: "false"} if header.source == RELEASED_SOURCE else {}  # it raised no features
+    # The release raised no features and measured no lag.
+    held_back = {AUTO_UPGRADE: "false", LAG_INTERVAL: "0"} if header.source == RELEASED_SOURCE else {}
     settings = Settings.from_pairs({**header.settings, **held_back})
     node = Node(settings, identity, chance, Compression())
     peers = peers_of(settings, identity.node_id, chance)

@@ -93,6 +93,7 @@ def _migrate(server: StandIn) -> Machine:
     for stand_in, new in converter.objects.items():
         _reshape(new, stand_in.fields, node)
     node.settings.given[AUTO_UPGRADE] = "false"  # the release raised no features
+    node.lag = None  # nor did it measure lag
     node.telemetry._entropy = node.entropy
     _restore_clients(node, is_holding=old["_routes"] is not old["_serving"])
     node.coordinators._is_open = node.groups._is_open

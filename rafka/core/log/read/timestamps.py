@@ -31,14 +31,20 @@ def max_timestamp(log: LogState, codecs: Codecs) -> Script[TimestampAndOffset | 
 
 def batch_timestamp(log: LogState, offset: int) -> Script[int | ErrorCode]:
     """Read the max_timestamp of the batch that holds `offset`."""
+    found = yield from batch_header(log, offset)
+    return found if isinstance(found, ErrorCode) else found.max_timestamp
 
-    def attempt() -> Script[int | ErrorCode]:
+
+def batch_header(log: LogState, offset: int) -> Script[Header | ErrorCode]:
+    """Read the header of the batch that holds `offset`, or of the next one after a gap."""
+
+    def attempt() -> Script[Header | ErrorCode]:
         place = yield from offsets.lookup_once(log, offset)
         if isinstance(place, ErrorCode):
             return place
         segment = log.segment_of(place.base_offset)
         found = yield from search.find_header(log, segment, place.position, lambda _: True)
-        return ErrorCode.OFFSET_OUT_OF_RANGE if found is None else found[1].max_timestamp
+        return ErrorCode.OFFSET_OUT_OF_RANGE if found is None else found[1]
 
     return (yield from search.with_retries(log, attempt))
 

@@ -38,12 +38,11 @@ from rafka.core.errors import ErrorCode
 from rafka.core.metadata.configs.group_configs import group_values
 from rafka.core.metadata.configs.subscription_configs import subscription_values
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
-from rafka.core.metadata.image import BROKER, CLIENT_METRICS, GROUP, TOPIC
+from rafka.core.metadata.image import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC
 from rafka.core.metadata.tenants.admin import tenant_values, unknown_tenant
 from rafka.core.metadata.topics.names import wrong_with
 from rafka.core.tenant.image import TENANT
 
-BROKER_LOGGER: Final = 8
 LISTED: Final = (TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP)
 """Resource types that ListConfigResources knows, in `ConfigResource.Type`'s numbers."""
 
@@ -89,8 +88,6 @@ def _refusal(resource: DescribeConfigsResource, context: ControllerContext) -> R
             return None if name else _bad("Group name must not be empty")
         case 126:  # TENANT
             return None if not name or name in context.image.tenant_configs else unknown_tenant(name)
-        case 8:
-            return _bad("This broker has no loggers whose level can be changed while it runs.")
         case other:
             return _bad(f"Unexpected resource type {other} for resource {name}")
 

@@ -38,7 +38,7 @@ from rafka.core.node.cluster.barrier import Barrier
 from rafka.core.node.cluster.envelope_sender import envelope_from
 from rafka.core.node.cluster.forward_errors import unanswered
 from rafka.core.node.reporter import ControllerLocator
-from rafka.core.types import ConnId, MonoNs, Now, Token
+from rafka.core.types import ConnId, MonoNs, Now, Token, request_id
 
 MS: Final = 1_000_000
 TIMEOUT_MS: Final = channels.ENVELOPES.timeout_ms
@@ -104,7 +104,11 @@ class Forwarder:
             envelope = event.body if client is None else _envelope(event, client)
         except LocalProtocolError as error:
             self.out.note(
-                "error", "request cannot be forwarded", api=APIS[event.api_key].name, reason=str(error)
+                "error",
+                "request cannot be forwarded",
+                api=APIS[event.api_key].name,
+                reason=str(error),
+                request=request_id(event.conn, event.correlation),
             )
             self._refuse(event, ErrorCode.UNKNOWN_SERVER_ERROR)
             return
@@ -186,7 +190,12 @@ class Forwarder:
         key, version = event.api_key, event.api_version
         body = _decode_response(data, key, version, event.correlation)
         if body is None:
-            self.out.note("error", "forwarded answer not understood", api=APIS[key].name)
+            self.out.note(
+                "error",
+                "forwarded answer not understood",
+                api=APIS[key].name,
+                request=request_id(event.conn, event.correlation),
+            )
             self._refuse(event, ErrorCode.UNKNOWN_SERVER_ERROR)
             return
         self._release(event, body, now)

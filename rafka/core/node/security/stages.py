@@ -34,6 +34,7 @@ responses, so an amendment copies the parts that it changes.
 class StageOrder(IntEnum):
     """The position of a stage."""
 
+    REQUEST_LOG = auto()
     TENANT_ADMISSION = auto()
     QUOTA = auto()
     TENANT = auto()
@@ -77,6 +78,14 @@ class RequestStages:
     def add(self, position: StageOrder, stage: RequestStage) -> None:
         """Put a stage in its position, also while the node runs."""
         self._stages[position] = stage
+        self._reorder()
+
+    def remove(self, position: StageOrder) -> None:
+        """Take the stage out of a position, if there is one. Its amendments still run."""
+        self._stages.pop(position, None)
+        self._reorder()
+
+    def _reorder(self) -> None:
         self.cleared.clear()
         self.ordered = tuple(self._stages[one] for one in sorted(self._stages))
 

@@ -12,7 +12,7 @@ from rafka.core.node.audit.summary import outcomes
 from rafka.core.node.security.refusals import ErrorResults
 from rafka.core.node.tenants.meter import TenantAccount
 from rafka.core.tenant.usage import CONNECTIONS, GROUPS, STORAGE
-from rafka.core.types import Now
+from rafka.core.types import Now, request_id
 
 _REMEDIES: Final = {
     STORAGE: "delete a topic, shorten its retention",
@@ -44,7 +44,12 @@ class TenantRefusals:
             self._noted_until_ns = now.mono + NOTE_INTERVAL_NS
         if reason not in self._noted and len(self._noted) < NOTES_MAX:
             self._noted.add(reason)
-            self.out.note("warning", "tenant request refused", reason=reason)
+            self.out.note(
+                "warning",
+                "tenant request refused",
+                reason=reason,
+                request=request_id(request.conn, request.correlation),
+            )
 
     def refuse_at_limit(self, request: Requested, account: TenantAccount, measure: str, now: Now) -> None:
         """Refuse a request that would exceed one of its tenant's limits."""

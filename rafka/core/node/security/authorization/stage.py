@@ -21,6 +21,7 @@ from rafka.core.events import Requested
 from rafka.core.machine import Outbox
 from rafka.core.message.base import replaced
 from rafka.core.metadata.decision import Refusal
+from rafka.core.metadata.image import BROKER_LOGGER
 from rafka.core.node.broker_client import LOCAL_CONN
 from rafka.core.node.quorum.raft_manager import MS, RaftManager
 from rafka.core.node.security.authorization import rights
@@ -33,7 +34,7 @@ from rafka.core.plain_produce import PRODUCE, PlainProduce
 from rafka.core.security.acl.authorizer import Authorizer
 from rafka.core.security.acl.decision import AccessDecision, DefaultRule
 from rafka.core.security.acl.model import CLUSTER_NAME
-from rafka.core.types import ConnId, MonoNs, Now
+from rafka.core.types import ConnId, MonoNs, Now, request_id
 
 _RULES: Final = {key: ACCESS_RULES[rule.api.name] for key, rule in RULES.items()}
 _WAITING_READS: Final = {API_KEYS["DescribeTransactions"]} | {
@@ -69,6 +70,7 @@ class AuthorizationStage:
         self._cleared_at = -1
         self._logged: dict[tuple[str, ...], None] = {}
         self._logged_until = 0
+        self._checking: Requested | None = None
 
     def is_node(self, client: ClientIdentity) -> bool:
         """Return whether a client has ClusterAction. The decision is not reported."""
@@ -107,6 +109,7 @@ class AuthorizationStage:
             RULES[request.api_key].has(FORWARDED)
             and self._quorum.has_peers
             and not client.listener.is_controller
+            and not _alters_loggers(request)
         ):
             return request
         self.policy.is_loaded = self.policy.is_loaded or self._quorum.is_current
@@ -136,7 +139,7 @@ class AuthorizationStage:
         )
 
     def _authorize(self, access: RequestAccess) -> Requested | None:
-        request = access.request
+        request = self._checking = access.request
         key, rule = request.api_key, _RULES[request.api_key]
         body: Any = request.body
         try:
@@ -145,6 +148,8 @@ class AuthorizationStage:
         except RequestDeniedError as denied:
             self._refuse(access, denied)
             return None
+        finally:
+            self._checking = None
         if access.withheld and not self.policy.is_loaded:
             self._refuse(access, RequestDeniedError(_not_loaded(key)))
             return None
@@ -204,6 +209,8 @@ class AuthorizationStage:
         }
         if (key := tuple(fields.values())) not in self._logged:
             self._logged[key] = None
+            if self._checking is not None:
+                fields["request"] = request_id(self._checking.conn, self._checking.correlation)
             self._stages.out.note("info", "access denied", api=denial.api, **fields)
 
 
@@ -246,3 +253,11 @@ def _wants_no_response(request: Requested) -> bool:
 
 def _closing(request: Requested) -> Close:
     return Close(request.conn, "acks=0 produce refused by the authorizer")
+
+
+def _alters_loggers(request: Requested) -> bool:
+    """Return whether a request changes log levels, which no controller sees."""
+    body: Any = request.body
+    return request.api_key == API_KEYS["IncrementalAlterConfigs"] and any(
+        one.resource_type == BROKER_LOGGER for one in body.resources
+    )

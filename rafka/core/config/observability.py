@@ -1,0 +1,72 @@
+"""The broker settings of lag metrics, log levels and traces."""
+
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from rafka.core.config.loggers import level_pairs, wrong_with_level
+from rafka.core.config.setting import ConfigType, Setting
+
+LAG_INTERVAL: Final = "metrics.lag.interval.ms"
+LOGGER_LEVELS: Final = "logger.levels"
+TRACING_ENDPOINT: Final = "tracing.otlp.endpoint"
+
+
+def _levels(text: str) -> str | None:
+    return next(filter(None, (wrong_with_level(*pair) for pair in level_pairs(text))), None)
+
+
+def _endpoint(text: str) -> str | None:
+    found = re.fullmatch(r"https?://(?:[\w.-]+|\[[0-9a-fA-F:.]+\])(?::(\d{1,5}))?(?:/[^\s?#]*)?", text)
+    if not text or (found and int(found[1] or 0) < 1 << 16):
+        return None
+    return "must be a URL such as http://127.0.0.1:4318; credentials belong in OTEL_EXPORTER_OTLP_HEADERS"
+
+
+LAG_INTERVAL_ROW: Final = Setting(
+    LAG_INTERVAL,
+    ConfigType.INT,
+    "10000",
+    "How often a broker with metrics.listen measures the lag of its groups; 0: never. Rafka's own.",
+    low=0,
+)
+TRACING_RATIO_ROW: Final = Setting(
+    "tracing.sample.ratio",
+    ConfigType.DOUBLE,
+    "1.0",
+    "The share of the traces sampled by producers that get the broker's spans. Rafka's own.",
+    low=0,
+    high=1,
+)
+TRACING_RATE_ROW: Final = Setting(
+    "tracing.max.traces.per.second",
+    ConfigType.INT,
+    "100",
+    "The most traces per second that get the broker's spans. Rafka's own.",
+    low=1,
+    high=2000,
+)
+OBSERVABILITY_ROWS: Final = (
+    LAG_INTERVAL_ROW,
+    Setting(
+        LOGGER_LEVELS,
+        ConfigType.STRING,
+        None,
+        "The levels of loggers at the start, such as root=WARN,rafka.request=INFO. Rafka's own.",
+        check=_levels,
+    ),
+    Setting(
+        TRACING_ENDPOINT,
+        ConfigType.STRING,
+        None,
+        "The URL of the OTLP/HTTP collector for the broker's spans; unset: no tracing. Rafka's own.",
+        check=_endpoint,
+    ),
+    TRACING_RATIO_ROW,
+    TRACING_RATE_ROW,
+)
+
+
+def number_of(setting: Setting, given: Mapping[str, str]) -> float:
+    """Return the value of one of the numeric settings."""
+    return float(given.get(setting.name) or str(setting.default))

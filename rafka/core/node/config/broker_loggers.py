@@ -1,0 +1,155 @@
+"""The config resource BROKER_LOGGER: the log levels of one node, which last until its process ends.
+
+The node that receives the request answers for these resources. Any other resources of the request go their usual way.
+Source: KIP-412; Kafka's `RuntimeLoggerManager`.
+"""
+
+from collections import Counter
+from typing import Any, Final
+
+import attrs
+
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
+from rafka.core.api.describe_configs_response import (
+    DescribeConfigsResourceResult,
+    DescribeConfigsResponse,
+    DescribeConfigsResult,
+)
+from rafka.core.api.incremental_alter_configs_request import AlterableConfig, AlterConfigsResource
+from rafka.core.api.incremental_alter_configs_response import (
+    AlterConfigsResourceResponse,
+    IncrementalAlterConfigsResponse,
+)
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.loggers import (
+    INHERITED,
+    LEVEL_CHANGED,
+    LOGGERS,
+    REQUEST_LOGGER,
+    ROOT,
+    LoggerLevels,
+    wrong_with_level,
+)
+from rafka.core.effects import Reply
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
+from rafka.core.message.base import replaced
+from rafka.core.metadata.configs.describe_configs import node_id_in
+from rafka.core.metadata.decision import Refusal
+from rafka.core.metadata.image import BROKER_LOGGER
+from rafka.core.node.requests.request_log import RequestLog
+from rafka.core.node.router import Router
+from rafka.core.node.security.stages import StageOrder
+from rafka.core.types import Now, request_id
+
+_SET, _DELETE = 0, 1
+_LOGGER_SOURCE: Final = 6
+"""DYNAMIC_BROKER_LOGGER_CONFIG."""
+
+
+@attrs.define(eq=False, repr=False)
+class _LoggerResults:
+    """The results for the loggers of a request. field: the response's list of results."""
+
+    field: str
+    results: list[Any]
+
+    def add_to(self, response: Any, _now: Now) -> object:
+        return replaced(response, **{self.field: [*getattr(response, self.field), *self.results]})
+
+
+@attrs.define(eq=False, repr=False)
+class BrokerLoggers:
+    """Describes and alters the log levels of one node."""
+
+    router: Router
+    node_id: int
+    levels: LoggerLevels
+
+    def __attrs_post_init__(self) -> None:
+        self._switch_request_log()
+
+    def handle(self, request: Requested, client: ClientIdentity, now: Now) -> None:
+        """Serve a DescribeConfigs or IncrementalAlterConfigs that names loggers."""
+        body: Any = request.body
+        own = [one for one in body.resources if one.resource_type == BROKER_LOGGER]
+        empty: object
+        if isinstance(body, DescribeConfigsRequest):
+            empty = DescribeConfigsResponse()
+            results = _LoggerResults("results", [self._describe(one) for one in own])
+        else:
+            empty, counts = IncrementalAlterConfigsResponse(), Counter(one.resource_name for one in own)
+            altered = [self._alter(one, counts[one.resource_name], request, client) for one in own]
+            results = _LoggerResults("responses", altered)
+        stages = self.router.stages
+        others = [one for one in body.resources if one.resource_type != BROKER_LOGGER]
+        if not others:
+            stages.out.effects.append(Reply(request.conn, request.correlation, results.add_to(empty, now)))
+            return
+        stages.amend(request, results.add_to)
+        head = request.conn, request.correlation, request.api_key, request.api_version, request.client_id
+        self.router.serve(Requested(*head, replaced(body, resources=others)), client, now)
+
+    def _refusal_of_node(self, name: str) -> Refusal | None:
+        if node_id_in(name) == self.node_id:
+            return None
+        return Refusal(
+            ErrorCode.INVALID_REQUEST, f"This is node {self.node_id}; ask each node for its own loggers."
+        )
+
+    def _describe(self, resource: DescribeConfigsResource) -> DescribeConfigsResult:
+        name, keys = resource.resource_name, resource.configuration_keys
+        result = DescribeConfigsResult(error_message=None, resource_type=BROKER_LOGGER, resource_name=name)
+        if (refusal := self._refusal_of_node(name)) is not None:
+            result.error_code, result.error_message = refusal.code, refusal.message
+            return result
+        result.configs = [
+            DescribeConfigsResourceResult(name=one, value=self.levels.of(one), config_source=_LOGGER_SOURCE)
+            for one in LOGGERS
+            if not keys or one in keys
+        ]
+        return result
+
+    def _alter(
+        self, resource: AlterConfigsResource, mentions: int, request: Requested, client: ClientIdentity
+    ) -> AlterConfigsResourceResponse:
+        """Apply all changes of a resource or none. mentions: how often the request names it."""
+        body: Any = request.body
+        name, changes = resource.resource_name, resource.configs
+        result = AlterConfigsResourceResponse(
+            error_message=None, resource_type=BROKER_LOGGER, resource_name=name
+        )
+        refusal = self._refusal_of_node(name) or next(filter(None, map(_refusal_of_change, changes)), None)
+        if mentions > 1 or len({one.name for one in changes}) < len(changes):
+            refusal = Refusal(ErrorCode.INVALID_REQUEST, "A node or a logger is named twice.")
+        if refusal is not None:
+            result.error_code, result.error_message = refusal.code, refusal.message
+        elif not body.validate_only:
+            origin = {"principal": client.principal, "request": request_id(request.conn, request.correlation)}
+            for change in changes:
+                level = INHERITED if change.config_operation == _DELETE else str(change.value)
+                self.levels.change(change.name, level)
+                self.router.stages.out.note("warning", LEVEL_CHANGED, logger=change.name, to=level, **origin)
+            self._switch_request_log()
+        return result
+
+    def _switch_request_log(self) -> None:
+        stages = self.router.stages
+        if self.levels.shows(REQUEST_LOGGER, "info"):
+            stages.add(StageOrder.REQUEST_LOG, RequestLog(stages, self.levels))
+        else:
+            stages.remove(StageOrder.REQUEST_LOG)
+
+
+def _refusal_of_change(change: AlterableConfig) -> Refusal | None:
+    operation = change.config_operation
+    if operation not in (_SET, _DELETE):
+        return Refusal(ErrorCode.INVALID_REQUEST, "A log level can only be set or deleted.")
+    if operation == _DELETE and change.name == ROOT:
+        return Refusal(ErrorCode.INVALID_REQUEST, "The root logger's level cannot be deleted; set another.")
+    if operation == _DELETE and change.name in LOGGERS:
+        return None
+    if operation == _SET and change.value is None:
+        return Refusal(ErrorCode.INVALID_REQUEST, "A log level must not be null.")
+    wrong = wrong_with_level(change.name, change.value)
+    return None if wrong is None else Refusal(ErrorCode.INVALID_CONFIG, wrong)

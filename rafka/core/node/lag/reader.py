@@ -1,0 +1,150 @@
+"""The leader's side of lag: the count and age of the records after an offset, and the time that retention leaves them.
+
+The age comes from the header of the first unread batch. Markers, aborted batches and emptied ones are skipped, because
+a consumer that has read everything may never commit past them. Headers are read one at a time and cached, so a group
+that stands still costs no reads.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest
+from rafka.core.config.log import INT64_MAX
+from rafka.core.effects import Reply
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
+from rafka.core.log.log import Log
+from rafka.core.log.retention import bytes_left, time_left_ms
+from rafka.core.machine import Outbox, bind
+from rafka.core.node.lag.messages import OffsetLag, ReadOffset, lag_response, offsets_in
+from rafka.core.node.partitions import Partitions
+from rafka.core.record.batch import Header
+from rafka.core.replication.partition import Partition
+from rafka.core.script import Script, run
+from rafka.core.types import Now, Uuid
+
+SKIPPED_MAX: Final = 32
+"""After this many batches without records to read, the next one gives the age whatever it holds."""
+CACHED_MAX: Final = 20_000
+READS_MAX: Final = 64
+"""The most requests that are served at once."""
+RATE_WINDOW_NS: Final = 60_000_000_000
+
+OffsetLags = dict[ReadOffset, OffsetLag]
+
+
+class _LogEnd(NamedTuple):
+    """The newest segment of a log at one time."""
+
+    at_ns: int
+    base_offset: int
+    size_bytes: int
+
+
+class LagReader:
+    """Measures lag in the partitions that this broker leads."""
+
+    def __init__(self, out: Outbox, partitions: Partitions) -> None:
+        self._out = out
+        self._partitions = partitions
+        self._serving = 0
+        self._headers: dict[tuple[object, ...], Header] = {}
+        self._ends: dict[tuple[Uuid, int], tuple[_LogEnd, _LogEnd]] = {}
+        """The ends of each log with a size limit, at the start of the previous and of the current window."""
+
+    def handle(self, request: Requested, now: Now) -> None:
+        """Answer another broker."""
+        assert isinstance(request.body, DescribeConfigsRequest)
+        offsets = offsets_in(request.body)
+        if offsets is None or self._serving >= READS_MAX:
+            code = ErrorCode.INVALID_REQUEST if offsets is None else ErrorCode.THROTTLING_QUOTA_EXCEEDED
+            response = lag_response(request.body, {}, code)
+            self._out.effects.append(Reply(request.conn, request.correlation, response))
+            return
+        self._serving += 1
+        self.read(offsets, bind(self._reply, request), now)
+
+    def _reply(self, request: Requested, lags: OffsetLags, _now: Now) -> None:
+        assert isinstance(request.body, DescribeConfigsRequest)
+        self._serving -= 1
+        self._out.effects.append(Reply(request.conn, request.correlation, lag_response(request.body, lags)))
+
+    def read(
+        self, offsets: Sequence[ReadOffset], on_done: Callable[[OffsetLags, Now], None], now: Now
+    ) -> None:
+        """Pass the lags to `on_done`, without those of partitions that are led elsewhere or cannot be read."""
+        for cache in (self._headers, self._ends):
+            if len(cache) > CACHED_MAX:
+                cache.clear()
+        run(self._lags(offsets, now), self._out, on_done)
+
+    def _led(self, topic: str, index: int) -> Partition | None:
+        found = self._partitions.find(topic, index)
+        return None if found is None or found.following is not None or found.log.is_offline else found
+
+    def _lags(self, offsets: Sequence[ReadOffset], now: Now) -> Script[OffsetLags]:
+        lags: OffsetLags = {}
+        for topic, index, offset in offsets:
+            partition = self._led(topic, index)
+            if partition is None:
+                continue
+            start, end = max(offset, partition.log.log_start_offset), partition.high_watermark
+            header = yield from self._first_unread(partition, start, end)
+            if isinstance(header, ErrorCode):
+                continue
+            age_ms, retention_ms = 0, -1
+            if header is not None:
+                written_ms = header.base_timestamp if header.lacks_max_timestamp else header.max_timestamp
+                age_ms = -1 if written_ms < 0 else max(0, now.wall - written_ms)
+                retention_ms = self._retention_ms(partition, header.last_offset, now)
+            lags[topic, index, offset] = OffsetLag(max(0, end - start), start - offset, age_ms, retention_ms)
+        return lags
+
+    def _first_unread(self, partition: Partition, offset: int, end: int) -> Script[Header | ErrorCode | None]:
+        log, skipped = partition.log, 0
+        while offset < end:
+            key = partition.topic_id, partition.index, partition.leader_epoch, log.generation, offset
+            header = self._headers.get(key) or (yield from log.batch_header(offset))
+            if isinstance(header, ErrorCode):
+                return header
+            if self._led(partition.topic, partition.index) is not partition:
+                return ErrorCode.NOT_LEADER_OR_FOLLOWER
+            self._headers[key] = header
+            if skipped == SKIPPED_MAX or _is_delivered(log, header):
+                return header
+            offset, skipped = header.last_offset + 1, skipped + 1
+        return None
+
+    def _retention_ms(self, partition: Partition, offset: int, now: Now) -> int:
+        """Return the time until either limit of retention reaches an offset; -1: never."""
+        log = partition.log
+        times = [time_left_ms(log.segments, offset, log.config, now.wall)]
+        room = bytes_left(log.segments, offset, log.config)
+        if room == 0:
+            return 0
+        if room is not None and (rate := self._bytes_per_ms(partition, now)) > 0:
+            times.append(int(room / rate))
+        return min((min(one, INT64_MAX) for one in times if one is not None), default=-1)
+
+    def _bytes_per_ms(self, partition: Partition, now: Now) -> float:
+        """Return a log's growth over the last one or two windows; 0 at the first call."""
+        segments, key = partition.log.segments, (partition.topic_id, partition.index)
+        end = _LogEnd(now.mono, segments[-1].base_offset, segments[-1].size_bytes)
+        older, newer = self._ends.get(key, (end, end))
+        if now.mono - newer.at_ns >= RATE_WINDOW_NS:
+            older, newer = newer, end
+        self._ends[key] = older, newer
+        size_bytes = sum(one.size_bytes for one in segments if one.base_offset >= older.base_offset)
+        if segments[0].base_offset <= older.base_offset:
+            size_bytes -= older.size_bytes
+        return size_bytes * 1e6 / (now.mono - older.at_ns) if now.mono > older.at_ns else 0
+
+
+def _is_delivered(log: Log, header: Header) -> bool:
+    """Whether a batch has records for every consumer, unless its open transaction is aborted later."""
+    if header.is_control or header.count == 0:
+        return False
+    if not header.is_transactional or log.transactions is None:
+        return True
+    aborted = log.transactions.aborted.overlapping(header.base_offset, header.last_offset + 1)
+    return all(producer_id != header.producer_id for producer_id, _, _ in aborted)

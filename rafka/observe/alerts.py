@@ -1,0 +1,115 @@
+"""Prometheus alert rules. Each has one cause, so that a fault fires one alert."""
+
+import json
+from typing import Final, NamedTuple
+
+
+class AlertRule(NamedTuple):
+    """One rule. `JOB` in the query stands for the matcher of the scrape job. wait: Prometheus's `for`."""
+
+    name: str
+    query: str
+    wait: str
+    severity: str
+    summary: str
+    advice: str
+
+
+_NODE = "{{ $labels.instance }}"
+_GROUP = "Group {{ $labels.group }}, topic {{ $labels.topic }}"
+_LAG = "max by (job, group, topic) (rafka_group_lag_seconds{JOB})"
+_REFUSED = "MESSAGE_TOO_LARGE|RECORD_LIST_TOO_LARGE|INVALID_RECORD|INVALID_TIMESTAMP|CORRUPT_MESSAGE"
+
+ALERTS: Final = (
+    AlertRule(
+        "RafkaDown", "up{JOB} == 0", "1m", "critical",
+        f"{_NODE} cannot be scraped.",
+        "Check that the process runs, and read the end of its log output.",
+    ),
+    AlertRule(
+        "RafkaNotReady", "avg_over_time(rafka_ready{JOB}[5m]) < 0.5", "1m", "critical",
+        f"{_NODE} does not accept writes.",
+        "/readyz gives the reasons. The usual ones are a full or failed disk.",
+    ),
+    AlertRule(
+        "RafkaNoController", "max by (job) (rafka_known_active_controllers{JOB}) == 0", "1m", "critical",
+        "No node knows an active controller.",
+        "Start a majority of the controllers, and check the network between them.",
+    ),
+    AlertRule(
+        "RafkaPartitionsWithoutLeader", "max by (job) (rafka_partitions_without_leader{JOB}) > 0", "1m", "critical",
+        "{{ $value }} partitions have no leader.",
+        "`rafka health` names them. Start a broker that has an in-sync replica.",
+    ),
+    AlertRule(
+        "RafkaUnderReplicated", "sum by (job) (rafka_partitions_under_replicated{JOB}) > 0", "10m", "warning",
+        "{{ $value }} partitions have a replica that is not in sync.",
+        "`rafka health` names them. Look for a stopped or slow broker.",
+    ),
+    AlertRule(
+        "RafkaConsumerLag", f"{_LAG} > 900", "5m", "warning",
+        _GROUP + ": the lag is {{ $value | humanizeDuration }}.",
+        "`rafka group describe` shows the partitions. Start or add consumers, or delete an abandoned group.",
+    ),
+    AlertRule(  # less than 6 hours are left, and less than the record's age: short retention alone is no fault
+        "RafkaUnreadRecordsExpiring",
+        f"min by (job, group, topic) (rafka_group_retention_remaining_seconds{{JOB}}) < 21600 < {_LAG}",
+        "1m", "critical",
+        _GROUP + ": retention may delete unread records in {{ $value | humanizeDuration }}.",
+        "Raise the topic's retention.ms or retention.bytes until the group has caught up.",
+    ),
+    AlertRule(
+        "RafkaUnreadRecordsDeleted", "max by (job, group, topic) (rafka_group_deleted_unread_records{JOB}) > 0",
+        "1m", "warning",
+        _GROUP + ": {{ $value }} offsets were deleted before the group committed them.",
+        "Produce the records again if they matter, and reset the group's offsets.",
+    ),
+    AlertRule(
+        "RafkaRecordsRefused", f'rate(rafka_request_errors_total{{JOB,api="Produce",error=~"{_REFUSED}"}}[5m]) > 0',
+        "10m", "warning",
+        _NODE + " refuses records with {{ $labels.error }}.",
+        "`rafka broker loggers --set rafka.request=INFO` logs the clients.",
+    ),
+    AlertRule(
+        "RafkaConnectionsRefused", "rate(rafka_connections_refused_total{JOB}[5m]) > 0", "10m", "warning",
+        f"{_NODE} refuses connections.",
+        "The log output names the limit. Raise it, or find the client that leaks connections.",
+    ),
+    AlertRule(
+        "RafkaFileDescriptorsLow", "process_open_fds{JOB} / process_max_fds{JOB} > 0.8", "5m", "warning",
+        _NODE + " uses {{ $value | humanizePercentage }} of its file descriptors.",
+        "Raise the limit: ulimit -n, or LimitNOFILE with systemd.",
+    ),
+    AlertRule(
+        "RafkaLoginsFailing", 'rate(rafka_sasl_logins_total{JOB,result="failed"}[5m]) > 0', "10m", "warning",
+        "Logins keep failing at listener {{ $labels.listener }} of " + _NODE + ".",
+        "The log output has the addresses of the clients.",
+    ),
+    AlertRule(
+        "RafkaCertificateExpiring", "rafka_tls_certificate_expiry_days{JOB} < 14", "5m", "warning",
+        "The certificate of listener {{ $labels.listener }} of " + _NODE + " expires within 14 days.",
+        "Replace the key store. The broker reloads it without a restart.",
+    ),
+)  # fmt: skip
+
+
+def alert_rules(job: str) -> str:
+    """Return the rule file for the nodes of a scrape job, as YAML."""
+    lines = ["groups:", "  - name: rafka", "    rules:"]
+    for rule in ALERTS:
+        query = rule.query.replace("JOB", f"job={json.dumps(job, ensure_ascii=False)}")
+        lines += [
+            f"      - alert: {rule.name}",
+            f"        expr: {_quoted(query)}",
+            f"        for: {rule.wait}",
+            "        labels:",
+            f"          severity: {rule.severity}",
+            "        annotations:",
+            f"          summary: {_quoted(rule.summary)}",
+            f"          description: {_quoted(rule.advice)}",
+        ]
+    return "\n".join(lines) + "\n"
+
+
+def _quoted(text: str) -> str:
+    return "'" + text.replace("'", "''") + "'"

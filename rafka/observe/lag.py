@@ -1,0 +1,67 @@
+"""The lag of the groups that a node coordinates, by group and topic.
+
+Records are counted at the scrape where this broker has an in-sync replica. All else is the monitor's last measurement.
+"""
+
+import attrs
+
+from rafka.core.node.lag.messages import OffsetLag, ReadOffset
+from rafka.core.node.lag.monitor import committed_offsets
+from rafka.core.node.node import Node
+from rafka.observe import catalogue as of
+from rafka.observe.page import Page
+from rafka.observe.topic_labels import OTHER
+
+
+@attrs.define
+class _TopicLag:
+    """One group's lag in the partitions of one topic, as far as it is known."""
+
+    records: list[int] = attrs.field(factory=list)
+    measured: list[OffsetLag] = attrs.field(factory=list)
+    unknown: int = 0
+
+
+def put_lag(page: Page, node: Node, pairs_max: int) -> None:
+    """Add the lag metrics. Pairs of group and topic beyond `pairs_max` share one series."""
+    measured = {} if node.lag is None else node.lag.lags
+    pairs: dict[tuple[str, str], _TopicLag] = {}
+    for group, offset, _ in committed_offsets(node.coordinators):
+        topic, index, _ = offset
+        pair = (group, topic) if (group, topic) in pairs or len(pairs) < pairs_max else (OTHER, OTHER)
+        if pair not in pairs:
+            pairs[pair] = _TopicLag()
+        lag = measured.get((group, topic, index))
+        if lag is None:
+            pairs[pair].unknown += 1
+        else:
+            pairs[pair].measured.append(lag)
+        if (records := _records(node, offset, lag)) is not None:
+            pairs[pair].records.append(records)
+    rows = {pair: _samples(one) for pair, one in pairs.items()}
+    for column, metric in enumerate(
+        (of.LAG, of.LAG_SECONDS, of.RETENTION_LEFT, of.LAG_DELETED, of.LAG_UNKNOWN)
+    ):
+        page.begin(metric)
+        for pair, row in rows.items():
+            if (number := row[column]) is not None:
+                page.sample(number, *pair)
+
+
+def _samples(lag: _TopicLag) -> tuple[float | None, ...]:
+    return (
+        sum(lag.records) if lag.records else None,
+        max((one.age_ms / 1000 for one in lag.measured if one.age_ms >= 0), default=None),
+        min((one.retention_ms / 1000 for one in lag.measured if one.retention_ms >= 0), default=None),
+        sum(one.deleted for one in lag.measured) if lag.measured else None,
+        lag.unknown,
+    )
+
+
+def _records(node: Node, at: ReadOffset, measured: OffsetLag | None) -> int | None:
+    topic, index, offset = at
+    partition = node.partitions.find(topic, index)
+    is_in_sync = node.image.node_id in node.image.topics[topic].partitions[index].isr
+    if partition is not None and (is_in_sync or measured is None):
+        return max(0, partition.high_watermark - max(offset, partition.log.log_start_offset))
+    return None if measured is None else measured.records
