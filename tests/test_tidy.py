@@ -214,6 +214,7 @@ CALLED_BY_LIBRARIES = [
     for name in dir(base)
 ] + ["persistent_id", "persistent_load", "reducer_override"]  # pickle's
 CALLED_BY_LIBRARIES += ["do_GET", "do_POST", "log_message"]  # http.server's
+CALLED_BY_LIBRARIES += ["emit"]  # logging's
 
 
 def test_every_public_name_has_a_caller_outside_the_tests(package):

@@ -64,6 +64,8 @@ class ConfigError(RafkaError):
     """An invalid setting. key, value: as given; why: the problem; hint: the remedy."""
 
     def __init__(self, key: str, value: str, why: str, hint: str = "") -> None:
+        if str(value).startswith(("http://", "https://")) and "@" in value:  # a password may precede it
+            value = f"{value.partition(':')[0]}://...@{value.rpartition('@')[2]}"
         super().__init__(f"{key}={value}: {why}" + (f" ({hint})" if hint else ""))
         self.key = key
         self.value = value

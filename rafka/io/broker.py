@@ -89,11 +89,7 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
     _check_tracing(obeyed)
     tls = tls_of(obeyed)
     _check_cordon(obeyed, os.path.abspath(obeyed.log_dirs or data_dir))
-    try:
-        _check_addresses(obeyed)
-    except RafkaError:
-        need_unused(obeyed.log_dirs or data_dir)  # if a running node holds the addresses, report that node
-        raise
+    _check_not_running(obeyed, obeyed.log_dirs or data_dir)
     _check_ready_file(ready_file)
     _check_record(record, obeyed.log_dirs or data_dir, obeyed)
     directory = _open(obeyed.log_dirs or data_dir, obeyed, notes)
@@ -443,6 +439,15 @@ def _dialled(host: str) -> str:
     if host in EVERYWHERE:
         return "127.0.0.1"
     return f"[{host}]" if ":" in host else host
+
+
+def _check_not_running(settings: Settings, data_dir: str) -> None:
+    """Raise RafkaError if an address cannot be bound. If the data directory is in use too, report its node."""
+    try:
+        _check_addresses(settings)
+    except RafkaError:
+        need_unused(data_dir)
+        raise
 
 
 def _check_addresses(settings: Settings) -> None:

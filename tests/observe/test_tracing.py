@@ -121,8 +121,10 @@ def test_a_missing_exporter_or_a_wrong_url_is_refused_with_advice(monkeypatch):
     monkeypatch.setitem(sys.modules, "rafka.io.span_exporter", None)
     with pytest.raises(RafkaError, match=r"rafka\[otel\]"):
         _check_tracing(World(tracing_otlp_endpoint="http://127.0.0.1:4318").node.settings)
-    with pytest.raises(RafkaError, match="must be a URL"):
-        World(tracing_otlp_endpoint="127.0.0.1:4318")
+    for url in ("127.0.0.1:4318", "http://user:secret@127.0.0.1:4318"):
+        with pytest.raises(RafkaError, match="must be a URL") as refusal:
+            World(tracing_otlp_endpoint=url)
+        assert "secret" not in str(refusal.value)
 
 
 class Collector(BaseHTTPRequestHandler):
