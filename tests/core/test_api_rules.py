@@ -11,8 +11,11 @@ from rafka.core.api_rules import (
     Family,
     keys_with,
 )
+from rafka.core.errors import ErrorCode
+from rafka.core.message import decode, encode
 from rafka.core.metadata import controller
 from rafka.core.node.cluster import forward_errors
+from tests.core.node.security.acl_cases import leaves, request_of, versions_of
 
 
 def names(keys):
@@ -31,7 +34,16 @@ def test_requests_between_nodes_wait_neither_for_start_up_nor_for_each_other():
 
 
 def test_every_forwarded_api_has_an_error_response():
-    assert names(keys_with(FORWARDED) - keys_with(ONE_ERROR)) == set(forward_errors._PER_ITEM)
+    code = ErrorCode.REQUEST_TIMED_OUT
+    for key in keys_with(FORWARDED):
+        name = RULES[key].api.name
+        for version in versions_of(name):
+            response = forward_errors.unanswered(key, version, request_of(name, version, bytes(16)), code)
+            sent = decode(type(response), version, encode(response, version))
+            assert {one for path, one in leaves(sent) if path.endswith("error_code")} == {code}, (
+                name,
+                version,
+            )
     assert all(hasattr(RULES[key].api.response(), "error_code") for key in keys_with(ONE_ERROR))
 
 
