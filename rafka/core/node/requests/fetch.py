@@ -32,14 +32,11 @@ import attrs
 
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest
 from rafka.core.api.fetch_response import (
-    AbortedTransaction,
-    EpochEndOffset,
     FetchableTopicResponse,
     FetchResponse,
     LeaderIdAndEpoch,
     NodeEndpoint,
     PartitionData,
-    SnapshotId,
 )
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Reply
@@ -52,6 +49,8 @@ from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.requests.decrypted_replies import DECRYPTED_BYTES_MAX, DecryptedReplies, EncryptedRead
 from rafka.core.node.requests.fetch_results import (
+    aborted_transactions,
+    empty_partition,
     records_size,
     refused_partition,
     topic_entry,
@@ -63,7 +62,7 @@ from rafka.core.replication.idle_partitions import IdlePartition
 from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.replication.throttle import Throttle
 from rafka.core.script import StartedScript, run
-from rafka.core.types import ConnId, FileSlice, Now, Ticket, Uuid
+from rafka.core.types import ConnId, Now, Ticket, Uuid
 
 if TYPE_CHECKING:
     from rafka.core.node.requests.replica_selector import RackAwareSelector
@@ -327,7 +326,7 @@ class FetchHandler:
             if refusal is ErrorCode.OFFSET_OUT_OF_RANGE and _may_exist_elsewhere(partition, wanted, taken.at):
                 refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
             return refused_partition(wanted.partition, refusal)
-        data = _answer_for(partition, wanted)
+        data = empty_partition(partition, wanted)
         if fetch.request.isolation_level == READ_COMMITTED:
             data.aborted_transactions = []
         if end < 0 and wanted.last_fetched_epoch >= 0:
@@ -355,7 +354,7 @@ class FetchHandler:
                 pieces = log.slices(place, max(bytes_max, 0), end, at_least_one=is_first)
                 data.records = pieces or b""
                 if log.transactions is not None and pieces and data.aborted_transactions is not None:
-                    data.aborted_transactions = _aborted(log, wanted.fetch_offset, pieces[0], end)
+                    data.aborted_transactions = aborted_transactions(log, wanted.fetch_offset, pieces[0], end)
                 enough = min(bytes_max, fetch.request.min_bytes)
                 if pieces and pieces[0].length < enough and not log.reaches(pieces[0], end):
                     taken.is_urgent = True  # the remaining records need another fetch
@@ -396,7 +395,7 @@ class FetchHandler:
         if refusal is None and wanted.last_fetched_epoch >= 0:
             diverging_epoch = partition.diverging_epoch(wanted.last_fetched_epoch, wanted.fetch_offset)
             if diverging_epoch is not None:
-                return with_diverging_epoch(_answer_for(partition, wanted), diverging_epoch)
+                return with_diverging_epoch(empty_partition(partition, wanted), diverging_epoch)
             if partition.is_unproven(wanted.last_fetched_epoch, wanted.fetch_offset):
                 refusal = ErrorCode.OFFSET_OUT_OF_RANGE
         refusal = refusal or _refusal(partition, wanted)
@@ -414,7 +413,7 @@ class FetchHandler:
         if self.throttle.spent_until(quota, partition.index, taken.at) and leading.can_spare(
             fetch.replica_id
         ):
-            return _answer_for(partition, wanted)
+            return empty_partition(partition, wanted)
         data = self._read(fetch, key, partition, wanted, room, taken, partition.log.written_offset)
         if self.nearest is not None and not fetch.context.is_told(key, data.high_watermark):
             taken.is_urgent = True  # its consumers wait for that
@@ -570,32 +569,3 @@ def _may_read(fetch: DelayedFetch, partition: Partition) -> bool:
         return False
     following = partition.following
     return fetch.version >= FOLLOWERS_FROM and following is not None and following.leader_id >= 0
-
-
-_NO_EPOCH = EpochEndOffset()
-_NO_LEADER = LeaderIdAndEpoch()
-_NO_SNAPSHOT = SnapshotId()
-
-
-def _answer_for(partition: Partition, wanted: FetchPartition) -> PartitionData:
-    """Build a partition response without records slot by slot, at half the cost of the constructor."""
-    data = object.__new__(PartitionData)
-    data.partition_index = wanted.partition
-    data.error_code = 0
-    data.high_watermark = partition.high_watermark
-    data.last_stable_offset = partition.last_stable_offset
-    data.log_start_offset = partition.log.log_start_offset
-    data.diverging_epoch = _NO_EPOCH
-    data.current_leader = _NO_LEADER
-    data.snapshot_id = _NO_SNAPSHOT
-    data.aborted_transactions = None
-    data.preferred_read_replica = -1
-    data.records = b""
-    return data
-
-
-def _aborted(log: Log, offset: int, piece: FileSlice, end: int) -> list[AbortedTransaction]:
-    found = log.aborted_in(offset, piece, end)
-    return [
-        AbortedTransaction(producer_id=producer_id, first_offset=first) for producer_id, first, _ in found
-    ]

@@ -1,13 +1,48 @@
-"""The parts of a Fetch response that need no log."""
+"""The parts of a Fetch response."""
 
+from rafka.core.api.fetch_request import FetchPartition
 from rafka.core.api.fetch_response import (
+    AbortedTransaction,
     EpochEndOffset,
     FetchableTopicResponse,
+    LeaderIdAndEpoch,
     PartitionData,
+    SnapshotId,
 )
 from rafka.core.errors import ErrorCode
+from rafka.core.log.log import Log
 from rafka.core.replication.fetch_session import SessionKey
+from rafka.core.replication.partition import Partition
 from rafka.core.types import ZERO_UUID, FileSlice
+
+_NO_EPOCH = EpochEndOffset()
+_NO_LEADER = LeaderIdAndEpoch()
+_NO_SNAPSHOT = SnapshotId()
+
+
+def empty_partition(partition: Partition, wanted: FetchPartition) -> PartitionData:
+    """Build a partition response without records slot by slot, at half the cost of the constructor."""
+    data = object.__new__(PartitionData)
+    data.partition_index = wanted.partition
+    data.error_code = 0
+    data.high_watermark = partition.high_watermark
+    data.last_stable_offset = partition.last_stable_offset
+    data.log_start_offset = partition.log.log_start_offset
+    data.diverging_epoch = _NO_EPOCH
+    data.current_leader = _NO_LEADER
+    data.snapshot_id = _NO_SNAPSHOT
+    data.aborted_transactions = None
+    data.preferred_read_replica = -1
+    data.records = b""
+    return data
+
+
+def aborted_transactions(log: Log, offset: int, piece: FileSlice, end: int) -> list[AbortedTransaction]:
+    """Return the aborted transactions that reach into the fetched records."""
+    found = log.aborted_in(offset, piece, end)
+    return [
+        AbortedTransaction(producer_id=producer_id, first_offset=first) for producer_id, first, _ in found
+    ]
 
 
 def with_diverging_epoch(data: PartitionData, diverging_epoch: tuple[int, int] | ErrorCode) -> PartitionData:
