@@ -133,7 +133,8 @@ class RequestBuilder:
         cls = cls or self._api.request
         message = cls()
         for field in fields_of(cls, self._version):
-            if field.present:
+            # With these tags of Rafka's, a DescribeProducers would not describe producers.
+            if field.present and field.name not in ("history_offset", "history_epoch"):
                 is_invalid = self._chance.happens(self._invalid_share)
                 content = self._invalid_value(field) if is_invalid else self._valid_value(field, message)
                 setattr(message, field.name, content)
