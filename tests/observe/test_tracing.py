@@ -17,6 +17,7 @@ from rafka.core.node.node import Node
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.recording.frozen import freeze, thaw
 from rafka.io.broker import _check_tracing
+from rafka.io.span_exporter import traced
 from rafka.net.compression import Compression
 from rafka.observe.tracing import NS, TracedNode, TraceSampler
 from tests.cli.process import rafka, running, until
@@ -132,14 +133,14 @@ class Collector(BaseHTTPRequestHandler):
         assert self.path == "/v1/traces"
         request = ExportTraceServiceRequest.FromString(self.rfile.read(int(self.headers["Content-Length"])))
         self.server.spans += [span for one in request.resource_spans for span in one.scope_spans[0].spans]
-        self.send_response(200)
+        self.send_response(self.server.status)
         self.end_headers()
 
 
 @pytest.fixture
 def collector():
     with HTTPServer(("127.0.0.1", 0), Collector) as server:
-        server.spans = []
+        server.spans, server.status = [], 200
         threading.Thread(target=server.serve_forever, daemon=True).start()
         yield server
         server.shutdown()
@@ -185,3 +186,16 @@ def test_a_collector_that_never_answers_holds_up_nothing(tmp_path):
         with running(tmp_path / "data", "--set", setting) as broker:
             send(producer_of(broker.bootstrap), "t", [b"v"], headers=[parent(1)])
             assert broker.stop() == 0
+
+
+def test_a_refused_export_is_logged_without_the_credentials(collector, monkeypatch):
+    collector.status, notes = 401, []
+    monkeypatch.setenv("OTEL_EXPORTER_OTLP_HEADERS", "authorization=secret")
+    world = World(tracing_otlp_endpoint=f"http://127.0.0.1:{collector.server_port}")
+    world.create("t")
+    with traced(world.node, notes.append) as node:
+        world.server.node = node
+        world.connect().ask(traced_produce(), 8)
+    (note,) = until(lambda: notes, "the exporter complains")
+    assert "401" in note.fields["reason"]
+    assert "secret" not in note.fields["reason"]

@@ -6,6 +6,8 @@ from pathlib import Path
 import click
 
 from rafka.cli.command import CommandGroup
+from rafka.cli.options import with_json
+from rafka.cli.terminal.output import show_json
 from rafka.core.errors import RafkaError
 from rafka.observe.alerts import alert_rules
 from rafka.observe.dashboards import DASHBOARDS, dashboard_model
@@ -35,7 +37,8 @@ def metrics() -> None:
     "--job", default="rafka", show_default=True, metavar="NAME", help="The scrape job that the alerts watch."
 )
 @click.option("--force", is_flag=True, help="Replace files whose content differs.")
-def dashboards(*, out: Path, job: str, force: bool) -> None:
+@with_json
+def dashboards(*, out: Path, job: str, force: bool, as_json: bool) -> None:
     """Write Grafana dashboards as JSON and Prometheus alert rules as YAML, and print their paths."""
     if not job or not job.isprintable():
         raise click.BadParameter("must be the job_name in Prometheus's configuration", param_hint="--job")
@@ -53,4 +56,7 @@ def dashboards(*, out: Path, job: str, force: bool) -> None:
             path.write_bytes(content)
     except OSError as error:
         raise RafkaError(f"cannot write to {out}: {error.strerror}; choose another with --out") from error
-    click.echo("\n".join(map(str, files)))
+    if as_json:
+        show_json({"files": [str(path) for path in files]})
+    else:
+        click.echo("\n".join(map(str, files)))
