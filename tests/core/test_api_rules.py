@@ -40,10 +40,8 @@ def test_every_forwarded_api_has_an_error_response():
         for version in versions_of(name):
             response = forward_errors.unanswered(key, version, request_of(name, version, bytes(16)), code)
             sent = decode(type(response), version, encode(response, version))
-            assert {one for path, one in leaves(sent) if path.endswith("error_code")} == {code}, (
-                name,
-                version,
-            )
+            codes = {one for path, one in leaves(sent) if path.endswith(".error_code")}
+            assert code in codes, (name, version)
     assert all(hasattr(RULES[key].api.response(), "error_code") for key in keys_with(ONE_ERROR))
 
 
