@@ -30,6 +30,7 @@ from rafka.core.coordinator.transaction.requests import with_write_error
 from rafka.core.coordinator.transaction.shard import TransactionCounts, TransactionSettings, TransactionShard
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
+from rafka.core.tenant.image import TenantsImage
 from rafka.core.types import Now
 from tests.core.coordinator.transaction.producer import RawProducer, partition_codes
 
@@ -45,7 +46,10 @@ class Model:
         self.random = Random(seed)
         self.topic = SimpleNamespace(partitions=[SimpleNamespace(leader=one) for one in (1, 2, 2)])
         self.image = SimpleNamespace(
-            node_id=1, features={"transaction.version": 2}, topic={"t": self.topic}.get
+            node_id=1,
+            features={"transaction.version": 2},
+            topic={"t": self.topic}.get,
+            tenants=TenantsImage(),
         )
         self.log = [transaction_record("a", TransactionMetadata(0, LAST_EPOCH - seed % 8, 1_000, 0), 2)]
         self.ms = self.last_id = self.last_request = 0
