@@ -25,6 +25,8 @@ CONVENTIONS = {
     ),
 }
 """By prefix, the headers for the fields of a LetterOrigin."""
+EXCEPTION_TEXT = re.compile(r"(?:__(?:connect|streams)\.errors\.|kafka_).*(?:message|stacktrace)")
+"""The headers with an exception's text, which often quotes the record."""
 
 
 class LetterOrigin(NamedTuple):

@@ -17,11 +17,11 @@ ORDER = {"total": 120.5, "id": 2**63 + 1, "city": "Köln", "paid": False, "count
          "items": [{"sku": "A1"}, {"sku": "B2", "tags": ["gift"]}], "note": "costs $5"}  # fmt: skip
 
 
-def shown(value, form="auto", masks=()):
+def shown(value, form="auto", masks=(), headers=()):
     async def without_registry(_data):
         raise RafkaError("no registry")
 
-    row = b"alice", value, (("trace-id", b"x1"), ("trace-id", b"x2")), 1000, 7
+    row = b"alice", value, (("trace-id", b"x1"), ("trace-id", b"x2"), *headers), 1000, 7
     return asyncio.run(ContentDecoder(without_registry, masks, "auto", form).record(2, row))
 
 
@@ -82,8 +82,23 @@ def test_indented_json_is_that_of_the_standard_library(data):
     ],
 )
 def test_a_masked_field_is_nowhere_in_a_shown_record(value, form):
-    text = repr(shown(value, form, {"email", "trace-id"}))
+    text = repr(shown(value, form, {"email", "trace-id"}, [("copy", value)]))
     assert [one for one in ("secret", b"secret".hex(" "), "x1", "alice") if one in text] == ["alice"]
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "__connect.errors.exception.message",
+        "__streams.errors.stacktrace",
+        "kafka_dlt-key-exception-message",
+        "kafka_exception-stacktrace",
+    ],
+)
+def test_a_mask_hides_the_exception_of_a_dead_letter(name):
+    headers = [(name, b"cannot parse 'secret'")]
+    assert "secret" in repr(shown(b"", headers=headers))
+    assert "secret" not in repr(shown(b"", masks={"email"}, headers=headers))
 
 
 HOLD = """

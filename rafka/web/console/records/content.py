@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from typing import NamedTuple
 
+from rafka.client.reports.dead_letters import EXCEPTION_TEXT
 from rafka.core.errors import RafkaError
 from rafka.core.record.reader import RecordRow
 from rafka.core.record.schema_id import schema_id_of
@@ -69,15 +70,19 @@ class ContentDecoder:
 
     async def record(self, partition: int, row: RecordRow) -> ShownRecord:
         key, value, headers, timestamp, offset = row
-        shown = [
-            (name, MASKED if name.casefold() in self.masks else await self._content(data, "text"))
-            for name, data in headers
-        ]
+        shown = [(name, await self._header(name, data)) for name, data in headers]
         contents = await self.key(key), await self._content(value, self._value_format)
         return ShownRecord(partition, offset, timestamp, *contents, shown, len(key or "") + len(value or ""))
 
     async def key(self, data: bytes | None) -> RecordContent:
         return await self._content(data, self._key_format)
+
+    async def _header(self, name: str, data: bytes | None) -> RecordContent:
+        if not self.masks:
+            return await self._content(data, "text")
+        if name.casefold() in self.masks or EXCEPTION_TEXT.fullmatch(name):
+            return MASKED
+        return await self._content(data, "auto")
 
     async def _content(self, data: bytes | None, form: str) -> RecordContent:
         if data is None:
