@@ -103,8 +103,9 @@ def test_a_refused_record_stays_in_the_form(broker, console, topic):
         ("b.csv", "ID,city\r7,Köln".encode("cp1252"), "cp1252"),
         ("c.jsonl", '\ufeff{"ID": "7", "city": "Köln"}\r\n\r\n'.encode(), "auto"),
         ("d.json", '[\n{"ID": "7",\n"city": "Köln"}]'.encode(), "auto"),
+        ("e.txt", '[ {"ID": "7", "city": "Köln"}]'.encode(), "auto"),
     ],
-    ids=range(4),
+    ids=range(5),
 )
 def test_files_are_read_as_people_save_them(broker, console, topic, name, data, charset):
     console.go(f"/topics/{topic}/produce").press(
@@ -118,8 +119,19 @@ def test_a_mistake_in_a_file_sends_nothing(broker, console, topic):
     assert "Line 3: invalid JSON" in form.press("Send file", file=("a.jsonl", b"{}\n{}\n{x}\n")).text
     assert "“Encoding” cp1252" in form.press("Send file", file=("a.csv", b"a,b\n1,\xf6\n")).text
     assert "workbook" in form.press("Send file", file=("a.xlsx", b"PK\3\4\0\0")).text
+    assert "has no records" in form.press("Send file", file=("a.csv", b"a,b\n")).text
     assert "Choose a file" in form.press("Send file").text
     assert broker.records(topic) == []
+
+
+def test_a_refused_file_keeps_the_choices_of_its_form(broker, console, topic):
+    file = "sheet.txt", "ID\tcity\r\n7\tKöln\r\n".encode("cp1252")
+    page = console.go(f"/topics/{topic}/produce").press(
+        "Send file", file=file, key_field="ID", charset="cp1252"
+    )
+    assert "may be a table" in page.text
+    page.press("Send file", file=file, kind="csv")
+    assert broker.records(topic) == [(b"7", '{"ID":"7","city":"Köln"}'.encode())]
 
 
 def test_a_refusal_by_the_broker_says_how_much_of_a_file_was_sent(broker, console, topic):

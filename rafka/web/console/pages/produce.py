@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 from collections.abc import Callable, Iterator
 from itertools import islice
 
@@ -94,6 +95,10 @@ async def upload(page: PageRequest) -> Response:
         return await _form(
             page, {}, PageError(f"Nothing was sent. Line {error.line}: {_reworded(str(error))}")
         )
+    except PageError as error:
+        return await _form(page, {}, error)
+    if not total:
+        return await _form(page, {}, PageError("Nothing was sent. The file has no records."))
     entries, sent = _entries(page, lambda _: None), 0
     async with page.session.producer() as producer:
         for _ in range(0, total, RECORDS_PER_FLUSH):
@@ -234,7 +239,11 @@ def _kind_of(name: str, head: bytes) -> str:
         raise InputError(1, "the file is not text")
     if head.startswith(b'{"topic": ') and b', "offset": ' in head[:400]:
         return "records"
-    return "json" if "json" in name.lower().rpartition(".")[2] or head.lstrip().startswith(b"{") else "lines"
+    if "json" in name.lower().rpartition(".")[2] or re.match(rb"\s*(?:\[\s*)?\{", head):
+        return "json"
+    if b"\t" in head.partition(b"\n")[0]:  # spreadsheets save tables as .txt
+        raise InputError(1, "the file has tabs, so it may be a table: under “Contents”, choose CSV or Text")
+    return "lines"
 
 
 def _count(entries: Iterator[InputRecord], partitions: int) -> int:
