@@ -1,6 +1,6 @@
 """A consumer group's lag: the distance from each committed offset to the end of its partition."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from rafka.client.errors import Unanswered
 from rafka.client.group.requests import find_coordinator, offset_fetch_request, read_offsets
@@ -52,8 +52,13 @@ class GroupLag:
         return sum(one.lag or 0 for one in self.partitions.values())
 
 
-def group_lag(topology: Topology, metadata: MetadataResponse, group_id: str) -> Steps[GroupLag | None]:
-    """Return a group's lag; None if there is no such group. metadata: of all topics, and already in the topology."""
+def group_lag(
+    topology: Topology, metadata: MetadataResponse, group_id: str, skipped: Collection[TopicPartition] = ()
+) -> Steps[GroupLag | None]:
+    """Return a group's lag; None if there is no such group.
+
+    metadata: of all topics, and already in the topology; skipped: partitions whose end offsets stay unknown.
+    """
     node = yield from find_coordinator(topology, group_id)
     rack = next((one.rack for one in metadata.brokers if one.node_id == node), None)
     coordinator = BrokerAddress(node, *topology.addresses[node], rack)
@@ -75,7 +80,9 @@ def group_lag(topology: Topology, metadata: MetadataResponse, group_id: str) -> 
     owners = {place: member for member in group.members for place in member.partitions}
     places = sorted(committed.keys() | owners.keys())
     existing = {(topic.name, one.partition_index) for topic in metadata.topics for one in topic.partitions}
-    ends = yield from _end_offsets(topology, [place for place in places if place in existing])
+    ends = yield from _end_offsets(
+        topology, [place for place in places if place in existing and place not in skipped]
+    )
     lags = {
         place: PartitionLag(committed.get(place), ends.get(place), owners.get(place), unfinished.get(place))
         for place in places

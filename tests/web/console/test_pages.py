@@ -6,7 +6,12 @@ import time
 import pytest
 
 import rafka.testing
+from rafka.cli.network.coordinator import CoordinatorConnection
+from rafka.cli.network.pool import ConnectionPool
 from rafka.client import Admin, ClientError, Consumer, Producer
+from rafka.client.admin import GROUP
+from rafka.core.api.streams_group_heartbeat_request import StreamsGroupHeartbeatRequest, Subtopology, Topology
+from rafka.core.api.streams_group_heartbeat_response import StreamsGroupHeartbeatResponse
 from rafka.web.clients import ClusterAccess
 from rafka.web.console.rates import RateHistory, TopicTotals
 from rafka.web.registry.app import registry_app
@@ -90,6 +95,42 @@ def test_a_group_with_members_is_shown_and_not_reset(broker, console, topic, pro
         assert f"Type {protocol.capitalize()}" in page.text
         assert page.rows[-1][0] == MARKUP
         assert "has 1 active member" in page.press("Preview").text
+
+
+def test_a_streams_group_shows_the_inputs_of_its_tasks(broker, console, topic):
+    with Admin(broker.bootstrap) as admin:
+        admin.alter_configs("app", {"streams.initial.rebalance.delay.ms": "0"}, GROUP)
+    topology = Topology(subtopologies=[Subtopology(subtopology_id="0", source_topics=[topic])])
+    tasks = {"active_tasks": [], "standby_tasks": [], "warmup_tasks": []}
+    join = StreamsGroupHeartbeatRequest(
+        group_id="app", member_id="m", topology=topology, process_id="p", rebalance_timeout_ms=60_000, **tasks
+    )
+    with ConnectionPool(broker.bootstrap, []) as cluster:
+        ask = CoordinatorConnection(cluster, "app").ask
+        until(
+            lambda: ask(join, StreamsGroupHeartbeatResponse, lambda one: one.error_code).active_tasks,
+            "the member has tasks",
+        )
+    page = console.go("/groups").click("app")
+    assert "Type Streams" in page.text
+    assert page.values[-1] == f"{topic}-0, {topic}-1"
+
+
+def test_a_partition_without_a_leader_does_not_hide_the_others():
+    with (
+        rafka.testing.cluster(settings={"offsets.topic.num.partitions": 1}) as cluster,
+        console_of(cluster) as console,
+    ):
+        cluster.create_topic("dlq", 2, replication_factor=1)
+        cluster.produce("dlq", "a", "b", partition=1)
+        commit(cluster, "g", {("dlq", 0): 0, ("dlq", 1): 0})
+        cluster.leader("dlq").stop()
+        for path, text in (
+            ("/group?id=g", "without a leader: dlq-0. State Empty Lag ≥ 2 Oldest unread –"),
+            ("/groups", "g ≥ 2 –"),
+            ("/dead-letters/dlq", "dlq-0: the partition has no leader now Time"),
+        ):
+            until(lambda path=path, text=text: text in console.go(path).text, f"{path} shows the rest")
 
 
 def test_an_open_transaction_is_aborted(broker, console, topic):

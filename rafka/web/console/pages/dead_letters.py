@@ -21,6 +21,7 @@ from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.record.builder import Record
 from rafka.core.record.reader import RecordRow
 from rafka.formats.units import counted
+from rafka.web.console.errors import explained
 from rafka.web.console.page import INT64_MAX, PageError, PageRequest
 from rafka.web.console.records.content import MASK, ShownRecord
 from rafka.web.console.records.query import (
@@ -72,14 +73,20 @@ async def queue(page: PageRequest) -> Response:
         return await query.decoder.record(partition, row)
 
     found = await RecordScan(query.fetch, select, True, PAGE_RECORDS, None).page(await query.ranges(logs))
-    if errors := [*query.errors, *found.errors.values()]:
+    errors = [*query.errors, *found.errors.values()]
+    if errors and not found.records:
         raise errors[0]
     waiting = logs
     with suppress(NotAuthorized):
         waiting = await _waiting(page, logs)
     more = page.link(rest=ranges_text(found.rest)) if found.rest else None
     return page.render(
-        "group/letters.html", letters=found.records, origins=origins, waiting=waiting, more=more
+        "group/letters.html",
+        letters=found.records,
+        origins=origins,
+        waiting=waiting,
+        more=more,
+        problem=explained(errors[0]) if errors else None,
     )
 
 

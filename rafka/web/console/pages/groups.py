@@ -3,6 +3,7 @@
 import asyncio
 import re
 import time
+from collections.abc import Collection
 from contextlib import suppress
 
 from starlette.responses import Response
@@ -13,6 +14,7 @@ from rafka.client.reports.groups import SHARE
 from rafka.client.reports.lag import GroupLag, PartitionLag, group_lag
 from rafka.client.reports.offset_reset import ResetGoal, reset_targets
 from rafka.client.reports.records import next_record, offsets_at
+from rafka.core.api.metadata_response import MetadataResponse
 from rafka.formats.units import counted
 from rafka.web.console.page import INT64_MAX, PageError, PageRequest
 from rafka.web.console.records.scan import CODECS
@@ -35,10 +37,11 @@ async def listing(page: PageRequest) -> Response:
     """Show a page of groups with their lag."""
     groups = page.listed(await page.admin.list_groups(), lambda one: one.group_id, GROUPS_PER_PAGE)
     metadata = await page.admin.metadata(None)
+    offline = _offline(metadata)
 
     async def lag_of(group_id: str) -> GroupLag | None:
         with suppress(ClientError):  # the group's own page gives the cause
-            return await page.admin.perform(group_lag, metadata, group_id)
+            return await page.admin.perform(group_lag, metadata, group_id, offline)
         return None
 
     names = [one.group_id for one in groups.rows]
@@ -46,19 +49,31 @@ async def listing(page: PageRequest) -> Response:
     ages, reads_left = {}, AGES_MAX
     for name, lag in lags.items():
         behind = [pair for pair in lag.partitions.items() if pair[1].lag] if lag else []
-        if lag is not None and len(behind) <= reads_left:
+        if lag is not None and offline.isdisjoint(lag.partitions) and len(behind) <= reads_left:
             reads_left -= len(behind)
             ages[name] = _oldest([await _age_s(page, *pair) for pair in behind])
-    return page.render("group/list.html", groups=groups, lags=lags, ages=ages)
+    return page.render("group/list.html", groups=groups, lags=lags, ages=ages, offline=offline)
 
 
 async def detail(page: PageRequest) -> Response:
     """Show a group."""
-    lag = await _lag(page)
+    metadata = await page.admin.metadata(None)
+    offline = _offline(metadata)
+    lag = await _lag(page, metadata, offline)
     places = page.listed(lag.partitions, size=AGES_MAX // 2)
     ages = {place: await _age_s(page, place, lag.partitions[place]) for place in places.rows}
-    oldest = _oldest([ages.get(place) for place, one in lag.partitions.items() if one.lag])
-    return page.render("group/detail.html", lag=lag, places=places, ages=ages, oldest=oldest, goals=GOALS)
+    oldest = _oldest(
+        [ages.get(place) for place, one in lag.partitions.items() if one.lag or place in offline]
+    )
+    return page.render(
+        "group/detail.html",
+        lag=lag,
+        places=places,
+        ages=ages,
+        oldest=oldest,
+        goals=GOALS,
+        offline=sorted(offline & lag.partitions.keys()),
+    )
 
 
 async def reset(page: PageRequest) -> Response:
@@ -101,15 +116,27 @@ async def delete(page: PageRequest) -> Response:
     return page.confirm("Delete group", effect, url("/group", id=name))
 
 
-async def _lag(page: PageRequest) -> GroupLag:
-    lag = await page.admin.perform(group_lag, await page.admin.metadata(None), page.text("id"))
+def _offline(metadata: MetadataResponse) -> set[TopicPartition]:
+    brokers = {one.node_id for one in metadata.brokers}
+    return {
+        TopicPartition(topic.name or "", one.partition_index)
+        for topic in metadata.topics
+        for one in topic.partitions
+        if one.leader_id not in brokers
+    }
+
+
+async def _lag(
+    page: PageRequest, metadata: MetadataResponse, skipped: Collection[TopicPartition] = ()
+) -> GroupLag:
+    lag = await page.admin.perform(group_lag, metadata, page.text("id"), skipped)
     if lag is None:
         raise PageError(f"There is no group {page.text('id')}.", 404)
     return lag
 
 
 async def _inactive(page: PageRequest) -> GroupLag:
-    lag = await _lag(page)
+    lag = await _lag(page, await page.admin.metadata(None))
     if members := lag.group.members:
         raise PageError(
             f"{lag.group.group_id} has {counted(len(members), 'active member')}. Stop them first.", 409
