@@ -57,6 +57,14 @@ def server_context(properties: Mapping[str, str], stores: Stores | None = None) 
     return context
 
 
+def pinned_context(properties: Mapping[str, str]) -> ssl.SSLContext:
+    """Return a client's context that accepts only the certificate of the listener with these properties."""
+    pair = key_pair_of(read_stores(properties), properties)
+    assert pair is not None, "a listener has a key"
+    own = pair.chain[0].public_bytes(Encoding.PEM).decode()
+    return client_context({"ssl.truststore.certificates": own, "ssl.endpoint.identification.algorithm": ""})
+
+
 def _canonical(properties: Mapping[str, str]) -> dict[str, str]:
     return {
         row.name: row.parse(properties[row.name]) if row.name in properties else row.default or ""

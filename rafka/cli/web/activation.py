@@ -6,6 +6,7 @@ it again.
 """
 
 import json
+import os
 import select
 import socket
 import sys
@@ -25,8 +26,6 @@ from rafka.formats.address import join_address
 from rafka.io.drivers.sockets import listening_socket
 from rafka.io.log_output import RECENT_LINES, LogOutput
 
-DEFAULT_PORTS = (*range(9080, 9090), 0)
-"""The first free one is used. 8080 is left to the application that is being developed beside the broker."""
 FORWARD_S = 0.5
 REFUSAL_S = 2.0
 """The time after a failed start in which no other is tried."""
@@ -63,7 +62,7 @@ class ConsoleActivator:
 
     def start(self, bootstrap: str) -> None:
         """Name the addresses, and wait for connections. The broker runs on whatever fails here."""
-        for port in DEFAULT_PORTS if self._is_automatic else ():
+        for port in default_ports(bootstrap) if self._is_automatic else ():
             with suppress(OSError):
                 self._sockets[CONSOLE] = listening_socket("127.0.0.1", port)
                 break
@@ -99,10 +98,18 @@ class ConsoleActivator:
 
         descriptors = {name: sock.fileno() for name, sock in self._sockets.items()}
         orders = {"sockets": descriptors, "words": self._words, **_access(self._settings(), bootstrap)}
-        command = [sys.executable, "-c", "from rafka.cli.web.activated import begin; begin()"]
+        # It imports from the broker's path. Without -P, a secrets.py in the current directory would run.
+        command = [sys.executable, "-P", "-c", "from rafka.cli.web.activated import begin; begin()"]
+        variables = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
         # In its own session it does not get the terminal's Ctrl-C.
         with Popen(  # noqa: S603 – this Python, with our own arguments
-            command, 0, stdin=PIPE, stdout=PIPE, pass_fds=list(descriptors.values()), start_new_session=True
+            command,
+            0,
+            stdin=PIPE,
+            stdout=PIPE,
+            env=variables,
+            pass_fds=list(descriptors.values()),
+            start_new_session=True,
         ) as process:
             assert process.stdin is not None
             assert process.stdout is not None
@@ -116,6 +123,14 @@ class ConsoleActivator:
                     if ending.poll(FORWARD_S * 1000):
                         break
             return process.stdout.read().decode().strip() or f"its process ended with code {process.wait()}"
+
+
+def default_ports(bootstrap: str) -> tuple[int, ...]:
+    """Return the ports that a broker's console tries.
+
+    A script that chooses its brokers' ports may need any fixed port next. 8080 is left to the user's application.
+    """
+    return (9080, 0) if bootstrap.split(",", maxsplit=1)[0].endswith(":9092") else (0,)
 
 
 def client_listener(settings: Settings) -> Listener:

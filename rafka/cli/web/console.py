@@ -62,15 +62,16 @@ class ConsoleOptions(NamedTuple):
         needs_login = bool(access.security.mechanism) and not self.anonymous
         self.check(sockets, needs_login=needs_login)
         sites, url, forwards = {}, self.registry_url, self.forward_login
+        registry = partial(options.registry_client, url, self.registry_ca)
         if sock := sockets.get(options.REGISTRY):
             from rafka.web.registry.app import registry_app
 
             sites[options.REGISTRY] = self.listener.site(
                 registry_app(access, allows_anonymous=self.anonymous), sock
             )
-            if url is None:
+            if url is None and self.registry_ca is None:
                 url, forwards = sites[options.REGISTRY].url, True
-        registry = partial(options.registry_client, url, self.registry_ca)
+                registry = partial(self.listener.own_registry, sites[options.REGISTRY])
         if sock := sockets.get(options.HTTP_API):
             from rafka.web.rest.app import rest_app
 

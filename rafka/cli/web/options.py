@@ -40,12 +40,25 @@ class HttpListener(NamedTuple):
         if self.certificate:
             from rafka.tls.contexts import server_context
 
-            files = {
-                "ssl.certificate.location": self.certificate,
-                "ssl.key.location": self.key or self.certificate,
-            }
-            tls = server_context(files)
+            tls = server_context(self._key_files())
         return WebSite(app, sock or listen(*self.address), (self.address[0].strip("*"), *self.hosts), tls)
+
+    def own_registry(self, site: "WebSite") -> "RegistryClient":
+        """Return a client for this process's registry. It trusts only our certificate, whatever names that has."""
+        from rafka.web.registry.client import RegistryClient
+
+        if site.tls is None:
+            return RegistryClient(site.url)
+        from rafka.tls.contexts import pinned_context
+
+        return RegistryClient(site.url, tls=pinned_context(self._key_files()))
+
+    def _key_files(self) -> dict[str, str]:
+        assert self.certificate is not None
+        return {
+            "ssl.certificate.location": self.certificate,
+            "ssl.key.location": self.key or self.certificate,
+        }
 
 
 def listen_address(text: str, option: str | None = None) -> tuple[str, int]:

@@ -20,7 +20,7 @@ def with_console(command: options.CommandFunction) -> options.CommandFunction:
         envvar="RAFKA_CONSOLE",
         show_envvar=True,
         metavar="HOST:PORT|none",
-        help="The address of the web console; by default the first free port of 127.0.0.1 from 9080.",
+        help="The address of the web console; by default 127.0.0.1:9080 for a broker on 9092, else a free port.",
     )
     words = click.option(
         "--console-options",

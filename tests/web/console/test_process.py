@@ -3,6 +3,9 @@
 import re
 import signal
 import socket
+import ssl
+import subprocess
+import sys
 from pathlib import Path
 
 import httpx2
@@ -10,6 +13,7 @@ import pytest
 from click.testing import CliRunner
 
 from rafka.cli.main import rafka
+from rafka.cli.web.activation import default_ports
 from tests.cli.process import ENVIRONMENT, ROOT, Background, running, until
 from tests.web.console.support import Page
 
@@ -77,6 +81,40 @@ def test_the_console_of_a_secure_broker_asks_for_a_login_and_uses_its_registry(t
         page = visit(url_of(broker)).press("Log in", user="admin", password=password)
         assert "Status Healthy" in page.text
         assert "No subjects" in page.go("/schemas").text
+
+
+def test_only_the_console_of_a_broker_on_the_default_port_takes_a_fixed_one():
+    assert default_ports("localhost:9092") == (9080, 0)
+    assert default_ports("localhost:9079") == default_ports("[::1]:19092") == (0,)
+
+
+def test_https_with_its_own_registry_in_a_directory_of_python_files(tmp_path):
+    assert CliRunner().invoke(rafka, ["tls", "init", str(tmp_path / "tls")]).exit_code == 0
+    (tmp_path / "secrets.py").write_text("raise SystemExit(3)")
+    command = [
+        sys.executable,
+        "-P",
+        "-m",
+        "rafka",
+        "run",
+        "--listen",
+        "127.0.0.1:0",
+        "--registry-listen",
+        "0",
+    ]
+    command += ["--console-options", "--tls-cert tls/server.pem"]
+    trust = ssl.create_default_context(cafile=tmp_path / "tls/ca.pem")
+    with subprocess.Popen(
+        command, cwd=tmp_path, env=ENVIRONMENT, stderr=subprocess.PIPE, text=True
+    ) as process:
+        try:
+            url = next(line for line in process.stderr if " console url=" in line).split("=")[1].strip()
+            assert (
+                "No subjects" in httpx2.get(f"{url}/schemas", verify=trust, trust_env=False, timeout=120).text
+            )
+        finally:
+            process.terminate()
+            process.communicate()
 
 
 def test_the_command_serves_another_brokers_log_file(broker, tmp_path, visit):
