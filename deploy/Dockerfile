@@ -3,7 +3,7 @@ FROM python:3.14-slim AS build
 COPY pyproject.toml README.md LICENSE /source/
 COPY tools/hatch_build.py /source/tools/
 COPY rafka /source/rafka/
-RUN python -m venv /opt/rafka && /opt/rafka/bin/pip install /source
+RUN python -m venv /opt/rafka && /opt/rafka/bin/pip install /source"[web]"
 
 FROM python:3.14-slim
 COPY --from=build /opt/rafka /opt/rafka

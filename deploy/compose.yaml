@@ -1,11 +1,14 @@
 # One broker: localhost:9092 for programs on the host, rafka:19092 for other containers.
+# Its console is at http://localhost:9080. Like the broker, it asks for no login.
 services:
   rafka:
     build:
       context: ..
       dockerfile: deploy/Dockerfile
+    command: "run --config /etc/rafka/image.properties --config env: --console 0.0.0.0:9080 --console-options=--anonymous"
     ports:
       - 127.0.0.1:9092:9092
+      - 127.0.0.1:9080:9080
     environment:
       KAFKA_LISTENERS: HOST://:9092,CONTAINERS://:19092
       KAFKA_ADVERTISED_LISTENERS: HOST://localhost:9092,CONTAINERS://rafka:19092

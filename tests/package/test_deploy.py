@@ -55,7 +55,7 @@ def ports():
     with ExitStack() as stack:
         return {
             port: stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1]
-            for port in (9092, 9093, 19092, 9644)
+            for port in (9092, 9093, 19092, 9644, 9080)
         }
 
 
@@ -74,7 +74,7 @@ class Container:
     def local(self, text):
         text = re.sub(r"rafka-(\d)\.rafka(\.test\.svc)?", lambda pod: f"127.0.0.{int(pod[1]) + 1}", text)
         text = re.sub(r"(?<=//)(?=:)|(0\.0\.0\.0|localhost|rafka)(?=:\d)", self.host, text)
-        text = re.sub(r":(1?909[23]|9644)\b", lambda port: f":{self.ports[int(port[1])]}", text)
+        text = re.sub(r":(1?909[23]|9644|9080)\b", lambda port: f":{self.ports[int(port[1])]}", text)
         text = re.sub(r"/(var/lib|etc)/rafka", lambda path: f"{self.root}{path[0]}", text)
         return text.replace("/opt/rafka", f"{self.image}/opt/rafka").replace("$PATH", os.environ["PATH"])
 
@@ -117,9 +117,11 @@ def test_the_compose_service_is_healthy_and_keeps_its_records(image, ports, tmp_
     run(sys.executable, "-m", "check_jsonschema", *schema, "compose.yaml", cwd=DEPLOY)
     service = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]["rafka"]
     container = Container(image, tmp_path, ports, service["environment"])
-    for starts in (1, 2):
-        with container.running(COMMAND):
+    for starts, command in enumerate((COMMAND, [COMMAND[0], *service["command"].split()]), 1):
+        with container.running(command):
             container.wait_for()
+            if "--console" in command:
+                container.wait_for("/topics/t", 9080)
             container.execute(*service["healthcheck"]["test"][1:])
             container.execute("rafka", "produce", "t", "kept", "-b", "localhost:9092")
             assert container.read("rafka:19092") == "kept\n" * starts
