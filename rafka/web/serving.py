@@ -6,7 +6,7 @@ import signal
 import socket
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterator, Sequence
-from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager, suppress
 from ipaddress import ip_address
 from typing import TypeVar
 
@@ -157,9 +157,17 @@ class _Connection(H11Protocol):
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as in uvicorn
         super().connection_made(transport)
-        transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._socket = transport.get_extra_info("socket")
+        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.timeout_keep_alive_task = self.loop.call_later(self.timeout_keep_alive, transport.close)
 
     def data_received(self, data: bytes) -> None:
         self.conn.receive_data(data)
         self.handle_events()  # a complete head stops the timer
+
+    def shutdown(self) -> None:
+        """Stop reading an idle connection. TLS would wait for an answer to its close, which idle clients never give."""
+        super().shutdown()
+        if self.transport.is_closing():
+            with suppress(OSError):
+                self._socket.shutdown(socket.SHUT_RD)

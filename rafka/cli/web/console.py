@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     import socket
 
     from rafka.web.clients import ClusterAccess
+    from rafka.web.registry.client import RegistryClient
     from rafka.web.serving import WebSite
 
 LOG_BYTES = 256 << 10
@@ -62,7 +63,9 @@ class ConsoleOptions(NamedTuple):
         needs_login = bool(access.security.mechanism) and not self.anonymous
         self.check(sockets, needs_login=needs_login)
         sites, url, forwards = {}, self.registry_url, self.forward_login
-        registry = partial(options.registry_client, url, self.registry_ca)
+        registry: Callable[[], RegistryClient | None] = partial(
+            options.registry_client, url, self.registry_ca
+        )
         if sock := sockets.get(options.REGISTRY):
             from rafka.web.registry.app import registry_app
 

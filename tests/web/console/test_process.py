@@ -114,7 +114,8 @@ def test_https_with_its_own_registry_in_a_directory_of_python_files(tmp_path):
             )
         finally:
             process.terminate()
-            process.communicate()
+            rest = process.stderr.read()
+    assert "graceful shutdown exceeded" not in rest
 
 
 def test_the_command_serves_another_brokers_log_file(broker, tmp_path, visit):
