@@ -1,6 +1,7 @@
 """A group of commands that imports a command only when it runs, or when help lists it."""
 
 import gc
+import sys
 from collections.abc import Mapping
 from importlib import import_module
 from types import ModuleType
@@ -34,6 +35,8 @@ class LazyGroup(CommandGroup):
 
 def load(module: str) -> ModuleType:
     """Import a module with the garbage collector off: it would find nothing, and take a fifth of the time."""
+    if module in sys.modules:
+        return sys.modules[module]
     gc.disable()
     try:
         return import_module(module)
