@@ -28,7 +28,7 @@ DOCS = Path(__file__).parents[2] / "docs"
 @pytest.mark.parametrize(
     ("typed", "meant"),
     [
-        ("topics", "topic"),
+        ("topics", "topic or metrics"),
         ("topc", "topic"),
         ("conusme", "consume or console"),
         ("topic lst", "list"),
