@@ -3,9 +3,11 @@
 import json
 import os
 import signal
+import subprocess
+import sys
 from pathlib import Path
 
-from tests.cli.process import PATIENCE_S, rafka, running, until
+from tests.cli.process import ENVIRONMENT, PATIENCE_S, rafka, running, until
 
 
 def ask(broker, *words):
@@ -76,3 +78,13 @@ def test_workers_that_cannot_start_say_why_and_leave_no_process_behind(tmp_path)
         assert ended.returncode == 1
         assert f"cannot listen at {taken}" in ended.stderr
     assert pid_of(tmp_path / "new" / "worker-2") is None
+
+
+def test_nodes_do_not_import_from_the_current_directory(tmp_path):
+    (tmp_path / "click.py").write_text("raise SystemExit(3)")
+    cluster = [sys.executable, "-P", "-m", "rafka", "cluster"]  # the path of the installed command
+    try:
+        up = subprocess.run([*cluster, "up", "--port", "0"], cwd=tmp_path, env=ENVIRONMENT, check=False)
+    finally:
+        subprocess.run([*cluster, "down"], cwd=tmp_path, env=ENVIRONMENT, check=False)
+    assert up.returncode == 0

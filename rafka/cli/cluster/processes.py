@@ -24,6 +24,7 @@ from typing import Any, Final
 
 import attrs
 
+from rafka.cli.child_process import same_import_path
 from rafka.core.errors import RafkaError
 
 STATE: Final = "cluster.json"
@@ -117,6 +118,7 @@ class LocalCluster:
         ]
         command += ["--data-dir", str(self.data_dir(node))]
         command += ["--ready-file", str(self._ready(node))]
+        environment = {name: text for name, text in os.environ.items() if not name.startswith("RAFKA_")}
         with (self.directory / f"node-{node.id}.log").open("ab") as log:
             process = subprocess.Popen(  # noqa: S603 – this Python, with our own arguments
                 command,
@@ -124,7 +126,7 @@ class LocalCluster:
                 stdout=log,
                 stderr=log,
                 start_new_session=True,
-                env={name: text for name, text in os.environ.items() if not name.startswith("RAFKA_")},
+                env=environment | same_import_path(),
             )
         found = _process(process.pid)
         node.pid, node.began = process.pid, found[1] if found else 0

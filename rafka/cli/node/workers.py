@@ -30,6 +30,7 @@ from typing import IO, Final
 import attrs
 import click
 
+from rafka.cli.child_process import same_import_path
 from rafka.cli.main import main
 from rafka.core.config.advertised import with_advertised_hosts
 from rafka.core.config.quorum import BOOTSTRAP, BROKER, CLUSTER_ID, CONTROLLER_NAMES, OFFSETS_REPLICAS, ROLES
@@ -146,6 +147,7 @@ class Workers:
         command = [sys.executable, "-c", BEGIN, "run", "--data-dir", str(worker.directory)]
         command += ["--ready-file", str(worker.ready), "--console", "none", *self._options]
         environment = {name: text for name, text in os.environ.items() if name not in OWN_VARIABLES}
+        environment |= same_import_path()
         worker.process = subprocess.Popen(  # noqa: S603 – this Python, with our own arguments
             command,
             stdin=subprocess.PIPE,

@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
+from rafka.cli.child_process import same_import_path
 from rafka.cli.web.options import CONSOLE
 from rafka.core.config.quorum import EVERYWHERE
 from rafka.core.config.security.sasl import ENABLED_MECHANISMS
@@ -98,9 +99,8 @@ class ConsoleActivator:
 
         descriptors = {name: sock.fileno() for name, sock in self._sockets.items()}
         orders = {"sockets": descriptors, "words": self._words, **_access(self._settings(), bootstrap)}
-        # It imports from the broker's path. Without -P, a secrets.py in the current directory would run.
-        command = [sys.executable, "-P", "-c", "from rafka.cli.web.activated import begin; begin()"]
-        variables = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
+        command = [sys.executable, "-c", "from rafka.cli.web.activated import begin; begin()"]
+        variables = os.environ | same_import_path()
         # In its own session it does not get the terminal's Ctrl-C.
         with Popen(  # noqa: S603 – this Python, with our own arguments
             command,
