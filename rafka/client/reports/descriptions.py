@@ -2,7 +2,7 @@
 
 from rafka.client.offsets import TopicPartition
 from rafka.core.api.describe_groups_response import DescribedGroup
-from rafka.core.api.metadata_response import MetadataResponseTopic
+from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseTopic
 from rafka.core.shape import value
 from rafka.core.types import Uuid
 
@@ -100,6 +100,17 @@ def describe_topic(reported: MetadataResponseTopic) -> TopicDescription:
     return TopicDescription(
         reported.name or "", Uuid(bytes(reported.topic_id)), reported.is_internal, partitions
     )
+
+
+def offline_partitions(metadata: MetadataResponse) -> set[TopicPartition]:
+    """Return the partitions that have no leader among the brokers that are up."""
+    brokers = {one.node_id for one in metadata.brokers}
+    return {
+        TopicPartition(topic.name or "", one.partition_index)
+        for topic in metadata.topics
+        for one in topic.partitions
+        if one.leader_id not in brokers
+    }
 
 
 def describe_group(reported: DescribedGroup, *, is_consumers: bool) -> GroupDescription:

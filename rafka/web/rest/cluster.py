@@ -2,7 +2,10 @@
 
 import re
 
-from rafka.client.reports.lag import GroupLag
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.reports.descriptions import offline_partitions
+from rafka.client.reports.lag import GroupLag, group_lag
+from rafka.client.script import Steps, persist
 from rafka.web.errors import HttpError
 from rafka.web.json_api import JsonObject
 from rafka.web.rest.call import RestCall
@@ -58,7 +61,7 @@ async def delete_group(call: RestCall) -> None:
 
 
 async def list_lags(call: RestCall) -> JsonObject:
-    """List a group's lag in each partition."""
+    """List a group's lag in each partition. It is null where a partition has no leader."""
     found = await _lag(call)
     lags = (
         call.resource(
@@ -79,7 +82,15 @@ async def list_lags(call: RestCall) -> JsonObject:
 
 
 async def _lag(call: RestCall) -> GroupLag:
-    return await call.caller.admin.group_lag(call.name("consumer_group_id"))
+    admin, group_id = call.caller.admin, call.name("consumer_group_id")
+
+    def once() -> Steps[GroupLag | None]:
+        metadata = yield from fetch_metadata(None, admin.topology)
+        return (yield from group_lag(admin.topology, metadata, group_id, offline_partitions(metadata)))
+
+    if (lag := await admin.run(persist(once), f"the lag of group {group_id}")) is None:
+        raise HttpError(404, f"There is no group {group_id}.")
+    return lag
 
 
 def _brokers(call: RestCall) -> list[JsonObject]:

@@ -4,6 +4,7 @@ import time
 from base64 import b64encode
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
+from random import Random
 
 import attrs
 from starlette.responses import Response, StreamingResponse
@@ -12,11 +13,12 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from rafka.client.aio import Consumer
 from rafka.client.consumer.partition import ConsumerRecord
 from rafka.client.offsets import TopicPartition
+from rafka.client.reports.descriptions import offline_partitions
 from rafka.core.errors import RafkaError
 from rafka.formats.timestamps import iso
 from rafka.web.clients import TIMEOUT_MS
 from rafka.web.errors import HttpError
-from rafka.web.json_api import error_json, integer
+from rafka.web.json_api import JsonObject, error_json, integer
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.cursor import cursor_text, start_offsets
 from rafka.web.rest.payloads import payload_json
@@ -34,7 +36,7 @@ EXACT_ID_PARTITIONS = 64
 
 @attrs.frozen
 class _Reader:
-    """offsets: of the next records to hand out. ends: the partitions' ends when the request began."""
+    """offsets: of the next records to hand out. ends: of the partitions that had a leader when the request began."""
 
     call: RestCall
     consumer: Consumer
@@ -43,7 +45,10 @@ class _Reader:
     ends: dict[TopicPartition, int]
 
     def assign(self) -> None:
-        self.consumer.assign(self.offsets)
+        """Assign the partitions. The cursor picks the first, or one busy partition would fill every page."""
+        places = list(self.offsets)
+        first = Random(sum(self.offsets.values())).randrange(len(places)) if any(self.offsets.values()) else 0
+        self.consumer.assign(places[first:] + places[:first])
         for place, offset in self.offsets.items():
             self.consumer.seek(place, offset)
 
@@ -104,7 +109,10 @@ async def read_records(call: RestCall) -> Response:
                 break
     if not lines and time.monotonic() >= deadline:
         raise HttpError(503, "The brokers sent no records in time: try again.")
-    page = b'{"cursor":"%b","data":[\n%b\n]}\n' % (cursor_text(reader.offsets).encode(), b",\n".join(lines))
+    head: JsonObject = {"cursor": cursor_text(reader.offsets)}
+    if offline := [place.partition for place in reader.offsets if place not in reader.ends]:
+        head["offline_partitions"] = offline
+    page = b'%b,"data":[\n%b\n]}\n' % (dump_json(head)[:-1], b",\n".join(lines))
     return Response(page, media_type="application/json")
 
 
@@ -149,11 +157,12 @@ async def _reading(call: RestCall, default_start: str) -> AsyncIterator[_Reader]
     topic, types = call.topic, (_choice(call, "key_type"), _choice(call, "value_type"))
     chosen = sorted(map(call.partition, call.request.query_params.getlist("partition_id")))
     places = [TopicPartition(topic.name, index) for index in chosen or range(len(topic.partitions))]
+    offline = offline_partitions(call.metadata)
+    online = [place for place in places if place not in offline] or places  # with none, wait for a leader
     async with call.caller.consumer(_choice(call, "isolation_level")) as consumer:
-        found = await consumer.end_offsets(places)
-        ends = {place: found[place] for place in places}
+        ends = await consumer.end_offsets(online)
         reader = _Reader(
-            call, consumer, types, await start_offsets(call, consumer, ends, default_start), ends
+            call, consumer, types, await start_offsets(call, consumer, places, ends, default_start), ends
         )
         reader.assign()
         yield reader

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping
 
 from rafka.client.aio import Consumer
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
+from rafka.client.reports.descriptions import offline_partitions
 from rafka.core.config.setting import INT64_MAX
 from rafka.formats.timestamps import moment_of
 from rafka.web.errors import HttpError
@@ -32,9 +33,16 @@ def read_cursor(call: RestCall, text: str) -> dict[TopicPartition, int]:
 
 
 async def start_offsets(
-    call: RestCall, consumer: Consumer, ends: Mapping[TopicPartition, int], default: str
+    call: RestCall,
+    consumer: Consumer,
+    places: list[TopicPartition],
+    ends: Mapping[TopicPartition, int],
+    default: str,
 ) -> dict[TopicPartition, int]:
-    """Return the first offset to read in each partition: the cursor's, else the group's, else that of `from`."""
+    """Return the first offset to read in each partition: the cursor's, else the group's, else that of `from`.
+
+    ends: of those of the places that have a leader.
+    """
     query = call.request.query_params
     known: dict[TopicPartition, int] = {}
     since = query.get("from", default)
@@ -47,16 +55,22 @@ async def start_offsets(
         time = _TIMES[since] if since in _TIMES else moment_of(since)
     except ValueError as error:
         raise HttpError(400, f"The parameter from is earliest, latest or a time: {error}.") from error
+    if time != EARLIEST and (offline := set(places) - ends.keys() - known.keys()):
+        raise HttpError(
+            503,
+            f"Partition {min(offline).partition} has no leader to tell its offset: "
+            "try again, give a cursor, or choose other partitions with partition_id.",
+        )
     if rest := [place for place in ends if place not in known]:
         found = await consumer.offsets_for_times(dict.fromkeys(rest, time))
         known |= {place: one.offset for place, one in found.items() if one.offset >= 0}
-    return {place: known.get(place, end) for place, end in ends.items()}
+    return {place: known.get(place, ends.get(place, 0)) for place in places}
 
 
 async def commit_cursor(call: RestCall) -> None:
     """Commit a cursor as the offsets of a group that has no members."""
     offsets = read_cursor(call, required(await json_body(call.request, fields_of("Cursor")), "cursor", str))
-    await _check_within_log(call, offsets, offsets)
+    await _check_within_log(call, offsets, offsets.keys() - offline_partitions(call.metadata))
     await call.caller.admin.alter_group_offsets(call.name("consumer_group_id"), offsets)
 
 

@@ -147,7 +147,9 @@ SHAPES: dict[str, JsonObject] = {
     "Batch": _object("entries", entries=_array(shape("BatchEntry"))),
     "BatchReport": _object(successes=_array(shape("Report")), failures=_array(shape("Report"))),
     "Record": _object(*_NEW_RECORD, "offset", **_RECORD, offset=_LONG, key=_READ, value=_READ),
-    "Page": _object("cursor", "data", cursor=_TEXT, data=_array(shape("Record"))),
+    "Page": _object(
+        "cursor", "data", cursor=_TEXT, offline_partitions=_array(_INT), data=_array(shape("Record"))
+    ),
     "Cursor": _object("cursor", cursor=_TEXT),
 }
 

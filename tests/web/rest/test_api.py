@@ -15,6 +15,9 @@ from openapi_spec_validator import validate
 
 import rafka.testing
 from rafka.client import Producer
+from rafka.client.network.topology import Topology
+from rafka.core.api.metadata_response import MetadataResponsePartition
+from rafka.core.errors import ErrorCode
 from rafka.web import clients
 from rafka.web.clients import ClusterAccess
 from rafka.web.registry.app import registry_app
@@ -226,6 +229,36 @@ def test_pages_show_each_record_once_and_a_group_keeps_the_place(http, broker, t
     assert ok(http.get("consumer-groups"))["data"] == [ok(http.get("consumer-groups/g%2F1"))]
     ok(http.delete("consumer-groups/g%2F1"))
     assert code(http.get("consumer-groups/g%2F1")) == 404
+
+
+def test_a_busy_partition_does_not_fill_every_page(http, broker, topic):
+    broker.produce(topic, *["busy"] * 20, partition=0)
+    broker.produce(topic, "quiet", partition=1)
+    assert any("quiet" in read(http, topic, cursor=f"0:{at},1:0", limit=2)[0] for at in range(2, 18, 2))
+
+
+def test_a_partition_without_a_leader_does_not_stop_the_others(http, broker, topic, monkeypatch):
+    broker.produce(topic, *"abcd")
+    learn = Topology.learn
+
+    def without_leader(topology, metadata, *rest, **options):
+        for one in metadata.topics:
+            if one.name == topic:
+                one.partitions[1] = MetadataResponsePartition(
+                    error_code=ErrorCode.LEADER_NOT_AVAILABLE, partition_index=1, leader_id=-1
+                )
+        return learn(topology, metadata, *rest, **options)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Topology, "learn", without_leader)
+        assert read(http, topic) == (["a", "c"], "0:2,1:0")
+        page = ok(http.get(f"topics/{topic}/records?cursor=0:1,1:1"))
+        assert (page["cursor"], page["offline_partitions"]) == ("0:2,1:1", [1])
+        ok(http.put(f"consumer-groups/outage/offsets/{topic}", json={"cursor": page["cursor"]}))
+        assert [one["lag"] for one in ok(http.get("consumer-groups/outage/lags"))["data"]] == [0, None]
+        assert "Partition 1 has no leader" in http.get(f"topics/{topic}/records?from=latest").text
+    assert read(http, topic, consumer_group_id="outage")[0] == ["d"]
+    ok(http.delete("consumer-groups/outage"))
 
 
 def test_aborted_records_are_left_out(http, broker, topic):

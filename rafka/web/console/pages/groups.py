@@ -10,6 +10,7 @@ from starlette.responses import Response
 
 from rafka.client.errors import ClientError
 from rafka.client.offsets import EARLIEST, TopicPartition
+from rafka.client.reports.descriptions import offline_partitions
 from rafka.client.reports.groups import SHARE
 from rafka.client.reports.lag import GroupLag, PartitionLag, group_lag
 from rafka.client.reports.offset_reset import ResetGoal, reset_targets
@@ -37,7 +38,7 @@ async def listing(page: PageRequest) -> Response:
     """Show a page of groups with their lag."""
     groups = page.listed(await page.admin.list_groups(), lambda one: one.group_id, GROUPS_PER_PAGE)
     metadata = await page.admin.metadata(None)
-    offline = _offline(metadata)
+    offline = offline_partitions(metadata)
 
     async def lag_of(group_id: str) -> GroupLag | None:
         with suppress(ClientError):  # the group's own page gives the cause
@@ -58,7 +59,7 @@ async def listing(page: PageRequest) -> Response:
 async def detail(page: PageRequest) -> Response:
     """Show a group."""
     metadata = await page.admin.metadata(None)
-    offline = _offline(metadata)
+    offline = offline_partitions(metadata)
     lag = await _lag(page, metadata, offline)
     places = page.listed(lag.partitions, size=AGES_MAX // 2)
     ages = {place: await _age_s(page, place, lag.partitions[place]) for place in places.rows}
@@ -114,16 +115,6 @@ async def delete(page: PageRequest) -> Response:
         "A consumer that joins it later starts as in a new group."
     )
     return page.confirm("Delete group", effect, url("/group", id=name))
-
-
-def _offline(metadata: MetadataResponse) -> set[TopicPartition]:
-    brokers = {one.node_id for one in metadata.brokers}
-    return {
-        TopicPartition(topic.name or "", one.partition_index)
-        for topic in metadata.topics
-        for one in topic.partitions
-        if one.leader_id not in brokers
-    }
 
 
 async def _lag(
