@@ -17,6 +17,7 @@ from rafka.core.config.setting import INT32_MAX
 from rafka.core.errors import ConfigError, ErrorCode, RafkaError
 from rafka.web.clients import Caller, CallerPool
 from rafka.web.errors import HttpError
+from rafka.web.schemas.worker import REQUESTER
 from rafka.web.strict_json import dump_json, load_json
 
 T = TypeVar("T")
@@ -54,7 +55,9 @@ class CallerRoute:
         scope["path_params"] = {name: unquote(text) for name, text in request.path_params.items()}
         if len(scope["raw_path"]) > PATH_BYTES_MAX:
             raise HttpError(414, f"A path may have {PATH_BYTES_MAX} bytes.")
-        async with self._pool.acting_as(self._pool.login(request.headers.get("authorization", ""))) as caller:
+        login = self._pool.login(request.headers.get("authorization", ""))
+        REQUESTER.set(login or (request.client and request.client.host))
+        async with self._pool.acting_as(login) as caller:
             response = await self._endpoint(request, caller)
             await response(scope, receive, send)
 

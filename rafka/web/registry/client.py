@@ -2,11 +2,13 @@
 
 import ssl
 from base64 import b64encode
+from collections.abc import Iterable
 from contextlib import suppress
 from copy import copy
 from typing import Any, NamedTuple, Self
 from urllib.parse import quote
 
+import attrs
 import httpx2
 
 from rafka.core.errors import RafkaError
@@ -18,7 +20,7 @@ from rafka.web.registry.references import resolve
 from rafka.web.schemas import operations
 from rafka.web.schemas.errors import RegistryCode, RegistryError
 from rafka.web.schemas.source import SchemaSource
-from rafka.web.schemas.worker import in_worker
+from rafka.web.schemas.worker import batch_in_worker, in_worker
 from rafka.web.strict_json import dump_json, load_json
 
 TIMEOUT_S = 35.0
@@ -34,6 +36,15 @@ class DecodedRecord(NamedTuple):
     schema_id: int
     kind: str
     value: Any
+
+
+@attrs.frozen(eq=False)
+class SchemaValue:
+    """A key or value that is yet to be serialized: the arguments of `RegistryClient.encode`."""
+
+    value: Any
+    schema_id: int
+    message: str | None
 
 
 def subject_path(subject: str) -> str:
@@ -132,6 +143,33 @@ class RegistryClient:
         """Serialize a JSON value. message: the name of a Protobuf message, by default the schema's first."""
         data = await in_worker(operations.encode, await self.source(schema_id), value, message)
         return schema_prefix(schema_id) + data
+
+    async def decode_batch(self, items: Iterable[bytes]) -> dict[bytes, DecodedRecord]:
+        """Decode many keys or values at a fraction of the cost. Use `decode` for those that the result lacks."""
+        ids = {data: schema_id for data in items if (schema_id := schema_id_of(data)) is not None}
+        sources = await self._sources(ids.values())
+        calls = {data: (sources[one], data[PREFIX_BYTES:]) for data, one in ids.items() if one in sources}
+        values = await batch_in_worker(operations.decode, calls)
+        return {data: DecodedRecord(ids[data], sources[ids[data]].kind, one) for data, one in values.items()}
+
+    async def encode_batch(self, items: list[SchemaValue]) -> dict[SchemaValue, bytes]:
+        """Serialize many values at a fraction of the cost. Use `encode` for those that the result lacks."""
+        sources = await self._sources(one.schema_id for one in items)
+        calls = {
+            at: (sources[one.schema_id], one.value, one.message)
+            for at, one in enumerate(items)
+            if one.schema_id in sources
+        }
+        encoded = await batch_in_worker(operations.encode, calls)
+        return {items[at]: schema_prefix(items[at].schema_id) + data for at, data in encoded.items()}
+
+    async def _sources(self, ids: Iterable[int]) -> dict[int, SchemaSource]:
+        """Return the schemas up to the first failure, which may have taken TIMEOUT_S."""
+        sources = {}
+        with suppress(RegistryError):
+            for schema_id in dict.fromkeys(ids):
+                sources[schema_id] = await self.source(schema_id)
+        return sources
 
     async def _send(self, method: str, path: str, body: bytes) -> bytes:
         headers = {

@@ -4,7 +4,7 @@ import time
 from base64 import b64encode
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
-from random import Random
+from zlib import crc32
 
 import attrs
 from starlette.responses import Response, StreamingResponse
@@ -19,6 +19,7 @@ from rafka.formats.timestamps import iso
 from rafka.web.clients import TIMEOUT_MS
 from rafka.web.errors import HttpError
 from rafka.web.json_api import JsonObject, error_json, integer
+from rafka.web.registry.client import DecodedRecord
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.cursor import cursor_text, start_offsets
 from rafka.web.rest.payloads import payload_json
@@ -29,6 +30,7 @@ from rafka.web.strict_json import dump_json
 PAGE_BYTES = 4 << 20
 """A page ends with the record that reaches this size."""
 POLL_S = 0.25
+POLL_RECORDS = 100
 HEARTBEAT_S = 15.0
 EXACT_ID_PARTITIONS = 64
 """With more partitions a cursor is long, and only the last event of each poll has an id."""
@@ -47,7 +49,8 @@ class _Reader:
     def assign(self) -> None:
         """Assign the partitions. The cursor picks the first, or one busy partition would fill every page."""
         places = list(self.offsets)
-        first = Random(sum(self.offsets.values())).randrange(len(places)) if any(self.offsets.values()) else 0
+        total = sum(self.offsets.values())
+        first = crc32(b"%d" % total) % len(places) if total else 0
         self.consumer.assign(places[first:] + places[:first])
         for place, offset in self.offsets.items():
             self.consumer.seek(place, offset)
@@ -60,7 +63,18 @@ class _Reader:
                     return False
         return True
 
-    async def take(self, record: ConsumerRecord) -> bytes:
+    async def decode(self, records: list[ConsumerRecord]) -> dict[bytes, DecodedRecord]:
+        """Decode keys and values together, for `take`."""
+        if self.call.registry is None:
+            return {}
+        return await self.call.registry.decode_batch(
+            data
+            for one in records
+            for data, wanted in zip((one.key, one.value), self.types, strict=True)
+            if data and wanted == "AUTO"
+        )
+
+    async def take(self, record: ConsumerRecord, decoded: dict[bytes, DecodedRecord]) -> bytes:
         """Move past a record, and return it as one line of JSON."""
         self.offsets[TopicPartition(record.topic, record.partition)] = record.offset + 1
         headers = [
@@ -68,8 +82,8 @@ class _Reader:
             for name, data in record.headers
         ]
         head = {"partition_id": record.partition, "offset": record.offset, "timestamp": iso(record.timestamp)}
-        key = await payload_json(record.key, self.types[0], self.call.registry)
-        value = await payload_json(record.value, self.types[1], self.call.registry)
+        key = await payload_json(record.key, self.types[0], self.call.registry, decoded)
+        value = await payload_json(record.value, self.types[1], self.call.registry, decoded)
         return b'%b,"key":%b,"value":%b,"headers":%b}' % (
             dump_json(head)[:-1],
             key,
@@ -101,9 +115,11 @@ async def read_records(call: RestCall) -> Response:
         while has_room() and not call.request.app.state.stopping.done():
             if (lines or time.monotonic() >= wait_until) and await reader.has_reached_ends():
                 break
-            for record in await reader.consumer.poll(POLL_S):
-                if has_room():
-                    lines.append(await reader.take(record))
+            records = await reader.consumer.poll(POLL_S, min(POLL_RECORDS, limit - len(lines)))
+            decoded = await reader.decode(records)
+            for record in records:
+                if has_room() or not lines:
+                    lines.append(await reader.take(record, decoded))
                     size_bytes += len(lines[-1])
             if await call.request.is_disconnected():
                 break
@@ -139,9 +155,10 @@ async def _events(reader: _Reader) -> AsyncGenerator[bytes, None]:
             yield event_id() + b"\n"  # without data it sets the place to resume at, and is no event
             due = time.monotonic() + HEARTBEAT_S
             while (left_s := due - time.monotonic()) > 0:
-                records, events = await reader.consumer.poll(left_s, 100), bytearray()
+                records, events = await reader.consumer.poll(left_s, POLL_RECORDS), bytearray()
+                decoded = await reader.decode(records)
                 for record in records:
-                    line = await reader.take(record)
+                    line = await reader.take(record, decoded)
                     has_id = len(reader.offsets) <= EXACT_ID_PARTITIONS or record is records[-1]
                     events += b"%bdata: %b\n\n" % (event_id() if has_id else b"", line)
                     if len(events) >= PAGE_BYTES or record is records[-1]:

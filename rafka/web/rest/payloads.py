@@ -6,7 +6,7 @@ from contextlib import suppress
 from rafka.formats.documents import bytes_of
 from rafka.web.errors import HttpError
 from rafka.web.json_api import JsonObject, json_object, optional, required
-from rafka.web.registry.client import RECENT_S, RegistryClient, subject_path
+from rafka.web.registry.client import RECENT_S, DecodedRecord, RegistryClient, SchemaValue, subject_path
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.shapes import PAYLOAD_TYPES, fields_of
 from rafka.web.schemas.errors import RegistryError
@@ -28,10 +28,10 @@ def from_base64(text: str) -> bytes:
         ) from None
 
 
-async def serialize(
+async def read_payload(
     call: RestCall, side: str, given: object, exact: JsonObject
-) -> tuple[bytes | None, JsonObject]:
-    """Return the bytes of the "key" or the "value", and their description. exact: `given` with unrounded numbers."""
+) -> tuple[bytes | SchemaValue | None, JsonObject]:
+    """Return the content of the "key" or the "value", and its description. exact: `given` with unrounded numbers."""
     payload = json_object(given, f'The {side}, as in {{"type": "JSON", "data": 1}},', fields_of("Payload"))
     kind, data = (optional(payload, "type", str) or "").upper(), payload.get("data")
     if kind and kind not in PAYLOAD_TYPES:
@@ -59,7 +59,7 @@ async def serialize(
 
 async def _with_schema(
     registry: RegistryClient, subject: str, payload: JsonObject, kind: str
-) -> tuple[bytes, JsonObject]:
+) -> tuple[SchemaValue, JsonObject]:
     if optional(payload, "subject_name_strategy", str) not in (None, "TOPIC_NAME"):
         raise HttpError(
             400, "The only subject_name_strategy is TOPIC_NAME: name any other subject in `subject`."
@@ -88,18 +88,23 @@ async def _with_schema(
     actual = _TYPES.get((await registry.source(schema_id)).kind)
     if kind not in ("", actual):
         raise HttpError(400, f"Schema {schema_id} has the type {actual}, not {kind}.")
-    content = await registry.encode(payload["data"], schema_id, optional(payload, "message", str))
+    content = SchemaValue(payload["data"], schema_id, optional(payload, "message", str))
     return content, {"type": actual, "schema_id": schema_id, **about}
 
 
-async def payload_json(data: bytes | None, wanted: str, registry: RegistryClient | None) -> bytes:
-    """Return a key or value as one line of JSON. wanted: a type or AUTO; data that is not of it gets a wider one."""
+async def payload_json(
+    data: bytes | None, wanted: str, registry: RegistryClient | None, batch: dict[bytes, DecodedRecord]
+) -> bytes:
+    """Return a key or value as one line of JSON. wanted: a type or AUTO; data that is not of it gets a wider one.
+
+    batch: the data that is already decoded.
+    """
     if data is None:
         return b"null"
     problem = {}
     if wanted == "AUTO" and registry is not None:
         try:
-            if decoded := await registry.decode(data):
+            if decoded := batch.get(data) or await registry.decode(data):
                 return dump_json(
                     {"type": _TYPES[decoded.kind], "schema_id": decoded.schema_id, "data": decoded.value}
                 )

@@ -1,7 +1,7 @@
 """Produces the records in a request's body, and reports on each in order while more of the body arrives."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
 from typing import Any, NamedTuple
 
@@ -16,9 +16,10 @@ from rafka.formats.stream import InputError
 from rafka.formats.timestamps import iso, ms_of
 from rafka.web.errors import HttpError
 from rafka.web.json_api import JsonObject, error_json, json_object, optional, required
+from rafka.web.registry.client import SchemaValue
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.framing import ObjectFramer
-from rafka.web.rest.payloads import from_base64, serialize
+from rafka.web.rest.payloads import from_base64, read_payload
 from rafka.web.rest.shapes import fields_of
 from rafka.web.serving import BODY_BYTES_MAX, until_shutdown
 from rafka.web.strict_json import dump_json, load_json
@@ -34,6 +35,15 @@ class _Report(NamedTuple):
 
     fields: JsonObject
     delivery: Delivery | None = None
+
+
+class _CheckedRecord(NamedTuple):
+    """payloads: the content and description of the "key" and the "value", unless they are null."""
+
+    payloads: dict[str, tuple[bytes | SchemaValue, JsonObject]]
+    headers: list[tuple[str, bytes | None]]
+    partition: int | None
+    timestamp: int | None
 
 
 async def produce_records(call: RestCall) -> ASGIApp:
@@ -54,10 +64,10 @@ async def produce_batch(call: RestCall) -> JsonObject:
     if not 0 < len(ids) == len(set(ids)) <= BATCH_RECORDS_MAX:
         raise HttpError(400, f"A batch has 1 to {BATCH_RECORDS_MAX} entries with different ids.")
     async with _producing(call) as producer:
-        reports = [
-            await _enqueue(call, producer, "BatchEntry", *pair)
-            for pair in zip(entries, exact["entries"], strict=True)
+        records = [
+            await _check(call, "BatchEntry", *pair) for pair in zip(entries, exact["entries"], strict=True)
         ]
+        reports = await _enqueue_all(call, producer, records)
         results = [
             {"id": name} | await _result(call, producer, one) for name, one in zip(ids, reports, strict=True)
         ]
@@ -115,10 +125,7 @@ class _ProduceStream:
             is_complete = False
             async for chunk in until_shutdown(request, request.stream()):
                 is_complete = not chunk
-                for count, frame in enumerate(framer.feed(chunk), 1):
-                    await self._reports.put(await self._take(frame))
-                    if count % RECORDS_PER_TURN == 0:
-                        await asyncio.sleep(0)
+                await self._produce(framer.feed(chunk))
             if is_complete:
                 framer.finish()
             else:
@@ -127,9 +134,28 @@ class _ProduceStream:
             await self._reports.put(_Report(error_json(error)))
         await self._reports.put(None)
 
-    async def _take(self, frame: bytes) -> _Report:
+    async def _produce(self, frames: Iterator[bytes]) -> None:
+        records: list[_CheckedRecord | _Report] = []
+
+        async def flush() -> None:
+            for report in await _enqueue_all(self._call, self._producer, records):
+                await self._reports.put(report)
+            records.clear()
+
         try:
-            return await _enqueue(self._call, self._producer, "NewRecord", *_parse(frame))
+            for frame in frames:
+                records.append(await self._take(frame))
+                if len(records) == RECORDS_PER_TURN:
+                    await flush()
+                    await asyncio.sleep(0)
+        except HttpError:
+            await flush()  # the records before the malformed part count
+            raise
+        await flush()
+
+    async def _take(self, frame: bytes) -> _CheckedRecord | _Report:
+        try:
+            return await _check(self._call, "NewRecord", *_parse(frame))
         except HttpError as error:
             return _Report(error_json(error))
 
@@ -155,9 +181,9 @@ def _parse(data: bytes) -> tuple[JsonObject, Any]:
         raise HttpError(400, f"The body is not JSON: {error}.") from error
 
 
-async def _enqueue(
-    call: RestCall, producer: Producer, shape: str, record: JsonObject, exact: JsonObject
-) -> _Report:
+async def _check(
+    call: RestCall, shape: str, record: JsonObject, exact: JsonObject
+) -> _CheckedRecord | _Report:
     try:
         json_object(record, "A record", fields_of(shape))
         partition, timestamp, headers = (
@@ -167,19 +193,55 @@ async def _enqueue(
         )
         if partition is not None:
             call.partition(str(partition))
-        contents, fields = {}, {}
+        payloads = {}
         for side in ("key", "value"):
             if record.get(side) is not None:
-                content, about = await serialize(call, side, record[side], exact[side])
+                content, about = await read_payload(call, side, record[side], exact[side])
                 if content is not None:
-                    contents[side], fields[side] = content, about | {"size": len(content)}
+                    payloads[side] = content, about
+    except RafkaError as error:
+        return _Report(error_json(error))
+    return _CheckedRecord(payloads, headers, partition, timestamp)
+
+
+async def _enqueue_all(
+    call: RestCall, producer: Producer, records: list[_CheckedRecord | _Report]
+) -> list[_Report]:
+    """Enqueue records in order. Their data is serialized together, because a call to a worker is slow."""
+    values = [
+        content
+        for one in records
+        if isinstance(one, _CheckedRecord)
+        for content, _ in one.payloads.values()
+        if isinstance(content, SchemaValue)
+    ]
+    encoded = await call.registry.encode_batch(values) if call.registry else {}
+    return [
+        one if isinstance(one, _Report) else await _enqueue(call, producer, one, encoded) for one in records
+    ]
+
+
+async def _enqueue(
+    call: RestCall, producer: Producer, record: _CheckedRecord, encoded: dict[SchemaValue, bytes]
+) -> _Report:
+    async def serialized(one: bytes | SchemaValue) -> bytes:
+        if not isinstance(one, SchemaValue):
+            return one
+        assert call.registry is not None
+        return encoded.get(one) or await call.registry.encode(one.value, one.schema_id, one.message)
+
+    try:
+        contents, fields = {}, {}
+        for side, (content, about) in record.payloads.items():
+            contents[side] = await serialized(content)
+            fields[side] = about | {"size": len(contents[side])}
         delivery = await producer.enqueue(
             call.name("topic_name"),
             contents.get("value"),
             key=contents.get("key"),
-            headers=headers,
-            partition=partition,
-            timestamp=timestamp,
+            headers=record.headers,
+            partition=record.partition,
+            timestamp=record.timestamp,
         )
     except RafkaError as error:
         return _Report(error_json(error))

@@ -4,13 +4,16 @@ A schema acts as a program: ten bytes of Avro can hold 2^60 nulls, and a pattern
 that costs one request its answer. The server also never imports the formats' libraries.
 """
 
+import asyncio
 import os
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Hashable, Mapping
 from contextlib import suppress
+from contextvars import ContextVar
 from hashlib import sha256
 from typing import Any, NamedTuple, TypeVar, TypeVarTuple
+from weakref import WeakValueDictionary
 
 import anyio
 from anyio import to_process
@@ -20,17 +23,21 @@ from rafka.web.cache import ExpiringCache
 from rafka.web.schemas.errors import RegistryCode, RegistryError
 
 T = TypeVar("T")
+K = TypeVar("K")
 ARGUMENTS = TypeVarTuple("ARGUMENTS")
 WORKERS = 3
 CPU_S = 5.0
 WALL_S = 120.0
 """The limit where a system cannot count processor time."""
 MEMORY_BYTES = 512 << 20
+REQUESTER: ContextVar[Hashable] = ContextVar("requester", default=None)
+"""The login or address that the current task works for. One requester never has all the workers."""
 
 
 class _LoopState(NamedTuple):
     limiter: anyio.CapacityLimiter
     results: ExpiringCache[Any]
+    shares: WeakValueDictionary[Hashable, asyncio.Semaphore]
 
 
 _STATE: RunVar[_LoopState] = RunVar("schema workers")
@@ -38,11 +45,13 @@ _STATE: RunVar[_LoopState] = RunVar("schema workers")
 
 async def in_worker(operation: Callable[[*ARGUMENTS], T], *arguments: *ARGUMENTS) -> T:
     """Call a function of `operations.py`. Raises RegistryError."""
+    share = _shared().shares.setdefault(REQUESTER.get(), asyncio.Semaphore(WORKERS - 1))
     try:
-        with anyio.fail_after(WALL_S):
-            return await to_process.run_sync(
-                _limited, CPU_S, operation, arguments, cancellable=True, limiter=_shared().limiter
-            )
+        async with share:
+            with anyio.fail_after(WALL_S):
+                return await to_process.run_sync(
+                    _limited, CPU_S, operation, arguments, cancellable=True, limiter=_shared().limiter
+                )
     except (anyio.BrokenWorkerProcess, TimeoutError, MemoryError, RecursionError) as error:
         why = f"The schema or its data is nested too deeply, or needs over {CPU_S:g} s or {MEMORY_BYTES >> 20} MiB."
         raise RegistryError(RegistryCode.TOO_LARGE, why) from error
@@ -59,9 +68,30 @@ async def cached_in_worker(operation: Callable[[*ARGUMENTS], T], *arguments: *AR
     return result
 
 
+async def batch_in_worker(
+    operation: Callable[[*ARGUMENTS], T], calls: Mapping[K, tuple[*ARGUMENTS]]
+) -> dict[K, T]:
+    """Make many calls in one round trip, and return the results of those that succeed.
+
+    The calls share one limit, so a missing result says nothing about its call: repeat that with `in_worker`.
+    """
+    if len(calls) > 1:
+        with suppress(RegistryError):
+            return await in_worker(_successes, operation, calls)
+    return {}
+
+
+def _successes(operation: Callable[..., T], calls: Mapping[K, tuple[object, ...]]) -> dict[K, T]:
+    results = {}
+    for key, arguments in calls.items():
+        with suppress(RegistryError):
+            results[key] = operation(*arguments)
+    return results
+
+
 def _shared() -> _LoopState:
     if _STATE.get(None) is None:
-        _STATE.set(_LoopState(anyio.CapacityLimiter(WORKERS), ExpiringCache()))
+        _STATE.set(_LoopState(anyio.CapacityLimiter(WORKERS), ExpiringCache(), WeakValueDictionary()))
     return _STATE.get()
 
 

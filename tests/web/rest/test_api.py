@@ -5,8 +5,10 @@ import re
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPResponse
+from unittest.mock import Mock
 
 import pytest
+from anyio import to_process
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer
 from confluent_kafka.serialization import SerializationContext
@@ -206,6 +208,19 @@ def test_records_with_a_schema(http, broker, registry_url, topic, kind):
             assert AvroDeserializer(client)(
                 broker.records(topic)[0][1], SerializationContext(topic, "value")
             ) == {"n": 1}
+
+
+def test_records_share_calls_to_a_worker_and_keep_their_order(http, topic, monkeypatch):
+    def record(n):
+        return {"partition_id": 0, "value": {"type": "AVRO", "schema": '"int"', "data": n}}
+
+    produce(http, topic, record(0))
+    run_sync = Mock(wraps=to_process.run_sync)
+    monkeypatch.setattr(to_process, "run_sync", run_sync)
+    reports = produce(http, topic, *map(record, range(1, 70)), record("x"), text("a"), record(71), ",")
+    assert [one.get("offset") for one in reports] == [*range(1, 70), None, 70, 71, None]
+    assert read(http, topic)[0] == [*range(70), "a", 71]
+    assert run_sync.call_count < 20
 
 
 def test_an_unknown_schema_id_leaves_a_record_readable(http, broker, topic):

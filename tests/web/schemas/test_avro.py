@@ -76,3 +76,26 @@ def test_a_runaway_costs_only_its_own_answer(monkeypatch):
         assert await worker.in_worker(operations.decode, nulls, b"\x02\x00") == [None]
 
     asyncio.run(main())
+
+
+def test_one_requester_leaves_a_worker_to_the_others(monkeypatch):
+    running = []
+
+    async def never_finish(*_, limiter, **_options):
+        async with limiter:
+            running.append(worker.REQUESTER.get())
+            await asyncio.Event().wait()
+
+    async def work_for(name):
+        worker.REQUESTER.set(name)
+        await worker.in_worker(operations.prepare, source(), False)
+
+    async def main():
+        tasks = [asyncio.create_task(work_for(name)) for name in "aaaaab"]
+        while len(running) < worker.WORKERS:
+            assert not any(one.done() for one in tasks)
+            await asyncio.sleep(0)
+        assert sorted(running) == ["a", "a", "b"]
+
+    monkeypatch.setattr(worker.to_process, "run_sync", never_finish)
+    asyncio.run(main())
