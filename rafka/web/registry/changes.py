@@ -26,7 +26,12 @@ _CHOICES = {
     "compatibilityLevel": LEVELS,
     "compatibilityPolicy": ("STRICT", "LENIENT"),
 }
-_SETTINGS: dict[str, type] = {"normalize": bool, "alias": str, "compatibilityGroup": str}
+_SETTINGS: dict[str, type] = {
+    "normalize": bool,
+    "alias": str,
+    "compatibilityGroup": str,
+    "validateNewSchemas": bool,
+}
 
 
 def check_writable(image: RegistryImage, subject: str | None) -> None:

@@ -174,7 +174,10 @@ async def _compatibility(call: RegistryCall) -> object:
     versions = call.image.versions(call.subject)
     if "version" in call.request.path_params:
         versions = versions[-1:] if call.number == LATEST else [call.version()]
-    problems = await (await call.candidate()).problems(versions)
+    candidate = await call.candidate()
+    if await candidate.find() is None:
+        await candidate.check_as_new()
+    problems = await candidate.problems(versions)
     return {"is_compatible": not problems, **({"messages": problems} if call.flag("verbose") else {})}
 
 

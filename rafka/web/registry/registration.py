@@ -10,8 +10,8 @@ from rafka.web.registry.records import SchemaContent, SchemaReference, SubjectVe
 from rafka.web.registry.references import resolve
 from rafka.web.schemas import operations
 from rafka.web.schemas.errors import RegistryCode, RegistryError
-from rafka.web.schemas.source import SchemaSource
-from rafka.web.schemas.worker import cached_in_worker
+from rafka.web.schemas.source import AVRO, SchemaSource
+from rafka.web.schemas.worker import cached_in_worker, in_worker
 
 
 async def source_of(image: RegistryImage, content: SchemaContent) -> SchemaSource:
@@ -73,6 +73,11 @@ class SchemaCandidate:
                     raise
         return None
 
+    async def check_as_new(self) -> None:
+        """Raise RegistryError for the faults that only a stored or imported schema may have."""
+        if self.source.kind == AVRO and self.image.config(self.subject).get("validateNewSchemas", True):
+            await in_worker(operations.check_defaults, self.source)
+
     async def problems(self, versions: list[SubjectVersion]) -> list[str]:
         """Return the reasons that the subject's compatibility level refuses this schema after these versions."""
         config = self.image.config(self.subject)
@@ -122,6 +127,7 @@ class SchemaCandidate:
             )
         for reference in self.content.references:
             _target(image, reference, deleted=False)
+        await self.check_as_new()
         if problems := await self.problems(image.versions(subject)):
             raise RegistryError(
                 RegistryCode.INCOMPATIBLE,

@@ -9,7 +9,7 @@ from typing import Any, Self
 import fastavro
 from avro.compatibility import ReaderWriterCompatibilityChecker, SchemaCompatibilityType, lookup_writer_field
 from avro.name import Names
-from avro.schema import make_avsc_object
+from avro.schema import RecordSchema, make_avsc_object
 
 from rafka.web.schemas.avro_json import datum_of, json_of_datum
 from rafka.web.schemas.source import SchemaSource, compact_json
@@ -25,13 +25,27 @@ class AvroSchema:
         with warnings.catch_warnings(action="ignore"):  # the specification allows unknown logical types
             for text in dict.fromkeys(text for _, text in source.dependencies):
                 make_avsc_object(load_json(text), names)
+            referenced = set(names.names)
             self.root: Any = make_avsc_object(load_json(source.text), names)
+        self._records = [
+            one
+            for name, one in names.names.items()
+            if name not in referenced and isinstance(one, RecordSchema)
+        ]
 
     def text(self, *, normalize: bool) -> str:
         return compact_json(self._text, normalize=normalize)
 
     def canonical(self) -> str:
         return json.dumps(_expanded(self.root, set(), has_defaults=True), sort_keys=True)
+
+    def check_defaults(self) -> None:
+        """Raise ValueError if a default is not of its field's type. A reader that needs it would fail."""
+        for record in self._records:
+            for field in record.fields:
+                if field.has_default:
+                    where = f"the default of {record.fullname}.{field.name}"
+                    datum_of(field.default, field.type, where, is_default=True)
 
     def problems_reading(self, writer: Self, *, is_lenient: bool) -> list[str]:  # noqa: ARG002 – for JSON Schema
         checker: Any = ReaderWriterCompatibilityChecker()  # type: ignore[no-untyped-call]

@@ -6,12 +6,15 @@ code points 0 to 255. Dates and times are ISO 8601, or on input Avro's numbers. 
 
 import json
 import math
+from contextlib import suppress
 from datetime import UTC, date, datetime, time
 from decimal import Decimal, InvalidOperation
 from typing import Any
 from uuid import UUID
 
 _BITS = {"int": 31, "long": 63}
+_OVERFLOW = {"float": 2**128 - 2**103, "double": 2**1024 - 2**970}
+"""The least numbers that round to infinity."""
 _NOT_FINITE = ("NaN", "Infinity", "-Infinity")
 
 
@@ -62,8 +65,13 @@ def datum_of(value: Any, schema: Any, path: str, is_default: bool = False) -> An
             return value
         case "int" | "long", _ if type(value) is int and -(1 << _BITS[kind]) <= value < 1 << _BITS[kind]:
             return value
-        case "float" | "double", _ if type(value) in (int, float) or value in _NOT_FINITE:
+        case "float" | "double", _ if value in _NOT_FINITE or (
+            type(value) in (int, float) and abs(value) < _OVERFLOW[kind]
+        ):
             return float(value)
+        case "float" | "double", str() if is_default:  # Java's parser accepts "0.5"
+            with suppress(ValueError):
+                return float(value)
         case "bytes" | "fixed", str() if max(value, default="") <= "\xff":
             if kind == "bytes" or len(value) == schema.size:
                 return value.encode("latin-1")
@@ -71,7 +79,7 @@ def datum_of(value: Any, schema: Any, path: str, is_default: bool = False) -> An
 
 
 def _record(value: dict[str, Any], schema: Any, path: str, is_default: bool) -> dict[str, Any]:
-    if unknown := value.keys() - schema.fields_dict.keys():
+    if not is_default and (unknown := value.keys() - schema.fields_dict.keys()):
         raise ValueError(f"{path}: {schema.fullname} has no field {min(unknown)}")
     record = {}
     for field in schema.fields:

@@ -20,6 +20,18 @@ def prepare(source: SchemaSource, normalize: bool) -> tuple[str, bytes]:
         return schema.text(normalize=normalize), sha256(schema.canonical().encode()).digest()
 
 
+def check_defaults(source: SchemaSource) -> None:
+    """Check the defaults of an Avro schema."""
+    from rafka.web.schemas.avro import AvroSchema
+
+    schema = _parse(source)
+    assert isinstance(schema, AvroSchema)
+    with _refusing(
+        RegistryCode.INVALID_SCHEMA, "Invalid AVRO schema (unless validateNewSchemas is set to false)"
+    ):
+        schema.check_defaults()
+
+
 def problems(reader: SchemaSource, writer: SchemaSource, is_lenient: bool = False) -> list[str]:
     """Return the reasons that one schema cannot read all data of another."""
     if reader.kind != writer.kind:

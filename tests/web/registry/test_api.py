@@ -241,3 +241,16 @@ def test_confluents_python_serializers(http, kind):
         with SchemaRegistryClient(settings) as writing, SchemaRegistryClient(settings) as reading:
             assert deserializer(reading)(serializer(writing, conf)(value, context), context) == value
     assert ok(http.get(f"/subjects/{kind}-value/versions")) == [1]
+
+
+def test_only_a_new_version_needs_valid_defaults(http, subject):
+    wrong = avro(part=["null", json.loads(avro("Part", name=("string", None)))])
+    refusal = register(http, subject, wrong)
+    assert code(refusal) == 42201
+    assert "the default of Part.name: null is not a valid string" in refusal.text
+    assert code(http.post(f"/compatibility/subjects/{subject}/versions", json={"schema": wrong})) == 42201
+    ok(http.put(f"/config/{subject}", json={"validateNewSchemas": False}))
+    stored = ok(register(http, subject, wrong))
+    ok(http.delete(f"/config/{subject}"))
+    assert ok(register(http, subject, wrong)) == stored
+    ok(register(http, subject, avro(note=(["string", "null"], None), rate=("double", "0.5"))))

@@ -31,6 +31,7 @@ def source(**fields):
             {"k": ["\0\xff"]},
             {"k": ["\0\xff"]},
         ),
+        (["float", "double"], 1e39, 1e39),
         ("double", "NaN", "NaN"),
         (["null", MONEY], 12.3, "12.30"),
         (["null", TIME], 1500, "1970-01-01T00:00:01.500000+00:00"),
@@ -51,6 +52,7 @@ def test_data_that_was_read_can_be_written_again(kind, given, read):
     [
         ("int", True, r"\$.a: true"),
         ("int", 1 << 31, "valid int"),
+        ("float", 1e39, "valid float"),
         ("Part", {"m": 1}, "no field m"),
         ("Order", {}, "a.a is missing"),
         (MONEY, "0.001", "Scale"),
