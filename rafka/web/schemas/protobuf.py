@@ -61,16 +61,15 @@ class ProtobufSchema:
         return list(file_problems(writer.file, self.file))
 
     def encode(self, value: Any, message: str | None) -> bytes:
-        for indexes, found in self._messages.items():
-            if message in (None, found.full_name, found.name):
-                if not isinstance(value, dict):
-                    raise TypeError(f"a {found.full_name} is a JSON object")
-                parsed = json_format.ParseDict(value, GetMessageClass(found)(), descriptor_pool=self._pool)
-                out = bytearray()
-                for number in indexes if indexes == (0,) else (len(indexes), *indexes):
-                    write_varint(out, number)
-                return bytes(out + parsed.SerializeToString())
-        raise ValueError(f"the schema has no message {message or ''}")
+        indexes = self._indexes_of(message)
+        found = self._messages[indexes]
+        if not isinstance(value, dict):
+            raise TypeError(f"a {found.full_name} is a JSON object")
+        parsed = json_format.ParseDict(value, GetMessageClass(found)(), descriptor_pool=self._pool)
+        out = bytearray()
+        for number in indexes if indexes == (0,) else (len(indexes), *indexes):
+            write_varint(out, number)
+        return bytes(out + parsed.SerializeToString())
 
     def decode(self, data: bytes) -> Any:
         count, at = read_varint(data, 0)
@@ -86,6 +85,18 @@ class ProtobufSchema:
             preserving_proto_field_name=True,
             descriptor_pool=self._pool,
         )
+
+    def _indexes_of(self, name: str | None) -> tuple[int, ...]:
+        """Find a message by its full name, with or without the package, or else by a short name that only it has."""
+        for indexes, one in self._messages.items():
+            if name is None or one.full_name in (name, f"{self.file.package}.{name}"):
+                return indexes
+        found = {one.full_name: indexes for indexes, one in self._messages.items() if one.name == name}
+        if not found:
+            raise ValueError(f"the schema has no message {name or ''}")
+        if len(found) > 1:
+            raise ValueError(f"the message {name} is ambiguous: write {' or '.join(found)}")
+        return found.popitem()[1]
 
     def _index(self, indexes: tuple[int, ...], message: Any) -> None:
         self._messages[indexes] = message

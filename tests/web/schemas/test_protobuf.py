@@ -92,3 +92,12 @@ def test_an_import_reads_no_file_and_a_reference_writes_none(tmp_path, monkeypat
             operations.prepare(source(f'import "{name}";'), False)
     operations.prepare(source("", [(str(tmp_path / "b.proto"), "")]), False)
     assert list(tmp_path.iterdir()) == [file]
+
+
+def test_a_nested_message_does_not_hide_another_of_its_name():
+    text = 'syntax = "proto3"; package p; message A { message B {} message C {} } message B { message C {} }'
+    schema = SchemaSource("PROTOBUF", text)
+    assert operations.encode(schema, {}, "B") == b"\2\2"
+    assert operations.encode(schema, {}, "A.B") == b"\4\0\0"
+    with pytest.raises(RegistryError, match=r"p\.A\.C or p\.B\.C"):
+        operations.encode(schema, {}, "C")
