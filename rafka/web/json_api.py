@@ -3,7 +3,7 @@
 import re
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from typing import Any, TypeVar
-from urllib.parse import unquote
+from urllib.parse import unquote, unquote_to_bytes
 
 from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
@@ -52,6 +52,10 @@ class CallerRoute:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         request = Request(scope, receive)
+        try:  # with replacement characters, different names would become one
+            unquote_to_bytes(scope["raw_path"] + b"?" + scope["query_string"]).decode()
+        except UnicodeDecodeError:
+            raise HttpError(400, "The names in a URL must be percent-encoded UTF-8.") from None
         scope["path_params"] = {name: unquote(text) for name, text in request.path_params.items()}
         if len(scope["raw_path"]) > PATH_BYTES_MAX:
             raise HttpError(414, f"A path may have {PATH_BYTES_MAX} bytes.")

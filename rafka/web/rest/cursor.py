@@ -1,5 +1,6 @@
 """A reader's position in a topic: partition:offset pairs, as in 0:17,1:4. The server keeps none."""
 
+import re
 from collections.abc import Iterable, Mapping
 
 from rafka.client.aio import Consumer
@@ -13,6 +14,8 @@ from rafka.web.rest.call import RestCall
 from rafka.web.rest.shapes import fields_of
 
 _TIMES = {"earliest": EARLIEST, "latest": LATEST}
+_ZONE_SIGN = re.compile(r"(:[\d.]+) (?=\d)")
+"""The + before a time zone, which a URL turns into a space."""
 
 
 def cursor_text(offsets: Mapping[TopicPartition, int]) -> str:
@@ -26,10 +29,13 @@ def read_cursor(call: RestCall, text: str) -> dict[TopicPartition, int]:
     if not all(colon for _, colon, _ in pairs):
         raise HttpError(400, "A cursor is partition:offset pairs, as in 0:17,1:4.")
     topic = call.name("topic_name")
-    return {
+    offsets = {
         TopicPartition(topic, call.partition(index)): integer(offset, "offset", 0, INT64_MAX)
         for index, _, offset in pairs
     }
+    if len(offsets) < len(pairs):
+        raise HttpError(400, "A cursor may name each partition only once.")
+    return offsets
 
 
 async def start_offsets(
@@ -52,7 +58,7 @@ async def start_offsets(
         known = await call.caller.admin.group_offsets(short(group))
     await _check_within_log(call, known, [place for place, end in ends.items() if known.get(place, 0) > end])
     try:
-        time = _TIMES[since] if since in _TIMES else moment_of(since)
+        time = _TIMES[since] if since in _TIMES else moment_of(_ZONE_SIGN.sub(r"\1+", since))
     except ValueError as error:
         raise HttpError(400, f"The parameter from is earliest, latest or a time: {error}.") from error
     if time != EARLIEST and (offline := set(places) - ends.keys() - known.keys()):

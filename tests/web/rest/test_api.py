@@ -238,7 +238,8 @@ def test_pages_show_each_record_once_and_a_group_keeps_the_place(http, broker, t
         ok(http.put(f"consumer-groups/g%2F1/offsets/{topic}", json={"cursor": page[1]}))
     assert sorted(map(int, seen)) == list(range(20))
     assert read(http, topic, cursor="1:8", partition_id=1) == (["17", "19"], "1:10")
-    assert read(http, topic, **{"from": "2999-01-01"}) == ([], "0:10,1:10")
+    for time in ("2999-01-01", "2999-01-01 12:00", "2999-01-01T12:00 01:00"):
+        assert read(http, topic, **{"from": time}) == ([], "0:10,1:10")
     assert ok(http.get(f"topics/{topic}/partitions/1/offset"))["latest_offset"] == 10
     assert [one["lag"] for one in ok(http.get("consumer-groups/g%2F1/lags"))["data"]] == [0, 0]
     assert ok(http.get("consumer-groups"))["data"] == [ok(http.get("consumer-groups/g%2F1"))]
@@ -327,6 +328,9 @@ def test_producing_follows_a_topic_that_grows_or_is_created_again(http, broker, 
         ("POST topics/empty/records", 422),
         ("GET topics/empty/records?cursor=0:1", 416),
         ("GET topics/empty/records?cursor=5", 400),
+        ("GET topics/empty/records?cursor=0:0,0:0", 400),
+        ("GET topics/empty/records?consumer_group_id=%e9", 400),
+        ("GET consumer-groups/%e9", 400),
         ("GET topics/empty/records?offset=5", 400),
         ("GET topics/empty/records?from=then", 400),
         ("GET topics/empty/records?limit=0", 400),
