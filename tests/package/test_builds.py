@@ -66,7 +66,9 @@ def test_a_seed_has_the_same_trace_hash_on_both_builds(profile, nodes, seeds):
 def test_the_recording_of_a_compiled_broker_replays_from_a_snapshot():
     words = "run --listen 127.0.0.1:0 --record flight --record-bytes 2000000 --set group.initial.rebalance.delay.ms=0"
     lines = "".join(f"{number:01000}\n" for number in range(800))
-    code = "import rafka.cli.node.run as run; run.RECORD_BYTES_MIN = 0; import rafka.__main__"
+    code = (
+        "import rafka.cli.node.run as run; run.RECORD_BYTES_MIN = 0; from rafka.cli.main import main; main()"
+    )
     with subprocess.Popen(
         [sys.executable, "-c", code, *words.split()], stdout=subprocess.PIPE, text=True
     ) as broker:

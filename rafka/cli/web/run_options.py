@@ -1,6 +1,6 @@
 """The options of `rafka run` for its console."""
 
-import os
+import select
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -41,7 +41,7 @@ def console_of(settings: Mapping[str, str], given: Mapping[str, Any]) -> Callabl
     if not is_automatic and given["console"].lower() != "none":
         named[options.CONSOLE] = options.listen_address(given["console"], "--console")
     addresses = {name: one for name, one in named.items() if one}
-    is_possible = os.name == "posix" and "broker" in (settings.get("process.roles") or "broker")
+    is_possible = hasattr(select, "poll") and "broker" in (settings.get("process.roles") or "broker")
     if not is_possible or not (addresses or is_automatic):
         if addresses or given["console_options"]:
             raise click.UsageError(
