@@ -52,9 +52,13 @@ class QuotaWorkload:
             yield from route.ask(CreateTopicsRequest(topics=[topic]))
 
     def _change(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        # A client that honours a throttle time beyond its delivery timeout rightly fails, so large records get more.
+        lowest = _LOWEST | {
+            PRODUCER_BYTE_RATE: max(_LOWEST[PRODUCER_BYTE_RATE], 10 * self._shared.knobs.value_bytes)
+        }
         while not self._shared.is_over:
             yield from route.ask(
-                _alteration(None, {key: low * chance.one_of(0, 1, 10) for key, low in _LOWEST.items()})
+                _alteration(None, {key: low * chance.one_of(0, 1, 10) for key, low in lowest.items()})
             )
             yield Wait(chance.below(2000))
         # Scripted clients ignore throttle times, and never finish if a mute outlasts their timeout.
