@@ -8,7 +8,7 @@ import time
 from rafka.client import Admin, Producer
 from tests.web.console.support import MARKUP, commit, reject_all
 
-CUSTOMERS = ["alice", "bjørn", "chidi", "dana", "emre", "fatima", "goran", "hana"]
+CUSTOMERS = [f"c-{number}" for number in range(101, 109)]
 TOPICS = {"orders": 3, "payments": 2, "page-views": 4, "inventory": 1, "emails": 1}
 CONNECTORS = {
     "orders-to-postgres": {
