@@ -139,7 +139,9 @@ def test_a_life_whose_start_is_gone_is_forked_as_if_it_were_there(segmented, gon
     assert found.replay.thawed > 1
     assert contents(found) == contents(known)
     assert found.shadow.conns.keys() == known.shadow.conns.keys()
-    assert (found.shadow.port, found.shadow.last_conn) == (known.shadow.port, max(known.shadow.conns))
+    assert found.shadow.port == known.shadow.port
+    # A frozen machine knows the open connections, but not those that were closed before it was frozen.
+    assert max(known.shadow.conns) <= found.shadow.last_conn <= known.shadow.last_conn
     for seed in range(2):
         run = ForkedRun(seed, profile_of("default"), fork(rest, until, str(directory / "data")), time_ms=800)
         outcome = run.outcome()

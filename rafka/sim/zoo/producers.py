@@ -128,6 +128,7 @@ def _ids_twice(plant: Plant) -> None:
     "here",
     "a repeated batch is acknowledged although the first one is not committed",
     "LO1",
+    "LO2",
     faults=("disk.slow", "net.reset", "client.hang-up"),
     client_timeout_ms=300,
 )

@@ -52,6 +52,7 @@ def _confirms_early(plant: Plant) -> None:
     "Q04",
     "KIP-932",
     "a completed write also counts for the changes made since it was sent",
+    "SH1",
     "SH2",
     "SH3",
     "LV",
