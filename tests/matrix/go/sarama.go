@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/IBM/sarama"
@@ -60,10 +61,15 @@ func (s *saramaClient) topics() (map[string]int, error) {
 }
 
 func (s *saramaClient) produce(codec, topic string, records []record) ([]record, error) {
-	if s.producers[codec] == nil {
-		config := settings()
+	config, kind := settings(), codec
+	if strings.HasSuffix(topic, "-through") {
+		// Sarama gives up a batch when it finds no leader, whatever Producer.Retry allows, and looks for only 750 ms.
+		// The other producers keep that, since they would look as long for a topic that does not exist.
+		config.Metadata.Retry.Max, kind = 200, "through"
+	}
+	if s.producers[kind] == nil {
 		check(config.Producer.Compression.UnmarshalText([]byte(codec)))
-		s.producers[codec] = must(sarama.NewSyncProducer(s.bootstrap, config))
+		s.producers[kind] = must(sarama.NewSyncProducer(s.bootstrap, config))
 	}
 	var messages []*sarama.ProducerMessage
 	for _, one := range records {
@@ -82,7 +88,7 @@ func (s *saramaClient) produce(codec, topic string, records []record) ([]record,
 		}
 		messages = append(messages, message)
 	}
-	if err := s.producers[codec].SendMessages(messages); err != nil {
+	if err := s.producers[kind].SendMessages(messages); err != nil {
 		var several sarama.ProducerErrors
 		if errors.As(err, &several) {
 			return nil, several[0].Err
