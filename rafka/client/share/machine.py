@@ -1,7 +1,8 @@
 """The share consumer's state machine: it takes records from a queue that the members of a share group read together.
 
 A fetched record is locked for this member, and the lock's time runs from the fetch. So the machine does not prefetch:
-it fetches only after a poll has found the buffer empty.
+it fetches only after a poll has found the buffer empty. With a record limit it also fetches from one broker at a time:
+a record that nobody polls has still used up a delivery, and is dropped after a few.
 Source: KIP-932.
 """
 
@@ -227,6 +228,8 @@ class ShareConsumerMachine(ClientMachine):
     def _due(self) -> MonoNs | None:
         dues = [self._member.deadline(), self._rejoin_at, self._poll_deadline]
         dues += [session.retry_at for session in self._sessions.values()]
+        if len(self._sessions) > 1:
+            dues += [session.overdue_at for session in self._sessions.values() if session.is_busy]
         return min((due for due in dues if due is not None and due > self._ticked_at), default=None)
 
     def _tick_group(self, now: Now) -> None:
@@ -266,12 +269,25 @@ class ShareConsumerMachine(ClientMachine):
                 by_node.setdefault(self.cluster.topology.leader(*place), {})[key] = place
         if by_node.pop(-1, None):
             self.cluster.refresh()
-        for node, partitions in by_node.items():
+        for node in by_node:
             if node not in self._sessions:
                 self._sessions[node] = ShareSessionClient(
                     node, self._member.own_id, self.cluster, self.sharing, self._codecs, self._inbox
                 )
-            self._sessions[node].fetch(partitions, self._demand, now)
+        if len(by_node) > 1 and self.sharing.share_acquire_mode == "record_limit":
+            self._fetch_in_turn(by_node, now)
+            return
+        for node, partitions in by_node.items():
+            self._sessions[node].fetch(partitions, self._demand, self.sharing.fetch_max_wait_ms, now)
+
+    def _fetch_in_turn(self, by_node: dict[int, dict[tuple[Uuid, int], TopicPartition]], now: Now) -> None:
+        """Fetch from the broker that has waited longest. A fetch waits for records only if no broker had any."""
+        ready = [one for one in self._sessions.values() if one.node in by_node and one.is_available(now)]
+        if ready and not ready[0].is_busy and not any(one.is_fetching for one in ready):
+            node = ready[0].node
+            wait_ms = self.sharing.fetch_max_wait_ms // len(ready) if all(one.is_dry for one in ready) else 0
+            self._sessions[node] = self._sessions.pop(node)  # to the end of the line
+            self._sessions[node].fetch(by_node[node], self._demand, wait_ms, now)
 
 
 def _key(record: ShareRecord) -> tuple[str, int, int]:

@@ -39,6 +39,7 @@ from rafka.core.types import MonoNs, Now, Uuid
 OPEN: Final = 0
 CLOSE: Final = -1
 EPOCH_MAX: Final = (1 << 31) - 1
+PATIENCE_MS: Final = 1_000
 
 
 @attrs.define(eq=False)
@@ -99,6 +100,11 @@ class ShareSessionClient:
     incarnation: int = 0
     retry_at: MonoNs = MonoNs(0)
     is_busy: bool = False
+    is_fetching: bool = False
+    is_dry: bool = False
+    """Whether its last fetch brought no records."""
+    overdue_at: MonoNs = MonoNs(0)
+    """From when the request in flight no longer holds up the fetches from other brokers."""
     _epoch: int = OPEN
     _failures: int = 0
     _partitions: dict[tuple[Uuid, int], TopicPartition] = attrs.field(factory=dict)
@@ -135,7 +141,9 @@ class ShareSessionClient:
             self._epoch = CLOSE
             self._send(self._acknowledge_request(renews=False), now)
 
-    def fetch(self, partitions: Mapping[tuple[Uuid, int], TopicPartition], count: int, now: Now) -> None:
+    def fetch(
+        self, partitions: Mapping[tuple[Uuid, int], TopicPartition], count: int, wait_ms: int, now: Now
+    ) -> None:
         """Ask for about `count` records of these partitions, if the session is idle."""
         if self.is_busy or now.mono < self.retry_at:
             return
@@ -146,7 +154,7 @@ class ShareSessionClient:
             group_id=self.sharing.group_id,
             member_id=self.member_id,
             share_session_epoch=self._epoch,
-            max_wait_ms=self.sharing.fetch_max_wait_ms,
+            max_wait_ms=wait_ms,
             min_bytes=self.sharing.fetch_min_bytes,
             max_bytes=self.sharing.fetch_max_bytes,
             max_records=count,
@@ -158,7 +166,12 @@ class ShareSessionClient:
             ],
             forgotten_topics_data=[ForgottenTopic(topic_id=key, partitions=removed[key]) for key in removed],
         )
+        self.is_fetching = self.is_dry = True
         self._send(request, now)
+
+    def is_available(self, now: Now) -> bool:
+        """Return whether the session can fetch now or soon."""
+        return self.retry_at <= now.mono and (not self.is_busy or now.mono < self.overdue_at)
 
     def end(self, why: object) -> None:
         """Forget the session and its locks. The next fetch opens a new one."""
@@ -179,6 +192,7 @@ class ShareSessionClient:
 
     def _send(self, request: Message, now: Now) -> None:
         self.is_busy = True
+        self.overdue_at = MonoNs(now.mono + (self.sharing.fetch_max_wait_ms + PATIENCE_MS) * MS)
         timeout_ms = self.cluster.settings.request_timeout_ms + self.sharing.fetch_max_wait_ms
         self.cluster.ask(request, self, now, node=self.node, lane=FETCH_LANE, timeout_ms=timeout_ms)
 
@@ -186,7 +200,7 @@ class ShareSessionClient:
 
     def answered(self, call: InFlightRequest, now: Now) -> None:
         """Handle a response, or its loss."""
-        self.is_busy = False
+        self.is_busy = self.is_fetching = False
         answer = call.answer
         if self._epoch == CLOSE:
             self.end("the session was closed")
@@ -252,7 +266,7 @@ class ShareSessionClient:
                         BrokerError(data.error_code, str(self._partitions[key]), data.error_message)
                     )
                 elif data.acquired_records:
-                    self._failures = 0
+                    self._failures, self.is_dry = 0, False
                     self._take(key, data, expires)
         if errors:
             self._back_off(errors, now)

@@ -6,11 +6,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rafka.client import GROUP, ClientError, CommitFailed, Producer, ShareConsumer
+from rafka import testing
+from rafka.client import GROUP, Admin, ClientError, CommitFailed, Producer, ShareConsumer
 from rafka.client.share.records import AcknowledgeKind
 from rafka.client.share.session import QueuedAcknowledgement, acknowledged_topics
 from rafka.core.errors import ConfigError
-from tests.client.interfaces import take, until
+from tests.client.interfaces import QUICK_GROUPS, take, until
 
 EXPLICIT = {"share_acknowledgement_mode": "explicit"}
 
@@ -112,3 +113,17 @@ def test_ranges_ascend_and_cover_exactly_the_acknowledged_offsets(kinds):
         (n, *one.acknowledge_types) for one in batches for n in range(one.first_offset, one.last_offset + 1)
     ]
     assert covered == sorted(kinds.items())
+
+
+def test_members_that_take_one_record_use_up_no_delivery_of_another():
+    with testing.cluster(nodes=2, topics={"t": 2}, settings=QUICK_GROUPS) as cluster:
+        assert cluster.leader("t", 0) is not cluster.leader("t", 1)
+        with Admin(cluster.bootstrap) as admin:
+            admin.alter_configs("g", {"share.auto.offset.reset": "earliest"}, GROUP)
+        for index in range(2):
+            cluster.produce("t", "a", "b", partition=index)
+        counts = []
+        for _ in range(4):
+            with ShareConsumer(cluster.bootstrap, "t", group_id="g", fetch_max_wait_ms=10_000) as consumer:
+                counts.append(next(consumer).delivery_count)
+    assert counts == [1] * 4
