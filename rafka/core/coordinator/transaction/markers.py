@@ -41,11 +41,13 @@ class PendingMarkers:
     """The markers that a transaction still lacks.
 
     missing: for each partition, the broker whose response is awaited, or NO_LEADER. retry_at: the end of a backoff.
+    since: when this coordinator began to write them.
     """
 
-    __slots__ = ("_backoff_ns", "missing", "retry_at", "state", "transactional_id")
+    __slots__ = ("_backoff_ns", "missing", "retry_at", "since", "state", "transactional_id")
 
-    def __init__(self, transactional_id: str, state: TransactionMetadata) -> None:
+    def __init__(self, transactional_id: str, state: TransactionMetadata, since: MonoNs) -> None:
+        self.since = since
         self.transactional_id = transactional_id
         self.state = state
         self.missing: dict[TxnPartition, int] = dict.fromkeys(state.partitions, NO_LEADER)

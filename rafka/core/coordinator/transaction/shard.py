@@ -2,7 +2,8 @@
 
 An id does one thing at a time: it commits a record, writes its markers, or waits for a producer id. Requests that
 arrive meanwhile are parked, and decided in order with one record for all of them. After PARK_NS they get
-CONCURRENT_TRANSACTIONS, which Kafka returns at once.
+CONCURRENT_TRANSACTIONS, which Kafka returns at once. So does the shard if the markers have taken that long already:
+a parked request of a broker delays the responses for all other ids on its connection.
 
 A state counts once its record is committed. The exception is a completed transaction, which follows from the prepared
 one: a coordinator that misses the record only writes the markers again. That record is therefore delayed, and left out
@@ -250,9 +251,10 @@ class TransactionShard:
         return ShardDecision()
 
     def _enqueue(self, key: str, event: Requested, now: Now) -> ShardDecision:
-        out, parked = _DecisionBuilder(), self._activity(key).parked
-        if len(parked) < PARKED_MAX:
-            parked.append((MonoNs(now.mono + PARK_NS), event))
+        out, activity = _DecisionBuilder(), self._activity(key)
+        is_stalled = activity.markers is not None and activity.markers.since + PARK_NS <= now.mono
+        if len(activity.parked) < PARKED_MAX and not is_stalled:
+            activity.parked.append((MonoNs(now.mono + PARK_NS), event))
             self._advance(key, out, now)
         else:
             out.reply(event, ErrorCode.CONCURRENT_TRANSACTIONS)
@@ -301,7 +303,7 @@ class TransactionShard:
 
     def _write_markers(self, key: str, state: TransactionMetadata, out: _DecisionBuilder, now: Now) -> None:
         activity = self._active[key]
-        markers = activity.markers = activity.markers or PendingMarkers(key, state)
+        markers = activity.markers = activity.markers or PendingMarkers(key, state, now.mono)
         for node_id, request in markers.due_requests(self.image, self.partition.leader_epoch, now).items():
             out.calls.append(ShardCall(node_id, request, self, markers))
         if markers.missing:

@@ -157,6 +157,16 @@ def test_the_next_transaction_waits_for_the_markers(world, producer, wait_ms, co
     assert partition_codes(client.answers()[1].results_by_transaction[0].topic_results) == [code]
 
 
+def test_no_request_waits_for_markers_that_have_stalled(world, producer):
+    write(producer, b"a")
+    world.stalled = "t-1"
+    assert producer.end(True) == 0
+    world.wait(500)
+    assert producer.add(0) == [ErrorCode.CONCURRENT_TRANSACTIONS]
+    world.resume()
+    assert producer.add(0) == [0]
+
+
 def test_a_deleted_topic_needs_no_marker(world, producer):
     write(producer, b"a")
     world.ask(DeleteTopicsRequest(topic_names=["t"]), 5)
