@@ -7,16 +7,34 @@ bound, so a character usually costs one look-up, and at worst one visit of each 
 
 from typing import Final
 
+import attrs
+
 from rafka.core.regex.characters import PERL_CLASSES, CharacterSet
 from rafka.core.regex.syntax import Alternation, Anchor, PatternError, PatternParser, Repetition, Term
 
-__all__ = ["Pattern", "PatternError"]
+__all__ = ["PartialMatch", "Pattern", "PatternError"]
 
 PATTERN_SIZE_MAX: Final = 8000
 """The limit on a pattern's characters, and on its terms once counted repetitions are written out."""
 _CACHED_STATES_MAX: Final = 20_000
+_SLICE_COST: Final = 1000
 _ACCEPT: Final = 0
 _WORD: Final = CharacterSet(PERL_CLASSES["w"])
+
+
+@attrs.define(eq=False)
+class PartialMatch:
+    """A text, and the automaton's states before the character at `position`. before: the kind of the last one."""
+
+    text: str
+    states: frozenset[int]
+    position: int = 0
+    before: str = ""
+
+    @property
+    def result(self) -> bool | None:
+        """Whether the whole text matches; None while that is open."""
+        return None if self.states and self.position <= len(self.text) else bool(self.states)
 
 
 class Pattern:
@@ -33,45 +51,63 @@ class Pattern:
         self._states: list[tuple[CharacterSet | Anchor | None, list[int]]] = [(None, [])]
         """Each state's condition and successors."""
         self._start = frozenset([self._compile(PatternParser(text).parse(), _ACCEPT)])
-        self._steps: dict[tuple[frozenset[int], str, str], tuple[frozenset[int], str]] = {}
+        self._steps: dict[tuple[frozenset[int], str, str], tuple[frozenset[int], str, int]] = {}
         self._cached_states = 0
 
     def fullmatch(self, text: str, work_max: int | None = None) -> bool:
         """Whether the whole text matches. Raises: PatternError once `work` exceeds `work_max`."""
-        states, before = self._start, ""
-        for character in (*text, ""):
-            step = states, before, character
-            states, before = self._steps.get(step) or self._step(*step)
+        match = self.begin(text)
+        while (result := match.result) is None:
+            self.advance(match, _SLICE_COST)
             if work_max is not None and self.work > work_max:
                 raise PatternError("the pattern is too expensive for these texts")
-            if not states:
-                return False
-        return True
+        return result
+
+    def begin(self, text: str) -> PartialMatch:
+        """Return a match for `advance`."""
+        return PartialMatch(text, self._start)
+
+    def advance(self, match: PartialMatch, budget: int) -> int:
+        """Read characters until the match is decided or the budget is spent; return what is left of that.
+
+        A cached step is charged in full, so a pattern that is restored without its cache stops at the same places.
+        """
+        text, states, before, at = match.text, match.states, match.before, match.position
+        while states and at <= len(text) and budget > 0:
+            step = states, before, text[at : at + 1]
+            states, before, cost = self._steps.get(step) or self._step(*step)
+            budget -= cost
+            at += 1
+        match.states, match.before, match.position = states, before, at
+        return budget
 
     def __reduce__(self) -> tuple[type["Pattern"], tuple[str]]:
         return Pattern, (self.text,)
 
-    def _step(self, states: frozenset[int], before: str, character: str) -> tuple[frozenset[int], str]:
-        """Return the states after a character, and its kind. The character "" is the end of the text."""
+    def _step(self, states: frozenset[int], before: str, character: str) -> tuple[frozenset[int], str, int]:
+        """Return the states after a character, its kind, and the cost. The character "" is the end of the text."""
         after = character if character in ("", "\n") else "w" if _WORD.has(character) else " "
         seen, stack = set(states), list(states)
         reached: set[int] = set()
+        cost = 0
         while stack:
             condition, successors = self._states[stack.pop()]
+            cost += 1
             if isinstance(condition, CharacterSet):
+                cost += len(condition.parts)
                 if character and condition.has(character):
                     reached.update(successors)
             elif condition is None or _holds(condition, before, after):
                 stack += [one for one in successors if one not in seen]
                 seen.update(successors)
-        self.work += len(seen)
+        self.work += cost
         if not character and _ACCEPT in seen:
             reached.add(_ACCEPT)
         if self._cached_states > _CACHED_STATES_MAX:
             self._steps.clear()
             self._cached_states = 0
         self._cached_states += len(reached) + 8  # an entry itself takes the memory of about eight states
-        result = self._steps[states, before, character] = frozenset(reached), after
+        result = self._steps[states, before, character] = frozenset(reached), after, cost
         return result
 
     def _compile(self, term: Term, successor: int) -> int:

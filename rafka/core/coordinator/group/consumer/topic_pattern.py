@@ -5,11 +5,14 @@ from typing import Final
 
 from rafka.core.coordinator.group.modern.group import GroupError
 from rafka.core.errors import ErrorCode
-from rafka.core.regex.pattern import Pattern, PatternError
+from rafka.core.regex.pattern import PartialMatch, Pattern, PatternError
 from rafka.core.tenant.names import prefix_of
 
-STEP_COST_MAX: Final = 30_000
-"""Characters times pattern size in one step: about a hundred names for a usual pattern."""
+STEP_COST_MAX: Final = 3_000
+"""The states that one step visits: some milliseconds at worst, and about a hundred names for a usual pattern."""
+STEP_PAUSE_MS: Final = 10
+"""Leaves most of the broker's time to other clients, however costly a pattern is."""
+_NAME_COST: Final = 5
 
 
 class TopicPattern:
@@ -26,7 +29,10 @@ class TopicPattern:
             raise GroupError(ErrorCode.INVALID_REGULAR_EXPRESSION, message) from None
         self._prefix = prefix_of(group_id)
         self.untried = self._candidates(topics)
+        self.setup_cost = 5 * len(text) + self._pattern.size + len(self.untried) // 10
         self.matches: dict[str, None] = {}
+        self._match: PartialMatch | None = None
+        """The name in the middle of which the last step ended. It is still in `untried`."""
 
     def _candidates(self, names: Iterable[str]) -> dict[str, None]:
         return {name: None for name in names if name.startswith(self._prefix)}
@@ -36,13 +42,20 @@ class TopicPattern:
         for name in deleted:
             self.matches.pop(name, None)
             self.untried.pop(name, None)
+        if self._match is not None and self._prefix + self._match.text not in self.untried:
+            self._match = None
         self.untried.update(self._candidates(changed))
 
     def step(self, budget: int) -> int:
         """Try topics until the budget is spent. Return what is left of it."""
         while self.untried and budget > 0:
-            name, _ = self.untried.popitem()
-            budget -= len(name) * max(self._pattern.size, 10)
-            if self._pattern.fullmatch(name.removeprefix(self._prefix)):
-                self.matches[name] = None
+            match = self._match or self._pattern.begin(
+                next(reversed(self.untried)).removeprefix(self._prefix)
+            )
+            budget = self._pattern.advance(match, budget) - _NAME_COST
+            self._match = match if match.result is None else None
+            if self._match is None:
+                del self.untried[self._prefix + match.text]
+            if match.result:
+                self.matches[self._prefix + match.text] = None
         return budget

@@ -21,7 +21,7 @@ from rafka.core.coordinator.group.consumer.reconciliation import (
     reconciled,
     without_unsubscribed,
 )
-from rafka.core.coordinator.group.consumer.topic_pattern import STEP_COST_MAX, TopicPattern
+from rafka.core.coordinator.group.consumer.topic_pattern import STEP_COST_MAX, STEP_PAUSE_MS, TopicPattern
 from rafka.core.coordinator.group.modern.group import GroupError
 from rafka.core.coordinator.group.modern.store import GroupStore
 from rafka.core.coordinator.group.rebalance import GroupUpdate
@@ -131,31 +131,33 @@ class GroupTransition:
         group, store = self.group, self.store
         if not must_bump and group.refreshed_at == store.metadata_epoch:
             return
-        has_other_matches = self._resolve_patterns()
+        has_other_matches, is_resolved = self._resolve_patterns()
         metadata_hash = store.metadata_hash(group.subscribed_topics())
         if must_bump or has_other_matches or metadata_hash != group.metadata_hash:
             self.write_epoch(group.epoch + 1, metadata_hash)
-        if any(pattern.untried for pattern in group.patterns.values()):
-            store.set_timer(group, ("patterns",), 1, self.update)
-        else:
+        if is_resolved:
             group.refreshed_at = store.metadata_epoch
+        else:
+            store.set_timer(group, ("patterns",), STEP_PAUSE_MS, self.update)
 
-    def _resolve_patterns(self) -> bool:
-        """Match some topics, and store the results that are complete and new. Return whether there were any."""
+    def _resolve_patterns(self) -> tuple[bool, bool]:
+        """Match some topics, and store the complete results. Return whether any is new, and whether all are done."""
         group, image = self.group, self.store.image
         group.patterns = {regex: one for regex, one in group.patterns.items() if regex in group.regexes}
         changed: dict[str, ConsumerGroupRegularExpressionValue | None]
         changed = {regex: None for regex in group.resolved if regex not in group.regexes}
-        budget = STEP_COST_MAX
+        budget, is_resolved = STEP_COST_MAX, True
         for regex in group.regexes:
-            try:
-                pattern = group.patterns[regex] = group.patterns.get(regex) or TopicPattern(
-                    regex, image.topics, group.group_id
-                )
-            except GroupError:
-                continue  # Apache Kafka accepted it as coordinator: its stored topics stay
-            budget = pattern.step(budget)
-            if pattern.untried:
+            if regex not in group.patterns and budget > 0:  # after a load
+                try:
+                    group.patterns[regex] = TopicPattern(regex, image.topics, group.group_id)
+                except GroupError:
+                    continue  # Apache Kafka accepted it as coordinator: its stored topics stay
+                budget -= group.patterns[regex].setup_cost
+            if (pattern := group.patterns.get(regex)) is not None:
+                budget = pattern.step(budget)
+            if pattern is None or pattern.untried:
+                is_resolved = False
                 continue
             if (topics := visible_matches(group, regex, pattern.matches, image)) != group.resolved.get(regex):
                 changed[regex] = ConsumerGroupRegularExpressionValue(
@@ -164,7 +166,7 @@ class GroupTransition:
         for regex, value in changed.items():
             key = ConsumerGroupRegularExpressionKey(group_id=group.group_id, regular_expression=regex)
             self.store.write(key, value, self.update)
-        return bool(changed)
+        return bool(changed), is_resolved
 
     def assignor(self) -> str:
         """Return the name of the assignor in effect."""
