@@ -34,8 +34,8 @@ def list_groups(
     request: ListGroupsRequest, groups: dict[str, Group], modern: Iterable["ModernGroup"]
 ) -> ListGroupsResponse:
     """List the groups that match the state and type filters, ignoring case. An empty filter matches all."""
-    states = [state.lower().replace("not_ready", "notready") for state in request.states_filter]
-    types = [kind.lower() for kind in request.types_filter]
+    states = {state.lower().replace("not_ready", "notready") for state in request.states_filter}
+    types = {kind.lower() for kind in request.types_filter}
     rows = [(one.group_id, one.protocol_type or "", one.state.value, CLASSIC) for one in groups.values()]
     rows += [(one.group_id, one.group_type, one.state, one.group_type) for one in modern]
     return ListGroupsResponse(
@@ -50,8 +50,8 @@ def list_groups(
 def describe_groups(
     request: DescribeGroupsRequest, version: int, groups: dict[str, Group]
 ) -> DescribeGroupsResponse:
-    """Describe each group. An unknown group is Dead, and from version 6 on also an error."""
-    described = [_described(group_id, groups.get(group_id), version) for group_id in request.groups]
+    """Describe each group once. An unknown group is Dead, and from version 6 on also an error."""
+    described = [_described(one, groups.get(one), version) for one in dict.fromkeys(request.groups)]
     if request.include_authorized_operations:
         for group in described:
             if group.error_code == ErrorCode.NONE:

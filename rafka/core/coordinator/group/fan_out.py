@@ -86,7 +86,8 @@ def cut(request: object, names: list[str]) -> Message:
         case DeleteGroupsRequest():
             return DeleteGroupsRequest(groups_names=names)
         case OffsetFetchRequest():
-            groups = [group for group in request.groups if group.group_id in names]
+            own = set(names)
+            groups = [group for group in request.groups if group.group_id in own]
             return OffsetFetchRequest(groups=groups, require_stable=request.require_stable)
         case _ if is_modern(request):
             return modern.cut(request, names)

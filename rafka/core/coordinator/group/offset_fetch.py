@@ -4,8 +4,11 @@ A partition without a committed offset, or of an unknown group, gets offset -1 a
 all topics of the group. With require_stable the runtime first waits for pending commits, and a partition with an
 offset in an open transaction gets UNSTABLE_OFFSET_COMMIT.
 
+Repeated groups and partitions are answered once: with its metadata, an offset is a thousand times its request's size.
 A topic may be deleted while the group has no coordinator. Its offsets do not apply to a new topic of the same name.
 """
+
+from copy import copy
 
 from rafka.core.api.offset_fetch_request import (
     OffsetFetchRequest,
@@ -24,7 +27,7 @@ from rafka.core.coordinator.group.offsets import CommittedOffsets
 from rafka.core.coordinator.group.settings import Topics
 from rafka.core.errors import ErrorCode
 from rafka.core.stored.offset_commit_value import OffsetCommitValue
-from rafka.core.types import ZERO_UUID
+from rafka.core.types import ZERO_UUID, Uuid
 
 
 def fetch(
@@ -32,7 +35,10 @@ def fetch(
 ) -> OffsetFetchResponse:
     """Answer an OffsetFetch from the committed offsets."""
     if version >= 8:
-        groups = [_group(asked, version, offsets, topics, request.require_stable) for asked in request.groups]
+        groups = [
+            _group(asked, version, offsets, topics, request.require_stable)
+            for asked in distinct_groups(request)
+        ]
         return OffsetFetchResponse(groups=groups)
     asked = (
         [OffsetFetchRequestTopics(name=t.name, partition_indexes=t.partition_indexes) for t in request.topics]
@@ -49,6 +55,19 @@ def fetch(
     return OffsetFetchResponse(topics=[_old_topic(topic) for topic in group.topics])
 
 
+def distinct_groups(request: OffsetFetchRequest) -> list[OffsetFetchRequestGroup]:
+    """Return a request's entries, at most two for a group: one for all its topics, and one for the named ones."""
+    found: dict[tuple[str, bool], OffsetFetchRequestGroup] = {}
+    for asked in request.groups:
+        key = asked.group_id, asked.topics is None
+        if key not in found:
+            found[key] = copy(asked)
+            found[key].topics = copy(asked.topics)
+        elif (topics := found[key].topics) is not None:
+            topics += asked.topics or ()
+    return list(found.values())
+
+
 def _group(
     asked: OffsetFetchRequestGroup,
     version: int,
@@ -58,6 +77,7 @@ def _group(
 ) -> OffsetFetchResponseGroup:
     wanted = _all_topics(asked.group_id, offsets, topics) if asked.topics is None else asked.topics
     answers = []
+    answered: dict[str | Uuid, set[int]] = {}
     for topic in wanted:
         by_id = version >= 10 and asked.topics is not None
         name = topics.name_of(topic.topic_id) if by_id else topic.name
@@ -65,11 +85,14 @@ def _group(
         if version >= 10 and not by_id and topic_id == ZERO_UUID:
             continue  # a deleted topic has no id for the response
         code = ErrorCode.UNKNOWN_TOPIC_ID if name is None else ErrorCode.NONE
+        known = answered.setdefault(topic.topic_id if by_id else topic.name, set())
+        indexes = [index for index in dict.fromkeys(topic.partition_indexes) if index not in known]
+        known.update(indexes)
         rows = [
             _partition(index, None, ErrorCode.UNSTABLE_OFFSET_COMMIT)
             if require_stable and offsets.pending.has(asked.group_id, (name or "", index))
             else _partition(index, _committed(asked.group_id, name or "", index, offsets, topics), code)
-            for index in topic.partition_indexes
+            for index in indexes
         ]
         answers.append(
             OffsetFetchResponseTopics(

@@ -40,6 +40,9 @@ if TYPE_CHECKING:
 FOREVER: Final = (1 << 63) - 1
 """The largest timestamp that can be stored."""
 
+OFFSET_BYTES_MAX: Final = 16 << 20
+"""The records of one commit, or of one round of expiry. Each repeats the group's id, so they can dwarf a request."""
+_RECORD_OVERHEAD: Final = 50
 UNKNOWN: Final = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
 
 Verdicts = list[tuple[int, ErrorCode]]
@@ -109,6 +112,7 @@ def commit(
 ) -> OffsetCommitResponse:
     """Decide every partition of a commit; refusal: the error of all partitions that exist, or NONE."""
     decided = []
+    accepted: dict[OffsetKey, OffsetCommitValue] = {}
     for topic in request.topics:
         name = topics.name_of(topic.topic_id) if version >= 10 else topic.name
         topic_id = topic.topic_id if version >= 10 else topics.id_of(topic.name)
@@ -122,13 +126,20 @@ def commit(
             elif code is ErrorCode.NONE and _java_length(metadata) > settings.offset_metadata_max_bytes:
                 code = ErrorCode.OFFSET_METADATA_TOO_LARGE
             elif code is ErrorCode.NONE:
-                committed = _committed(request, partition, metadata, topic_id, update.now.wall)
-                update.rows.append(offset_row(request.group_id, name, index, committed))
+                accepted[name, index] = _committed(request, partition, metadata, topic_id, update.now.wall)
             verdicts.append((index, code))
         decided.append(((topic.name, topic.topic_id), verdicts))
+    size = len(accepted) * (len(request.group_id.encode(errors="surrogatepass")) + _RECORD_OVERHEAD)
+    size += sum(len(name) + len(one.metadata) for (name, _), one in accepted.items())
+    outcome = ErrorCode.INVALID_COMMIT_OFFSET_SIZE if size > OFFSET_BYTES_MAX else ErrorCode.NONE
+    if not outcome:
+        update.rows += [offset_row(request.group_id, *key, one) for key, one in accepted.items()]
     answers = []
     for (name, topic_id), verdicts in _in_response_order(decided):
-        rows = [OffsetCommitResponsePartition(partition_index=i, error_code=code) for i, code in verdicts]
+        rows = [
+            OffsetCommitResponsePartition(partition_index=i, error_code=code or outcome)
+            for i, code in verdicts
+        ]
         answers.append(OffsetCommitResponseTopic(name=name, topic_id=topic_id, partitions=rows))
     return OffsetCommitResponse(topics=answers)
 
@@ -189,6 +200,7 @@ def delete(
     if subscribed is None:
         return OffsetDeleteResponse(error_code=ErrorCode.NON_EMPTY_GROUP)
     decided = []
+    doomed: dict[OffsetKey, None] = {}
     for topic in request.topics:
         verdicts: Verdicts = []
         for partition in topic.partitions:
@@ -200,9 +212,10 @@ def delete(
             elif topic.name in subscribed:
                 code = ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC
             elif is_stored or offsets.pending.has(request.group_id, (topic.name, index)):
-                update.rows.append(offset_row(request.group_id, topic.name, index, None))
+                doomed[topic.name, index] = None
             verdicts.append((index, code))
         decided.append((topic.name, verdicts))
+    update.rows += [offset_row(request.group_id, *key, None) for key in doomed]
     answers = []
     for name, verdicts in _in_response_order(decided):
         rows = [OffsetDeleteResponsePartition(partition_index=i, error_code=code) for i, code in verdicts]

@@ -33,8 +33,9 @@ from rafka.core.coordinator.group.classic import Group, GroupState, ReplyAddress
 from rafka.core.coordinator.group.fan_out import is_txn_commit
 from rafka.core.coordinator.group.join import Join, on_join
 from rafka.core.coordinator.group.modern.types import TIMER, TYPE_BY_API, TYPE_BY_RECORD
-from rafka.core.coordinator.group.offset_fetch import fetch
+from rafka.core.coordinator.group.offset_fetch import distinct_groups, fetch
 from rafka.core.coordinator.group.offsets import (
+    OFFSET_BYTES_MAX,
     CommittedOffsets,
     commit,
     delete,
@@ -215,7 +216,7 @@ class GroupShard:
 
     def _on_fetch(self, request: OffsetFetchRequest, version: int) -> object:
         response = fetch(request, version, self.offsets, self.topics)
-        for asked, answer in zip(request.groups, response.groups, strict=False):
+        for asked, answer in zip(distinct_groups(request), response.groups, strict=False):
             if (group := self._modern(asked.group_id)) is not None:
                 manager = self._store().manager(group.group_type)
                 if code := manager.refusal_of_fetch(group, asked.member_id, asked.member_epoch):
@@ -330,17 +331,26 @@ class GroupShard:
 
     def _forget_expired(self, update: GroupUpdate) -> None:
         groups: list[Group | ModernGroup] = [*self.groups.values(), *(self.modern or ())]
+        room = OFFSET_BYTES_MAX
         for group in groups:
-            places = expired(group, self.offsets, self.settings, update.now.wall)
-            rows = [offset_row(group.group_id, topic, index, None) for topic, index in places]
-            due = [row for row in rows if row[0] not in self._committing]
-            update.rows += due
-            remaining = len(self.offsets.partitions_of(group.group_id)) - len(due)
+            start = len(update.rows)
+            for topic, index in expired(group, self.offsets, self.settings, update.now.wall):
+                row = offset_row(group.group_id, topic, index, None)
+                if row[0] not in self._committing:
+                    update.rows.append(row)
+                    room -= len(row[0])
+                if room < 0:
+                    break
+            end = len(update.rows)
+            remaining = len(self.offsets.partitions_of(group.group_id)) - (end - start)
             if not isinstance(group, Group):
                 if group.is_empty and remaining == 0 and group.commits_offsets:
                     self._store().remove(group, update)
             elif group.state is GroupState.EMPTY and remaining == 0 and not group.pending:
                 update.rows.append(group_row(group.group_id, None))
+            room -= sum(len(key) for key, _ in update.rows[end:])
+            if room < 0:
+                break  # the next check goes on
         self._expect_expiry(update.now)
 
     def _expect_expiry(self, now: Now) -> None:

@@ -45,6 +45,8 @@ from rafka.core.script import Script, run
 from rafka.core.types import MonoNs, Now, Offset, Token
 
 LOAD_RETRY_NS = 5_000_000_000
+DECISION_BYTES_MAX = 64 << 20
+"""Half of the longest response that a follower takes. A batch beyond that would stop the partition's replication."""
 
 S = TypeVar("S", bound=Shard)
 
@@ -313,6 +315,9 @@ class CoordinatorRuntime(Generic[S]):
                 self._end_write(write, ErrorCode.NOT_COORDINATOR, now)
             elif refusal := partition.append_refusal(acks=-1, now=now):
                 self._end_write(write, refusal, now)
+            elif (size := _size_of(decision)) > DECISION_BYTES_MAX:
+                self.out.note("warning", f"{self.coordinator.name} not stored", partition=index, bytes=size)
+                self._end_write(write, ErrorCode.MESSAGE_TOO_LARGE, now)
             else:
                 self._append(partition, write, now)
         elif partition is not None and partition.acks and self._reveals_pending_writes(decision):
@@ -387,6 +392,10 @@ def write_error(code: ErrorCode) -> ErrorCode:
             return ErrorCode.UNKNOWN_SERVER_ERROR
         case _:
             return code
+
+
+def _size_of(decision: ShardDecision) -> int:
+    return sum(len(key) + len(value or b"") for key, value in decision.records)
 
 
 def _batch_of(decision: ShardDecision, now: Now) -> bytearray:

@@ -98,6 +98,13 @@ def test_a_failed_write_is_reported_to_client_and_shard_and_never_applied(world)
     assert world.pin("d") == 0
 
 
+def test_a_decision_that_no_follower_could_fetch_is_refused(world, monkeypatch):
+    monkeypatch.setattr("rafka.core.node.coordinators.runtime.DECISION_BYTES_MAX", 10)
+    assert (world.pin("d", "t" * 10), world.pin("b")) == (ErrorCode.UNKNOWN_SERVER_ERROR, 0)
+    assert (world.shard.pins, world.shard.failures) == ({b"b": b"t"}, [(b"d", b"t" * 10)])
+    assert ("warning", "pins not stored") in world.notes
+
+
 def test_a_shard_learns_of_new_topics_and_partitions(world):
     world.shard.changes.clear()
     world.create("new", partitions=3)

@@ -24,7 +24,7 @@ from rafka.core.coordinator.group.consumer.reconciliation import (
 )
 from rafka.core.coordinator.group.consumer.topic_pattern import TopicPattern
 from rafka.core.coordinator.group.consumer.transition import GroupTransition, create_group
-from rafka.core.coordinator.group.modern.group import GroupError
+from rafka.core.coordinator.group.modern.group import GroupError, check_size
 from rafka.core.coordinator.group.modern.store import GroupStore
 from rafka.core.coordinator.group.rebalance import GroupUpdate
 from rafka.core.errors import ErrorCode
@@ -127,6 +127,7 @@ def _check_fields(request: ConsumerGroupHeartbeatRequest, version: int, assignor
     ):
         if is_wrong:
             raise GroupError(ErrorCode.INVALID_REQUEST, message)
+    check_size("topic names", request.subscribed_topic_names or ())
     if request.server_assignor is not None and request.server_assignor not in assignors:
         message = f"The assignors are {', '.join(assignors)}, and not {request.server_assignor}."
         raise GroupError(ErrorCode.UNSUPPORTED_ASSIGNOR, message)

@@ -32,7 +32,7 @@ def single_group_parts(request: Any) -> list[tuple[str, Message]] | None:
             (name, DeleteGroupsRequest(groups_names=[name])) for name in dict.fromkeys(request.groups_names)
         ]
     if is_modern(request) and hasattr(request, "groups"):
-        return [(one.group_id, type(request)(groups=[one])) for one in request.groups]
+        return list({one.group_id: type(request)(groups=[one]) for one in request.groups}.items())
     return None
 
 

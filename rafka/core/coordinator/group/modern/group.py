@@ -5,7 +5,7 @@ function `new_manager(store)`.
 """
 
 from collections.abc import Collection, Hashable
-from typing import ClassVar, Protocol, TypeVar
+from typing import ClassVar, Final, Protocol, TypeVar
 
 from rafka.core.api.offset_commit_request import OffsetCommitRequest
 from rafka.core.client_identity import ClientIdentity
@@ -15,6 +15,8 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.message import Message
 
+MEMBER_CHARACTERS_MAX: Final = 1_000_000
+
 
 class GroupError(Exception):
     """Refuses a request with a top-level error. Records that were written before it stay."""
@@ -23,6 +25,12 @@ class GroupError(Exception):
         super().__init__(code, message)
         self.code = code
         self.message = message
+
+
+def check_size(what: str, texts: Collection[str]) -> None:
+    """Refuse a list of a member that is too long to store. Raises: GroupError."""
+    if len(texts) + sum(map(len, texts)) > MEMBER_CHARACTERS_MAX:
+        raise GroupError(ErrorCode.INVALID_REQUEST, f"The {what} exceed {MEMBER_CHARACTERS_MAX} characters.")
 
 
 class ModernGroup(Protocol):

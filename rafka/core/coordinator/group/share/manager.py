@@ -75,7 +75,7 @@ class ShareGroupManager:
                 self._admin.delete_offsets(event, request, update)
             case _:
                 assert isinstance(request, DescribeShareGroupOffsetsRequest)
-                (asked,) = request.groups
+                asked = request.groups[-1]  # any others repeat its group
                 group = self.groups.get(asked.group_id) or ShareGroup(asked.group_id)
                 ShareLagQuery(self._store, event, asked, group).start(update)
         return None

@@ -15,7 +15,7 @@ from rafka.core.api.share_group_heartbeat_response import (
     TopicPartitions,
 )
 from rafka.core.client_identity import ClientIdentity
-from rafka.core.coordinator.group.modern.group import GroupError
+from rafka.core.coordinator.group.modern.group import GroupError, check_size
 from rafka.core.coordinator.group.modern.store import GroupStore
 from rafka.core.coordinator.group.rebalance import GroupUpdate
 from rafka.core.coordinator.group.share.assignor import assign_shares
@@ -42,7 +42,6 @@ JOINING: Final = 0
 LEAVING: Final = -1
 SOON_MS: Final = 100
 """The heartbeat interval while a new assignment is imminent."""
-SUBSCRIPTION_BYTES_MAX: Final = 512 << 10
 _UNASSIGNED: Final = current.ShareGroupCurrentMemberAssignmentValue()
 
 
@@ -144,10 +143,7 @@ def _validate(request: ShareGroupHeartbeatRequest) -> None:
         raise GroupError(ErrorCode.INVALID_REQUEST, "MemberEpoch is below -1.")
     if request.member_epoch == JOINING and not names:
         raise GroupError(ErrorCode.INVALID_REQUEST, "A joining member must name its topics.")
-    if len(names) + sum(map(len, names)) > SUBSCRIPTION_BYTES_MAX:
-        raise GroupError(
-            ErrorCode.INVALID_REQUEST, f"The topic names exceed {SUBSCRIPTION_BYTES_MAX} characters."
-        )
+    check_size("topic names", names)
 
 
 def _admit(states: StatePartitions, group: ShareGroup, request: ShareGroupHeartbeatRequest) -> None:

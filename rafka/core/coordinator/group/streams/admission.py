@@ -6,7 +6,7 @@ Source: `GroupCoordinatorService` and `GroupMetadataManager` of Kafka 4.4.
 from typing import Final
 
 from rafka.core.api.streams_group_heartbeat_request import StreamsGroupHeartbeatRequest, Topology
-from rafka.core.coordinator.group.modern.group import GroupError
+from rafka.core.coordinator.group.modern.group import GroupError, check_size
 from rafka.core.coordinator.group.streams.group import StreamsGroup
 from rafka.core.coordinator.group.streams.tasks import ACTIVE, TaskRoles
 from rafka.core.coordinator.group.streams.topology import ConfiguredTopology, wrong_with_topology
@@ -45,6 +45,7 @@ def check_form(request: StreamsGroupHeartbeatRequest) -> None:
     ):
         if is_wrong:
             raise GroupError(ErrorCode.INVALID_REQUEST, why)
+    check_size("client tags", [one.key + one.value for one in request.client_tags or ()])
 
 
 def checked_topology(sent: Topology) -> StreamsGroupTopologyValue:

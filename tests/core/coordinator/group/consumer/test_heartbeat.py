@@ -1,6 +1,7 @@
 """Members of the consumer protocol against a whole broker: hand-over, timers, restarts, lost writes, bad input."""
 
 import errno
+import string
 from random import Random
 
 import pytest
@@ -13,8 +14,11 @@ from rafka.core.api.delete_groups_request import DeleteGroupsRequest
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.coordinator.group.consumer.reconciliation import by_topic, flattened
+from rafka.core.coordinator.group.partitioner import partition_for
 from rafka.core.errors import ErrorCode
+from tests.core.node.costs import counted
 from tests.core.node.requests.test_groups import Groups
+from tests.core.node.test_turn_cost import assert_short_turns
 
 
 def broker(**more):
@@ -107,15 +111,56 @@ def test_an_older_epoch_commits_only_what_the_member_has_had_since():
 
 def test_a_pattern_follows_topics_and_is_matched_in_steps():
     world = broker()
-    (a,) = settled(Consumer(world, "a", subscribed_topic_names=[], subscribed_topic_regex=r"t|x{1,900}\d"))
+    (a,) = settled(Consumer(world, "a", subscribed_topic_names=[], subscribed_topic_regex=r"t|.*x{1,200}\d"))
     assert len(a.owned) == 2
     for digit in range(4):
         world.create(f"{'x' * 200}{digit}")
-    assert (a.beat(), len(a.owned)) == (0, 2), "one long name is all that a step can afford"
-    world.wait(10)
+    assert (a.beat(), len(a.owned)) == (0, 2), "a step ends in the middle of a name"
+    world.connect().ask(DeleteTopicsRequest(topic_names=[f"{'x' * 200}3"], timeout_ms=1000), 5)
+    world.create("xx1")
+    world.wait(1000)
     assert (a.beat(), len(a.owned)) == (0, 6)
     world.connect().ask(DeleteTopicsRequest(topic_names=["t"], timeout_ms=1000), 5)
     assert (a.beat(), len(a.owned)) == (0, 4)
+
+
+@pytest.mark.pure
+@pytest.mark.parametrize("pattern", ["(?:.?){300}", f"[^{'!' * 300}]*"], ids=["states", "class"])
+def test_a_costly_pattern_keeps_turns_short(pattern):
+    world = broker()
+    (a,) = settled(Consumer(world, "a", subscribed_topic_names=[], subscribed_topic_regex=pattern))
+    world.create(string.ascii_letters)
+    with counted() as costs:
+        assert a.beat() == 0
+    assert_short_turns(costs)
+    world.wait(1000)
+    assert (a.beat(), len(a.owned)) == (0, 5), (
+        "two partitions each of t and the offsets topic, and the new one"
+    )
+
+
+def test_a_new_coordinator_compiles_patterns_in_steps():
+    world = broker()
+    settled(*(Consumer(world, name, subscribed_topic_regex=f"{name}|{'x' * 1000}") for name in "abc"))
+    world.restart()
+    world.create("c")
+    d = Consumer(world, "d")
+    shard = world.node.coordinators.find("__consumer_offsets").shards[partition_for("g", 2)]
+    assert (d.beat(), len(shard.modern.find("g").patterns)) == (0, 1)
+    world.wait(1000)
+    assert list(shard.modern.find("g").resolved.values()) == [[], [], ["c"]]
+
+
+def test_an_old_offset_expires_once_nobody_subscribes():
+    world = broker(offsets_retention_minutes="1", offsets_retention_check_interval_ms="1000")
+    (a,) = settled(Consumer(world, "a"))
+    assert world.commit("g", 7, member=("a", a.epoch)) == 0
+    for _ in range(3):
+        world.wait(30_000)
+        assert (a.beat(), world.committed("g")) == (0, {"g": [(0, 7)]})
+    assert a.beat(member_epoch=-1) == 0
+    world.wait(1000)
+    assert world.committed("g") == {"g": []}
 
 
 def test_joins_within_the_assignment_interval_share_one_assignment():
@@ -134,6 +179,7 @@ def test_joins_within_the_assignment_interval_share_one_assignment():
     ("fields", "code"),
     [
         ({"member_id": ""}, ErrorCode.INVALID_REQUEST),
+        ({"subscribed_topic_names": ["x" * 30_000] * 40}, ErrorCode.INVALID_REQUEST),
         ({"member_epoch": -3}, ErrorCode.INVALID_REQUEST),
         ({"member_epoch": 9}, ErrorCode.FENCED_MEMBER_EPOCH),
         ({"group_id": "x" * 32_000}, ErrorCode.GROUP_ID_NOT_FOUND),
