@@ -6,6 +6,7 @@ from contextlib import closing
 
 from tests.clients.support import create, producer_of, send, until
 from tests.core.coordinator.group.consumer.members import RawMember
+from tests.core.coordinator.group.streams.thread import StreamThread
 from tests.jvm.differential.harness import Wire
 from tests.jvm.support import MARKS, facts, tool
 
@@ -45,10 +46,16 @@ def test_kafkas_tools_consume_describe_delete_and_dump(lives, bootstrap, name):
         members = tool(*groups, "--describe", "--members", "--verbose")
         assert re.search(rf" me .* {epoch} +{name}:0 +{epoch} +{name}:0", members)
         member.beat(member_epoch=-1)
-    assert "was successful" in tool(*groups, "--delete")
+        application = create(bootstrap, f"{name}-app")
+        wire.find_coordinator(application)
+        thread = StreamThread(wire, application, "thread")
+        until(lambda: thread.beat() and thread.tasks, "the thread has its task")
+        thread.beat(member_epoch=-1)
+    assert tool(*groups, "--group", application, "--delete").count("was successful") == 1
 
     files = ",".join(map(str, lives.directory.rglob("__consumer_offsets-*/*.log")))
     dump = tool("DumpLogSegments", "--files", files, "--offsets-decoder")
     for payload in (r"\{", "<DELETE>"):
-        types = re.findall(rf'key: \{{"type":"(\d+)","data":\{{"groupId":"{name}".* payload: {payload}', dump)
-        assert set(map(int, types)) == {3, 5, 6, 7, 8, 16}
+        for group, expected in ((name, {3, 5, 6, 7, 8, 16}), (application, {17, 19, 20, 21, 22, 23})):
+            line = rf'key: \{{"type":"(\d+)","data":\{{"groupId":"{group}".* payload: {payload}'
+            assert set(map(int, re.findall(line, dump))) == expected

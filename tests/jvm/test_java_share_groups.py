@@ -26,6 +26,11 @@ def test_the_java_share_consumer_and_kafkas_tools(
     assert re.search(rf"{queue} +0 +120 +0\b", groups("--describe"))
     groups("--reset-offsets", "--topic", queue, "--to-earliest", "--execute")
     assert re.search(rf"{queue} +0 +0 +120\b", groups("--describe"))
+    options = f"--bootstrap-server {bootstrap} --topic {queue} --group {queue} --max-messages 120"
+    options += " --formatter-property print.offset=true --formatter-property print.value=false"
+    printed = tool("consumer.ConsoleShareConsumer", *options.split())
+    assert sorted(map(int, re.findall(r"Offset:(\d+)", printed))) == list(range(120))
+    assert re.search(rf"{queue} +0 +120 +0\b", groups("--describe"))
     assert "successful" in groups("--delete")
     for topic, decoder, field in (
         ("__share_group_state", "--share-group-state-decoder", '"deliveryCount":4'),
