@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 
-from rafka.client.errors import check
+from rafka.client.errors import ClientError, check
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import Position, TopicPartition
 from rafka.client.script import Steps, call
@@ -20,6 +20,7 @@ from rafka.core.api.offset_fetch_request import (
 )
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse
 from rafka.core.errors import ErrorCode
+from rafka.core.message.wire import STRING_LENGTH_MAX
 
 DEAD = "Dead"
 """The state of a group that does not exist."""
@@ -39,9 +40,11 @@ STALE_MEMBER = frozenset(
 
 def find_coordinator(topology: Topology, key: str, key_type: int = GROUP_KEY) -> Steps[int]:
     """Return the node id of the coordinator of a group or transactional id, and note its address."""
+    kind = "group" if key_type == GROUP_KEY else "transactional id"
+    if len(key.encode(errors="replace")) > STRING_LENGTH_MAX:  # a broker would only close the connection
+        raise ClientError(f"{kind} {key[:40]}...: use a name of at most {STRING_LENGTH_MAX} bytes")
     request = FindCoordinatorRequest(key_type=key_type, coordinator_keys=[key])
     (found,) = (yield from call(request, FindCoordinatorResponse)).coordinators
-    kind = "group" if key_type == GROUP_KEY else "transactional id"
     check(found.error_code, f"the coordinator of {kind} {key}", found.error_message, key)
     topology.addresses[found.node_id] = found.host, found.port  # the address may have changed
     return found.node_id

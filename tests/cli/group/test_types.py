@@ -53,6 +53,7 @@ def test_a_share_group(cli, name):
     assert cli(f"consume {name} --share {name} -n 1 --ack release").stdout == "a\n"
     assert cli.json(f"consume {name} --share {name} -n 1")["delivery_count"] == 2
     assert cli(f"consume {name} --share {name} -n 2").stdout == "b\nc\n"
+    assert "another type" in cli(f"consume {name} --group {name} -e", 1).stderr
     assert cli(f"consume {name} --share {name} --timeout 0").stdout == ""
     with ShareConsumer(cli.bootstrap, name, group_id=name) as member:
         until(member.assignment)

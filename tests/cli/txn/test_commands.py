@@ -134,3 +134,8 @@ def test_produce_repeats_a_commit_and_says_when_its_outcome_is_unknown(broker, c
 )
 def test_mistakes_are_explained(cli, line, code, text):
     assert text in cli(line, code).stderr
+
+
+@pytest.mark.parametrize("command", ["produce t a --transactional-id", "txn describe", "group describe"])
+def test_an_overlong_name_is_refused(cli, command):
+    assert "at most 32767 bytes" in cli(f"{command} {'x' * 32768}", 1).stderr
