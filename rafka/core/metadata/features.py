@@ -75,3 +75,8 @@ def unsupported_reason(level: int, node: str, known: Range | None) -> str | None
 
 def _words(low: int, high: int) -> str:
     return str(low) if low == high else f"{low}-{high}"
+
+
+def disabled_message(feature: str) -> str:
+    """Return the error message for a request whose feature is at level 0."""
+    return f"{feature} is 0: run `rafka feature upgrade`."

@@ -20,7 +20,7 @@ from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.metadata.configs.group_configs import group_config
-from rafka.core.metadata.features import SHARE_FEATURE
+from rafka.core.metadata.features import SHARE_FEATURE, disabled_message
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.requests.decrypted_replies import DECRYPTED_BYTES_MAX, DecryptedReplies, EncryptedRead
@@ -145,7 +145,7 @@ class ShareFetchHandler:
     def _session(self, event: Requested, request: _Request, now: Now) -> ShareSession | ShareError:
         image, sessions = self.context.image, self.manager.sessions
         if not image.features.get(SHARE_FEATURE, 0):
-            return ShareError(ErrorCode.UNSUPPORTED_VERSION, "Share groups need share.version 1 or higher.")
+            return ShareError(ErrorCode.UNSUPPORTED_VERSION, disabled_message(SHARE_FEATURE))
         group_id, member_id = request.group_id or "", request.member_id or ""
         previous = sessions.find(group_id, member_id)
         if (reason := _malformed(request, previous)) is not None:

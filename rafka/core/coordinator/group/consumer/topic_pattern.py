@@ -28,14 +28,14 @@ class TopicPattern:
             message = f"SubscribedTopicRegex `{text[:1000]}` is not a valid regular expression: {error}."
             raise GroupError(ErrorCode.INVALID_REGULAR_EXPRESSION, message) from None
         self._prefix = prefix_of(group_id)
+        self.matches: dict[str, None] = {}
         self.untried = self._candidates(topics)
         self.setup_cost = 5 * len(text) + self._pattern.size + len(self.untried) // 10
-        self.matches: dict[str, None] = {}
         self._match: PartialMatch | None = None
         """The name in the middle of which the last step ended. It is still in `untried`."""
 
     def _candidates(self, names: Iterable[str]) -> dict[str, None]:
-        return {name: None for name in names if name.startswith(self._prefix)}
+        return {name: None for name in names if name.startswith(self._prefix) and name not in self.matches}
 
     def topics_changed(self, changed: Iterable[str], deleted: Iterable[str]) -> None:
         """Forget deleted topics, and queue the others."""

@@ -26,6 +26,7 @@ from rafka.core.errors import ErrorCode, RemoteProtocolError
 from rafka.core.events import Requested
 from rafka.core.message import Message, decode
 from rafka.core.metadata.configs.group_configs import group_config
+from rafka.core.metadata.features import disabled_message
 from rafka.core.metadata.image import Image, PartitionImage, TopicImage
 from rafka.core.stored import GROUP_KEYS, GROUP_VALUES, stored_class
 from rafka.core.types import Now
@@ -88,7 +89,7 @@ class GroupStore:
     def require(self, group_type: str, feature: str) -> None:
         """Check that a type's protocol is switched on. Raises: GroupError."""
         if not self.image.features.get(feature):
-            raise GroupError(ErrorCode.UNSUPPORTED_VERSION, f"{feature} is 0: run `rafka feature upgrade`.")
+            raise GroupError(ErrorCode.UNSUPPORTED_VERSION, disabled_message(feature))
         if group_type not in group_config(self.image, "").coordinator_rebalance_protocols:
             message = f"group.coordinator.rebalance.protocols lacks {group_type}."
             raise GroupError(ErrorCode.UNSUPPORTED_VERSION, message)

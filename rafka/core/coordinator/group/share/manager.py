@@ -30,7 +30,7 @@ from rafka.core.coordinator.shard import MetadataChange
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.message import Message
-from rafka.core.metadata.features import SHARE_FEATURE
+from rafka.core.metadata.features import SHARE_FEATURE, disabled_message
 
 
 def new_manager(store: GroupStore) -> GroupManager[ShareGroup]:
@@ -60,9 +60,7 @@ class ShareGroupManager:
                 except GroupError as error:
                     return group_deletion_response(request.groups_names[0], error.code)
             case _ if not self._store.image.features.get(SHARE_FEATURE, 0):
-                raise GroupError(
-                    ErrorCode.UNSUPPORTED_VERSION, "Share groups need share.version 1 or higher."
-                )
+                raise GroupError(ErrorCode.UNSUPPORTED_VERSION, disabled_message(SHARE_FEATURE))
             case ShareGroupHeartbeatRequest():
                 return heartbeat(self._states, request, client, update)
             case ShareGroupDescribeRequest():
