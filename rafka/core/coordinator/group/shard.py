@@ -442,6 +442,8 @@ class GroupShard:
         known = self.groups.get(group_id)
         if known is not None and not known.is_restored:
             return
+        if self._modern(group_id) is not None:
+            return  # the record is of a release that ignores modern groups; its members rejoin
         for member_id in [] if known is None else list(known.members):
             self.rebalancer.alarms.clear(("session", group_id, member_id))
         group = self.groups[group_id] = restored(group_id, stored)

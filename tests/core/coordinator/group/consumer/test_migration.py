@@ -67,6 +67,21 @@ def test_a_downgraded_group_rebalances_to_take_over_from_the_member_that_left(fa
     assert world.listed() == [("classic", "Stable")]
 
 
+def test_an_id_has_one_group_after_the_previous_release_has_used_it():
+    world, released = SlowLog(), SlowLog()
+    world.modern().beat(member_epoch=-1)
+    member = released.classic()
+    for one in (world, released):
+        one.flush()
+    world.rows += released.rows  # it ignores the consumer group, and so writes no tombstones
+    world.reload()
+    assert world.listed() == [("consumer", "Empty")]
+    member.ask = world.ask
+    assert member.beat() == ErrorCode.UNKNOWN_MEMBER_ID
+    world.classic()
+    assert world.listed() == [("classic", "Stable")]
+
+
 def test_a_static_member_changes_its_protocol_without_a_rebalance():
     world = SlowLog()
     generation = world.classic("i").epoch
