@@ -49,13 +49,11 @@ class TopicPattern:
     def step(self, budget: int) -> int:
         """Try topics until the budget is spent. Return what is left of it."""
         while self.untried and budget > 0:
-            match = self._match or self._pattern.begin(
-                next(reversed(self.untried)).removeprefix(self._prefix)
-            )
+            match = self._match or self._pattern.begin(self.untried.popitem()[0].removeprefix(self._prefix))
+            name = self._prefix + match.text
             budget = self._pattern.advance(match, budget) - _NAME_COST
             self._match = match if match.result is None else None
-            if self._match is None:
-                del self.untried[self._prefix + match.text]
-            if match.result:
-                self.matches[self._prefix + match.text] = None
+            self.untried.pop(name, None)
+            if match.result is not False:
+                (self.matches if match.result else self.untried)[name] = None
         return budget
