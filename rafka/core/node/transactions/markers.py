@@ -20,7 +20,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.log.log import Log
 from rafka.core.metadata.topics.auto_creation import has_coordinator
-from rafka.core.metadata.topics.names import TRANSACTION_STATE
+from rafka.core.metadata.topics.names import AUDIT_TOPIC, TRANSACTION_STATE
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.requests.leader_hints import LeaderHints
@@ -123,6 +123,8 @@ class MarkerHandler:
     def _refusal(self, partition: Partition, asked: WritableTxnMarker, now: Now) -> ErrorCode | None:
         if asked.producer_id < 0 or asked.producer_epoch < 0:
             return ErrorCode.INVALID_REQUEST
+        if partition.topic == AUDIT_TOPIC:
+            return ErrorCode.INVALID_TOPIC_EXCEPTION  # a marker would break its chain
         if partition.log.transactions is None and not has_coordinator(
             TRANSACTION_STATE, self.coordinators.image
         ):

@@ -11,6 +11,7 @@ from rafka.core.client_identity import ClientIdentity
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
+from rafka.core.metadata.topics.names import AUDIT_TOPIC
 from rafka.core.node.coordinators.runtime import write_error
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.requests.produce import ProduceHandler
@@ -51,6 +52,8 @@ class TransactionalWrites:
                 and header is not None
                 and header.is_transactional
                 and not isinstance(batch, BatchRejection)
+                and partition.topic
+                != AUDIT_TOPIC  # it refuses the batch, and would refuse the marker for ever
             ):
                 producer = ProducerIdAndEpoch(header.producer_id, header.producer_epoch)
                 partitions.append(partition)
@@ -109,6 +112,7 @@ class _WaitingProduce:
                 or header is None
                 or not header.is_transactional
                 or isinstance(batch, BatchRejection)
+                or partition.topic == AUDIT_TOPIC
             ):
                 continue
             if rejection := self._rejection(partition, header, errors.get(partition)):
