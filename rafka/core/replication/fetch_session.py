@@ -13,10 +13,13 @@ client starts again with a full fetch. Partitions that returned records move to 
 responses do not starve the other partitions.
 
 Sessions cost memory, so the cache holds at most `slots_max`. A full cache evicts the least recently used session if
-it has been idle for `eviction_ms`. Otherwise the new client gets no session (id 0), which every client handles.
+it has been idle for `eviction_ms`, or else one of the party that has most: the parties are the followers, each tenant,
+and the other consumers. Failing that, the new client gets no session (id 0), which every client handles. Nor does a
+client that names far more partitions than the broker has: a session outlives its connection, and needs no right.
 Source: KIP-227; Kafka's FetchSession, FetchManager (without the eviction of smaller sessions by larger ones).
 """
 
+from collections import Counter
 from collections.abc import Iterable
 
 import attrs
@@ -32,6 +35,10 @@ INT32_MAX = (1 << 31) - 1
 INITIAL_EPOCH = 0
 FINAL_EPOCH = -1
 NO_SESSION = 0
+UNKNOWN_PARTITIONS_MAX = 100
+"""How many more partitions than the broker a session may have."""
+_TOPIC_LENGTH_MAX = 249
+_FOLLOWERS = "followers"
 
 SessionKey = tuple[str | bytes, int]
 """The topic name (or id, if the request version uses ids) and the partition index."""
@@ -57,6 +64,7 @@ class _Session:
     idle: dict[SessionKey, IdlePartition] = attrs.field(factory=dict)
     """Partitions that fetches skip until they change."""
     tenant: str = ""
+    party: str = ""
 
 
 @attrs.define(eq=False)
@@ -135,15 +143,17 @@ class FetchSessions:
     eviction_ms: int = 120_000
     _sessions: dict[int, _Session] = attrs.field(factory=dict)
     """By id, least recently used first."""
+    _parties: Counter[str] = attrs.field(factory=Counter)
 
     def __len__(self) -> int:
         return len(self._sessions)
 
     def open(
-        self, request: FetchRequest, now: Now, *, uses_topic_ids: bool, tenant: str = ""
+        self, request: FetchRequest, now: Now, *, uses_topic_ids: bool, tenant: str = "", hosted: int = 0
     ) -> FetchContext | ErrorCode:
         """Begin a fetch. uses_topic_ids: whether the request's version names topics by id (13 and later).
 
+        hosted: the number of the broker's partitions.
         Returns FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH or FETCH_SESSION_TOPIC_ID_ERROR for an
         incremental fetch that fits no session; the session, if there is one, stays as it was.
         """
@@ -152,22 +162,29 @@ class FetchSessions:
             session = None
         if request.session_epoch in (INITIAL_EPOCH, FINAL_EPOCH):
             if session is not None:
-                del self._sessions[session.session_id]
+                self._close(session)
             wanted = dict(_wanted(request, uses_topic_ids=uses_topic_ids))
-            if request.session_epoch == FINAL_EPOCH or not wanted:
+            if (
+                request.session_epoch == FINAL_EPOCH
+                or not wanted
+                or _is_too_large(request, len(wanted) - hosted)
+            ):
                 return FetchContext(wanted, NO_SESSION)
-            return self._create(wanted, tenant, now, uses_topic_ids=uses_topic_ids)
+            is_follower = max(request.replica_id, request.replica_state.replica_id) >= 0
+            party = _FOLLOWERS if is_follower else tenant
+            return self._create(wanted, tenant, party, now, uses_topic_ids=uses_topic_ids)
         if session is None:
             return ErrorCode.FETCH_SESSION_ID_NOT_FOUND
         if session.epoch != request.session_epoch:
             return ErrorCode.INVALID_FETCH_SESSION_EPOCH
         if session.uses_topic_ids != uses_topic_ids:
             return ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR
-        return self._update(session, request, now)
+        return self._update(session, request, hosted, now)
 
     def check(self) -> None:
         """Assert the invariants."""
         assert len(self._sessions) <= self.slots_max
+        assert self._parties == Counter(session.party for session in self._sessions.values())
         used = [session.used for session in self._sessions.values()]
         assert used == sorted(used), "the least recently used session comes first"
         for session_id, session in self._sessions.items():
@@ -176,28 +193,48 @@ class FetchSessions:
             assert session.partitions, "an empty session is no session"
 
     def _create(
-        self, wanted: dict[SessionKey, FetchPartition], tenant: str, now: Now, *, uses_topic_ids: bool
+        self,
+        wanted: dict[SessionKey, FetchPartition],
+        tenant: str,
+        party: str,
+        now: Now,
+        *,
+        uses_topic_ids: bool,
     ) -> FetchContext:
-        if not self._has_room(now):
+        if not self._has_room(party, now):
             return FetchContext(wanted, NO_SESSION)
         session_id = NO_SESSION
         while session_id == NO_SESSION or session_id in self._sessions:
             session_id = 1 + self.entropy.below(INT32_MAX)
         cached = {key: _Cached(partition) for key, partition in wanted.items()}
-        session = _Session(session_id, uses_topic_ids, cached, now.mono, tenant=tenant)
+        session = _Session(session_id, uses_topic_ids, cached, now.mono, tenant=tenant, party=party)
         self._sessions[session_id] = session
+        self._parties[party] += 1
         return FetchContext(wanted, session_id, session)
 
-    def _has_room(self, now: Now) -> bool:
+    def _has_room(self, party: str, now: Now) -> bool:
         if len(self._sessions) < self.slots_max:
             return True
         oldest = next(iter(self._sessions.values()), None)
-        if oldest is None or now.mono - oldest.used < self.eviction_ms * MS:
+        if oldest is None:
             return False
-        del self._sessions[oldest.session_id]
+        if now.mono - oldest.used < self.eviction_ms * MS:
+            largest, count = self._parties.most_common(1)[0]
+            if count <= self._parties[party] + 1:
+                return False
+            oldest = next(one for one in self._sessions.values() if one.party == largest)
+        self._close(oldest)
         return True
 
-    def _update(self, session: _Session, request: FetchRequest, now: Now) -> FetchContext:
+    def _close(self, session: _Session) -> None:
+        del self._sessions[session.session_id]
+        self._parties[session.party] -= 1
+        if not self._parties[session.party]:
+            del self._parties[session.party]
+
+    def _update(
+        self, session: _Session, request: FetchRequest, hosted: int, now: Now
+    ) -> FetchContext | ErrorCode:
         for key, partition in _wanted(request, uses_topic_ids=session.uses_topic_ids):
             cached = session.partitions.get(key)
             if cached is None:
@@ -208,14 +245,24 @@ class FetchSessions:
         for key in _forgotten(request, uses_topic_ids=session.uses_topic_ids):
             session.partitions.pop(key, None)
             session.idle.pop(key, None)
-        del self._sessions[session.session_id]
         if not session.partitions:
+            self._close(session)
             return FetchContext({}, NO_SESSION)
+        if _is_too_large(request, len(session.partitions) - hosted):
+            self._close(session)
+            return ErrorCode.FETCH_SESSION_ID_NOT_FOUND
+        del self._sessions[session.session_id]
         session.epoch = session.epoch + 1 if session.epoch < INT32_MAX else 1
         session.used = now.mono
         self._sessions[session.session_id] = session  # at the end: the most recently used
         wanted = {key: cached.wanted for key, cached in session.partitions.items()}
         return FetchContext(wanted, session.session_id, session, is_incremental=True)
+
+
+def _is_too_large(request: FetchRequest, unknown: int) -> bool:
+    return unknown > UNKNOWN_PARTITIONS_MAX or any(
+        len(topic.topic) > _TOPIC_LENGTH_MAX for topic in request.topics
+    )
 
 
 def _wanted(request: FetchRequest, *, uses_topic_ids: bool) -> Iterable[tuple[SessionKey, FetchPartition]]:

@@ -7,7 +7,12 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic
 from rafka.core.errors import ErrorCode
-from rafka.core.replication.fetch_session import INT32_MAX, FetchContext, FetchSessions
+from rafka.core.replication.fetch_session import (
+    INT32_MAX,
+    UNKNOWN_PARTITIONS_MAX,
+    FetchContext,
+    FetchSessions,
+)
 from rafka.core.types import MonoNs, Now, WallMs
 
 
@@ -161,6 +166,32 @@ def test_when_all_slots_are_taken_only_a_session_long_unused_gives_way() -> None
     gone = sessions.open(fetch({}, session_id=second, epoch=1), at(1011), uses_topic_ids=False)
     assert gone == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
     assert offsets_of(opened(sessions, fetch({}, session_id=first, epoch=2), ms=1012)) == {0: 0}
+
+
+def test_one_party_cannot_keep_all_slots() -> None:
+    sessions = FetchSessions(Counting(), slots_max=6)
+
+    def granted(tenant: str = "", replica_id: int = -1) -> int:
+        request = fetch({0: 0})
+        request.replica_id = replica_id
+        contexts = [sessions.open(request, at(0), uses_topic_ids=False, tenant=tenant) for _ in range(8)]
+        sessions.check()
+        return sum(isinstance(one, FetchContext) and one.session_id > 0 for one in contexts)
+
+    assert [granted(), granted("_tenant.a.1."), granted(replica_id=2), granted()] == [6, 3, 2, 0]
+
+
+def test_a_session_cannot_outgrow_the_broker() -> None:
+    sessions, most = FetchSessions(Counting()), dict.fromkeys(range(UNKNOWN_PARTITIONS_MAX), 0)
+    long_name = fetch({0: 0})
+    long_name.topics[0].topic = "x" * 250
+    assert [opened(sessions, one).session_id for one in (long_name, fetch(most | {-1: 0}))] == [0, 0]
+    more = fetch({-1: 0}, session_id=opened(sessions, fetch(most)).session_id, epoch=1)
+    assert isinstance(sessions.open(more, at(0), uses_topic_ids=False, hosted=1), FetchContext)
+    more.session_epoch = 2
+    assert sessions.open(more, at(0), uses_topic_ids=False) == ErrorCode.FETCH_SESSION_ID_NOT_FOUND
+    assert len(sessions) == 0
+    sessions.check()
 
 
 class SessionsAgainstAModel(RuleBasedStateMachine):

@@ -165,7 +165,9 @@ class FetchHandler:
         request = event.body
         assert isinstance(request, FetchRequest)
         by_id = event.api_version >= IDS_FROM
-        opened = self.sessions.open(request, now, uses_topic_ids=by_id, tenant=client.tenant)
+        opened = self.sessions.open(
+            request, now, uses_topic_ids=by_id, tenant=client.tenant, hosted=len(self.partitions)
+        )
         if isinstance(opened, ErrorCode):
             self.errors[opened] += 1
             self.out.effects.append(Reply(event.conn, event.correlation, FetchResponse(error_code=opened)))
