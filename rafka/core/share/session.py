@@ -4,11 +4,13 @@ Epoch 0 opens or replaces a session, each later request has the next epoch, and 
 ends with the connection that opened it. Source: KIP-932; Kafka's `ShareSessionCache`.
 """
 
+from collections import Counter
 from typing import Final
 
 import attrs
 
 from rafka.core.errors import ErrorCode
+from rafka.core.tenant.names import prefix_of
 from rafka.core.types import ConnId, TopicIdPartition
 
 OPENING_EPOCH: Final = 0
@@ -36,6 +38,7 @@ class ShareSessions:
 
     _by_group: dict[str, dict[str, ShareSession]] = attrs.field(factory=dict)
     _by_conn: dict[ConnId, dict[ShareSession, None]] = attrs.field(factory=dict)
+    _by_tenant: Counter[str] = attrs.field(factory=Counter)
     count: int = 0
 
     def find(self, group_id: str, member_id: str) -> ShareSession | None:
@@ -51,15 +54,16 @@ class ShareSessions:
         return list(self._by_conn.get(conn, ()))
 
     def open(self, group_id: str, member_id: str, conn: ConnId, limit: int) -> ShareSession | ErrorCode:
-        """Open a session, in place of the member's previous one."""
+        """Open a session, in place of the member's previous one. limit: for each tenant, and for all other clients."""
         previous = self.find(group_id, member_id)
         if previous is not None:
             self.close(previous)
-        elif self.count >= limit:
+        elif self._by_tenant[prefix_of(group_id)] >= limit:
             return ErrorCode.SHARE_SESSION_LIMIT_REACHED
         session = ShareSession(group_id, member_id, conn)
         self._by_group.setdefault(group_id, {})[member_id] = session
         self._by_conn.setdefault(conn, {})[session] = None
+        self._by_tenant[prefix_of(group_id)] += 1
         self.count += 1
         return session
 
@@ -78,6 +82,7 @@ class ShareSessions:
     def close(self, session: ShareSession) -> None:
         """Remove an open session."""
         self.count -= 1
+        self._by_tenant -= Counter([prefix_of(session.group_id)])
         del self._by_group[session.group_id][session.member_id], self._by_conn[session.conn][session]
         if not self._by_group[session.group_id]:
             del self._by_group[session.group_id]

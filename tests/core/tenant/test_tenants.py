@@ -322,6 +322,19 @@ def test_the_limit_of_groups_covers_every_type():
     assert call(client, "ConsumerGroupHeartbeat").error_code == 0
 
 
+def test_each_tenant_has_its_own_share_sessions():
+    world = TenantWorld("alpha", "beta", **{"group.share.max.share.sessions": "1"})
+    alpha = world.enter("alpha")
+
+    def opened(client, member_id):
+        return call(client, "ShareFetch", member_id=member_id, topics=()).error_code
+
+    assert [opened(alpha, one) for one in "ab"] == [0, ErrorCode.SHARE_SESSION_LIMIT_REACHED]
+    assert [opened(one, "a") for one in (world.enter("beta"), world.connect())] == [0, 0]
+    alpha.close()
+    assert opened(world.enter("alpha"), "b") == 0
+
+
 def test_the_limit_of_connections_counts_the_open_ones():
     world = TenantWorld("alpha")
     world.change("alpha", {"max.connections": 1})
