@@ -30,6 +30,7 @@ from rafka.core.security.acl.model import (
 )
 from rafka.core.shape import value
 from rafka.core.tenant.names import prefix_of_principal, tenant_name, visible_principal
+from rafka.core.types import Uuid
 
 IMPLIED: Final = {
     AclOperation.READ: AclOperation.DESCRIBE,
@@ -41,6 +42,7 @@ IMPLIED: Final = {
 """Allowing a key also allows its value. Denying it does not deny its value."""
 _UNUSED_SUFFIX: Final = "\0"
 """Makes a name that has a given prefix, and no ACL of its own."""
+_DECIDING_MAX: Final = 20_000
 
 Ruling = tuple[bool, Acl | DefaultRule]
 """Whether the operation is allowed, and by which rule."""
@@ -65,15 +67,14 @@ class Authorizer:
                 return True, DefaultRule.TENANT_ADMIN
         if principal in self.settings.super_users:
             return True, DefaultRule.SUPER_USER
-        allowing, is_covered = None, False
-        for by_principal in self.acls.of_tenant(tenant).covering(kind, name):
+        index, allowing, is_covered = self.acls.of_tenant(tenant), None, False
+        for by_principal in index.covering(kind, name):
             is_covered = True
             for acls in filter(None, (by_principal.get(principal), by_principal.get(EVERY_USER))):
-                for acl in acls.values():
-                    if governs(acl, operation) and host_matches(acl.host, host):
-                        if acl.permission != AclPermission.ALLOW:
-                            return False, acl
-                        allowing = allowing or acl
+                acl = _deciding(index, acls, operation, host)
+                if acl is not None and acl.permission != AclPermission.ALLOW:
+                    return False, acl
+                allowing = allowing or acl
         if allowing is not None:
             return True, allowing
         if self.settings.allows_everyone and not is_covered:
@@ -104,6 +105,20 @@ class Authorizer:
             if acl.permission == AclPermission.ALLOW
         )
         return any(not any(denials.covering(kind, name)) for name in names)
+
+
+def _deciding(index: AclIndex, acls: Mapping[Uuid, Acl], operation: AclOperation, host: str) -> Acl | None:
+    """Return the first ACL of one pattern and principal that denies, or else the first that allows.
+
+    The result is kept, or a request would read a long list of hosts once for each name that it has.
+    """
+    key = next(iter(acls)), operation, host
+    if key not in index.deciding:
+        if len(index.deciding) >= _DECIDING_MAX:
+            index.deciding.clear()
+        found = [acl for acl in acls.values() if governs(acl, operation) and host_matches(acl.host, host)]
+        index.deciding[key] = min(found, key=lambda acl: acl.permission == AclPermission.ALLOW, default=None)
+    return index.deciding[key]
 
 
 def authorizer_of(acls: AclIndex, given: Mapping[str, str]) -> Authorizer | None:

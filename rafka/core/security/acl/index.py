@@ -9,6 +9,7 @@ from rafka.core.message import Message
 from rafka.core.security.acl.model import (
     WILDCARD,
     Acl,
+    AclOperation,
     PatternType,
     ResourceType,
 )
@@ -37,6 +38,8 @@ class AclIndex:
         self.changed_at = offset
         self.by_id: dict[Uuid, Acl] = {}
         self.by_principal: AclsByPrincipal = {}
+        self.deciding: dict[tuple[Uuid, AclOperation, str], Acl | None] = {}
+        """The authorizer's cache, by the first ACL of a pattern and principal, an operation and a host."""
         self._by_pattern: dict[tuple[ResourceType, bool, str], AclsByPrincipal] = {}
         self._counts: Counter[Acl] = Counter()
         self._prefix_lengths: Counter[int] = Counter()
@@ -78,6 +81,7 @@ class AclIndex:
         return filter(None, map(self._by_pattern.get, keys))
 
     def _add(self, acl_id: Uuid, acl: Acl) -> None:
+        self.deciding.clear()
         self.by_id[acl_id] = acl
         self._counts[acl] += 1
         if tenant := _tenant_of(acl):
@@ -93,6 +97,7 @@ class AclIndex:
         acl = self.by_id.pop(acl_id, None)
         if acl is None:
             return
+        self.deciding.clear()
         if tenant := _tenant_of(acl):
             self._tenants[tenant]._remove(acl_id)  # noqa: SLF001
             if not self._tenants[tenant].by_id:

@@ -70,9 +70,15 @@ def test_the_index_decides_as_a_scan_does_also_after_a_snapshot(kept, removed, i
     authorizers = [
         Authorizer(one.acls, AuthorizationSettings(True, ("User:bob",), is_open)) for one in (image, restored)
     ]
+
+    def fill_caches():
+        for authorizer, operation in product(authorizers, ASKED):
+            authorizer.decide("User:alice", HOST, operation, TOPIC, "abc")
+
     for number, acl in enumerate(removed + kept):
         for one in (image, restored):
             one.apply(AccessControlEntryRecord(id=number.to_bytes(16), **acl_fields(acl)))
+        fill_caches()
     for number in range(len(removed)):
         image.apply(RemoveAccessControlEntryRecord(id=number.to_bytes(16)))
     restore(restored, records_of_image(image), image.offset)
@@ -136,10 +142,27 @@ def test_super_users_without_an_authorizer_get_a_warning():
     assert "every client may do everything" in settings.warnings[0]
 
 
-def test_a_right_on_any_topic_takes_one_pass_over_the_acls(monkeypatch):
+def test_many_checks_take_one_pass_over_the_acls_of_a_user(monkeypatch):
     acls = [Acl("User:alice", AclOperation.WRITE, TOPIC, "a", host=f"192.0.2.{n}") for n in range(100)]
     compared = []
     monkeypatch.setattr(f"{Authorizer.__module__}.host_matches", lambda pattern, _: compared.append(pattern))
     authorizer = Authorizer(AclIndex(acls), AuthorizationSettings(True, (), False))
     assert not authorizer.allows_any("User:alice", HOST, AclOperation.WRITE, TOPIC)
     assert len(compared) == len(acls)
+    assert not any(authorizer.allows("User:alice", HOST, AclOperation.WRITE, TOPIC, "a") for _ in range(9))
+    assert len(compared) == 2 * len(acls)
+
+
+def test_a_cached_decision_is_for_one_host_and_ends_with_a_change():
+    allow = Acl("User:alice", AclOperation.WRITE, TOPIC, "a", host=HOST)
+    index, second = AclIndex([allow]), b"2" * 16
+    authorizer = Authorizer(index, AuthorizationSettings(True, (), False))
+
+    def allowed():
+        return [authorizer.allows("User:alice", host, allow.operation, TOPIC, "a") for host in (HOST, "::1")]
+
+    assert allowed() == [True, False]
+    index.apply(AccessControlEntryRecord(id=second, **acl_fields(allow._replace(host="*"))), 1)
+    assert allowed() == [True, True]
+    index.apply(RemoveAccessControlEntryRecord(id=second), 2)
+    assert allowed() == [True, False]
