@@ -23,7 +23,7 @@ from rafka.core.metadata.decision import ControllerContext, ControllerResult, Re
 from rafka.core.metadata.features import METADATA_FEATURE
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.security_support import security_refusal
-from rafka.core.metadata.tenants.limits import refusal_of_long_names
+from rafka.core.metadata.tenants.limits import refusal_of_long_names, reserve_entries
 from rafka.core.security.acl.authorizer import network_of
 from rafka.core.security.acl.index import AclIndex
 from rafka.core.security.acl.model import (
@@ -93,10 +93,16 @@ def create_acls(request: CreateAclsRequest, context: ControllerContext) -> Contr
         return ControllerResult(CreateAclsResponse(results=[result] * len(request.creations)), [])
     results = []
     records: dict[Acl, Message] = {}
+    own = _own_acls(context)
     for acl in map(acl_of, request.creations):
-        outcome = _refusal_of_acl(acl, context.image, context.client.tenant) or _SUCCESS
+        is_new = acl not in own and acl not in records
+        outcome = (
+            _refusal_of_acl(acl, context.image, context.client.tenant)
+            or reserve_entries("ACLs", int(is_new), own.by_id.__len__, context)
+            or _SUCCESS
+        )
         results.append(AclCreationResult(error_code=outcome.code, error_message=outcome.message))
-        if outcome is _SUCCESS and acl not in _own_acls(context):
+        if outcome is _SUCCESS and is_new:
             records[acl] = AccessControlEntryRecord(
                 id=Uuid(context.entropy.bytes(16)), **acl_fields(acl.stored_in(context.client.tenant))
             )
@@ -174,6 +180,7 @@ def _refusal_of_creations(request: CreateAclsRequest, context: ControllerContext
 
 def _refusal_of_acl(acl: Acl, image: Image, tenant: str) -> Refusal | None:
     is_range = "/" in acl.host
+    cluster_names = CLUSTER_NAME, prefix_of_principal(acl.principal) + CLUSTER_NAME
     for is_wrong, message in (
         (acl.resource_type <= ResourceType.ANY, "An ACL needs a specific resource type."),
         (acl.pattern_type < PatternType.LITERAL, "The pattern type must be LITERAL or PREFIXED."),
@@ -181,7 +188,7 @@ def _refusal_of_acl(acl: Acl, image: Image, tenant: str) -> Refusal | None:
         (acl.permission <= AclPermission.ANY, "The permission must be ALLOW or DENY."),
         (not acl.name, "The resource name is empty; * stands for every name."),
         (
-            acl.resource_type == ResourceType.CLUSTER and acl.name != CLUSTER_NAME,
+            acl.resource_type == ResourceType.CLUSTER and acl.name not in cluster_names,
             f"The name of the cluster resource is {CLUSTER_NAME}.",
         ),
         (":" not in acl.principal, "A principal has a type and a name, as in User:alice."),

@@ -55,6 +55,8 @@ class ControllerContext:
     allowance: "MutationAllowance | None" = None
     tenant_partitions: dict[str, int] = attrs.field(factory=dict)
     """The partitions of each limited tenant, with those that this request adds."""
+    tenant_entries: dict[str, int] = attrs.field(factory=dict)
+    """The same for the ACLs, quotas and groups with settings of the client's tenant."""
 
     def may_mutate(self, partitions: int) -> bool:
         """Count partitions that are created or deleted; False: the client is over its quota."""

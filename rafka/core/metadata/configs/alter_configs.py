@@ -46,6 +46,7 @@ from rafka.core.metadata.decision import ControllerContext, ControllerResult, Re
 from rafka.core.metadata.image import BROKER, CLIENT_METRICS, GROUP, TOPIC, Image
 from rafka.core.metadata.opaque_records import config_key
 from rafka.core.metadata.tenants.admin import alter_tenant
+from rafka.core.metadata.tenants.limits import reserve_group_settings
 from rafka.core.metadata.tenants.settings import TENANT_SETTINGS
 from rafka.core.metadata.topics.admin import repeated
 from rafka.core.metadata.topics.audit_topic import refusal_of_configs
@@ -187,6 +188,8 @@ def _altered(
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist.")
     if kind == TOPIC and (protected := refusal_of_configs(name, after, context)) is not None:
         return protected
+    if kind == GROUP and after and (refusal := reserve_group_settings(name, context)):
+        return refusal
     key = _broker_key(name) if kind == BROKER else name
     records = _records(kind, key, _own(resource, context), after)
     # Opaque settings are deleted only by name: a legacy AlterConfigs client has never seen them.

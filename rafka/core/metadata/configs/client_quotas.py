@@ -3,7 +3,7 @@
 Source: `ClientQuotaControlManager` and the answers of Kafka 4.4.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from rafka.core.api import alter_client_quotas_response as altered
@@ -22,7 +22,7 @@ from rafka.core.metadata.decision import ControllerContext, ControllerResult, Re
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.opaque_records import quota_key
 from rafka.core.metadata.security_support import security_refusal
-from rafka.core.metadata.tenants.limits import refusal_of_long_names
+from rafka.core.metadata.tenants.limits import refusal_of_long_names, reserve_entries
 from rafka.core.quota.entity import (
     ANY,
     DEFAULT,
@@ -89,6 +89,9 @@ def _records(entity: QuotaEntity, entry: Alteration, context: ControllerContext)
         return Refusal(ErrorCode.INVALID_REQUEST, wrong)
     if settings and (refusal := security_refusal(context, "quotas")) is not None:
         return refusal
+    added = sum(stored_quota(context.image, entity, op.key) is None for op in settings)
+    if refusal := reserve_entries("quotas", added, lambda: len(list(_visible_quotas(context))), context):
+        return refusal
     stored = [StoredEntity(entity_type=kind, entity_name=name) for kind, name in entity]
     records: list[Message] = []
     for op in entry.ops:
@@ -117,13 +120,9 @@ def describe_client_quotas(
         )
         return ControllerResult(body, [])
     found: dict[QuotaEntity, list[ValueData]] = {}
-    for record in context.image.carried.values():
-        if isinstance(record, ClientQuotaRecord):
-            stored = entity_of((one.entity_type, one.entity_name) for one in record.entity)
-            entity = visible_entity(stored, context.client.tenant)
-            if entity is not None and _matches(dict(entity), request):
-                values = found.setdefault(entity, [])
-                values.append(ValueData(key=record.key, value=record.value))
+    for entity, record in _visible_quotas(context):
+        if _matches(dict(entity), request):
+            found.setdefault(entity, []).append(ValueData(key=record.key, value=record.value))
     entries = [
         EntryData(
             entity=[EntityData(entity_type=kind, entity_name=name) for kind, name in key], values=values
@@ -131,6 +130,14 @@ def describe_client_quotas(
         for key, values in found.items()
     ]
     return ControllerResult(DescribeClientQuotasResponse(entries=entries), [])
+
+
+def _visible_quotas(context: ControllerContext) -> Iterator[tuple[QuotaEntity, ClientQuotaRecord]]:
+    for record in context.image.carried.values():
+        if isinstance(record, ClientQuotaRecord):
+            stored = entity_of((one.entity_type, one.entity_name) for one in record.entity)
+            if (entity := visible_entity(stored, context.client.tenant)) is not None:
+                yield entity, record
 
 
 def _matches(entity: Mapping[str, str | None], request: DescribeClientQuotasRequest) -> bool:

@@ -1,20 +1,50 @@
-"""The controller's checks of a tenant's new partitions, ACLs and quotas."""
+"""The controller's checks of a tenant's new partitions, ACLs, quotas and settings of groups."""
 
+from collections.abc import Callable
 from typing import Final
 
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.decision import ControllerContext, Refusal
-from rafka.core.tenant.names import prefix_of
+from rafka.core.tenant.names import prefix_of, visible_name
 
 NAME_BYTES_MAX: Final = 1024
+ENTRIES_MAX: Final = 10_000
+"""For each of a tenant's ACLs, quotas and groups with settings. Every node keeps them in memory."""
 
 
 def refusal_of_long_names(tenant: str, *names: str | None) -> Refusal | None:
-    """Bound the names in a tenant's ACL or quota. They get its prefix, and every node keeps them in memory."""
+    """Bound the names in a tenant's ACL, quota or group settings. They get its prefix, and stay in memory."""
     if tenant and any(len(name.encode()) > NAME_BYTES_MAX for name in names if name):
-        why = f"A name in a tenant's ACL or quota may have {NAME_BYTES_MAX} bytes at most."
+        why = f"A name in a tenant's ACLs, quotas and group settings may have {NAME_BYTES_MAX} bytes at most."
         return Refusal(ErrorCode.INVALID_REQUEST, why)
     return None
+
+
+def reserve_entries(
+    kind: str, count: int, stored: Callable[[], int], context: ControllerContext
+) -> Refusal | None:
+    """Count a tenant's new entries for the rest of the request, or refuse them. stored: counts the others."""
+    if not count or not context.client.tenant:
+        return None
+    used = context.tenant_entries
+    if kind not in used:
+        used[kind] = stored()
+    if used[kind] + count > ENTRIES_MAX:
+        why = f"A tenant may have {ENTRIES_MAX} {kind} at most: remove some first."
+        return Refusal(ErrorCode.POLICY_VIOLATION, why)
+    used[kind] += count
+    return None
+
+
+def reserve_group_settings(group_id: str, context: ControllerContext) -> Refusal | None:
+    """Count a group that gets its first settings. It need not exist, so max.groups does not bound these."""
+    tenant, configured = context.client.tenant, context.image.group_configs
+    return refusal_of_long_names(tenant, visible_name(group_id)) or reserve_entries(
+        "groups with settings",
+        int(group_id not in configured),
+        lambda: sum(one.startswith(tenant) for one in configured),
+        context,
+    )
 
 
 def reserve_partitions(topic: str, count: int, context: ControllerContext) -> Refusal | None:
