@@ -109,6 +109,7 @@ class AuditStage:
         )
         stages.add(StageOrder.AUDIT, stage)
         stages.decision_observers.append(stage.decided)
+        stages.denial_observers.append(stage.denied)
         stages.out.alarms.set(stage._started, MonoNs(0))
         return stage
 
@@ -133,6 +134,10 @@ class AuditStage:
         self._record(entry, now)
         if digest is not None and self._limiters[ALLOWED].has_listed(entry):
             self._seen[digest] = None
+
+    def denied(self, client: ClientIdentity, api: str, reason: str, now: Now) -> None:
+        """Record a denial that concerns no resource."""
+        self._record(_entry(DENIED, client, api)._replace(rule=shortened(reason)), now)
 
     def login_failed(self, client: ClientIdentity, mechanism: str, reason: str, now: Now) -> None:
         """Record a failed authentication."""

@@ -70,6 +70,8 @@ class RequestStages:
     plain_observers: list[Callable[[PlainProduce, ClientIdentity, Now], None]] = attrs.field(factory=list)
     """Called for each produce that the fast path has appended."""
     decision_observers: list["DecisionObserver"] = attrs.field(factory=list)
+    denial_observers: list[Callable[[ClientIdentity, str, str, Now], None]] = attrs.field(factory=list)
+    """Called with the client, the API and the reason when a stage denies a request without the authorizer."""
     cleared: dict[ConnId, dict[str | bytes, None]] = attrs.field(factory=dict)
     """The topics, by name and id, whose plain produces need no stage. Only a stage that is alone fills it."""
     _stages: dict[StageOrder, RequestStage] = attrs.field(factory=dict)

@@ -14,7 +14,6 @@ from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.security.tenants import tenant_listeners
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Close
-from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.machine import bind
 from rafka.core.metadata.image import Image
@@ -65,7 +64,7 @@ class AdmissionStage:
         prefix = self._open(request, client, now)
         if prefix is None:
             self._closing.add(conn)
-            self.refusals.out.alarms.set(bind(self._close, conn), MonoNs(now.mono + CLOSE_DELAY_NS))
+            self.router.stages.out.alarms.set(bind(self._close, conn), MonoNs(now.mono + CLOSE_DELAY_NS))
             return None
         self._admitted[conn] = principal = stored_principal(prefix, client.principal)
         self.router.clients[conn] = client.with_login(principal, by_token=client.by_token)
@@ -80,7 +79,7 @@ class AdmissionStage:
         """Forget a connection."""
         self._forget(conn)
         self._closing.discard(conn)
-        self.refusals.out.alarms.clear(bind(self._close, conn))
+        self.router.stages.out.alarms.clear(bind(self._close, conn))
 
     def tenants_changed(self, now: Now) -> None:
         """Close the connections that would not be given the same tenant again."""
@@ -99,14 +98,14 @@ class AdmissionStage:
             account.counted[CONNECTIONS] -= 1
 
     def _close(self, conn: ConnId, _now: Now) -> None:
-        self.refusals.out.effects.append(Close(conn, "not admitted to its tenant"))
+        self.router.stages.out.effects.append(Close(conn, "not admitted to its tenant"))
 
     def _open(self, request: Requested, client: ClientIdentity, now: Now) -> str | None:
         """Count a connection and return its tenant's prefix, or refuse its request."""
         try:
             prefix = self._select(client, client.principal)
         except TenantAccessError as error:
-            self.refusals.refuse(request, ErrorCode.CLUSTER_AUTHORIZATION_FAILED, str(error), now)
+            self.refusals.deny(request, client, str(error), now)
             return None
         if prefix:
             account = self.meter.accounts[prefix]

@@ -33,7 +33,7 @@ class TenantManager:
         self._is_broker = "broker" in settings.membership.roles
         self._published: TenantsImage | None = None
         self.meter = UsageMeter(coordinators)
-        refusals = TenantRefusals(stages.out)
+        refusals = TenantRefusals(stages)
         self._admission = AdmissionStage(settings, router, image, self.meter, refusals)
         self._orphans = OrphanCleaner(coordinators)
         interval_ms = settings.number(USAGE_INTERVAL) if self._is_broker else 0
@@ -44,7 +44,7 @@ class TenantManager:
         self._has_ended = False
         limits = LimitStage(stages, coordinators, self.meter, refusals)
         stages.add(StageOrder.TENANT_ADMISSION, self._admission)
-        stages.add(StageOrder.TENANT, NamespaceStage(stages, self._admission.listeners, refusals))
+        stages.add(StageOrder.TENANT, NamespaceStage(stages, image, self._admission.listeners, refusals))
         stages.add(StageOrder.TENANT_LIMITS, limits)
         stages.plain_observers.append(limits.plain_appended)
 

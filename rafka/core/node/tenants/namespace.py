@@ -15,6 +15,7 @@ from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResponse
 from rafka.core.api.describe_topic_partitions_request import Cursor, DescribeTopicPartitionsRequest
 from rafka.core.api.list_transactions_request import ListTransactionsRequest
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.security.authorization import ALLOW_EVERYONE, AUTHORIZER, SUPER_USERS
 from rafka.core.config.security.tenants import BY_SERVER_NAME
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.coordinator.transaction.admin import merge_listings
@@ -22,7 +23,7 @@ from rafka.core.coordinator.transaction.requests import is_from_broker
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.message.base import replaced
-from rafka.core.metadata.image import BROKER, GROUP, TOPIC
+from rafka.core.metadata.image import BROKER, GROUP, TOPIC, Image
 from rafka.core.node.security.stages import RequestStages
 from rafka.core.node.tenants.refusals import TenantRefusals
 from rafka.core.plain_produce import PlainProduce
@@ -40,6 +41,7 @@ _SHOWN_SETTINGS: Final = (
     *(name for setting in TOPIC_SETTINGS.values() for name in setting.synonyms),
     *("group.", "offset", "transaction", "node.id", "num.partitions", "default.replication.factor"),
     *("auto.create.topics.enable", "delete.topic.enable", "fetch.max.bytes", "socket.request.max.bytes"),
+    *(AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE),
 )
 """The beginnings of the broker settings that clients depend on. Others, such as the listeners, may name tenants."""
 
@@ -49,6 +51,7 @@ class NamespaceStage:
     """The stage between quotas and authorization. listeners: tenant.listeners."""
 
     stages: RequestStages
+    image: Image
     listeners: Mapping[str, str]
     refusals: TenantRefusals
 
@@ -58,10 +61,12 @@ class NamespaceStage:
         if not prefix or client.is_forwarded:
             return request
         if reason := _closed_reason(request):
-            self.refusals.refuse(request, ErrorCode.CLUSTER_AUTHORIZATION_FAILED, reason, now)
+            self.refusals.deny(request, client, reason, now)
             return None
         server_name = listener.server_name if self.listeners.get(listener.name) == BY_SERVER_NAME else ""
-        exchange = _TenantExchange(Translation(prefix, request.api_key, request.api_version, server_name))
+        exchange = _TenantExchange(
+            Translation(prefix, request.api_key, request.api_version, server_name), self.image
+        )
         try:
             body = exchange.request(request.body)
         except NameTooLongError as error:
@@ -102,6 +107,7 @@ class _TenantExchange:
     """A request and its response. listing: a ListTransactions, whose pattern applies to the translated ids."""
 
     translation: Translation
+    image: Image
     listing: ListTransactionsRequest | None = None
 
     def request(self, body: object) -> object:
@@ -122,16 +128,20 @@ class _TenantExchange:
                 body, results=[replaced(one, total_bytes=-1, usable_bytes=-1) for one in body.results]
             )
         if isinstance(body, DescribeConfigsResponse):
-            return replaced(body, results=[_without_hidden_settings(one) for one in body.results])
+            return replaced(body, results=list(map(self._own_settings, body.results)))
         return body
 
-
-def _without_hidden_settings(result: DescribeConfigsResult) -> DescribeConfigsResult:
-    if result.resource_type != BROKER:
-        return result
-    return replaced(
-        result,
-        configs=[
-            replaced(one, read_only=True) for one in result.configs if one.name.startswith(_SHOWN_SETTINGS)
-        ],
-    )
+    def _own_settings(self, result: DescribeConfigsResult) -> DescribeConfigsResult:
+        """Hide most of a broker's settings, and show the tenant's admins in place of the super users."""
+        if result.resource_type != BROKER:
+            return result
+        tenant = self.image.tenants.find(self.translation.prefix)
+        admins = ";".join(tenant.admins) if tenant else ""
+        configs = [
+            replaced(one, value=admins, synonyms=[])
+            if one.name == SUPER_USERS
+            else replaced(one, read_only=True)
+            for one in result.configs
+            if one.name.startswith(_SHOWN_SETTINGS)
+        ]
+        return replaced(result, configs=configs)

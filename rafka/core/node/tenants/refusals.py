@@ -4,12 +4,14 @@ from typing import Final
 
 import attrs
 
+from rafka.core.api import APIS
+from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Close, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
-from rafka.core.machine import Outbox
 from rafka.core.node.audit.summary import outcomes
 from rafka.core.node.security.refusals import ErrorResults
+from rafka.core.node.security.stages import RequestStages
 from rafka.core.node.tenants.meter import TenantAccount
 from rafka.core.tenant.usage import CONNECTIONS, GROUPS, STORAGE
 from rafka.core.types import Now, request_id
@@ -28,28 +30,35 @@ NOTES_MAX: Final = 20
 class TenantRefusals:
     """The refusals of one node."""
 
-    out: Outbox
+    stages: RequestStages
     _noted: set[str] = attrs.field(factory=set)
     _noted_until_ns: int = 0
 
     def refuse(self, request: Requested, code: ErrorCode, reason: str, now: Now) -> None:
         """Answer a request. Close its connection instead if no response can carry the error."""
+        out = self.stages.out
         response = ErrorResults(request.api_key, request.api_version, code, reason).response(request.body)
         if code.name in outcomes(response) and getattr(request.body, "acks", None) != 0:
-            self.out.effects.append(Reply(request.conn, request.correlation, response))
+            out.effects.append(Reply(request.conn, request.correlation, response))
         else:  # a listing would look like that of an empty cluster
-            self.out.effects.append(Close(request.conn, reason))
+            out.effects.append(Close(request.conn, reason))
         if now.mono >= self._noted_until_ns:
             self._noted.clear()
             self._noted_until_ns = now.mono + NOTE_INTERVAL_NS
         if reason not in self._noted and len(self._noted) < NOTES_MAX:
             self._noted.add(reason)
-            self.out.note(
+            out.note(
                 "warning",
                 "tenant request refused",
                 reason=reason,
                 request=request_id(request.conn, request.correlation),
             )
+
+    def deny(self, request: Requested, client: ClientIdentity, reason: str, now: Now) -> None:
+        """Refuse a request that reaches outside the client's tenant, and tell the audit log."""
+        for observer in self.stages.denial_observers:
+            observer(client, APIS[request.api_key].name, reason, now)
+        self.refuse(request, ErrorCode.CLUSTER_AUTHORIZATION_FAILED, reason, now)
 
     def refuse_at_limit(self, request: Requested, account: TenantAccount, measure: str, now: Now) -> None:
         """Refuse a request that would exceed one of its tenant's limits."""

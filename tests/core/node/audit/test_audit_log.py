@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 
+from rafka.cli.acl.learning import least_rights
 from rafka.core.api.alter_configs_request import AlterConfigsRequest
 from rafka.core.api.alter_configs_request import AlterConfigsResource as WholeResource
 from rafka.core.api.create_partitions_request import CreatePartitionsRequest, CreatePartitionsTopic
@@ -43,8 +44,9 @@ from tests.core.node.authentication.world import SaslWorld, upsertion
 from tests.core.node.fleet import Fleet
 from tests.core.node.quota.test_client_quotas import creating
 from tests.core.node.requests.test_produce import batch, producing
-from tests.core.node.security.acl_cases import SETTINGS, AclWorld
+from tests.core.node.security.acl_cases import NAME, SETTINGS, AclWorld, coordinator_lookups, request_of
 from tests.core.node.test_quorum_nodes import CLIENTS
+from tests.core.tenant.tenant_world import AUTHORIZER, TenantWorld, call
 
 ON = {"audit.log.enable": "true"}
 WRITE = Acl("User:alice", AclOperation.WRITE, ResourceType.TOPIC, "t")
@@ -197,6 +199,44 @@ def test_a_super_user_cannot_write_trim_or_delete_it():
         assert outcomes(client.ask(request)) == {"ok": 1}
     world.wait(600_000)
     assert (records(world)[: len(before)], entries(world, principal="User:innocent")) == (before, [])
+
+
+def test_no_transaction_leaves_its_marker_in_the_chain():
+    world = Audited()
+    client = world.connect()
+    for lookup in coordinator_lookups():
+        client.ask(lookup)
+    given = client.ask(request_of("InitProducerId", 5, None))
+    producer = {"producer_id": given.producer_id, "producer_epoch": given.producer_epoch}
+    write = producing(
+        world.node.image.topic(AUDIT_TOPIC).topic_id,
+        batch(b"x", base_sequence=0, transactional=True, **producer),
+    )
+    write.transactional_id = NAME
+    assert outcomes(client.ask(write)) == {"INVALID_TOPIC_EXCEPTION": 1}
+    client.ask(request_of("EndTxn", 5, None, committed=False, **producer), 5)
+    abort = request_of("WriteTxnMarkers", 1, None, name=AUDIT_TOPIC, producer_id=99, producer_epoch=0)
+    assert outcomes(client.ask(abort, 1)) == {"INVALID_TOPIC_EXCEPTION": 1}
+    assert outcomes(client.ask(request_of("InitProducerId", 5, None))) == {"ok": 1}
+    world.create("t")
+    world.wait(1000)
+    assert verified(world).records == world.node.partitions.find(AUDIT_TOPIC, 0).log.log_end_offset
+
+
+def test_the_refusals_of_tenants_are_denials():
+    world = TenantWorld("alpha", **AUTHORIZER, **ON)
+    world.change("alpha", users="User:sam")
+    call(world.enter("alpha", "sam"), "AlterUserScramCredentials")
+    call(world.enter("alpha", "eve"), "DeleteTopics")
+    world.wait(1000)
+    closed, stranger = denials = entries(world, event="denied")
+    assert (closed.tenant, closed.api, "closed to tenants" in closed.rule) == (
+        "alpha",
+        "AlterUserScramCredentials",
+        True,
+    )
+    assert (stranger.principal, "does not belong" in stranger.rule) == ("User:eve", True)
+    assert least_rights(denials, "User:eve", ["denied"]) == ([], [])
 
 
 def test_the_chain_continues_after_a_stop_a_crash_and_a_snapshot():
