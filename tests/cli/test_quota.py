@@ -40,6 +40,20 @@ def test_mistakes_are_explained(cli, words, code, why):
     assert why in " ".join(cli(f"quota {words}", code).output.split())
 
 
+def test_the_quotas_of_a_users_tenant_are_explained_too(cli):
+    cli("tenant create limited --user tim --set producer_byte_rate=300")
+    own = cli.json("tenant describe limited")["prefix"]
+    cli("quota set --user tim producer_byte_rate=100")
+    cli(f"quota set --user {own}tim producer_byte_rate=200")
+    assert [row[1:3] for row in cli.rows("quota explain --user tim") if row[0] == "producer_byte_rate"] == [
+        ["100", "user=tim"],
+        ["200", f"user={own}tim"],
+        ["300", "tenant=limited"],
+    ]
+    cli("quota remove --user tim")
+    cli("tenant delete limited")
+
+
 def test_the_library_manages_quotas(cli):
     entity = {"client-id": "library"}
     with Admin(cli.bootstrap) as admin:

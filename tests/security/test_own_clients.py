@@ -303,6 +303,14 @@ def test_a_refused_user_command_changes_nothing(rafka_site, tmp_path):
     assert site.json("user list") == before
 
 
+def test_the_life_of_an_acl(site):
+    topic = site.topic()
+    added = site.json("acl add --for bob produce", topic)
+    until(lambda: site.json("acl list --for bob", topic) == added, "the broker knows the ACL")
+    assert site.json("acl explain --as bob describe", topic)[0]["allowed"]
+    assert site.json("acl remove --for bob produce", topic) == added
+
+
 def test_the_life_of_a_delegation_token(site, tmp_path):
     file = tmp_path / "job.properties"
     made = site.json("user token create --lifetime 2h --renewer bob -o", file)

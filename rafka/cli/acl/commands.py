@@ -16,11 +16,11 @@ from rafka.cli.acl.arguments import (
     word_of,
 )
 from rafka.cli.acl.explanation import broker_settings, explain_right
+from rafka.cli.acl.scope import acl_scope
 from rafka.cli.command import CommandGroup
-from rafka.cli.network.admin import admin_of
 from rafka.cli.network.pool import ConnectionPool
-from rafka.cli.network.scripts import explained_errors
 from rafka.cli.options import refuse_idle, with_broker
+from rafka.cli.tenant.membership import with_tenant
 from rafka.cli.terminal.output import show_json, show_listing
 from rafka.cli.terminal.text import printable
 from rafka.cli.timestamps import read_moment
@@ -35,6 +35,7 @@ from rafka.core.security.acl.model import (
     PatternType,
     ResourceType,
 )
+from rafka.core.tenant.names import stored_principal
 
 F = TypeVar("F", bound=Callable[..., None])
 Words = tuple[str, ...]
@@ -100,8 +101,11 @@ def acl() -> None:
 @_for_user
 @_with_action(required=True)
 @_with_scope
+@with_tenant
 @with_broker
-def add(*, prefix: bool, hosts: Words, deny: bool, bootstrap: str, as_json: bool, **words: Any) -> None:
+def add(
+    *, prefix: bool, hosts: Words, deny: bool, tenant: str | None, bootstrap: str, as_json: bool, **words: Any
+) -> None:
     """Add ACLs, and show them. Those that exist already stay as they are.
 
     ACTION is produce, consume, all, or operations with commas between them: read, write, create, delete, alter,
@@ -114,8 +118,8 @@ def add(*, prefix: bool, hosts: Words, deny: bool, bootstrap: str, as_json: bool
     acls = _scoped(acls_of(**words), list(map(host_of, hosts)), prefix=prefix, deny=deny)
     for one in acls:
         check_effective(one, is_prefix=prefix)
-    with explained_errors(), admin_of(bootstrap) as admin:
-        admin.create_acls(acls)
+    with acl_scope(bootstrap, tenant, acls[0].principal) as scope:
+        scope.create(acls)
     _show(acls, as_json=as_json)
 
 
@@ -124,17 +128,18 @@ def add(*, prefix: bool, hosts: Words, deny: bool, bootstrap: str, as_json: bool
 )
 @click.argument("resource", required=False)
 @click.option("--for", "user", metavar="USER", help="Only those that apply to this user.")
+@with_tenant
 @with_broker
-def list_(*, resource: str | None, user: str | None, bootstrap: str, as_json: bool) -> None:
+def list_(
+    *, resource: str | None, user: str | None, tenant: str | None, bootstrap: str, as_json: bool
+) -> None:
     """Show all ACLs, or those that apply to a resource or a user, also by a prefix or by '*'."""
     kind, name = (ResourceType.ANY, None) if resource is None else resource_of(resource)
     principals = [None] if user is None else list(dict.fromkeys(map(principal_of, (user, WILDCARD))))
-    with explained_errors(), admin_of(bootstrap) as admin:
-        found = [
-            admin.describe_acls(AclFilter(one, AclOperation.ANY, kind, name, PatternType.MATCH))
-            for one in principals
-        ]
-    _show([one for acls in found for one in acls], as_json=as_json)
+    filters = [AclFilter(one, AclOperation.ANY, kind, name, PatternType.MATCH) for one in principals]
+    with acl_scope(bootstrap, tenant, filters[0].principal) as scope:
+        found = scope.describe(filters)
+    _show(found, as_json=as_json)
 
 
 @acl.command(
@@ -146,6 +151,7 @@ def list_(*, resource: str | None, user: str | None, bootstrap: str, as_json: bo
 @_with_scope
 @click.option("--all", "everything", is_flag=True, help="Remove every ACL of the user, denials too.")
 @click.option("--dry-run", is_flag=True, help="Show the ACLs, and remove none.")
+@with_tenant
 @with_broker
 def remove(
     *,
@@ -154,6 +160,7 @@ def remove(
     deny: bool,
     everything: bool,
     dry_run: bool,
+    tenant: str | None,
     bootstrap: str,
     as_json: bool,
     **words: Any,
@@ -168,12 +175,8 @@ def remove(
         refuse_idle(click.get_current_context(), ("groups", "ids", "prefix", "hosts", "deny"), "an ACTION")
     named = [] if everything else _scoped(acls_of(**words), hosts, prefix=prefix, deny=deny)
     filters = [AclFilter(*one) for one in named] or [AclFilter(principal_of(words["user"]))]
-    with explained_errors(), admin_of(bootstrap) as admin:
-        found = (
-            [one for wanted in filters for one in admin.describe_acls(wanted)]
-            if dry_run
-            else admin.delete_acls(filters)
-        )
+    with acl_scope(bootstrap, tenant, filters[0].principal) as scope:
+        found = scope.describe(filters) if dry_run else scope.delete(filters)
     if found:
         _show(found, as_json=as_json)
     if dry_run and not as_json:
@@ -193,8 +196,9 @@ def remove(
 @click.option("--as", "user", required=True, metavar="USER", help="A user's name, or a principal.")
 @_with_action(required=True)
 @click.option("--host", metavar="ADDRESS", help="The IP address from which the user connects.")
+@with_tenant
 @with_broker
-def explain(*, host: str | None, bootstrap: str, as_json: bool, **words: Any) -> None:
+def explain(*, host: str | None, tenant: str | None, bootstrap: str, as_json: bool, **words: Any) -> None:
     """Show the rule that decides each right that an action needs. The exit code is 1 if one is denied.
 
     ACTION and RESOURCE are those of `rafka acl add`.
@@ -206,9 +210,9 @@ def explain(*, host: str | None, bootstrap: str, as_json: bool, **words: Any) ->
         check_effective(one)
         operations = OPERATIONS[one.resource_type] if one.operation is AclOperation.ALL else [one.operation]
         rights += [one._replace(operation=operation) for operation in operations]
-    with explained_errors(), admin_of(bootstrap) as admin:
-        settings = broker_settings(admin)
-        found = [explain_right(admin, settings, right, host or "") for right in rights]
+    with acl_scope(bootstrap, tenant, rights[0].principal) as scope:
+        settings = broker_settings(scope.admin)
+        found = [explain_right(scope, settings, right, host or "") for right in rights]
     if as_json:
         show_json([attrs.asdict(one) for one in found])  # type: ignore[arg-type]  # a value is an attrs class
     for decided in () if as_json else found:
@@ -236,9 +240,17 @@ def explain(*, host: str | None, bootstrap: str, as_json: bool, **words: Any) ->
 )
 @click.option("--denied", is_flag=True, help="Also cover the attempts that were denied.")
 @click.option("--apply", "applies", is_flag=True, help="Add the ACLs. None is removed.")
+@with_tenant
 @with_broker
 def learn(
-    *, user: str, since: int | None, denied: bool, applies: bool, bootstrap: str, as_json: bool
+    *,
+    user: str,
+    since: int | None,
+    denied: bool,
+    applies: bool,
+    tenant: str | None,
+    bootstrap: str,
+    as_json: bool,
 ) -> None:
     """Show the fewest ACLs that allow exactly what the audit log has of a user.
 
@@ -249,17 +261,19 @@ def learn(
     from rafka.core.security.audit.entry import ALLOWED, DENIED
 
     principal = principal_of(user)
-    with ConnectionPool(bootstrap, []) as cluster:
-        entries = read_entries(cluster, since and since - since % _HOUR_MS)
-        acls, warnings = least_rights(entries, principal, (ALLOWED, DENIED) if denied else (ALLOWED,))
-    for warning in warnings:
-        click.echo(f"warning: {printable(warning)}", err=True)
-    if not acls:
-        hint = "" if denied else " that were allowed: --denied includes the others"
-        raise RafkaError(f"the audit log has no requests of {printable(principal)}{hint}")
-    if applies:
-        with explained_errors(), admin_of(bootstrap) as admin:
-            admin.create_acls(acls)
+    with acl_scope(bootstrap, tenant, principal) as scope, ConnectionPool(bootstrap, []) as cluster:
+        acls, warnings = least_rights(
+            read_entries(cluster, since and since - since % _HOUR_MS),
+            stored_principal(scope.prefix, principal),
+            (ALLOWED, DENIED) if denied else (ALLOWED,),
+        )
+        for warning in warnings:
+            click.echo(f"warning: {printable(warning)}", err=True)
+        if not acls:
+            hint = "" if denied else " that were allowed: --denied includes the others"
+            raise RafkaError(f"the audit log has no requests of {printable(principal)}{hint}")
+        if applies:
+            scope.create(acls)
     _show(acls, as_json=as_json)
     if not (applies or as_json):
         click.echo("nothing was changed: --apply adds these ACLs", err=True)

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from rafka.cli.acl.arguments import command_for, resource_text, word_of
+from rafka.cli.acl.scope import AclScope
 from rafka.client.admin import BROKER
 from rafka.client.blocking import Admin
 from rafka.client.errors import BrokerError
@@ -52,24 +53,26 @@ def broker_settings(admin: Admin) -> AuthorizationSettings | None:
 
 
 def explain_right(
-    admin: Admin, settings: AuthorizationSettings | None, asked: Acl, host: str
+    scope: AclScope, settings: AuthorizationSettings | None, asked: Acl, host: str
 ) -> AccessExplanation:
     """Explain whether a principal has a right. host: "" for one that no ACL names."""
-    acls = admin.describe_acls(
-        AclFilter(resource_type=asked.resource_type, name=asked.name, pattern_type=PatternType.MATCH)
+    right = asked.principal, word_of(asked.operation), resource_text(asked)
+    if scope.tenant is not None and asked.principal in scope.tenant.admins:
+        return AccessExplanation(*right, allowed=True, rule=str(DefaultRule.TENANT_ADMIN), notes=[])
+    acls = scope.describe(
+        [AclFilter(resource_type=asked.resource_type, name=asked.name, pattern_type=PatternType.MATCH)]
     )
     authorizer = Authorizer(AclIndex(acls), settings or AuthorizationSettings(is_enabled=True))
     is_allowed, rule = authorizer.decide(
         asked.principal, host, asked.operation, asked.resource_type, asked.name
     )
-    right = asked.principal, word_of(asked.operation), resource_text(asked)
     if (
         not is_allowed
         and asked.resource_type is ResourceType.TOPIC
         and asked.operation in (AclOperation.CREATE, AclOperation.DELETE)
     ):
         broad = explain_right(
-            admin, settings, asked._replace(resource_type=ResourceType.CLUSTER, name=CLUSTER_NAME), host
+            scope, settings, asked._replace(resource_type=ResourceType.CLUSTER, name=CLUSTER_NAME), host
         )
         if broad.allowed:
             return AccessExplanation(
@@ -79,7 +82,8 @@ def explain_right(
     if rule is DefaultRule.NOT_ALLOWED:
         if authorizer.settings.allows_everyone:
             notes.append(f"{ALLOW_EVERYONE} does not apply, because the resource has ACLs")
-        notes.append(f"to allow it: {command_for(asked)}")
+        inside = "" if scope.tenant is None else f" --tenant {scope.tenant.name}"
+        notes.append(f"to allow it: {command_for(asked)}{inside}")
     if settings is None and not is_allowed:
         notes.append(f"{SUPER_USERS} or {ALLOW_EVERYONE} may still allow it: the broker does not show them")
     return AccessExplanation(*right, is_allowed, str(rule), notes)

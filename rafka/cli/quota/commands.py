@@ -9,6 +9,7 @@ from rafka.cli.command import CommandGroup
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import perform
 from rafka.cli.options import with_broker
+from rafka.cli.tenant.membership import chosen_tenant, with_tenant
 from rafka.cli.terminal.output import show_json, show_listing, show_table
 from rafka.client.reports.quotas import ClientQuota, alter_quotas, deciding, list_quotas
 from rafka.core.config.setting import nearest
@@ -22,6 +23,7 @@ from rafka.core.quota.entity import (
     entity_of,
     entity_text,
     keys_of,
+    stored_entity,
     wrong_quota,
 )
 from rafka.formats.units import without_unit
@@ -126,19 +128,28 @@ def remove(*, keys: tuple[str, ...], bootstrap: str, as_json: bool, **options: s
 )
 @click.option("--user", metavar="NAME", default="ANONYMOUS", show_default=True, help="The client's user.")
 @click.option("--client-id", metavar="ID", default="", help="The client's id.")
+@with_tenant
 @with_broker
-def explain(*, user: str, client_id: str, bootstrap: str, as_json: bool) -> None:
-    """Show each quota of a client, the entity that sets it, and the clients that share it."""
+def explain(*, user: str, client_id: str, tenant: str | None, bootstrap: str, as_json: bool) -> None:
+    """Show each quota of a client, the entity that sets it, and the clients that share it.
+
+    A client of a tenant can have three of each kind, which all apply.
+    """
     names = {USER: user.removeprefix("User:"), CLIENT_ID: client_id}
+    inside = chosen_tenant(bootstrap, tenant, f"User:{names[USER]}")
     with ConnectionPool(bootstrap, []) as cluster:
         quotas = perform(cluster, lambda _: list_quotas({}))
+    entities = candidates(names[USER], client_id)
     rows: list[Sequence[object]] = []
     for key in CLIENT_KEYS:
-        if (found := deciding(quotas, candidates(names[USER], client_id), key)) is None:
-            rows.append((key, None, None, None))
-        else:
-            sharing = {kind: names[kind] for kind in found.entity}
-            rows.append((key, _number(found.values[key]), _text(found.entity), _text(sharing)))
+        own: list[Sequence[object]] = []
+        for prefix in [""] if inside is None else ["", inside.prefix]:
+            if found := deciding(quotas, [stored_entity(one, prefix) for one in entities], key):
+                sharing = {kind: names[kind] for kind in found.entity}
+                own.append((key, _number(found.values[key]), _text(found.entity), _text(sharing)))
+        if inside is not None and key in inside.quotas:
+            own.append((key, _number(inside.quotas[key]), *[f"tenant={inside.name}"] * 2))
+        rows += own or [(key, None, None, None)]
     show_listing(("quota", "value", "set_on", "shared_by"), rows, as_json=as_json)
 
 

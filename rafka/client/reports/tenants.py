@@ -24,20 +24,26 @@ class TenantDescription:
     silent: Sequence[int]
 
 
-def describe_tenants(
-    topology: Topology, names: Sequence[str] | None = None
-) -> Steps[list[TenantDescription]]:
-    """Describe some tenants, or all, by name. Raises ClientError."""
+def tenant_settings(names: Sequence[str] | None) -> Steps[list[Tenant]]:
+    """Return some tenants, or all, by name. Raises ClientError."""
     request = describe_request((yield from _all_names()) if names is None else names)
     tenants = []
-    for result in (yield from call(request, DescribeConfigsResponse)).results:
+    for result in (yield from call(request, DescribeConfigsResponse)).results if request.resources else ():
         if names is None and result.error_code == ErrorCode.RESOURCE_NOT_FOUND:
             continue  # deleted since it was listed
         check(result.error_code, result.resource_name, result.error_message)
         tenants.append(
             parse_tenant(result.resource_name, {one.name: one.value or "" for one in result.configs})
         )
-    nodes = sorted(topology.addresses)
+    return tenants
+
+
+def describe_tenants(
+    topology: Topology, names: Sequence[str] | None = None
+) -> Steps[list[TenantDescription]]:
+    """Describe some tenants, or all, with their usage. Raises ClientError."""
+    tenants = yield from tenant_settings(names)
+    nodes, request = sorted(topology.addresses), describe_request(one.name for one in tenants)
     responses = yield [RequestStep(request, node, timeout_ms=PROBE_MS) for node in nodes]
     reports = {
         node: usage_in(response)

@@ -5,6 +5,7 @@ import pytest
 from rafka import testing
 from rafka.cli.acl.learning import least_rights
 from rafka.client import Consumer, NotAuthorized, Producer
+from rafka.core.config.properties import write_properties
 from rafka.core.security.audit.entry import AuditEntry
 from tests.cli.command import CommandLine
 from tests.clients.support import until
@@ -17,7 +18,7 @@ def cli():
     admin, users = free_ports(2)
     settings = SETTINGS | {
         "listeners": f"PLAINTEXT://127.0.0.1:{admin},SASL_PLAINTEXT://127.0.0.1:{users}",
-        "sasl.scram.initial.users": "SCRAM-SHA-256=[name=app,password=test]",
+        "sasl.scram.initial.users": "SCRAM-SHA-256=[name=app,password=test] SCRAM-SHA-256=[name=job,password=test]",
         "audit.log.enable": "true",
     }
     with testing.broker(topics={"orders": 1, "payroll": 1}, settings=settings, port=admin) as broker:
@@ -104,6 +105,42 @@ def test_an_application_works_with_its_learned_rights_and_can_do_no_more(cli):
     work("orders")
     with pytest.raises(NotAuthorized):
         work("payroll")
+
+
+def test_the_commands_follow_a_user_into_its_tenant(cli, tmp_path):
+    login = {
+        "security.protocol": "SASL_PLAINTEXT",
+        "sasl.mechanism": "SCRAM-SHA-256",
+        "sasl.username": "job",
+        "sasl.password": "test",
+    }
+    (file := tmp_path / "job.properties").write_text(write_properties(login))
+
+    def as_job(line, code=0):
+        return CommandLine(cli.users)(f"{line} --command-config {file}", code)
+
+    cli("acl add --for job all *")
+    cli("tenant create acme --user job")
+    cli("topic create _tenant.acme.1.carts")
+    assert "topic:carts --tenant acme" in cli("acl explain --as job produce carts", 1).stdout
+    as_job("produce carts x", 1)
+    assert "inside tenant acme" in cli("acl add --for job all cluster").stderr
+    cli("acl add --for * produce * --tenant acme")
+    assert "Allow User:* to Write Topic *" in cli("acl explain --as job produce carts").stdout
+    as_job("produce carts x")
+    assert rights(cli.json("acl list --for job")) == ["write topic:*", "all cluster"]
+    assert as_job("acl list").stdout == cli("acl list --tenant acme").stdout
+    until(lambda: "write topic:carts" in rights(cli.json("acl learn --for job --denied")), "it is audited")
+    cli("acl add --for job produce carts --deny")
+    as_job("produce carts x", 1)
+    assert rights(cli.json("acl remove --for job --all")) == ["all cluster", "write topic:carts"]
+    assert rights(cli.json("acl remove --for job --all --tenant=")) == ["all topic:*"]
+    cli("tenant alter acme --admin job")
+    assert "administrator of the tenant" in cli("acl explain --as job delete carts").stdout
+    assert "super user" in as_job("acl explain --as job delete carts").stdout
+    as_job("acl explain --as ANONYMOUS delete carts", 1)  # the cluster's super users stay hidden
+    cli("tenant delete acme")
+    assert "does not exist" in cli("acl list --tenant acme", 1).stderr
 
 
 def test_a_client_cannot_teach_a_wildcard():

@@ -1,0 +1,59 @@
+"""The ACLs of a cluster, or those of one tenant as an operator manages them from outside."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+from rafka.cli.network.admin import admin_of
+from rafka.cli.network.scripts import explained_errors
+from rafka.cli.tenant.membership import chosen_tenant
+from rafka.client.blocking import Admin
+from rafka.core.security.acl.model import Acl, AclFilter
+from rafka.core.shape import value
+from rafka.core.tenant.image import Tenant
+from rafka.core.tenant.names import prefix_of_principal
+
+
+@value
+class AclScope:
+    """Takes and returns ACLs as the tenant sees them. tenant: None for all that the client itself sees."""
+
+    admin: Admin
+    tenant: Tenant | None
+
+    @property
+    def prefix(self) -> str:
+        """The prefix of the tenant's stored names, or ""."""
+        return "" if self.tenant is None else self.tenant.prefix
+
+    def create(self, acls: Sequence[Acl]) -> None:
+        """Add ACLs."""
+        self.admin.create_acls([one.stored_in(self.prefix) for one in acls])
+
+    def describe(self, filters: Sequence[AclFilter]) -> list[Acl]:
+        """Return the ACLs that match any filter."""
+        if self.tenant is None:
+            return [one for wanted in filters for one in self.admin.describe_acls(wanted)]
+        return [one.seen_by(self.prefix) for one in self._stored(filters)]
+
+    def delete(self, filters: Sequence[AclFilter]) -> list[Acl]:
+        """Remove the ACLs that match any filter, and return them."""
+        if self.tenant is None:
+            return self.admin.delete_acls(filters)
+        exact = [AclFilter(*one) for one in self._stored(filters)]
+        return [one.seen_by(self.prefix) for one in self.admin.delete_acls(exact)] if exact else []
+
+    def _stored(self, filters: Sequence[AclFilter]) -> list[Acl]:
+        """Filter here: to the broker's filters, a tenant's `*` is an ordinary name."""
+        return [
+            one
+            for one in self.admin.describe_acls(AclFilter())
+            if prefix_of_principal(one.principal) == self.prefix
+            and any(wanted.matches(one.seen_by(self.prefix)) for wanted in filters)
+        ]
+
+
+@contextmanager
+def acl_scope(bootstrap: str, tenant: str | None, principal: str | None) -> Iterator[AclScope]:
+    """Open the scope of `--tenant`, or that of a user. Raises RafkaError."""
+    with explained_errors(), admin_of(bootstrap) as admin:
+        yield AclScope(admin, chosen_tenant(bootstrap, tenant, principal))

@@ -1,0 +1,34 @@
+"""Finds the tenant that a command about a user concerns."""
+
+import click
+
+from rafka.cli.network.errors import Unavailable
+from rafka.cli.network.pool import ConnectionPool
+from rafka.cli.network.scripts import perform
+from rafka.cli.terminal.text import printable
+from rafka.client.reports.tenants import tenant_settings
+from rafka.core.errors import RafkaError
+from rafka.core.tenant.image import Tenant
+
+with_tenant = click.option(
+    "--tenant", metavar="NAME", help="Inside this tenant, or '' for none. Default: the user's tenant."
+)
+
+
+def chosen_tenant(bootstrap: str, name: str | None, principal: str | None) -> Tenant | None:
+    """Return the tenant that `--tenant` names, or else the one that a user belongs to. Raises RafkaError."""
+    if not (principal if name is None else name):
+        return None
+    with ConnectionPool(bootstrap, []) as cluster:
+        if name:
+            return perform(cluster, lambda _: tenant_settings([name]))[0]
+        try:
+            tenants = perform(cluster, lambda _: tenant_settings(None))
+        except Unavailable:
+            raise
+        except RafkaError:
+            return None  # Apache Kafka, or a client that may not see tenants
+    own = next((one for one in tenants if principal in (one.users or ())), None)
+    if own is not None:
+        click.echo(printable(f"inside tenant {own.name}, to which {principal} belongs"), err=True)
+    return own
