@@ -200,6 +200,22 @@ def test_kafka_configs_manages_scram_credentials(java, site):
 
 
 @pytest.mark.jvm
+def test_kafka_acls_manages_the_acls_that_rafka_acl_does(java, site):
+    acls, bob = partial(run_tool, site, "AclCommand"), site.file(site.login("PLAIN", "bob"))
+    producer = "--allow-principal User:bob --producer --topic shop. --resource-pattern-type prefixed"
+    acls(f"--add {producer}")
+    site.run("topic create shop.carts", config=bob)
+    site.run("produce shop.carts x", config=bob)
+    denial = site.json("acl add --for bob read shop.carts --deny --host 10.0.0.0/8")
+    listed = acls("--list --topic shop.carts --resource-pattern-type match")
+    assert "(principal=User:bob, host=10.0.0.0/8, operation=READ, permissionType=DENY)" in listed
+    assert listed.count("permissionType=ALLOW") == 3
+    acls(f"--remove --force {producer}")
+    assert site.json("acl list shop.carts") == denial
+    assert "not authorized" in site.run("produce shop.carts x", config=bob, code=1).stderr
+
+
+@pytest.mark.jvm
 def test_kafka_delegation_tokens_manages_a_token(java, site):
     tokens = partial(run_tool, site, "DelegationTokenCommand")
     made = tokens("--create --max-life-time-period -1 --renewer-principal User:bob")
