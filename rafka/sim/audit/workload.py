@@ -29,7 +29,8 @@ from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.world import World
 
-_MARK = re.compile(rb"audited-(\d+)")
+_MARK = re.compile(rb'audited-(\d+)\\"')
+"""A request's number, up to the escaped quote: the ids of the clients begin alike."""
 
 
 class AuditWorkload:

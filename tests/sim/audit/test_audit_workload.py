@@ -17,6 +17,10 @@ def test_the_audit_log_holds_under_faults(nodes, seeds):
     assert set(violations(nodes, seeds)) == {""}
 
 
+def test_a_client_id_is_not_taken_for_a_request_that_a_crash_has_lost():
+    assert run(1, with_nodes(profile_of("audit"), 1), time_ms=700).violation == ""
+
+
 @pytest.mark.pure
 def test_a_leader_that_does_not_read_its_last_record_is_found(monkeypatch):
     monkeypatch.setattr(AuditAppender, "_load", lambda *_: None)
