@@ -25,7 +25,9 @@ def read_records(
     """Yield the records up to the present end, or for ever. Raises RafkaError."""
     answer = cluster.any.call(metadata_request([AUDIT_TOPIC], may_create=False), MetadataResponse)
     if answer.topics[0].error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-        raise RafkaError("this cluster has no audit log: start its nodes with audit.log.enable=true")
+        raise RafkaError(
+            "this cluster has no audit log, or the user is in a tenant: the nodes need audit.log.enable=true"
+        )
     batches: list[Fetched] = []
     with ConnectionPool(cluster.any.address, [AUDIT_TOPIC]) as pool:
         consumer = ConsoleConsumer(pool, batches.append, StopCondition(to_end=not follows), [AUDIT_TOPIC])
