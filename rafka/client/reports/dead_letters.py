@@ -10,6 +10,8 @@ from rafka.core.record.reader import Headers
 
 QUEUE_NAME = re.compile(r"(?:^|[._-])(?:dlq|dlt|dead[._-]?letters?)(?:$|[._-])", re.IGNORECASE)
 TOPIC_NAME = re.compile(rb"(?!\.\.?$)[\w.-]{1,249}")
+REDRIVE_GROUP_PREFIX = "rafka-redrive."
+"""With a queue's name, the group whose offsets say which letters the console has sent back."""
 SHARE_PREFIX = "__dlq.errors."
 SPRING_PREFIX = "kafka_dlt-"
 CONVENTIONS = {

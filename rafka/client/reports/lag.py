@@ -90,6 +90,21 @@ def group_lag(
     return GroupLag(group, coordinator, lags)
 
 
+def committed_in(
+    topology: Topology, node: int, group_id: str, kind: str, places: Collection[TopicPartition]
+) -> Steps[dict[TopicPartition, int]]:
+    """Return a group's offsets, or a share group's start offsets, in some partitions. node: its coordinator."""
+    if kind == SHARE:
+        from rafka.client.share.offsets import start_offsets
+
+        starts = yield from start_offsets(node, group_id)
+        return {place: starts[place][0] for place in places if place in starts}
+    response = yield from call(
+        offset_fetch_request(topology, group_id, places), OffsetFetchResponse, node=node
+    )
+    return {place: at.offset for place, at in read_offsets(topology, response, group_id).items()}
+
+
 def _end_offsets(topology: Topology, places: Sequence[TopicPartition]) -> Steps[dict[TopicPartition, int]]:
     for place in places:
         if topology.leader(*place) not in topology.addresses:

@@ -19,7 +19,7 @@ from rafka.core.errors import RafkaError
 from rafka.web.console.errors import error_page
 from rafka.web.console.page import ConsoleState, PageError, PageHandler, PageRequest
 from rafka.web.console.rendering import STATIC, url
-from rafka.web.console.sessions import SessionStore
+from rafka.web.console.sessions import SessionGrant, SessionStore
 from rafka.web.console.settings import ConsoleSettings
 from rafka.web.serving import BODY_BYTES_MAX
 
@@ -34,6 +34,7 @@ VIEWS: Mapping[str, str] = {
     "/topics/{topic}/{partition}/{offset}/download": "records:download_value",
     "/topics/{topic}/{partition}/{offset}/why": "why:detail",
     "/topics/{topic}/partitions": "topics:partitions",
+    "/topics/{topic}/groups": "groups:of_topic",
     "/topics/{topic}/settings": "configs:of_topic",
     "/topics/{topic}/produce": "produce:form",
     "/brokers/{broker}": "configs:of_broker",
@@ -95,7 +96,7 @@ def console_app(settings: ConsoleSettings) -> Starlette:
     async def lifespan(app: Starlette) -> AsyncIterator[None]:
         sessions = SessionStore(settings.timeout_ms)
         try:
-            shared = None if settings.needs_login else await sessions.open(settings.access, None)
+            shared = None if settings.needs_login else await sessions.open(SessionGrant(settings.access))
             app.state.console = ConsoleState(settings, sessions, shared)
             async with settings.registry or nullcontext():
                 yield
@@ -130,9 +131,8 @@ def _route(method: str, path: str, name: str) -> Route:
             return await handler(page)
         except RafkaError as error:
             if isinstance(error, AuthenticationFailed) and page.settings.needs_login and not is_login:
-                await page.state.sessions.close(
-                    page.session
-                )  # the password has changed, or the token expired
+                # The password has changed, or the token has expired.
+                await page.state.sessions.close(page.session)
                 return _to_login(page)
             return error_page(page, error)
         finally:

@@ -5,6 +5,7 @@ import re
 import secrets
 from base64 import b64encode
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 import attrs
@@ -81,8 +82,9 @@ class PageRequest:
         assert self.login is not None, "only the login pages are served without a session"
         return self.login
 
-    @property
+    @cached_property
     def admin(self) -> ConsoleAdmin:
+        """The same for the whole request, since scripts use the metadata that it has fetched."""
         return self.session.admin
 
     @property
@@ -165,7 +167,7 @@ class PageRequest:
 
     @property
     def registry(self) -> "RegistryClient":
-        registry, login = self.settings.registry, self.session.login
+        registry, login = self.settings.registry, self.session.grant.login
         if registry is None:
             raise PageError("The console has no schema registry: add --registry or --registry-listen.", 404)
         if login is None or not self.settings.forwards_login:

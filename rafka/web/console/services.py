@@ -28,5 +28,6 @@ async def request_json(service: str, method: str, address: str, **options: Any) 
     if not response.is_success:
         fields = body if isinstance(body, dict) else {}
         why = fields.get("message") or fields.get("error") or response.reason_phrase
-        raise PageError(f"{service} refuses: {why}", 404 if response.status_code == 404 else 400)
+        status = 404 if response.status_code == 404 else 503 if response.is_server_error else 400
+        raise PageError(f"{service} refuses: {why}", status)
     return body

@@ -1,24 +1,28 @@
 """The people who use a console. Each has connections under their own login, so the brokers enforce ACLs and quotas.
 
-Sessions live in memory only. A console without login has one session, which all browsers share.
+Sessions live in memory only. A console without login has one session, which all browsers share. Connections outlive
+the credentials that opened them, so a session that is in use logs in again every few minutes.
 """
 
+import asyncio
 import secrets
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
+from math import inf
 from typing import Concatenate, ParamSpec, TypeVar
 
 import attrs
 
 from rafka.client.aio import Producer
+from rafka.client.errors import AuthenticationFailed
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.script import Steps, call, persist
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import RafkaError
 from rafka.core.message import Message
-from rafka.web.clients import ClusterAccess, Login, ScriptAdmin
+from rafka.web.clients import LOGIN_S, ClusterAccess, Login, ScriptAdmin
 from rafka.web.console.rates import RateHistory
 
 T = TypeVar("T")
@@ -28,6 +32,8 @@ P = ParamSpec("P")
 SESSIONS_MAX = 200
 USER_SESSIONS_MAX = 10
 SESSION_S = 8 * 3600
+RETRY_S = 10.0
+"""The time until a login is tried again if nobody has answered it."""
 PRODUCER_BUFFER_BYTES = 16 << 20
 
 
@@ -50,15 +56,32 @@ class ConsoleAdmin(ScriptAdmin):
         return await self.perform(lambda topology: fetch_metadata(topics, topology))
 
 
+@attrs.frozen(repr=False)
+class SessionGrant:
+    """A person's credentials. login: None in the shared session; renew: returns the grant that follows a token."""
+
+    access: ClusterAccess
+    login: Login | None = None
+    expires_at: float = inf
+    renew: "Callable[[], Awaitable[SessionGrant]] | None" = None
+
+    @property
+    def next_check_at(self) -> float:
+        now = time.monotonic()
+        return now + min(LOGIN_S, (self.expires_at - now) / 2 if self.renew else inf)
+
+
 @attrs.define(eq=False, repr=False)
 class ConsoleSession:
-    """login: None in the shared session; token: the secret in each form; notices: the results of changes, by id."""
+    """token: the secret in each form; notices: the results of changes, by id."""
 
-    login: Login | None
-    access: ClusterAccess
+    grant: SessionGrant
     admin: ConsoleAdmin
-    resources: AsyncExitStack
+    resources: list[AsyncExitStack]
+    """Those of `admin`, after those of the admin before it, which running requests may still use."""
     ends_at: float
+    check_at: float
+    checking: asyncio.Lock = attrs.Factory(asyncio.Lock)
     cookie: str = attrs.Factory(secrets.token_urlsafe)
     token: str = attrs.Factory(secrets.token_urlsafe)
     notices: dict[str, str] = attrs.Factory(dict)
@@ -66,14 +89,14 @@ class ConsoleSession:
 
     @property
     def user(self) -> str | None:
-        return None if self.login is None else self.login.user
+        return None if self.grant.login is None else self.grant.login.user
 
     def producer(self) -> Producer:
         """Return a new producer. The topic's limit decides on the size of a record."""
         timeout_ms = self.admin.machine.settings.request_timeout_ms
         return Producer(
-            self.access.bootstrap,
-            security=self.access.security,
+            self.grant.access.bootstrap,
+            security=self.grant.access.security,
             client_id="rafka-console",
             allow_auto_create_topics=False,
             request_timeout_ms=timeout_ms,
@@ -91,38 +114,67 @@ class SessionStore:
         self._timeout_ms = timeout_ms
         self._sessions: dict[str, ConsoleSession] = {}
 
-    async def open(
-        self, access: ClusterAccess, login: Login | None, life_s: float = SESSION_S
-    ) -> ConsoleSession:
+    async def open(self, grant: SessionGrant) -> ConsoleSession:
         """Start a session. Raises ClientError unless a broker accepts the user, and RafkaError at the limit."""
-        admin = ConsoleAdmin(
-            access.bootstrap,
-            security=access.security,
-            client_id="rafka-console",
-            request_timeout_ms=self._timeout_ms,
-            operation_timeout_ms=2 * self._timeout_ms,
-        )
         async with AsyncExitStack() as resources:
-            await resources.enter_async_context(admin)
-            if login is not None:
-                await admin.metadata([])
-                await self._make_room(login.user)
-            ends_at = time.monotonic() + min(life_s, SESSION_S)
-            session = ConsoleSession(login, access, admin, resources.pop_all(), ends_at)
+            admin = await self._connect(grant, resources)
+            if grant.login is not None:
+                await self._make_room(grant.login.user)
+            ends_at = time.monotonic() + SESSION_S
+            session = ConsoleSession(grant, admin, [resources.pop_all()], ends_at, grant.next_check_at)
         self._sessions[session.cookie] = session
         return session
 
     async def find(self, cookie: str) -> ConsoleSession | None:
+        """Return a session whose credentials still hold."""
         await self._expire()
+        if (session := self._sessions.get(cookie)) is not None:
+            async with session.checking:
+                if session.check_at <= time.monotonic() and cookie in self._sessions:
+                    await self._check(session)
+            if session.grant.expires_at <= time.monotonic():
+                await self.close(session)
         return self._sessions.get(cookie)
 
     async def close(self, session: ConsoleSession) -> None:
-        if self._sessions.pop(session.cookie, None) is not None:
-            await session.resources.aclose()
+        self._sessions.pop(session.cookie, None)
+        while session.resources:
+            await session.resources.pop().aclose()
 
     async def close_all(self) -> None:
         for session in list(self._sessions.values()):
             await self.close(session)
+
+    async def _connect(self, grant: SessionGrant, resources: AsyncExitStack) -> ConsoleAdmin:
+        admin = ConsoleAdmin(
+            grant.access.bootstrap,
+            security=grant.access.security,
+            client_id="rafka-console",
+            request_timeout_ms=self._timeout_ms,
+            operation_timeout_ms=2 * self._timeout_ms,
+        )
+        await resources.enter_async_context(admin)
+        if grant.login is not None:
+            await admin.metadata([])
+        return admin
+
+    async def _check(self, session: ConsoleSession) -> None:
+        """Log in again, with a new token if there is one. A refusal ends the session, and an outage does not."""
+        try:
+            if session.grant.renew is not None:
+                session.grant = await session.grant.renew()
+            async with AsyncExitStack() as resources:
+                admin = await self._connect(session.grant, resources)
+                if session.grant.login and session.grant.login.token and session.resources:
+                    session.admin = admin
+                    session.resources.append(resources.pop_all())
+            while len(session.resources) > 2:
+                await session.resources.pop(0).aclose()
+            session.check_at = session.grant.next_check_at
+        except AuthenticationFailed:
+            await self.close(session)
+        except RafkaError:
+            session.check_at = min(time.monotonic() + RETRY_S, session.grant.expires_at)
 
     async def _expire(self) -> None:
         for session in [one for one in self._sessions.values() if one.ends_at <= time.monotonic()]:

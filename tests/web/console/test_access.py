@@ -1,8 +1,10 @@
 """Tokens, read-only mode, login, and what ACLs let a person see."""
 
+import time
 from base64 import urlsafe_b64encode
 from collections import defaultdict
 from hashlib import sha256
+from types import SimpleNamespace
 from urllib.parse import urlencode
 
 import pytest
@@ -14,8 +16,11 @@ import rafka.testing
 from rafka.client import Admin, ClientSecurity
 from rafka.testing.issuer import Issuer
 from rafka.web.clients import ClusterAccess
+from rafka.web.console import sessions
 from rafka.web.console.app import CHANGES, VIEWS
+from rafka.web.console.pages import oidc as single_sign_on
 from rafka.web.console.settings import OidcSettings
+from tests.cli.process import until
 from tests.web.console.support import MARKUP, console_of
 from tests.web.support import served
 
@@ -56,7 +61,7 @@ def test_a_read_only_console_offers_no_change_and_refuses_all(broker, topic):
 
 
 def provider_app(issuer):
-    """An OpenID provider at which admin is logged in. A code is its challenge."""
+    """An OpenID provider at which admin is logged in. A code is its challenge, and a login is renewed twice."""
 
     async def discovery(request):
         return JSONResponse(
@@ -72,13 +77,18 @@ def provider_app(issuer):
 
     async def token(request):
         form = await request.form()
+        if form["grant_type"] == "refresh_token":
+            if form["refresh_token"] == "rrr":
+                return JSONResponse({"error": "invalid_grant"}, 400)
+            renewal = {"expires_in": "3600", "refresh_token": form["refresh_token"] + "r"}
+            return JSONResponse({"access_token": issuer.token("admin"), **renewal})
         if form["code"] == "expired":
             return JSONResponse({"access_token": issuer.token("admin", iat=1, exp=2)})
         assert (
             urlsafe_b64encode(sha256(form["code_verifier"].encode()).digest()).decode() == form["code"] + "="
         )
         assert request.headers["authorization"] == "Basic Y29uc29sZTpz"
-        return JSONResponse({"access_token": issuer.token("admin"), "expires_in": 3600})
+        return JSONResponse({"access_token": issuer.token("admin"), "expires_in": 3600, "refresh_token": "r"})
 
     routes = {
         "/.well-known/openid-configuration": discovery,
@@ -185,10 +195,41 @@ def test_the_admin_of_a_tenant_sees_nothing_of_the_operator(login, admin):
     assert page.press("Log out tina").press("Log in", **admin).go("/log").status == 200
 
 
-def test_single_sign_on(login):
+@pytest.fixture
+def an_hour_passes(monkeypatch):
+    hours = []
+    for module in (sessions, single_sign_on):
+        monkeypatch.setattr(
+            module, "time", SimpleNamespace(monotonic=lambda: time.monotonic() + 3601 * len(hours))
+        )
+    return lambda: hours.append(1)
+
+
+def test_a_session_outlasts_its_first_token_and_ends_when_the_provider_refuses(login, an_hour_passes):
     page = login.go("/topics/closed").click("Single sign-on")
     assert page.values == ["in closed"]
     assert "Log out admin" in page.forms
+    form = page.go("/topics/open/settings")
+    for _ in range(2):
+        an_hour_passes()
+        assert "Change setting" in form.press("Change").forms
+    an_hour_passes()
+    assert page.go("/topics").url.path == "/login"
+
+
+def test_a_changed_password_ends_a_session(login, admin, an_hour_passes):
+    operator = login.press("Log in", **admin).go("/users").press("Save", name="bea", password="first")
+    cookies = dict(login.client.cookies)
+    login.client.cookies.clear()
+    page = login.press("Log in", user="bea", password="first")
+    an_hour_passes()
+    assert "Log out bea" in page.go("/topics").forms
+    action, fields = operator.forms["Save"]
+    change = fields | {"name": "bea", "password": "second", "replace": "on"}
+    cookie = "; ".join(map("=".join, cookies.items()))
+    assert login.client.post(action, data=change, headers={"cookie": cookie}).status_code == 303
+    an_hour_passes()
+    until(lambda: page.go("/topics").url.path == "/login", "the session has ended")
 
 
 def test_single_sign_on_needs_its_own_state_and_a_token_that_the_broker_accepts(login):

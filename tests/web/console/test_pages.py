@@ -2,8 +2,10 @@
 
 import json
 import time
+from unittest.mock import Mock
 
 import pytest
+from anyio import to_process
 
 import rafka.testing
 from rafka.cli.network.coordinator import CoordinatorConnection
@@ -83,6 +85,16 @@ def test_a_reset_shows_its_effect_and_then_has_exactly_that(broker, console, top
     question.press("Reset offsets")
     assert broker.committed(name) == {(topic, 0): 5}
     assert name not in page.press("Delete group").press("Delete group").links
+
+
+def test_a_topic_names_its_groups_on_a_page_and_before_it_is_deleted(broker, console, topic):
+    broker.produce(topic, "a", "b", "c", partition=0)
+    broker.produce("beside", "a")
+    commit(broker, "both", {(topic, 0): 1, ("beside", 0): 0})
+    commit(broker, "other", {("beside", 0): 0})
+    page = console.go(f"/topics/{topic}/groups")
+    assert [row[:2] for row in page.rows] == [["both", "2"]]
+    assert "It is read by both." in page.click("Settings").press("Delete topic").text
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
@@ -214,7 +226,7 @@ def avro(*fields):
     )
 
 
-def test_schemas_are_registered_and_encode_and_decode_records(broker, topic):
+def test_schemas_are_registered_and_encode_and_decode_records(broker, topic, monkeypatch):
     with (
         served(registry_app(ClusterAccess(broker.bootstrap))) as registry,
         console_of(broker, registry=RegistryClient(str(registry.base_url))) as console,
@@ -223,16 +235,25 @@ def test_schemas_are_registered_and_encode_and_decode_records(broker, topic):
         console.go("/schemas").press("Register", subject=f"{topic}-key", kind="PROTOBUF", schema=proto)
         page = console.go("/schemas").press("Register", subject=f"{topic}-value", schema=avro())
         form = console.go(f"/topics/{topic}/produce")
-        form.press(
-            "Send record",
-            key='{"id": "k"}',
-            key_encoding="schema",
-            value='{"item": "pear"}',
-            value_encoding="schema",
-        )
+        form.press("Send record", key='{"id": "k"}', value='{"item": "pear"}')
         assert broker.records(topic) == [(b"\0\0\0\0\1\0\n\1k", b"\0\0\0\0\2\x08pear")]
         (row,) = console.go(f"/topics/{topic}", filter="$.item == pear and key.id == k").rows
         assert row[-2:] == ['Protobuf #1 {"id": "k"}', 'Avro #2 {"item": "pear"}']
+
+        lines = b"".join(b'{"item": "f%d"}\n' % n for n in range(100, 250))
+        refused = form.press("Send file", file=("a.jsonl", lines + b'{"item": 1}'), by_schema="on")
+        assert "Nothing was sent. Line 151: The data does not match" in refused.text
+        assert "Sent 150 records" in form.press("Send file", file=("a.jsonl", lines), by_schema="on").text
+        assert (None, b"\0\0\0\0\2\x08f249") in broker.records(topic)
+        calls = Mock(wraps=to_process.run_sync)
+        monkeypatch.setattr(to_process, "run_sync", calls)
+        found = console.go(f"/topics/{topic}", filter="$.item > g")
+        (line,) = console.client.get(found.links["Download decoded"]).text.splitlines()
+        assert json.loads(line)["value"] == '{"item": "pear"}'
+        assert calls.call_count < 10
+        assert (
+            "holds the schema registry" in console.go("/topics/_schemas/settings").press("Delete topic").text
+        )
 
         changed = avro({"name": "count", "type": "int", "doc": MARKUP})
         assert page.press("Register", schema=changed).status == 409

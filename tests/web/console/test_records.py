@@ -167,23 +167,41 @@ def test_no_page_filter_or_download_reveals_a_masked_field(broker, topic):
         assert console.go(f"/topics/{topic}/produce", partition=0, offset=0).status == 403
 
 
+def test_a_dead_letter_has_the_masks_of_its_origin(broker, topic):
+    origin = {"topic": "payments", "partition": "0", "offset": "0", "exception.message": "bad: secret"}
+    headers = {f"__connect.errors.{name}": text for name, text in origin.items()}
+    broker.produce(topic, '{"card": "secret", "n": "public"}', headers=headers, partition=0)
+    broker.produce(topic, b"\xff", partition=0)
+    with console_of(broker, masks=["payments:card"]) as console:
+        paths = [f"/topics/{topic}{path}" for path in ("", "/download", "/0/0", "/0/0/download")]
+        for path in (*paths, f"/dead-letters/{topic}"):
+            text = console.client.get(path, params={"format": "hex", "decoded": "on"}).text
+            assert ("public" in text, "secret" in text) == (True, False)
+        assert console.go(f"/topics/{topic}", filter="secr").rows == []
+        assert console.go(f"/topics/{topic}/produce", partition=0, offset=0).status == 403
+        assert console.client.get(f"/topics/{topic}/0/1/download").content == b"\xff"
+
+
 def test_the_letters_of_a_share_group_are_redriven_with_their_headers_and_only_once(broker, console, topic):
     broker.produce(topic, "a", "b", "c", key="k", headers={"h": "1"}, partition=1)
     reject_all(broker, topic, "workers", copies=False)
     assert ["workers", "share"] in [row[::4] for row in console.go("/groups").rows]
     queue = console.go("/dead-letters").click(f"dlq.{topic}")
-    queue.press("Redrive").press("Redrive letter")
+    queue = queue.press("Redrive").press("Redrive letter")
+    assert "2 waiting" in queue.text
+    assert ["Redriven" in row[0] for row in queue.rows] == [True, False, False]
+    assert "was redriven before" in queue.press("Redrive").text
     with Admin(broker.bootstrap) as admin:
         admin.delete_records({(topic, 1): 1})
     question = queue.press("Redrive all")
-    assert question.rows == [[topic, "3"]]
+    assert question.rows == [[topic, "2"]]
     assert (
-        "Redrove 2 letters. Skipped 1. The letter at offset 0 holds no copy"
+        "Redrove 1 letter. Skipped 1. The letter at offset 0 holds no copy"
         in question.press("Redrive all").text
     )
     assert "Redrove 0 letters" in question.press("Redrive all").text
     found = [(one.partition, one.value, one.headers) for one in broker.records(topic, details=True)[2:]]
-    assert found == [(1, value, (("h", b"1"),)) for value in (b"c", b"b", b"c")]
+    assert found == [(1, value, (("h", b"1"),)) for value in (b"c", b"b")]
 
 
 def test_the_letters_of_connect_streams_and_spring_are_redriven(broker, console, topic):

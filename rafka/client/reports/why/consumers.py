@@ -7,21 +7,19 @@ import attrs
 
 from rafka.client.admin import GROUP
 from rafka.client.errors import check, check_exists
-from rafka.client.group.requests import offset_fetch_request, read_offsets
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
 from rafka.client.reports.dead_letters import QUEUE_NAME, SHARE_PREFIX, origin_of
 from rafka.client.reports.groups import SHARE
+from rafka.client.reports.lag import committed_in
 from rafka.client.reports.records import fetch_batches, offsets_at
 from rafka.client.reports.why.model import GroupProgress, LetterFacts, RecordReport
 from rafka.client.script import PROBE_MS, Steps, call
-from rafka.client.share.offsets import start_offsets
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
-from rafka.core.api.offset_fetch_response import OffsetFetchResponse
 from rafka.core.record.compression import Codecs
 from rafka.core.record.reader import Headers
 
@@ -44,8 +42,8 @@ def add_groups(topology: Topology, report: RecordReport) -> Steps[None]:
             for group in listing.groups:
                 kind = group.group_type.lower() or "classic"
                 with report.optional(f"The offset of group {group.group_id}"):
-                    offset = yield from _offset(topology, node, group.group_id, kind, report.place)
-                    if offset is not None:
+                    found = yield from committed_in(topology, node, group.group_id, kind, [report.place])
+                    for offset in found.values():
                         report.groups.append(
                             GroupProgress(group.group_id, kind, offset, offset > report.offset)
                         )
@@ -54,19 +52,6 @@ def add_groups(topology: Topology, report: RecordReport) -> Steps[None]:
         report.unknown.append(
             "When and how often a consumer group read it: brokers know only committed offsets."
         )
-
-
-def _offset(
-    topology: Topology, node: int, group_id: str, kind: str, place: TopicPartition
-) -> Steps[int | None]:
-    if kind == SHARE:
-        starts = yield from start_offsets(node, group_id)
-        return starts[place][0] if place in starts else None
-    response = yield from call(
-        offset_fetch_request(topology, group_id, [place]), OffsetFetchResponse, node=node
-    )
-    position = read_offsets(topology, response, group_id).get(place)
-    return None if position is None else position.offset
 
 
 def letter_facts(headers: Headers) -> LetterFacts | None:

@@ -1,23 +1,26 @@
 """Dead-letter queues, and the redrive of letters to the partitions that they came from.
 
-A letter stays in its queue. The offsets of a group record how far "Redrive all" has come, so it does not send a letter
-twice unless it fails between a write and its commit.
+A letter stays in its queue. `redrives.py` records those that were sent, so "Redrive all" repeats one only after a
+failure between a write and its commit.
 """
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 
 from starlette.responses import Response
 
 from rafka.client.admin import TOPIC
 from rafka.client.errors import NotAuthorized, NotThere
-from rafka.client.offsets import TopicPartition
+from rafka.client.offsets import EARLIEST, TopicPartition
 from rafka.client.reports.dead_letters import QUEUE_NAME, SHARE_PREFIX, LetterOrigin, origin_of
-from rafka.client.reports.records import fetch_batches
+from rafka.client.reports.records import fetch_batches, offsets_at
 from rafka.client.reports.usage import topic_usage
+from rafka.client.script import persist
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
+from rafka.core.errors import RafkaError
 from rafka.core.record.builder import Record
 from rafka.core.record.reader import RecordRow
 from rafka.formats.units import counted
@@ -32,13 +35,13 @@ from rafka.web.console.records.query import (
     ranges_text,
 )
 from rafka.web.console.records.scan import CODECS, RecordScan, forward
+from rafka.web.console.redrives import METADATA_CHARS_MAX, RedriveProgress, read_progress, store_progress
 from rafka.web.console.rendering import url
 
 ENABLED = "errors.deadletterqueue.group.enable"
 DESCRIBED_TOPICS_MAX = 1000
 LETTERS_MAX = 10_000
 """The number of letters in one "Redrive all"."""
-GROUP_PREFIX = "rafka-redrive."
 AUDIENCE = "Every group that reads the topic gets the record again. The letter stays in the queue."
 
 
@@ -66,42 +69,55 @@ async def queue(page: PageRequest) -> Response:
     origins: dict[tuple[int, int], LetterOrigin | None] = {}
 
     async def select(partition: int, row: RecordRow) -> ShownRecord:
-        origin = origin_of(row[2])
-        if origin and query.decoder.masks and origin.prefix != SHARE_PREFIX:
+        origin, decoder = origin_of(row[2]), query.decoder(row)
+        if origin and decoder.masks and origin.prefix != SHARE_PREFIX:
             origin = origin._replace(reason=MASK)  # an exception's message often quotes the record
         origins[partition, row[4]] = origin
-        return await query.decoder.record(partition, row)
+        return await decoder.record(partition, row)
 
-    found = await RecordScan(query.fetch, select, True, PAGE_RECORDS, None).page(await query.ranges(logs))
+    scan = RecordScan(query.fetch, select, True, PAGE_RECORDS, None, query.prepare)
+    found = await scan.page(await query.ranges(logs))
     errors = [*query.errors, *found.errors.values()]
     if errors and not found.records:
         raise errors[0]
-    waiting = logs
+    progress = dict.fromkeys(logs, RedriveProgress())
     with suppress(NotAuthorized):
-        waiting = await _waiting(page, logs)
+        progress = await _progress(page, logs)
     more = page.link(rest=ranges_text(found.rest)) if found.rest else None
     return page.render(
         "group/letters.html",
         letters=found.records,
         origins=origins,
-        waiting=waiting,
+        progress=progress,
+        waiting=sum(progress[index].waiting(log) for index, log in logs.items()),
         more=more,
         problem=explained(errors[0]) if errors else None,
     )
 
 
 async def redrive_one(page: PageRequest) -> Response:
-    """Send one letter back."""
+    """Send one letter back, and note that for "Redrive all"."""
     place, letter = await linked_record(page)
     target, record = await _Originals(page).of(letter)
-    back = url("/dead-letters", place.topic)
+    back, offset = url("/dead-letters", place.topic), letter[4]
     if not page.is_confirmed:
-        return page.confirm("Redrive letter", f"This appends the failed record to {target}. {AUDIENCE}", back)
-    async with page.session.producer() as producer:
+        effect = f"This appends the failed record to {target}. {AUDIENCE}"
+        with suppress(NotAuthorized):
+            if (await _progress(page, [place.partition]))[place.partition].has_passed(offset):
+                effect = f"This letter was redriven before. {effect}"
+        return page.confirm("Redrive letter", effect, back)
+    async with page.state.redrives, page.session.producer() as producer:
         sent = await producer.send(
             target.topic, record.value, key=record.key, headers=record.headers, partition=target.partition
         )
-    return page.done(f"Redrove the letter to offset {sent.offset} of {target}.", back)
+        notice = f"Redrove the letter to offset {sent.offset} of {target}."
+        try:
+            progress = (await _progress(page, [place.partition]))[place.partition]
+            start = (await page.admin.perform(offsets_at, [place], EARLIEST))[place]
+            await _store(page, place.partition, progress.moved(start, [offset]))
+        except RafkaError as error:
+            notice += f" “Redrive all” would send it again, since that was not noted: {explained(error)}"
+    return page.done(notice, back)
 
 
 async def redrive_all(page: PageRequest) -> Response:
@@ -114,18 +130,18 @@ async def redrive_all(page: PageRequest) -> Response:
         plan = ranges_of(page.content("plan"))
         async with page.state.redrives:
             ranges = {index: range(logs[index].start, plan[index].stop) for index in plan if index in logs}
-            return page.done(await _redrive(page, query, await _waiting(page, ranges)), back)
+            return page.done(await _redrive(page, query, ranges), back)
     plan, room = {}, LETTERS_MAX
     targets: Counter[str] = Counter()
-    for partition, offsets in (await _waiting(page, logs)).items():
-        plan[partition] = offsets[:room]
+    for partition, progress in (await _progress(page, logs)).items():
+        plan[partition] = progress.rest(logs[partition])[:room]
         room -= len(plan[partition])
         async for rows, _ in forward(query.fetch, partition, plan[partition]):
-            origins = (origin_of(row[2]) for row in rows)
+            origins = (origin_of(row[2]) for row in rows if not progress.has_passed(row[4]))
             targets.update(one.topic if one else "(none named: skipped)" for one in origins)
     effect = (
-        f"This appends the failed records of {counted(targets.total(), 'letter')} to their topics, including letters "
-        "that were redriven singly. Every group that reads those topics gets them again. The letters stay in the queue."
+        f"This appends the failed records of {counted(targets.total(), 'letter')} to their topics. "
+        "Every group that reads those topics gets them again. The letters stay in the queue."
     )
     if not room:
         effect += f" One redrive takes at most {LETTERS_MAX:,} letters: repeat it for the rest."
@@ -133,28 +149,30 @@ async def redrive_all(page: PageRequest) -> Response:
     return page.confirm("Redrive all", effect, back, table=table, plan={"plan": ranges_text(plan)})
 
 
-async def _waiting(page: PageRequest, logs: Mapping[int, range]) -> dict[int, range]:
-    """Return the offsets that "Redrive all" has not passed."""
-    topic = page.text("topic")
-    done = await page.admin.group_offsets(GROUP_PREFIX + topic)
-    return {
-        index: range(max(log.start, done.get(TopicPartition(topic, index), 0)), log.stop)
-        for index, log in logs.items()
-    }
+async def _progress(page: PageRequest, indexes: Iterable[int]) -> dict[int, RedriveProgress]:
+    """Read the progress. It waits longer than other scripts: a cluster's first group takes a while."""
+    steps = persist(partial(read_progress, page.admin.topology, page.text("topic"), list(indexes)))
+    return await page.admin.run(steps, "reading the redriven letters")
+
+
+async def _store(page: PageRequest, partition: int, progress: RedriveProgress) -> None:
+    if len(progress.metadata) > METADATA_CHARS_MAX:
+        raise PageError(f"{len(progress.singles) - 1:,} letters of this partition were redriven singly.")
+    place = TopicPartition(page.text("topic"), partition)
+    steps = persist(partial(store_progress, page.admin.topology, place, progress))
+    await page.admin.run(steps, "noting the redriven letters")
 
 
 async def _redrive(page: PageRequest, query: RecordQuery, ranges: Mapping[int, range]) -> str:
-    async def commit(partition: int, offset: int) -> None:
-        offsets = {TopicPartition(query.topic, partition): offset}
-        await page.admin.alter_group_offsets(GROUP_PREFIX + query.topic, offsets)
-
     originals, sent, skipped = _Originals(page), 0, []
     async with page.session.producer() as producer:
-        for partition, offsets in ranges.items():
-            await commit(partition, offsets.start)  # without the right to commit, nothing is sent
+        for partition, progress in (await _progress(page, ranges)).items():
+            offsets = progress.rest(ranges[partition])
+            # Without the right to commit, nothing is sent.
+            await _store(page, partition, progress.moved(offsets.start))
             async for rows, rest in forward(query.fetch, partition, offsets):
                 records = []
-                for row in rows:
+                for row in (one for one in rows if not progress.has_passed(one[4])):
                     try:
                         (topic, index), one = await originals.of(row)
                     except PageError as error:
@@ -167,7 +185,7 @@ async def _redrive(page: PageRequest, query: RecordQuery, ranges: Mapping[int, r
                     )
                 await producer.flush()
                 sent += len([await producer.confirmed(one) for one in records])
-                await commit(partition, min(rest.start, offsets.stop))
+                await _store(page, partition, progress.moved(min(rest.start, offsets.stop)))
     return f"Redrove {counted(sent, 'letter')}." + (
         f" Skipped {len(skipped):,}. {skipped[0]}" if skipped else ""
     )

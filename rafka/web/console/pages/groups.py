@@ -8,13 +8,16 @@ from contextlib import suppress
 
 from starlette.responses import Response
 
-from rafka.client.errors import ClientError
+from rafka.client.errors import ClientError, NotAuthorized
+from rafka.client.group.requests import find_coordinator
+from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, TopicPartition
-from rafka.client.reports.descriptions import offline_partitions
+from rafka.client.reports.descriptions import GroupListing, offline_partitions
 from rafka.client.reports.groups import SHARE
-from rafka.client.reports.lag import GroupLag, PartitionLag, group_lag
+from rafka.client.reports.lag import GroupLag, PartitionLag, committed_in, group_lag
 from rafka.client.reports.offset_reset import ResetGoal, reset_targets
 from rafka.client.reports.records import next_record, offsets_at
+from rafka.client.script import Steps
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.formats.units import counted
 from rafka.web.console.page import INT64_MAX, PageError, PageRequest
@@ -36,13 +39,42 @@ PLANNED = re.compile(r"(\S{1,249}):([0-9]{1,9}):([0-9]{1,18})")
 
 async def listing(page: PageRequest) -> Response:
     """Show a page of groups with their lag."""
-    groups = page.listed(await page.admin.list_groups(), lambda one: one.group_id, GROUPS_PER_PAGE)
+    return await _table(page, "group/list.html", await page.admin.list_groups(), None)
+
+
+async def of_topic(page: PageRequest) -> Response:
+    """Show the groups that have offsets in a topic, with their lag in it."""
+    return await _table(page, "topic/groups.html", await readers(page), page.text("topic"))
+
+
+async def readers(page: PageRequest) -> list[GroupListing]:
+    """Return the groups that have offsets in the page's topic."""
+    places = [
+        TopicPartition(page.text("topic"), one.partition_index) for one in (await page.topic()).partitions
+    ]
+
+    def offsets(topology: Topology, group: GroupListing) -> Steps[dict[TopicPartition, int]]:
+        node = yield from find_coordinator(topology, group.group_id)
+        return (yield from committed_in(topology, node, group.group_id, group.type.lower(), places))
+
+    found = []
+    for group in await page.admin.list_groups():
+        with suppress(NotAuthorized):
+            if await page.admin.perform(offsets, group):
+                found.append(group)
+    return found
+
+
+async def _table(page: PageRequest, template: str, listed: list[GroupListing], topic: str | None) -> Response:
+    groups = page.listed(listed, lambda one: one.group_id, GROUPS_PER_PAGE)
     metadata = await page.admin.metadata(None)
     offline = offline_partitions(metadata)
 
     async def lag_of(group_id: str) -> GroupLag | None:
         with suppress(ClientError):  # the group's own page gives the cause
-            return await page.admin.perform(group_lag, metadata, group_id, offline)
+            if lag := await page.admin.perform(group_lag, metadata, group_id, offline):
+                shown = {place: one for place, one in lag.partitions.items() if topic in (None, place.topic)}
+                return GroupLag(lag.group, lag.coordinator, shown)
         return None
 
     names = [one.group_id for one in groups.rows]
@@ -53,7 +85,7 @@ async def listing(page: PageRequest) -> Response:
         if lag is not None and offline.isdisjoint(lag.partitions) and len(behind) <= reads_left:
             reads_left -= len(behind)
             ages[name] = _oldest([await _age_s(page, *pair) for pair in behind])
-    return page.render("group/list.html", groups=groups, lags=lags, ages=ages, offline=offline)
+    return page.render(template, groups=groups, lags=lags, ages=ages, offline=offline)
 
 
 async def detail(page: PageRequest) -> Response:

@@ -11,7 +11,7 @@ from rafka.core.errors import RafkaError
 from rafka.web.clients import Login
 from rafka.web.console.errors import explained
 from rafka.web.console.page import PageError, PageRequest
-from rafka.web.console.sessions import ConsoleSession
+from rafka.web.console.sessions import ConsoleSession, SessionGrant
 
 PASSWORD_MECHANISMS = [name for name in MECHANISMS if name != OAUTHBEARER]
 
@@ -37,7 +37,7 @@ async def log_in(page: PageRequest) -> Response:
         access = page.settings.access.as_user(login)
         mechanism = {properties.MECHANISM: page.choice("mechanism", PASSWORD_MECHANISMS)}
         access = attrs.evolve(access, security=ClientSecurity(access.security, mechanism))
-        session = await page.state.sessions.open(access, login)
+        session = await page.state.sessions.open(SessionGrant(access, login))
     except RafkaError as error:
         return await form(page, explained(error))
     return entered(page, session, page.text("next"))

@@ -6,19 +6,24 @@ Sources: RFC 6749, RFC 7636, OpenID Connect Discovery.
 """
 
 import json
+import re
 import secrets
+import time
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from contextlib import suppress
+from functools import partial
 from hashlib import sha256
+from math import inf
 from urllib.parse import quote, unquote, urlencode
 
 from starlette.responses import RedirectResponse, Response
 
-from rafka.web.clients import Login
+from rafka.client.errors import AuthenticationFailed
+from rafka.web.clients import ClusterAccess, Login
 from rafka.web.console.page import PageError, PageRequest
 from rafka.web.console.pages.login import entered
 from rafka.web.console.services import request_json
-from rafka.web.console.sessions import SESSION_S
+from rafka.web.console.sessions import SessionGrant
 from rafka.web.console.settings import OidcSettings
 
 SERVICE = "The login provider"
@@ -46,28 +51,49 @@ async def begin(page: PageRequest) -> Response:
 
 
 async def finish(page: PageRequest) -> Response:
-    """Exchange the provider's code for a token, and start a session that lasts as long as the token."""
+    """Exchange the provider's code for a token, and start a session."""
     oidc = _settings(page)
     state, verifier, target, *_ = f"{page.request.cookies.get(f'{page.cookie_name}-oidc', '')}::".split(":")
     if not state or not secrets.compare_digest(state.encode(), page.text("state").encode()):
         raise PageError("This login was not started in this browser, or took too long. Log in again.", 403)
     if error := page.text("error"):
         raise PageError(f"{SERVICE} refuses: {page.text('error_description') or error}", 403)
-    grant = {"grant_type": "authorization_code", "code": page.text("code"), "code_verifier": verifier}
-    basic = (
-        (quote(oidc.client_id, safe=""), quote(oidc.client_secret, safe="")) if oidc.client_secret else None
-    )
-    endpoint = await _endpoint(oidc, "token_endpoint")
-    match await request_json(SERVICE, "POST", endpoint, data=grant | _client(page, oidc), auth=basic):
-        case {"access_token": str(token), **others} if token:
-            login, life_s = Login(_name(token), token=token), others.get("expires_in")
-        case _:
-            raise PageError(f"{SERVICE} has sent no access token.", 503)
-    access = page.settings.access.as_user(login)
-    session = await page.state.sessions.open(access, login, life_s if isinstance(life_s, int) else SESSION_S)
+    form = {"grant_type": "authorization_code", "code": page.text("code"), "code_verifier": verifier}
+    grant = await _grant(oidc, page.settings.access, form | _client(page, oidc))
+    session = await page.state.sessions.open(grant)
     response = entered(page, session, unquote(target))
     response.delete_cookie(f"{page.cookie_name}-oidc")
     return response
+
+
+async def _grant(oidc: OidcSettings, access: ClusterAccess, form: dict[str, str]) -> SessionGrant:
+    """Ask the provider for a token. Raises PageError."""
+    basic = (
+        (quote(oidc.client_id, safe=""), quote(oidc.client_secret, safe="")) if oidc.client_secret else None
+    )
+    endpoint, began = await _endpoint(oidc, "token_endpoint"), time.monotonic()
+    match await request_json(SERVICE, "POST", endpoint, data=form, auth=basic):
+        case {"access_token": str(token), **others} if token:
+            login, life_s = Login(_name(token), token=token), str(others.get("expires_in"))
+        case _:
+            raise PageError(f"{SERVICE} has sent no access token.", 503)
+    refresh = others.get("refresh_token") or form.get("refresh_token")  # not every provider replaces it
+    return SessionGrant(
+        access.as_user(login),
+        login,
+        began + int(life_s) if re.fullmatch("[0-9]{1,9}", life_s) else inf,
+        partial(_renewed, oidc, access, str(refresh)) if refresh else None,
+    )
+
+
+async def _renewed(oidc: OidcSettings, access: ClusterAccess, refresh: str) -> SessionGrant:
+    form = {"grant_type": "refresh_token", "refresh_token": refresh, "client_id": oidc.client_id}
+    try:
+        return await _grant(oidc, access, form)
+    except PageError as error:
+        if error.status == 400:
+            raise AuthenticationFailed(str(error)) from error
+        raise
 
 
 def _settings(page: PageRequest) -> OidcSettings:

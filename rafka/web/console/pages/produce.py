@@ -3,14 +3,17 @@
 import asyncio
 import json
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import suppress
 from itertools import islice
 
+import attrs
 from starlette.datastructures import UploadFile
 from starlette.responses import Response
 
 from rafka.core.errors import RafkaError
 from rafka.core.record.builder import Record
+from rafka.core.record.schema_id import schema_id_of
 from rafka.formats.documents import documents, element
 from rafka.formats.envelope import read_envelopes
 from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, split, text_of, without_marks
@@ -21,6 +24,7 @@ from rafka.web.console.page import PageError, PageRequest
 from rafka.web.console.records.query import RecordQuery, linked_record
 from rafka.web.console.rendering import url
 from rafka.web.serving import BODY_BYTES_MAX
+from rafka.web.strict_json import load_json
 
 KEY_ENCODINGS = {"text": "Text", "hex": "Hex", "schema": "JSON, encoded by the topic's latest schema"}
 VALUE_ENCODINGS = {
@@ -50,11 +54,21 @@ OPTION_NAMES = {
 }
 """The fields of the form that stand for the options in the parsers' messages."""
 RECORDS_PER_FLUSH = 2000
+LOOKUP_S = 2.0
+"""The time that an empty form waits for the registry."""
 
 
 async def form(page: PageRequest) -> Response:
-    """Show the forms, filled in from a record if the link names one."""
-    return await _form(page, *await _draft(page)) if page.text("offset") else await _form(page, {})
+    """Show the forms, filled in from a record if the link names one. A topic's schemas are chosen in advance."""
+    encodings = {}
+    with suppress(TimeoutError):
+        async with asyncio.timeout(LOOKUP_S):
+            for name in ("value", "key"):
+                with suppress(RafkaError):
+                    await _latest_id(page, name)
+                    encodings[f"{name}_encoding"] = "schema"
+    draft, warning = await _draft(page) if page.text("offset") else ({}, None)
+    return await _form(page, encodings | draft, warning)
 
 
 async def one_record(page: PageRequest) -> Response:
@@ -90,20 +104,20 @@ async def upload(page: PageRequest) -> Response:
     topic, partitions = page.text("topic"), len((await page.topic()).partitions)
     notices: list[str] = []
     try:
-        total = await asyncio.to_thread(_count, _entries(page, notices.append), partitions)
+        total = sum([len(some) async for some in _chunks(page, partitions, notices.append)])
     except InputError as error:
         return await _form(
             page, {}, PageError(f"Nothing was sent. Line {error.line}: {_reworded(str(error))}")
         )
-    except PageError as error:
-        return await _form(page, {}, error)
+    except RafkaError as error:
+        return await _form(page, {}, explained(error))
     if not total:
         return await _form(page, {}, PageError("Nothing was sent. The file has no records."))
-    entries, sent = _entries(page, lambda _: None), 0
+    sent = 0
     async with page.session.producer() as producer:
-        for _ in range(0, total, RECORDS_PER_FLUSH):
+        async for entries in _chunks(page, partitions, lambda _: None):
             deliveries = []
-            for line, one, index in islice(entries, RECORDS_PER_FLUSH):
+            for line, one, index in entries:
                 delivery = await producer.enqueue(
                     topic,
                     one.value,
@@ -142,7 +156,7 @@ async def _form(page: PageRequest, draft: dict[str, str], problem: PageError | N
 async def _draft(page: PageRequest) -> tuple[dict[str, str], PageError | None]:
     """Return a record as the form's fields, and a warning. Bytes that a field would change are written in hex."""
     place, row = await linked_record(page)
-    decoder = RecordQuery(page).decoder
+    decoder = RecordQuery(page).decoder(row)
     if decoder.masks:
         raise PageError("A record of a topic with masked fields cannot be edited.", 403)
     record = await decoder.record(place.partition, row)
@@ -178,11 +192,7 @@ async def _encoded(page: PageRequest, name: str, encoding: str) -> bytes | None:
 
                 return bytes(msgpack.packb(json.loads(text)))
             case "schema":
-                registry = page.registry
-                latest = await registry.get(
-                    url("/subjects", f"{page.text('topic')}-{name}", "versions", "latest")
-                )
-                return await registry.encode(json.loads(text), schema_id=latest["id"])
+                return await page.registry.encode(json.loads(text), await _latest_id(page, name))
             case _:
                 pass
     except (ValueError, OverflowError, RecursionError) as error:
@@ -192,6 +202,12 @@ async def _encoded(page: PageRequest, name: str, encoding: str) -> bytes | None:
     return text.encode()
 
 
+async def _latest_id(page: PageRequest, side: str) -> int:
+    """Return the id of the latest schema for the topic's "key" or "value"."""
+    latest = await page.registry.get(url("/subjects", f"{page.text('topic')}-{side}", "versions", "latest"))
+    return int(latest["id"])
+
+
 async def _send(page: PageRequest, record: Record, partition: int | None) -> Response:
     topic = page.text("topic")
     async with page.session.producer() as producer:
@@ -199,6 +215,40 @@ async def _send(page: PageRequest, record: Record, partition: int | None) -> Res
             topic, record.value, key=record.key, headers=record.headers, partition=partition
         )
     return page.done(f"Wrote offset {sent.offset} of partition {sent.partition}.", url("/topics", topic))
+
+
+async def _chunks(
+    page: PageRequest, partitions: int, notify: Callable[[str], None]
+) -> AsyncIterator[list[InputRecord]]:
+    """Yield the records of the form's file as they will be sent. Raises InputError."""
+    entries = _entries(page, notify)
+    schema_id = await _latest_id(page, "value") if page.text("by_schema") else None
+    while some := await asyncio.to_thread(lambda: list(islice(entries, RECORDS_PER_FLUSH))):
+        for one in some:
+            if (one.partition or 0) >= partitions:
+                raise InputError(one.line, f"there is no partition {one.partition}: tick “Ignore partitions”")
+        yield some if schema_id is None else await _by_schema(page, schema_id, some)
+
+
+async def _by_schema(page: PageRequest, schema_id: int, entries: list[InputRecord]) -> list[InputRecord]:
+    """Encode the values, except null and those that have a schema id already. Raises InputError."""
+    from rafka.web.registry.client import SchemaValue
+
+    values = {}
+    for at, (line, record, _) in enumerate(entries):
+        if record.value is not None and schema_id_of(record.value) is None:
+            try:
+                values[at] = SchemaValue(load_json(record.value), schema_id, None)
+            except ValueError as error:
+                raise InputError(line, f"a schema encodes only JSON: {error}") from error
+    encoded, result = await page.registry.encode_batch(list(values.values())), list(entries)
+    for at, one in values.items():
+        try:
+            data = encoded.get(one) or await page.registry.encode(one.value, schema_id)
+        except RafkaError as error:
+            raise InputError(entries[at].line, str(error)) from error
+        result[at] = entries[at]._replace(record=attrs.evolve(entries[at].record, value=data))
+    return result
 
 
 def _entries(page: PageRequest, notify: Callable[[str], None]) -> Iterator[InputRecord]:
@@ -244,15 +294,6 @@ def _kind_of(name: str, head: bytes) -> str:
     if b"\t" in head.partition(b"\n")[0]:  # spreadsheets save tables as .txt
         raise InputError(1, "the file has tabs, so it may be a table: under “Contents”, choose CSV or Text")
     return "lines"
-
-
-def _count(entries: Iterator[InputRecord], partitions: int) -> int:
-    count = 0
-    for entry in entries:
-        if (entry.partition or 0) >= partitions:
-            raise InputError(entry.line, f"there is no partition {entry.partition}: tick “Ignore partitions”")
-        count += 1
-    return count
 
 
 def _reworded(message: str) -> str:

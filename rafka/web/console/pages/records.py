@@ -20,7 +20,7 @@ from rafka.web.console.records.query import (
     ranges_of,
     ranges_text,
 )
-from rafka.web.console.records.scan import RecordPage, forward
+from rafka.web.console.records.scan import RUN_RECORDS, RecordPage, forward
 from rafka.web.console.rendering import url
 
 SELECTION = ("partition", "key", "filter", "format", "key_format", "committed")
@@ -39,12 +39,17 @@ async def browse(page: PageRequest) -> Response:
             raise
         status = explained(error).status if isinstance(error, ClientError) else 200
         return page.render("topic/browse.html", status, found=None, problem=str(explained(error)), **shown)
+    start = {name: page.text(name) or None for name in ("from", "position")}
+    is_encoded = any(
+        one.is_json and one.kind != "JSON" for row in found.records for one in (row.key, row.value)
+    )
     return page.render(
         "topic/results.html" if page.is_fragment else "topic/browse.html",
         total=sum(map(len, logs.values())),
         more=page.link(rest=ranges_text(found.rest), live=None) if found.rest else None,
         is_unfinished=bool(found.rest) and not query.errors and len(found.records) < PAGE_RECORDS,
-        download=_link(page, "download", **{name: page.text(name) or None for name in ("from", "position")}),
+        download=_link(page, "download", **start),
+        decoded=_link(page, "download", **start, decoded="on") if is_encoded else None,
         **_results(page, query, found, logs),
         **shown,
     )
@@ -64,23 +69,27 @@ async def tail(page: PageRequest) -> Response:
 async def detail(page: PageRequest) -> Response:
     """Show one record whole."""
     place, row = await linked_record(page)
-    record = await RecordQuery(page).decoder.record(place.partition, row)
+    decoder = RecordQuery(page).decoder(row)
+    record = await decoder.record(place.partition, row)
     template = "topic/record_body.html" if page.is_fragment else "topic/record.html"
-    return page.render(template, record=record, formats=FORMATS)
+    return page.render(template, record=record, is_masked=bool(decoder.masks), formats=FORMATS)
 
 
 async def download_value(page: PageRequest) -> Response:
     """Send the bytes of one value."""
     place, row = await linked_record(page)
-    decoder = RecordQuery(page).decoder
+    decoder = RecordQuery(page).decoder(row)
     record = await decoder.record(place.partition, row)
     suffix = {"JSON": "json", "text": "txt"}.get(record.value.kind, "bin")
-    value = _masked_row(record)[1] if decoder.masks else row[1]
+    value = _as_shown(record)[1] if decoder.masks else row[1]
     return Response(value, headers=_attachment(f"{place}-{record.offset}.{suffix}"))
 
 
 async def download(page: PageRequest) -> Response:
-    """Stream all records of a query, partition by partition, as `rafka consume --json` prints them."""
+    """Stream all records of a query, partition by partition, as `rafka consume --json` prints them.
+
+    With `decoded`, keys and values are the JSON that the pages show.
+    """
     query = RecordQuery(page)
     ranges = await query.ranges(await query.logs())
     if query.errors:
@@ -91,7 +100,7 @@ async def download(page: PageRequest) -> Response:
     async def lines() -> AsyncIterator[bytes]:
         for partition, offsets in ranges.items():
             async for rows, _ in forward(query.fetch, partition, offsets):
-                chosen = await _exported(query, partition, rows)
+                chosen = await _exported(page, query, partition, rows)
                 yield write_envelopes((query.topic, partition), chosen, is_base64=False)
 
     return StreamingResponse(lines(), headers=_attachment(f"{query.topic}.jsonl"))
@@ -116,17 +125,31 @@ def _link(page: PageRequest, action: str, **more: object) -> str:
     return url("/topics", page.text("topic"), action, **chosen, **more)
 
 
-async def _exported(query: RecordQuery, partition: int, rows: list[RecordRow]) -> list[RecordRow]:
-    if not query.is_search and not query.decoder.masks:
+async def _exported(
+    page: PageRequest, query: RecordQuery, partition: int, rows: list[RecordRow]
+) -> list[RecordRow]:
+    is_decoded = bool(page.text("decoded"))
+    if not (is_decoded or query.is_search or any(query.decoder(row).masks for row in rows)):
         return rows
-    return [
-        _masked_row(record) if query.decoder.masks else row
-        for row in rows
-        if (record := await query.select(partition, row))
-    ]
+    chosen = []
+    for index, row in enumerate(rows):
+        if index % RUN_RECORDS == 0:
+            await query.prepare(rows[index : index + RUN_RECORDS])
+        if (record := await query.select(partition, row)) is None:
+            continue
+        if query.decoder(row).masks:
+            chosen.append(_as_shown(record))
+        else:
+            chosen.append(_decoded(row, record) if is_decoded else row)
+    return chosen
 
 
-def _masked_row(record: ShownRecord) -> RecordRow:
+def _decoded(row: RecordRow, record: ShownRecord) -> RecordRow:
+    key, value, *_ = _as_shown(record)
+    return key if record.key.is_json else row[0], value if record.value.is_json else row[1], *row[2:]
+
+
+def _as_shown(record: ShownRecord) -> RecordRow:
     def bytes_of(content: RecordContent) -> bytes | None:
         return None if content is NULL else content.text.encode(errors="backslashreplace")
 

@@ -13,14 +13,17 @@ from rafka.client.offsets import LATEST, TopicPartition
 from rafka.client.reports.records import offsets_at
 from rafka.client.reports.usage import TopicUsage, topic_usage
 from rafka.client.script import Steps
+from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.formats.units import counted, size_text
 from rafka.web.console.page import INT32_MAX, PageError, PageRequest
+from rafka.web.console.pages.groups import readers
 from rafka.web.console.rates import RateHistory
 from rafka.web.console.records.query import ranges_of, ranges_text
 from rafka.web.console.rendering import url
 
 HOUR_MS = 3_600_000
 HOURS = 24
+NAMED_GROUPS = 5
 
 
 async def listing(page: PageRequest) -> Response:
@@ -69,7 +72,8 @@ async def delete(page: PageRequest) -> Response:
         f"This deletes {name} with its {counted(len(usage.partitions), 'partition')}, {_contents(usage)}, "
         "and the offsets of groups in it. It cannot be undone."
     )
-    return page.confirm("Delete topic", effect, url("/topics", name, "settings"), plan={"id": topic_id})
+    back = url("/topics", name, "settings")
+    return page.confirm("Delete topic", effect + await _affected(page), back, plan={"id": topic_id})
 
 
 async def delete_records(page: PageRequest) -> Response:
@@ -90,7 +94,9 @@ async def delete_records(page: PageRequest) -> Response:
         f"This deletes {_contents(usage)} from {name}. Records written from now on stay. It cannot be undone."
     )
     back = url("/topics", name, "settings")
-    return page.confirm("Delete records", effect, back, plan={"id": topic_id, "plan": plan})
+    return page.confirm(
+        "Delete records", effect + await _affected(page), back, plan={"id": topic_id, "plan": plan}
+    )
 
 
 async def add_partitions(page: PageRequest) -> Response:
@@ -129,6 +135,17 @@ async def _confirmed_topic_id(page: PageRequest) -> str:
     if page.is_confirmed and page.text("id") != topic.topic_id.hex():
         raise PageError(f"{topic.name} has been created anew since you were asked. Nothing was deleted.", 409)
     return topic.topic_id.hex()
+
+
+async def _affected(page: PageRequest) -> str:
+    """Return sentences on those who depend on the topic's records."""
+    if page.text("topic") == SCHEMAS_TOPIC:
+        return " This topic holds the schema registry: without it, no record with a schema id can be decoded."
+    with suppress(ClientError):
+        if names := [one.group_id for one in await readers(page)]:
+            more = f" and {len(names) - NAMED_GROUPS:,} more" if names[NAMED_GROUPS:] else ""
+            return f" It is read by {', '.join(names[:NAMED_GROUPS])}{more}."
+    return ""
 
 
 async def _usage(page: PageRequest) -> TopicUsage:

@@ -2,9 +2,11 @@
 
 import re
 from collections.abc import Mapping
+from typing import TYPE_CHECKING
 
 from rafka.client.errors import NotAuthorized
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition, ask_leaders
+from rafka.client.reports.dead_letters import origin_of
 from rafka.client.reports.records import FetchedBatch, fetch_batches, next_record
 from rafka.core.record.reader import RecordRow
 from rafka.web.console.page import PageError, PageRequest
@@ -20,6 +22,9 @@ from rafka.web.console.records.filters import parse_filter
 from rafka.web.console.records.scan import CODECS, FETCH_BYTES, RecordPage, RecordScan
 from rafka.web.errors import HttpError
 
+if TYPE_CHECKING:
+    from rafka.web.registry.client import DecodedRecord
+
 STARTS = {"newest": "Newest", "oldest": "Oldest", "offset": "Offset", "time": "Time"}
 PAGE_RECORDS = 50
 SEARCH_S = 1.0
@@ -34,8 +39,9 @@ class RecordQuery:
         self.topic = page.text("topic")
         self.start = page.choice("from", STARTS)
         self.errors: list[Exception] = []
-        formats = page.choice("key_format", FORMATS), page.choice("format", FORMATS)
-        self.decoder = ContentDecoder(self._by_schema, page.settings.masks_of(self.topic), *formats)
+        self._formats = page.choice("key_format", FORMATS), page.choice("format", FORMATS)
+        self._decoder = ContentDecoder(self._by_schema, page.settings.masks_of(self.topic), *self._formats)
+        self._decoded: dict[bytes, DecodedRecord] = {}
         self._page = page
         self._key = page.text("key")
         self._filter = parse_filter(text) if (text := page.text("filter").strip()) else None
@@ -74,9 +80,8 @@ class RecordQuery:
         }
 
     async def page(self, ranges: Mapping[int, range], *, is_backward: bool) -> RecordPage:
-        scan = RecordScan(
-            self.fetch, self.select, is_backward, PAGE_RECORDS, SEARCH_S if self.is_search else None
-        )
+        budget_s = SEARCH_S if self.is_search else None
+        scan = RecordScan(self.fetch, self.select, is_backward, PAGE_RECORDS, budget_s, self.prepare)
         found = await scan.page(ranges)
         for error in found.errors.values():
             if isinstance(error, NotAuthorized):
@@ -88,11 +93,29 @@ class RecordQuery:
         place = TopicPartition(self.topic, partition)
         return await self._page.admin.perform(fetch_batches, place, offset, FETCH_BYTES, self._isolation)
 
+    def decoder(self, row: RecordRow) -> ContentDecoder:
+        """Return a record's decoder. A dead letter also has the masks of the topic that it came from."""
+        settings = self._page.settings
+        if not (settings.masks and row[2] and (origin := origin_of(row[2]))):
+            return self._decoder
+        masks = settings.masks_of(self.topic) | settings.masks_of(origin.topic)
+        return ContentDecoder(self._by_schema, masks, *self._formats)
+
+    async def prepare(self, rows: list[RecordRow]) -> None:
+        """Decode the next records by their schemas together, because a call to a worker is slow."""
+        if self._page.settings.registry is not None and self._registry_error is None:
+            sides = [
+                side for side in range(1 if self._key else 2) if self._formats[side] in ("auto", "schema")
+            ]
+            items = (data for row in rows for side in sides if (data := row[:2][side]))
+            self._decoded = await self._page.registry.decode_batch(items)
+
     async def select(self, partition: int, row: RecordRow) -> ShownRecord | None:
         """Return a record if it has the key and passes the filter."""
-        if self._key and (await self.decoder.key(row[0])).text != self._key:
+        decoder = self.decoder(row)
+        if self._key and (await decoder.key(row[0])).text != self._key:
             return None
-        record = await self.decoder.record(partition, row)
+        record = await decoder.record(partition, row)
         return record if self._filter is None or self._filter(record) else None
 
     async def _offsets(self, indexes: list[int], timestamp: int) -> dict[int, int]:
@@ -106,7 +129,7 @@ class RecordQuery:
         if self._registry_error is not None:
             raise PageError(self._registry_error)
         try:
-            decoded = await self._page.registry.decode(data)
+            decoded = self._decoded.get(data) or await self._page.registry.decode(data)
         except HttpError as error:
             if error.status >= 500:
                 self._registry_error = str(error)

@@ -6,7 +6,7 @@ partition's range and returns the rest, so paging shows each record once, whatev
 
 import heapq
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
 from itertools import islice
 from typing import NamedTuple
 
@@ -15,12 +15,15 @@ import attrs
 from rafka.client.errors import ClientError
 from rafka.client.reports.records import FetchedBatch
 from rafka.core.errors import CorruptRecord
+from rafka.core.record.batch import Header
 from rafka.core.record.reader import RecordRow
 from rafka.net.compression import Compression
 from rafka.web.console.records.content import RecordContent, ShownRecord
 
 FETCH_BYTES = 256 << 10
 FIRST_WINDOW = 64
+RUN_RECORDS = 100
+"""The number of records that are handled together, where that costs a round trip."""
 PREVIEW_CHARS = 240
 CODECS = Compression()
 
@@ -48,26 +51,54 @@ class RecordPage:
     errors: dict[int, Exception] = attrs.Factory(dict)
 
 
+def _runs(
+    batches: Iterable[FetchedBatch], offsets: range, step: int
+) -> Iterator[tuple[list[RecordRow], Header]]:
+    """Yield the records of batches with the header of the last. Small batches are joined, up to any damage."""
+    rows: list[RecordRow] = []
+    last, size_bytes = None, 0
+    for one in batches:
+        try:
+            more = one.rows(CODECS, offsets.start, offsets.stop)[::step]
+        except CorruptRecord:
+            if last is not None:
+                yield rows, last
+            raise
+        rows, last = rows + more, one.header
+        if len(rows) >= RUN_RECORDS or (size_bytes := size_bytes + sum(map(_size, more))) >= FETCH_BYTES:
+            yield rows, last
+            rows, last, size_bytes = [], None, 0
+    if last is not None:
+        yield rows, last
+
+
+def _size(row: RecordRow) -> int:
+    return (
+        len(row[0] or "") + len(row[1] or "") + sum(64 + len(name) + len(data or "") for name, data in row[2])
+    )
+
+
 async def forward(
     fetch: BatchSource, partition: int, rest: range
 ) -> AsyncIterator[tuple[list[RecordRow], range]]:
-    """Yield the records of each batch, oldest first, with the offsets that remain."""
+    """Yield runs of records, oldest first, with the offsets that remain."""
     while rest:
         batches = await fetch(partition, rest.start)
         if not batches:
             raise ClientError(f"offset {rest.start} has just been deleted: load the page again")
-        for one in batches:
-            rows = one.rows(CODECS, rest.start, rest.stop)
-            rest = range(max(rest.start, one.header.last_offset) + 1, rest.stop)
+        batches = [one for one in batches if one.header.base_offset < rest.stop]
+        for rows, last in _runs(batches, rest, 1):
+            rest = range(max(rest.start, last.last_offset) + 1, rest.stop)
             yield rows, rest
-            if not rest:
-                return
+        if not batches:  # compaction has removed the rest
+            rest = range(rest.stop, rest.stop)
+            yield [], rest
 
 
 async def backward(
     fetch: BatchSource, partition: int, rest: range
 ) -> AsyncIterator[tuple[list[RecordRow], range]]:
-    """Yield the records of each batch, newest first, with the offsets that remain.
+    """Yield runs of records, newest first, with the offsets that remain.
 
     A log is only read forwards. The window before the end is adapted until one fetch covers it.
     """
@@ -80,10 +111,9 @@ async def backward(
             window = max(1, min(reached - start, rest.stop - reached))
             continue
         batches = [one for one in batches if one.header.base_offset < rest.stop]
-        for one in reversed(batches):
-            rows = one.rows(CODECS, rest.start, rest.stop)
-            rest = range(rest.start, one.header.base_offset)
-            yield rows[::-1], rest
+        for rows, last in _runs(reversed(batches), rest, -1):
+            rest = range(rest.start, last.base_offset)
+            yield rows, rest
         rest = range(rest.start, min(start, rest.stop))
         yield [], rest
         if 2 * sum(len(one.data) for one in batches) < FETCH_BYTES:
@@ -92,13 +122,17 @@ async def backward(
 
 @attrs.frozen
 class RecordScan:
-    """A search for `limit` records. budget_s: after this time it returns fewer; None: it reads on."""
+    """A search for `limit` records. budget_s: after this time it returns fewer; None: it reads on.
+
+    prepare: gets records before `select` does.
+    """
 
     fetch: BatchSource
     select: RecordSelector
     is_backward: bool
     limit: int
     budget_s: float | None
+    prepare: Callable[[list[RecordRow]], Awaitable[None]] | None = None
 
     async def page(self, ranges: Mapping[int, range]) -> RecordPage:
         page = RecordPage({partition: rest for partition, rest in ranges.items() if rest})
@@ -127,6 +161,8 @@ class RecordScan:
                 if is_late or len(found) == self.limit or (is_full and self._rank(row[3]) >= worst):
                     self._resume_at(page, partition, row[4])
                     return
+                if self.prepare is not None and index % RUN_RECORDS == 0:
+                    await self.prepare(rows[index : index + RUN_RECORDS])
                 page.scanned += 1
                 if record := await self.select(partition, row):
                     contents = _preview(record.key), _preview(record.value)
