@@ -17,7 +17,9 @@ class AlertRule(NamedTuple):
 
 _NODE = "{{ $labels.instance }}"
 _GROUP = "Group {{ $labels.group }}, topic {{ $labels.topic }}"
-_LAG = "max by (job, group, topic) (rafka_group_lag_seconds{JOB})"
+_READERS = '{JOB,group!~"rafka-redrive[.].*"}'
+"""Leaves out the groups in which the console notes redriven letters."""
+_LAG = f"max by (job, group, topic) (rafka_group_lag_seconds{_READERS})"
 _REFUSED = "MESSAGE_TOO_LARGE|RECORD_LIST_TOO_LARGE|INVALID_RECORD|INVALID_TIMESTAMP|CORRUPT_MESSAGE"
 
 ALERTS: Final = (
@@ -59,7 +61,7 @@ ALERTS: Final = (
         "Raise the topic's retention.ms or retention.bytes until the group has caught up.",
     ),
     AlertRule(
-        "RafkaUnreadRecordsDeleted", "max by (job, group, topic) (rafka_group_deleted_unread_records{JOB}) > 0",
+        "RafkaUnreadRecordsDeleted", f"max by (job, group, topic) (rafka_group_deleted_unread_records{_READERS}) > 0",
         "1m", "warning",
         _GROUP + ": {{ $value }} offsets were deleted before the group committed them.",
         "Produce the records again if they matter, and reset the group's offsets.",

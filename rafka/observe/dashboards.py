@@ -63,6 +63,8 @@ DASHBOARDS: Final = (
         _gauge("Connections waiting for a quota", "short", "rafka_quota_muted_connections"),
         _gauge("Groups", "short", "rafka_coordinator_groups", "type, state"),
         _rate("Transactions", "ops", "rafka_transactions_total", "state"),
+        _rate("Acknowledgements of share groups", "ops", "rafka_share_acknowledgements_total", "type"),
+        _rate("Dead letters", "ops", "rafka_share_dead_letters_total", "result"),
         _rate("SASL logins", "ops", "rafka_sasl_logins_total", "result"),
         _gauge("Certificate validity", "d", "rafka_tls_certificate_expiry_days", "listener", "min"),
     )),
@@ -75,15 +77,15 @@ DASHBOARDS: Final = (
         _quantile("Records per batch, median", "short", "rafka_topic_batch_records", "topic", 0.5),
     )),
     GrafanaDashboard("consumers", ("group", "topic"), "rafka_group_unmeasured_partitions", (
-        _gauge("Lag in records", "short", "rafka_group_lag_records", _PAIR, "max"),
+        _gauge("Lag in records", "short", "rafka_group_lag_records", _PAIR),
         _gauge("Lag in time", "s", "rafka_group_lag_seconds", _PAIR, "max"),
         GrafanaPanel(
             "Change of lag, records per second", "short",
-            f"max by ({_PAIR}) (deriv(rafka_group_lag_records{{}}[]))", _PAIR,
+            f"sum by ({_PAIR}) (deriv(rafka_group_lag_records{{}}[]))", _PAIR,
         ),
         _gauge("Time until unread records expire", "s", "rafka_group_retention_remaining_seconds", _PAIR, "min"),
-        _gauge("Records deleted unread", "short", "rafka_group_deleted_unread_records", _PAIR, "max"),
-        _gauge("Partitions with unknown lag", "short", "rafka_group_unmeasured_partitions", _PAIR, "max"),
+        _gauge("Records deleted unread", "short", "rafka_group_deleted_unread_records", _PAIR),
+        _gauge("Partitions with unknown lag", "short", "rafka_group_unmeasured_partitions", _PAIR),
     )),
 )  # fmt: skip
 

@@ -100,6 +100,28 @@ def test_the_callers_acls_apply(http, user):
     assert code(http.delete(f"{TOPICS}/open", auth=auth)) == 40301
 
 
+def test_acls_are_added_listed_and_deleted_by_those_who_may(http, broker, user):
+    admin, eve = ("admin", broker.client_settings()["sasl.password"]), user("eve")
+    path, types = "/v3/clusters/-/acls", {"resource_type": "TOPIC", "pattern_type": "LITERAL"}
+    rule = types | {
+        "resource_name": "open",
+        "principal": "User:eve",
+        "host": "*",
+        "operation": "READ",
+        "permission": "ALLOW",
+    }
+    assert code(http.post(path, json=rule, auth=eve)) == 40301
+    for mistake in ({"host": ""}, {"operation": "ANY"}, {"permission": "perhaps"}):
+        assert http.post(path, json=rule | mistake, auth=admin).status_code in (400, 422)
+    link = http.post(path, json=rule, auth=admin).headers["location"]
+    (listed,) = ok(http.get(link, auth=admin))["data"]
+    assert rule.items() <= listed.items()
+    assert ok(http.get(f"{TOPICS}/open/records", auth=eve))
+    assert code(http.delete(path, auth=admin)) == code(http.delete(link + "&principle=x", auth=admin)) == 400
+    assert ok(http.delete(link, auth=admin))["data"] == [listed]
+    assert code(http.get(f"{TOPICS}/open/records", auth=eve)) == 40301
+
+
 def test_the_callers_quota_applies(http, user):
     auth = user(
         "quick", "acl add --for {} create q --prefix", "quota set --user {} controller_mutation_rate=0.001"

@@ -11,7 +11,7 @@ from rafka.client.errors import check_exists
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.reports.descriptions import TopicDescription, describe_topic
 from rafka.client.script import Steps, call, persist
-from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseBroker
 from rafka.core.message import Message
 from rafka.web.clients import Caller
 from rafka.web.errors import HttpError
@@ -58,9 +58,17 @@ class RestCall:
         """Return the number of one of the topic's partitions. Raises HttpError."""
         return integer(text, "partition", 0, len(self.metadata.topics[0].partitions) - 1, 40403)
 
-    async def send(self, request: Message, response: type[R]) -> R:
-        """Send a request to any broker, once."""
-        return await self.caller.admin.run(call(request, response), type(request).__name__)
+    @property
+    def broker(self) -> MetadataResponseBroker:
+        """The broker that the path names. Raises HttpError."""
+        for one in self.metadata.brokers:
+            if str(one.node_id) == self.name("broker_id"):
+                return one
+        raise HttpError(404, f"There is no broker {self.name('broker_id')}.")
+
+    async def send(self, request: Message, response: type[R], node: int | None = None) -> R:
+        """Send a request once, by default to any broker."""
+        return await self.caller.admin.run(call(request, response, node=node), type(request).__name__)
 
     def url(self, *path: object) -> str:
         parts = (quote(str(one), safe="") for one in (self.metadata.cluster_id, *path))
@@ -70,9 +78,12 @@ class RestCall:
         return {"related": self.url(*path)}
 
     def resource(self, kind: str, path: tuple[object, ...], **fields: object) -> JsonObject:
-        """Return a resource. path: pairs of a collection and a name in it."""
+        """Return a resource. path: pairs of a collection and a name in it, and perhaps one more name."""
         cluster = self.metadata.cluster_id
-        names = "".join(f"/{str(path[at]).removesuffix('s')}={path[at + 1]}" for at in range(0, len(path), 2))
+        pairs = (path[at : at + 2] for at in range(0, len(path), 2))
+        names = "".join(
+            "/" + "=".join([str(name).removesuffix("s"), *map(str, rest)]) for name, *rest in pairs
+        )
         metadata = {"self": self.url(*path), "resource_name": f"crn:///kafka={cluster}{names}"}
         return {"kind": f"Kafka{kind}", "metadata": metadata, "cluster_id": cluster, **fields}
 

@@ -3,9 +3,11 @@
 import re
 
 from rafka.client.network.discovery import fetch_metadata
+from rafka.client.offsets import TopicPartition
 from rafka.client.reports.descriptions import offline_partitions
 from rafka.client.reports.lag import GroupLag, group_lag
 from rafka.client.script import Steps, persist
+from rafka.core.api.metadata_response import MetadataResponseBroker
 from rafka.web.errors import HttpError
 from rafka.web.json_api import JsonObject
 from rafka.web.rest.call import RestCall
@@ -30,15 +32,14 @@ async def get_cluster(call: RestCall) -> JsonObject:
 
 async def list_brokers(call: RestCall) -> JsonObject:
     """List the brokers that are up."""
-    return call.collection("Broker", _brokers(call))
+    return call.collection(
+        "Broker", (_broker(call, one) for one in sorted(call.metadata.brokers, key=lambda one: one.node_id))
+    )
 
 
 async def get_broker(call: RestCall) -> JsonObject:
     """Describe a broker."""
-    for broker in _brokers(call):
-        if str(broker["broker_id"]) == call.name("broker_id"):
-            return broker
-    raise HttpError(404, f"There is no broker {call.name('broker_id')}.")
+    return _broker(call, call.broker)
 
 
 async def list_groups(call: RestCall) -> JsonObject:
@@ -60,25 +61,62 @@ async def delete_group(call: RestCall) -> None:
     await call.caller.admin.delete_group(call.name("consumer_group_id"))
 
 
+async def list_consumers(call: RestCall) -> JsonObject:
+    """List a group's members. Its lags name their partitions."""
+    return call.collection("Consumer", await _consumers(call))
+
+
+async def get_consumer(call: RestCall) -> JsonObject:
+    """Describe a member of a group."""
+    for one in await _consumers(call):
+        if one["consumer_id"] == call.name("consumer_id"):
+            return one
+    raise HttpError(404, f"The group has no member {call.name('consumer_id')}.")
+
+
 async def list_lags(call: RestCall) -> JsonObject:
     """List a group's lag in each partition. It is null where a partition has no leader."""
     found = await _lag(call)
-    lags = (
-        call.resource(
-            "ConsumerLag",
-            ("consumer-groups", found.group.group_id, "lags", place.topic, "partitions", place.partition),
-            consumer_group_id=found.group.group_id,
-            topic_name=place.topic,
-            partition_id=place.partition,
-            current_offset=one.committed,
-            log_end_offset=one.end,
-            lag=one.lag,
-            consumer_id=one.member.member_id if one.member else "",
-            client_id=one.member.client_id if one.member else "",
-        )
-        for place, one in found.partitions.items()
+    return call.collection("ConsumerLag", (_partition_lag(call, found, place) for place in found.partitions))
+
+
+async def get_lag(call: RestCall) -> JsonObject:
+    """Return a group's lag in one partition."""
+    place = TopicPartition(call.name("topic_name"), call.partition(call.name("partition_id")))
+    if place not in (found := await _lag(call)).partitions:
+        raise HttpError(404, f"The group has no offset in {place}.")
+    return _partition_lag(call, found, place)
+
+
+def _partition_lag(call: RestCall, found: GroupLag, place: TopicPartition) -> JsonObject:
+    one = found.partitions[place]
+    return call.resource(
+        "ConsumerLag",
+        ("consumer-groups", found.group.group_id, "lags", place.topic, "partitions", place.partition),
+        consumer_group_id=found.group.group_id,
+        topic_name=place.topic,
+        partition_id=place.partition,
+        current_offset=one.committed,
+        log_end_offset=one.end,
+        lag=one.lag,
+        consumer_id=one.member.member_id if one.member else "",
+        client_id=one.member.client_id if one.member else "",
     )
-    return call.collection("ConsumerLag", lags)
+
+
+async def _consumers(call: RestCall) -> list[JsonObject]:
+    group = (await _lag(call)).group
+    return [
+        call.resource(
+            "Consumer",
+            ("consumer-groups", group.group_id, "consumers", one.member_id),
+            consumer_group_id=group.group_id,
+            consumer_id=one.member_id,
+            instance_id=one.instance_id,
+            client_id=one.client_id,
+        )
+        for one in group.members
+    ]
 
 
 async def _lag(call: RestCall) -> GroupLag:
@@ -93,18 +131,12 @@ async def _lag(call: RestCall) -> GroupLag:
     return lag
 
 
-def _brokers(call: RestCall) -> list[JsonObject]:
-    return [
-        call.resource(
-            "Broker",
-            ("brokers", one.node_id),
-            broker_id=one.node_id,
-            host=one.host,
-            port=one.port,
-            rack=one.rack,
-        )
-        for one in sorted(call.metadata.brokers, key=lambda one: one.node_id)
-    ]
+def _broker(call: RestCall, one: MetadataResponseBroker) -> JsonObject:
+    path = "brokers", one.node_id
+    address = {"host": one.host, "port": one.port, "rack": one.rack}
+    return call.resource(
+        "Broker", path, broker_id=one.node_id, **address, configs=call.link(*path, "configs")
+    )
 
 
 def _group(call: RestCall, group_id: str, state: str, kind: str) -> JsonObject:
@@ -115,4 +147,5 @@ def _group(call: RestCall, group_id: str, state: str, kind: str) -> JsonObject:
         state=re.sub(r"(?<=[a-z])(?=[A-Z])", "_", state).upper(),
         type=kind.upper(),
         lags=call.link("consumer-groups", group_id, "lags"),
+        consumers=call.link("consumer-groups", group_id, "consumers"),
     )

@@ -8,14 +8,17 @@ import attrs
 from starlette.types import ASGIApp
 
 from rafka.web.json_api import JsonObject
-from rafka.web.rest import cluster, consume, cursor, produce, topics
+from rafka.web.rest import acls, cluster, configs, consume, cursor, produce, topics
 from rafka.web.rest.call import ANY_CLUSTER, RestCall
-from rafka.web.rest.shapes import QUERY, SHAPES, STREAM_QUERY, shape
+from rafka.web.rest.shapes import ACL_FIELDS, QUERY, SHAPES, STREAM_QUERY, shape
 
 
 @attrs.frozen
 class RestRoute:
-    """gives, takes: the shapes of response and request. The handler's docstring is the summary."""
+    """gives, takes: the shapes of response and request. The handler's docstring is the summary.
+
+    scope: tells apart the operations that have one handler.
+    """
 
     method: str
     path: str
@@ -26,6 +29,18 @@ class RestRoute:
     query: Mapping[str, JsonObject] = attrs.Factory(dict)
     media_type: str = "application/json"
     body_bytes_max: int = 1 << 20
+    scope: str = ""
+
+
+def _config_routes(path: str, scope: str) -> list[RestRoute]:
+    kind = f"{scope.capitalize()}Config"
+    return [
+        RestRoute("GET", path, configs.list_configs, f"{kind}List", scope=scope),
+        RestRoute("POST", path + ":alter", configs.alter_configs, takes="SettingChanges", scope=scope),
+        RestRoute("GET", path + "/{name}", configs.get_config, kind, scope=scope),
+        RestRoute("PUT", path + "/{name}", configs.set_config, takes="SettingValue", scope=scope),
+        RestRoute("DELETE", path + "/{name}", configs.reset_config, scope=scope),
+    ]
 
 
 _CLUSTER = "/v3/clusters/{cluster_id}"
@@ -63,11 +78,20 @@ ROUTES = (
     RestRoute("GET", _TOPIC, topics.get_topic, "Topic"),
     RestRoute("PATCH", _TOPIC, topics.add_partitions, "Topic", "PartitionCount"),
     RestRoute("DELETE", _TOPIC, topics.delete_topic),
-    RestRoute("GET", _TOPIC + "/configs", topics.list_configs, "TopicConfigList"),
-    RestRoute("POST", _TOPIC + "/configs:alter", topics.alter_configs, takes="SettingChanges"),
-    RestRoute("GET", _TOPIC + "/configs/{name}", topics.get_config, "TopicConfig"),
-    RestRoute("PUT", _TOPIC + "/configs/{name}", topics.set_config, takes="SettingValue"),
-    RestRoute("DELETE", _TOPIC + "/configs/{name}", topics.reset_config),
+    *_config_routes(_TOPIC + "/configs", "topic"),
+    *_config_routes(_CLUSTER + "/brokers/{broker_id}/configs", "broker"),
+    *_config_routes(_CLUSTER + "/broker-configs", "cluster"),
+    *(
+        RestRoute(
+            "GET",
+            f"{path}/partitions/-/reassignment",
+            topics.list_reassignments,
+            "ReassignmentList",
+            scope=scope,
+        )
+        for path, scope in ((_CLUSTER + "/topics/-", "cluster"), (_TOPIC, "topic"))
+    ),
+    RestRoute("GET", _PARTITION + "/reassignment", topics.get_reassignment, "Reassignment"),
     RestRoute("GET", _TOPIC + "/partitions", topics.list_partitions, "PartitionList"),
     RestRoute("GET", _PARTITION, topics.get_partition, "Partition"),
     RestRoute("GET", _PARTITION + "/offset", topics.get_offsets, "PartitionWithOffsets"),
@@ -77,7 +101,13 @@ ROUTES = (
     RestRoute("GET", _GROUP, cluster.get_group, "ConsumerGroup"),
     RestRoute("DELETE", _GROUP, cluster.delete_group),
     RestRoute("GET", _GROUP + "/lags", cluster.list_lags, "ConsumerLagList"),
+    RestRoute("GET", _GROUP + "/lags/{topic_name}/partitions/{partition_id}", cluster.get_lag, "ConsumerLag"),
+    RestRoute("GET", _GROUP + "/consumers", cluster.list_consumers, "ConsumerList"),
+    RestRoute("GET", _GROUP + "/consumers/{consumer_id}", cluster.get_consumer, "Consumer"),
     RestRoute("PUT", _GROUP + "/offsets/{topic_name}", cursor.commit_cursor, takes="Cursor"),
+    RestRoute("GET", _CLUSTER + "/acls", acls.list_acls, "AclList", query=ACL_FIELDS),
+    RestRoute("POST", _CLUSTER + "/acls", acls.create_acl, takes="NewAcl", status=201),
+    RestRoute("DELETE", _CLUSTER + "/acls", acls.delete_acls, "DeletedAcls", query=ACL_FIELDS),
 )
 
 
@@ -87,7 +117,7 @@ def openapi() -> JsonObject:
     for route in ROUTES:
         paths.setdefault(route.path, {})[route.method.lower()] = _operation(route)
     schemes = {name: {"type": "http", "scheme": name} for name in ("basic", "bearer")}
-    about = f"Records, topics and groups of a Kafka cluster. `{ANY_CLUSTER}` may stand for the cluster's id."
+    about = f"Records and administration of a Kafka cluster. `{ANY_CLUSTER}` may stand for the cluster's id."
     return {
         "openapi": "3.1.0",
         "info": {"title": "Rafka HTTP API", "version": "3", "description": about},
@@ -104,7 +134,7 @@ def _operation(route: RestRoute) -> JsonObject:
     success = {"description": HTTPStatus(route.status).phrase, **content(route.gives, route.media_type)}
     in_path = re.findall(r"{(\w+)}", route.path)
     return {
-        "operationId": route.handler.__name__,
+        "operationId": route.handler.__name__ + (route.scope and f"_of_{route.scope}"),
         "summary": route.handler.__doc__,
         "parameters": [
             *(
@@ -116,7 +146,7 @@ def _operation(route: RestRoute) -> JsonObject:
         **({"requestBody": {"required": True, **content(route.takes)}} if route.takes else {}),
         "responses": {
             str(route.status): success,
-            **({"200": success | {"description": "Only validated"}} if route.status == 201 else {}),
+            **({"200": success | {"description": "Only validated"}} if route.takes == "NewTopic" else {}),
             "default": {"description": "A refusal", **content("Error")},
         },
     }

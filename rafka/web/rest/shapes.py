@@ -1,7 +1,9 @@
 """The JSON Schemas of bodies and query parameters. The handlers and the OpenAPI description both use them."""
 
 from collections.abc import Collection
+from enum import IntEnum
 
+from rafka.core.security.acl.model import AclOperation, AclPermission, PatternType, ResourceType
 from rafka.web.json_api import JsonObject
 
 PAYLOAD_TYPES = ("BINARY", "JSON", "STRING", "AVRO", "JSONSCHEMA", "PROTOBUF")
@@ -37,6 +39,10 @@ def _enum(*choices: str) -> JsonObject:
     return {"type": "string", "enum": list(choices)}
 
 
+def _codes(kind: type[IntEnum]) -> JsonObject:
+    return _enum(*(one.name for one in kind if one))
+
+
 def _links(*names: str) -> JsonObject:
     return dict.fromkeys(names, shape("Link"))
 
@@ -63,7 +69,23 @@ _RECORD = {"partition_id": _INT, "timestamp": _TIME, "headers": _array(shape("He
 _NEW_RECORD = {"key": _nullable(shape("Payload")), "value": _nullable(shape("Payload")), **_RECORD}
 _READ = _nullable(_object("type", "data", type=_enum(*PAYLOAD_TYPES), data={}, schema_id=_INT, error=_TEXT))
 _WRITTEN = _object("type", "size", size=_INT, **_SCHEMA)
+_CONFIG = {
+    **_SETTING,
+    "source": _TEXT,
+    **dict.fromkeys(("is_default", "is_read_only", "is_sensitive"), _FLAG),
+    "synonyms": _array(_object(**_SETTING, source=_TEXT)),
+}
 
+ACL_FIELDS: dict[str, JsonObject] = {
+    "principal": _TEXT,
+    "operation": _codes(AclOperation),
+    "resource_type": _codes(ResourceType),
+    "resource_name": _TEXT,
+    "pattern_type": _codes(PatternType),
+    "host": _TEXT,
+    "permission": _codes(AclPermission),
+}
+"""In the order of an Acl's fields."""
 SHAPES: dict[str, JsonObject] = {
     "Error": _object("error_code", "message", error_code=_INT, message=_TEXT),
     "Link": _object("related", related=_TEXT),
@@ -79,7 +101,8 @@ SHAPES: dict[str, JsonObject] = {
             "partition_reassignments",
         ),
     ),
-    **_resource("Broker", broker_id=_INT, host=_TEXT, port=_INT, rack=_nullable(_TEXT)),
+    **_resource("Broker", broker_id=_INT, host=_TEXT, port=_INT, rack=_nullable(_TEXT), **_links("configs")),
+    **_resource("Acl", **ACL_FIELDS),
     **_resource(
         "Topic",
         topic_name=_TEXT,
@@ -92,16 +115,23 @@ SHAPES: dict[str, JsonObject] = {
     **_resource("PartitionWithOffsets", **_PLACE, earliest_offset=_LONG, latest_offset=_LONG),
     **_resource("Replica", **_PLACE, broker_id=_INT, is_leader=_FLAG, is_in_sync=_FLAG, **_links("broker")),
     **_resource(
-        "TopicConfig",
-        topic_name=_TEXT,
-        **_SETTING,
-        source=_TEXT,
-        is_default=_FLAG,
-        is_read_only=_FLAG,
-        is_sensitive=_FLAG,
-        synonyms=_array(_object(**_SETTING, source=_TEXT)),
+        "Reassignment",
+        **_PLACE,
+        adding_replicas=_array(_INT),
+        removing_replicas=_array(_INT),
+        **_links("replicas"),
     ),
-    **_resource("ConsumerGroup", consumer_group_id=_TEXT, state=_TEXT, type=_TEXT, **_links("lags")),
+    **_resource("TopicConfig", topic_name=_TEXT, **_CONFIG),
+    **_resource("BrokerConfig", broker_id=_INT, **_CONFIG),
+    **_resource("ClusterConfig", config_type=_TEXT, **_CONFIG),
+    **_resource(
+        "ConsumerGroup", consumer_group_id=_TEXT, state=_TEXT, type=_TEXT, **_links("lags", "consumers")
+    ),
+    **_resource(
+        "Consumer",
+        **dict.fromkeys(("consumer_group_id", "consumer_id", "client_id"), _TEXT),
+        instance_id=_nullable(_TEXT),
+    ),
     **_resource(
         "ConsumerLag",
         **_PLACE,
@@ -117,6 +147,8 @@ SHAPES: dict[str, JsonObject] = {
         configs=_array(shape("Setting")),
         validate_only=_FLAG,
     ),
+    "NewAcl": _object(*ACL_FIELDS, **ACL_FIELDS),
+    "DeletedAcls": _object("data", data=_array(shape("Acl"))),
     "PartitionCount": _object("partitions_count", partitions_count=_INT),
     "Setting": _object("name", **_SETTING),
     "SettingValue": _object("value", value=_TEXT),

@@ -1,13 +1,12 @@
-"""Topics, their partitions and their settings."""
+"""Topics, their partitions and their replicas."""
 
 from starlette.responses import Response
 
-from rafka.client.admin import DELETE, REQUEST_MS, SET, TOPIC
+from rafka.client.admin import REQUEST_MS
 from rafka.client.errors import check
 from rafka.client.network.topology import metadata_request
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
 from rafka.client.reports.descriptions import (
-    DEFAULT_SOURCE,
     PartitionDescription,
     TopicDescription,
     describe_topic,
@@ -19,14 +18,8 @@ from rafka.core.api.create_topics_request import (
     CreateTopicsRequest,
 )
 from rafka.core.api.create_topics_response import CreateTopicsResponse
-from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
-from rafka.core.api.describe_configs_response import DescribeConfigsResponse
-from rafka.core.api.incremental_alter_configs_request import (
-    AlterableConfig,
-    AlterConfigsResource,
-    IncrementalAlterConfigsRequest,
-)
-from rafka.core.api.incremental_alter_configs_response import IncrementalAlterConfigsResponse
+from rafka.core.api.list_partition_reassignments_request import ListPartitionReassignmentsRequest
+from rafka.core.api.list_partition_reassignments_response import ListPartitionReassignmentsResponse
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.web.errors import HttpError
 from rafka.web.json_api import (
@@ -40,17 +33,8 @@ from rafka.web.json_api import (
     short,
 )
 from rafka.web.rest.call import RestCall
+from rafka.web.rest.configs import setting_text
 from rafka.web.rest.shapes import fields_of
-from rafka.web.strict_json import dump_json
-
-_SOURCES = {
-    1: "DYNAMIC_TOPIC_CONFIG",
-    2: "DYNAMIC_BROKER_CONFIG",
-    3: "DYNAMIC_DEFAULT_BROKER_CONFIG",
-    4: "STATIC_BROKER_CONFIG",
-    DEFAULT_SOURCE: "DEFAULT_CONFIG",
-}
-_OPERATIONS = {"SET": SET, "DELETE": DELETE}
 
 
 async def list_topics(call: RestCall) -> JsonObject:
@@ -80,7 +64,8 @@ async def create_topic(call: RestCall) -> Response:
         if replicas is None
         else integer(str(replicas), "replication_factor", -1, 0x7FFF),
         configs=[
-            CreatableTopicConfig(name=short(required(one, "name", str)), value=_value(one)) for one in configs
+            CreatableTopicConfig(name=short(required(one, "name", str)), value=setting_text(one))
+            for one in configs
         ],
         assignments=[
             CreatableReplicaAssignment(
@@ -145,87 +130,38 @@ async def get_replica(call: RestCall) -> JsonObject:
     return _replica(call, partition, broker)
 
 
-async def list_configs(call: RestCall) -> JsonObject:
-    """List a topic's settings."""
-    return call.collection("TopicConfig", await _configs(call, None))
+async def list_reassignments(call: RestCall) -> JsonObject:
+    """List the partitions whose replicas are being moved."""
+    return call.collection("Reassignment", await _reassignments(call))
 
 
-async def get_config(call: RestCall) -> JsonObject:
-    """Describe a setting of a topic."""
-    for config in await _configs(call, [call.name("name")]):
-        return config
-    raise HttpError(404, f"The topic has no setting {call.name('name')}.")
+async def get_reassignment(call: RestCall) -> JsonObject:
+    """Describe the move of a partition's replicas."""
+    index = _chosen(call).partition
+    for one in await _reassignments(call):
+        if one["partition_id"] == index:
+            return one
+    raise HttpError(404, "The partition's replicas are not being moved.")
 
 
-async def set_config(call: RestCall) -> None:
-    """Change a setting of a topic."""
-    await _alter(
-        call, [await json_body(call.request, fields_of("SettingValue")) | {"name": call.name("name")}]
-    )
-
-
-async def reset_config(call: RestCall) -> None:
-    """Reset a setting of a topic to its default."""
-    await _alter(call, [{"name": call.name("name"), "operation": "DELETE"}])
-
-
-async def alter_configs(call: RestCall) -> None:
-    """Change several settings of a topic atomically."""
-    body = await json_body(call.request, fields_of("SettingChanges"))
-    changes = [
-        json_object(one, "A change", fields_of("SettingChange")) for one in required(body, "data", list)
-    ]
-    await _alter(call, changes, is_trial=bool(optional(body, "validate_only", bool)))
-
-
-async def _alter(call: RestCall, changes: list[JsonObject], *, is_trial: bool = False) -> None:
-    configs = []
-    for one in changes:
-        if (operation := _OPERATIONS.get(optional(one, "operation", str) or "SET")) is None:
-            raise HttpError(422, "The operation must be SET or DELETE.")
-        configs.append(
-            AlterableConfig(
-                name=short(required(one, "name", str)), config_operation=operation, value=_value(one)
-            )
-        )
-    resource = AlterConfigsResource(
-        resource_type=TOPIC, resource_name=call.name("topic_name"), configs=configs
-    )
-    request = IncrementalAlterConfigsRequest(resources=[resource], validate_only=is_trial)
-    (result,) = (await call.send(request, IncrementalAlterConfigsResponse)).responses
-    check(result.error_code, resource.resource_name, result.error_message)
-
-
-async def _configs(call: RestCall, names: list[str] | None) -> list[JsonObject]:
-    topic = call.name("topic_name")
-    resource = DescribeConfigsResource(resource_type=TOPIC, resource_name=topic, configuration_keys=names)
-    request = DescribeConfigsRequest(resources=[resource], include_synonyms=True)
-    (result,) = (await call.send(request, DescribeConfigsResponse)).results
-    check(result.error_code, topic, result.error_message)
+async def _reassignments(call: RestCall) -> list[JsonObject]:
+    request = ListPartitionReassignmentsRequest(topics=None, timeout_ms=REQUEST_MS)
+    response = await call.send(request, ListPartitionReassignmentsResponse)
+    check(response.error_code, "ongoing reassignments", response.error_message)
     return [
         call.resource(
-            "TopicConfig",
-            ("topics", topic, "configs", one.name),
-            topic_name=topic,
-            **_setting(one.name, one.value, one.config_source),
-            is_default=one.config_source == DEFAULT_SOURCE,
-            is_read_only=one.read_only,
-            is_sensitive=one.is_sensitive,
-            synonyms=[_setting(other.name, other.value, other.source) for other in one.synonyms],
+            "Reassignment",
+            ("topics", topic.name, "partitions", one.partition_index, "reassignment"),
+            topic_name=topic.name,
+            partition_id=one.partition_index,
+            adding_replicas=list(one.adding_replicas),
+            removing_replicas=list(one.removing_replicas),
+            replicas=call.link("topics", topic.name, "partitions", one.partition_index, "replicas"),
         )
-        for one in sorted(result.configs, key=lambda one: one.name)
+        for topic in response.topics
+        if call.request.path_params.get("topic_name") in (None, topic.name)
+        for one in topic.partitions
     ]
-
-
-def _setting(name: str, value: str | None, source: int) -> JsonObject:
-    return {"name": name, "value": value, "source": _SOURCES.get(source, "UNKNOWN")}
-
-
-def _value(setting: JsonObject) -> str | None:
-    """Return a setting's value as text. A number or a boolean needs no quotes."""
-    value = setting.get("value")
-    text = dump_json(value).decode() if isinstance(value, int | float) else optional(setting, "value", str)
-    return text and short(text)
 
 
 def _described(call: RestCall, topic: TopicDescription) -> JsonObject:

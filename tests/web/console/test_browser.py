@@ -31,6 +31,7 @@ PAGES = [
     *("/topics/orders/partitions", "/topics/orders/settings?q=retention", "/topics/orders/produce"),
     *(
         "/topics/orders/0/5/why",
+        "/topics/orders/groups",
         "/groups",
         "/group?id=billing",
         "/dead-letters",

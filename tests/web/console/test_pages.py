@@ -38,7 +38,7 @@ def test_the_life_of_a_topic(broker, console):
     name, value, source = settings.rows[0]
     assert name.startswith("retention.ms")
     assert name.endswith(".")
-    assert value.startswith("3600000 60 min")
+    assert value.startswith("3600000 (60 min)")
     assert source.startswith("topic instead of")
     assert settings.press("Change", value="soon").press("Change setting").status == 400
     assert settings.press("Change", value="7200000").press("Change setting").rows[0][1].startswith("7200000")

@@ -16,7 +16,7 @@ from jsonschema import Draft202012Validator
 from openapi_spec_validator import validate
 
 import rafka.testing
-from rafka.client import Producer
+from rafka.client import Consumer, Producer
 from rafka.client.network.topology import Topology
 from rafka.core.api.metadata_response import MetadataResponsePartition
 from rafka.core.errors import ErrorCode
@@ -47,6 +47,7 @@ def check_description(response):
                     response.read().splitlines()[:10] if request.method == "POST" else [response.read()]
                 ):
                     validator.validate(json.loads(text))
+            return
 
 
 @pytest.fixture(scope="module")
@@ -127,6 +128,43 @@ def test_a_topics_life(http):
     assert ok(http.get("brokers"))["data"] == [ok(http.get(leader["broker"]["related"]))]
     ok(http.delete("topics/life"))
     assert code(http.get("topics/life")) == 40403
+
+
+def test_every_link_leads_somewhere(http, broker, topic):
+    broker.produce(topic, "a")
+    with Consumer(
+        broker.bootstrap, topic, group_id="a/b", group_protocol="consumer", auto_offset_reset="earliest"
+    ) as consumer:
+        next(iter(consumer))
+        links, kinds = [str(http.base_url)[:-1]], set()
+        for link in links:
+            response = http.get(link)
+            if link.endswith(
+                ("/acls", "/0/reassignment")
+            ):  # the broker has no authorizer, and moves no replica
+                assert re.search("authorizer|not being moved", response.text, re.IGNORECASE)
+                continue
+            body = ok(response)
+            kinds.add(body["kind"])
+            first = [one for one in body.get("data", ()) if one.get("topic_name", topic) == topic][-1:]
+            first = body["data"][:1] if body["kind"] == "KafkaPartitionList" else first
+            found = re.findall(r'"(?:self|related)": "(.*?)"', json.dumps(first or body))
+            links += [one for one in dict.fromkeys(found) if one not in links]
+    ok(http.delete("consumer-groups/a%2Fb"))
+    assert {"KafkaConsumer", "KafkaConsumerLag", "KafkaBrokerConfig", "KafkaReassignmentList"} <= kinds
+
+
+@pytest.mark.parametrize("path", ["broker-configs", "brokers/1/configs"])
+def test_a_setting_of_brokers_is_changed_and_reset(http, path):
+    def own():
+        found = ok(http.get(path))["data"]
+        return {one["name"]: one["value"] for one in found if one["source"].startswith("DYNAMIC")}
+
+    ok(http.put(f"{path}/log.retention.bytes", json={"value": 1 << 40}))
+    assert own()["log.retention.bytes"] == str(1 << 40)
+    ok(http.delete(f"{path}/log.retention.bytes"))
+    assert "log.retention.bytes" not in own()
+    assert code(http.get("brokers/7/configs")) == 404
 
 
 def test_a_record_comes_back_as_it_was_sent(http, broker, topic):

@@ -12,8 +12,8 @@ import attrs
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import bind
-from rafka.core.metadata.image import NO_LEADER
-from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
+from rafka.core.metadata.image import NO_LEADER, TopicImage
+from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, SHARE_GROUP_STATE
 from rafka.core.node import channels
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.lag.messages import OFFSETS_MAX, OffsetLag, ReadOffset, lag_request, lags_in
@@ -24,14 +24,22 @@ _MS: Final = 1_000_000
 
 
 def committed_offsets(coordinators: Coordinators) -> Iterator[tuple[str, ReadOffset, int]]:
-    """Yield the group, the offset and the partition's leader for each commit that a broker coordinates."""
-    runtime = coordinators.find(CONSUMER_OFFSETS)
-    for shard in runtime.shards.values() if runtime else ():
+    """Yield the group, the offset and the partition's leader for each commit or start offset on this broker."""
+    for group, topic, index, offset in _stored_offsets(coordinators):
+        if topic is not None and 0 <= index < len(topic.partitions) and offset >= 0:
+            yield group, (topic.name, index, offset), topic.partitions[index].leader
+
+
+def _stored_offsets(coordinators: Coordinators) -> Iterator[tuple[str, TopicImage | None, int, int]]:
+    image = coordinators.image
+    groups, shares = coordinators.find(CONSUMER_OFFSETS), coordinators.find(SHARE_GROUP_STATE)
+    for shard in groups.shards.values() if groups else ():
         for group, committed in shard.offsets.of.items():
             for (name, index), value in committed.items():
-                topic = coordinators.image.topic(name)
-                if topic is not None and 0 <= index < len(topic.partitions) and value.offset >= 0:
-                    yield group, (name, index, value.offset), topic.partitions[index].leader
+                yield group, image.topic(name), index, value.offset
+    for shard in shares.shards.values() if shares else ():
+        for (group, topic_id, index), state in shard.states.items():
+            yield group, image.topic_by_id(topic_id), index, state.start_offset
 
 
 @attrs.define(eq=False, repr=False)

@@ -4,6 +4,7 @@ from rafka.core.share.acknowledgements import ACCEPT, REJECT
 from rafka.observe.page import Page
 from rafka.observe.share_groups import put_share_groups
 from tests.core.node.share.test_share_consumers import Queue
+from tests.observe.test_lag import MEASURED, lag_of
 
 
 def test_the_metrics_count_records():
@@ -23,3 +24,16 @@ def test_the_metrics_count_records():
         'rafka_share_acknowledgements_total{type="reject"} 1',
         "rafka_share_expired_locks_total 4",
     ]
+
+
+def test_a_share_group_has_a_lag_from_its_start_offset():
+    queue = Queue(7, **MEASURED)
+    a = queue.join()
+    a.fetch()
+    a.acknowledge((0, 2, ACCEPT))
+    queue.wait(5000)
+    lag = lag_of(queue.node)
+    assert (lag["lag_records"], lag["unmeasured_partitions"]) == (4, 0)
+    a.acknowledge((3, 6, ACCEPT))
+    queue.wait(1500)
+    assert lag["lag_seconds"] > lag_of(queue.node)["lag_seconds"] == lag_of(queue.node)["lag_records"] == 0

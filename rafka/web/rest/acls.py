@@ -1,0 +1,81 @@
+"""The cluster's ACLs. The fields of a body and the parameters of a filter have the same names."""
+
+from collections.abc import Mapping
+from enum import IntEnum
+from typing import TypeVar
+from urllib.parse import urlencode
+
+from starlette.responses import Response
+
+from rafka.core.security.acl.model import (
+    Acl,
+    AclFilter,
+    AclOperation,
+    AclPermission,
+    PatternType,
+    ResourceType,
+)
+from rafka.web.errors import HttpError
+from rafka.web.json_api import JsonObject, json_body, required, short
+from rafka.web.rest.call import RestCall
+from rafka.web.rest.shapes import ACL_FIELDS
+
+E = TypeVar("E", bound=IntEnum)
+
+
+async def list_acls(call: RestCall) -> JsonObject:
+    """List the ACLs that match the parameters."""
+    acls = await call.caller.admin.describe_acls(_filter(call.request.query_params))
+    return call.collection("Acl", (_shown(call, one) for one in sorted(acls)))
+
+
+async def create_acl(call: RestCall) -> Response:
+    """Add an ACL."""
+    body = await json_body(call.request, ACL_FIELDS)
+    given = _filter({name: required(body, name, str) for name in ACL_FIELDS})
+    principal, operation, resource_type, name, pattern_type, host, permission = given
+    if not (principal and name and host):
+        raise HttpError(
+            422, "The principal, the resource_name and the host must not be empty; * matches any."
+        )
+    acl = Acl(principal, operation, resource_type, name, pattern_type, host, permission)
+    await call.caller.admin.create_acls([acl])
+    return Response(status_code=201, headers={"location": _shown(call, acl)["metadata"]["self"]})
+
+
+async def delete_acls(call: RestCall) -> JsonObject:
+    """Delete the ACLs that match the parameters. The types, the operation and the permission are required."""
+    query = call.request.query_params
+    for name, schema in ACL_FIELDS.items():
+        if "enum" in schema and not query.get(name):
+            raise HttpError(400, f"The parameter {name} is missing: give ANY to match all.")
+    deleted = await call.caller.admin.delete_acls([_filter(query)])
+    return {"data": [_shown(call, one) for one in sorted(deleted)]}
+
+
+def _filter(given: Mapping[str, str]) -> AclFilter:
+    def text(name: str) -> str | None:
+        return short(given.get(name, "")) or None
+
+    def code(name: str, kind: type[E]) -> E:
+        if (word := (text(name) or "ANY").upper()) not in ACL_FIELDS[name]["enum"]:
+            raise HttpError(400, f"The {name} must be one of {', '.join(ACL_FIELDS[name]['enum'])}.")
+        return kind[word]
+
+    return AclFilter(
+        text("principal"),
+        code("operation", AclOperation),
+        code("resource_type", ResourceType),
+        text("resource_name"),
+        code("pattern_type", PatternType),
+        text("host"),
+        code("permission", AclPermission),
+    )
+
+
+def _shown(call: RestCall, acl: Acl) -> JsonObject:
+    texts = (one.name if isinstance(one, IntEnum) else one for one in acl)
+    fields = dict(zip(ACL_FIELDS, texts, strict=True))
+    return call.resource("Acl", (), **fields) | {
+        "metadata": {"self": f"{call.url('acls')}?{urlencode(fields)}"}
+    }

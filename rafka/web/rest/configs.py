@@ -1,0 +1,136 @@
+"""The settings of a topic, of a broker, or of all brokers: the path says which."""
+
+from typing import NamedTuple
+
+from rafka.client.admin import BROKER, DELETE, SET, TOPIC
+from rafka.client.errors import check
+from rafka.client.reports.descriptions import DEFAULT_SOURCE
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse
+from rafka.core.api.incremental_alter_configs_request import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+)
+from rafka.core.api.incremental_alter_configs_response import IncrementalAlterConfigsResponse
+from rafka.web.errors import HttpError
+from rafka.web.json_api import JsonObject, json_body, json_object, optional, required, short
+from rafka.web.rest.call import RestCall
+from rafka.web.rest.shapes import fields_of
+from rafka.web.strict_json import dump_json
+
+_SOURCES = {
+    1: "DYNAMIC_TOPIC_CONFIG",
+    2: "DYNAMIC_BROKER_CONFIG",
+    3: "DYNAMIC_DEFAULT_BROKER_CONFIG",
+    4: "STATIC_BROKER_CONFIG",
+    DEFAULT_SOURCE: "DEFAULT_CONFIG",
+}
+_OPERATIONS = {"SET": SET, "DELETE": DELETE}
+
+
+class _Owner(NamedTuple):
+    """kind, path, fields: of the settings as resources; node: the broker to ask, or None for any."""
+
+    resource_type: int
+    name: str
+    kind: str
+    path: tuple[object, ...]
+    fields: JsonObject
+    node: int | None = None
+
+    @classmethod
+    def of(cls, call: RestCall) -> "_Owner":
+        if topic := call.request.path_params.get("topic_name"):
+            return cls(TOPIC, topic, "TopicConfig", ("topics", topic, "configs"), {"topic_name": topic})
+        if "broker_id" in call.request.path_params:
+            node = call.broker.node_id
+            return cls(
+                BROKER, str(node), "BrokerConfig", ("brokers", node, "configs"), {"broker_id": node}, node
+            )
+        return cls(BROKER, "", "ClusterConfig", ("broker-configs",), {"config_type": "BROKER"})
+
+
+async def list_configs(call: RestCall) -> JsonObject:
+    """List the settings."""
+    return call.collection(_Owner.of(call).kind, await _configs(call, None))
+
+
+async def get_config(call: RestCall) -> JsonObject:
+    """Describe a setting."""
+    for config in await _configs(call, [call.name("name")]):
+        return config
+    raise HttpError(404, f"There is no setting {call.name('name')} here.")
+
+
+async def set_config(call: RestCall) -> None:
+    """Change a setting."""
+    await _alter(
+        call, [await json_body(call.request, fields_of("SettingValue")) | {"name": call.name("name")}]
+    )
+
+
+async def reset_config(call: RestCall) -> None:
+    """Reset a setting to its default."""
+    await _alter(call, [{"name": call.name("name"), "operation": "DELETE"}])
+
+
+async def alter_configs(call: RestCall) -> None:
+    """Change several settings atomically."""
+    body = await json_body(call.request, fields_of("SettingChanges"))
+    changes = [
+        json_object(one, "A change", fields_of("SettingChange")) for one in required(body, "data", list)
+    ]
+    await _alter(call, changes, is_trial=bool(optional(body, "validate_only", bool)))
+
+
+async def _alter(call: RestCall, changes: list[JsonObject], *, is_trial: bool = False) -> None:
+    owner, configs = _Owner.of(call), []
+    for one in changes:
+        if (operation := _OPERATIONS.get(optional(one, "operation", str) or "SET")) is None:
+            raise HttpError(422, "The operation must be SET or DELETE.")
+        configs.append(
+            AlterableConfig(
+                name=short(required(one, "name", str)), config_operation=operation, value=setting_text(one)
+            )
+        )
+    resource = AlterConfigsResource(
+        resource_type=owner.resource_type, resource_name=owner.name, configs=configs
+    )
+    request = IncrementalAlterConfigsRequest(resources=[resource], validate_only=is_trial)
+    (result,) = (await call.send(request, IncrementalAlterConfigsResponse, owner.node)).responses
+    check(result.error_code, owner.name or "all brokers", result.error_message)
+
+
+async def _configs(call: RestCall, names: list[str] | None) -> list[JsonObject]:
+    owner = _Owner.of(call)
+    resource = DescribeConfigsResource(
+        resource_type=owner.resource_type, resource_name=owner.name, configuration_keys=names
+    )
+    request = DescribeConfigsRequest(resources=[resource], include_synonyms=True)
+    (result,) = (await call.send(request, DescribeConfigsResponse, owner.node)).results
+    check(result.error_code, owner.name or "all brokers", result.error_message)
+    return [
+        call.resource(
+            owner.kind,
+            (*owner.path, one.name),
+            **owner.fields,
+            **_setting(one.name, one.value, one.config_source),
+            is_default=one.config_source == DEFAULT_SOURCE,
+            is_read_only=one.read_only,
+            is_sensitive=one.is_sensitive,
+            synonyms=[_setting(other.name, other.value, other.source) for other in one.synonyms],
+        )
+        for one in sorted(result.configs, key=lambda one: one.name)
+    ]
+
+
+def _setting(name: str, value: str | None, source: int) -> JsonObject:
+    return {"name": name, "value": value, "source": _SOURCES.get(source, "UNKNOWN")}
+
+
+def setting_text(setting: JsonObject) -> str | None:
+    """Return a setting's value as text. A number or a boolean needs no quotes."""
+    value = setting.get("value")
+    text = dump_json(value).decode() if isinstance(value, int | float) else optional(setting, "value", str)
+    return text and short(text)
