@@ -7,6 +7,7 @@ import yaml
 from click.testing import CliRunner
 
 from rafka.cli.broker.metrics import dashboards
+from rafka.client.reports.dead_letters import REDRIVE_GROUP_PREFIX
 from rafka.observe.alerts import ALERTS
 
 
@@ -25,6 +26,11 @@ def test_an_edited_file_is_replaced_only_by_force(tmp_path):
         yaml.safe_load(rules.read_text())["groups"][0]["rules"][0]["expr"]
         == 'up{job="it\'s \\"a\\": #job"} == 0'
     )
+
+
+def test_the_alerts_on_lag_ignore_the_groups_of_redrives():
+    for rule in (one for one in ALERTS if "rafka_group_" in one.query):
+        assert re.fullmatch(re.search('group!~"(.*?)"', rule.query)[1], f"{REDRIVE_GROUP_PREFIX}orders.dlq")
 
 
 def test_the_manual_lists_every_alert():

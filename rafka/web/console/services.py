@@ -18,7 +18,8 @@ async def request_json(service: str, method: str, address: str, **options: Any) 
         async with httpx2.AsyncClient(timeout=TIMEOUT_S, verify=_system_trust(), trust_env=False) as client:
             response = await client.request(method, address, **options)
     except (httpx2.HTTPError, httpx2.InvalidURL) as error:
-        raise PageError(f"{service} does not answer: {str(error) or type(error).__name__}", 503) from error
+        why = str(error).rstrip(".") or type(error).__name__
+        raise PageError(f"{service} does not answer: {why}. Check its URL, and that it runs.", 503) from error
     try:
         body = response.json() if response.content else None
     except ValueError as error:

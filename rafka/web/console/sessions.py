@@ -165,7 +165,7 @@ class SessionStore:
                 session.grant = await session.grant.renew()
             async with AsyncExitStack() as resources:
                 admin = await self._connect(session.grant, resources)
-                if session.grant.login and session.grant.login.token and session.resources:
+                if session.grant.renew is not None and session.resources:
                     session.admin = admin
                     session.resources.append(resources.pop_all())
             while len(session.resources) > 2:

@@ -2,7 +2,7 @@
 
 import json
 import time
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from anyio import to_process
@@ -18,6 +18,7 @@ from rafka.web.clients import ClusterAccess
 from rafka.web.console.rates import RateHistory, TopicTotals
 from rafka.web.registry.app import registry_app
 from rafka.web.registry.client import RegistryClient
+from rafka.web.schemas.errors import RegistryCode, RegistryError
 from tests.cli.process import until
 from tests.web.console.support import MARKUP, commit, connect_app, console_of
 from tests.web.support import served
@@ -231,7 +232,7 @@ def test_schemas_are_registered_and_encode_and_decode_records(broker, topic, mon
         served(registry_app(ClusterAccess(broker.bootstrap))) as registry,
         console_of(broker, registry=RegistryClient(str(registry.base_url))) as console,
     ):
-        proto = 'syntax = "proto3"; message Key { string id = 1; }'
+        proto = 'syntax = "proto3"; message Key { string id = 1; } message Other { string id = 2; }'
         console.go("/schemas").press("Register", subject=f"{topic}-key", kind="PROTOBUF", schema=proto)
         page = console.go("/schemas").press("Register", subject=f"{topic}-value", schema=avro())
         form = console.go(f"/topics/{topic}/produce")
@@ -255,8 +256,26 @@ def test_schemas_are_registered_and_encode_and_decode_records(broker, topic, mon
             "holds the schema registry" in console.go("/topics/_schemas/settings").press("Delete topic").text
         )
 
+        other = b"\0\0\0\0\1\2\2\x12\1k"
+        broker.produce("other-message", other)
+        console.go("/topics/other-message/0/0").click("Edit a copy").press("Send record")
+        assert broker.records("other-message") == [(None, other)] * 2
+
         changed = avro({"name": "count", "type": "int", "doc": MARKUP})
         assert page.press("Register", schema=changed).status == 409
         page = page.press("Change", level="NONE").press("Register", schema=changed)
         assert '+ "name": "count"' in page.text
         assert [row[1] for row in page.press("Delete subject").press("Delete subject").rows] == ["Protobuf"]
+
+
+def test_records_that_exhaust_a_worker_cost_a_page_one_attempt(broker, topic, monkeypatch):
+    registry, decode = (
+        RegistryClient("http://127.0.0.1"),
+        AsyncMock(side_effect=RegistryError(RegistryCode.TOO_LARGE, "slow")),
+    )
+    monkeypatch.setattr(registry, "decode_batch", AsyncMock(return_value={}))
+    monkeypatch.setattr(registry, "decode", decode)
+    broker.produce(topic, *(b"\0\0\0\0\1%d" % n for n in range(5)))
+    with console_of(broker, registry=registry) as console:
+        assert len(console.go(f"/topics/{topic}").rows) == 5
+    assert decode.call_count == 1

@@ -2,14 +2,16 @@
 
 import asyncio
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from rafka.client.reports.records import FetchedBatch
+from rafka.core.errors import CorruptRecord
 from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch
 from rafka.web.console.records.content import ContentDecoder
-from rafka.web.console.records.scan import RecordScan
+from rafka.web.console.records.scan import RecordScan, backward, forward
 
 BATCH = st.tuples(
     st.sampled_from([0, 0, 3, 5000]), st.lists(st.integers(0, 30), min_size=1, max_size=6), st.booleans()
@@ -92,3 +94,20 @@ def test_a_page_of_a_huge_log_reads_little_of_it():
         )
         assert (page.records[0].offset, page.scanned) == (first, 50)
     assert len(fetched) == 2
+
+
+@pytest.mark.parametrize(("read", "offsets"), [(forward, [0, 1]), (backward, [4, 3])])
+def test_small_batches_are_joined_up_to_a_damaged_one(read, offsets):
+    log, runs = log_of([(0, [0], False)] * 5), []
+    log[2] = FetchedBatch(log[2].header, log[2].data[:-2], False)
+
+    async def fetch(_partition, _offset):
+        return log
+
+    async def collect():
+        async for rows, _ in read(fetch, 0, range(5)):
+            runs.append([row[4] for row in rows])
+
+    with pytest.raises(CorruptRecord):
+        asyncio.run(collect())
+    assert runs == [offsets]

@@ -25,7 +25,7 @@ from rafka.web.console.records.scan import CODECS
 from rafka.web.console.rendering import url
 
 GOALS = {
-    "earliest": "The oldest record",
+    "earliest": "The start",
     "latest": "The end",
     "datetime": "A time",
     "offset": "An offset",

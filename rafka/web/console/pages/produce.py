@@ -7,13 +7,12 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
 from itertools import islice
 
-import attrs
 from starlette.datastructures import UploadFile
 from starlette.responses import Response
 
 from rafka.core.errors import RafkaError
 from rafka.core.record.builder import Record
-from rafka.core.record.schema_id import schema_id_of
+from rafka.core.record.schema_id import PREFIX_BYTES, schema_id_of
 from rafka.formats.documents import documents, element
 from rafka.formats.envelope import read_envelopes
 from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, split, text_of, without_marks
@@ -169,7 +168,11 @@ async def _draft(page: PageRequest) -> tuple[dict[str, str], PageError | None]:
     for name, data, content in (("key", row[0], record.key), ("value", row[1], record.value)):
         plain = {"text": "text", "JSON": "json", "MessagePack": "msgpack", "hex": "hex", "null": "null"}
         text, encoding = content.text, plain.get(content.kind, "schema")
-        if data and ("\r" in text or (name == "key" and ("\n" in text or encoding == "msgpack"))):
+        # The form encodes only the first message of a Protobuf schema.
+        is_other_message = content.kind.startswith("Protobuf #") and data and data[PREFIX_BYTES]
+        if data and (
+            is_other_message or "\r" in text or (name == "key" and ("\n" in text or encoding == "msgpack"))
+        ):
             text, encoding = data.hex(" "), "hex"
         draft |= {name: text, f"{name}_encoding": encoding}
     lost = len(row[2]) - len(lines)
@@ -247,7 +250,8 @@ async def _by_schema(page: PageRequest, schema_id: int, entries: list[InputRecor
             data = encoded.get(one) or await page.registry.encode(one.value, schema_id)
         except RafkaError as error:
             raise InputError(entries[at].line, str(error)) from error
-        result[at] = entries[at]._replace(record=attrs.evolve(entries[at].record, value=data))
+        plain = entries[at].record
+        result[at] = entries[at]._replace(record=Record(plain.key, data, plain.headers, plain.timestamp))
     return result
 
 

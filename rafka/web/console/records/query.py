@@ -21,6 +21,7 @@ from rafka.web.console.records.content import (
 from rafka.web.console.records.filters import parse_filter
 from rafka.web.console.records.scan import CODECS, FETCH_BYTES, RecordPage, RecordScan
 from rafka.web.errors import HttpError
+from rafka.web.schemas.errors import RegistryCode
 
 if TYPE_CHECKING:
     from rafka.web.registry.client import DecodedRecord
@@ -131,7 +132,7 @@ class RecordQuery:
         try:
             decoded = self._decoded.get(data) or await self._page.registry.decode(data)
         except HttpError as error:
-            if error.status >= 500:
+            if error.status >= 500 or error.code == RegistryCode.TOO_LARGE:
                 self._registry_error = str(error)
             raise
         if decoded is None:
