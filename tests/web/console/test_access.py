@@ -158,6 +158,7 @@ def test_a_login_returns_to_the_link_and_a_logout_ends_the_session(login, admin)
 def test_a_person_sees_and_changes_what_the_acls_allow(login, admin):
     page = login.press("Log in", **admin).go("/users").press("Save", name="ann", password=MARKUP)
     assert page.press("Save", name="ann", password="other").status == 409
+    assert "stop the cluster" in page.press("Save", name="rafka-node", password="other", replace="on").text
     for operation, name in (("READ", "open"), ("DESCRIBE", "listed")):
         page.go("/acls").press("Continue", principal="ann", operation=operation, name=name).press("Add ACL")
     assert page.go("/acls").press("Continue", principal="ann", name="open*").status == 400

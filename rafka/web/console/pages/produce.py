@@ -53,21 +53,11 @@ OPTION_NAMES = {
 }
 """The fields of the form that stand for the options in the parsers' messages."""
 RECORDS_PER_FLUSH = 2000
-LOOKUP_S = 2.0
-"""The time that an empty form waits for the registry."""
 
 
 async def form(page: PageRequest) -> Response:
-    """Show the forms, filled in from a record if the link names one. A topic's schemas are chosen in advance."""
-    encodings = {}
-    with suppress(TimeoutError):
-        async with asyncio.timeout(LOOKUP_S):
-            for name in ("value", "key"):
-                with suppress(RafkaError):
-                    await _latest_id(page, name)
-                    encodings[f"{name}_encoding"] = "schema"
-    draft, warning = await _draft(page) if page.text("offset") else ({}, None)
-    return await _form(page, encodings | draft, warning)
+    """Show the forms, filled in from a record if the link names one."""
+    return await _form(page, *await _draft(page)) if page.text("offset") else await _form(page, {})
 
 
 async def one_record(page: PageRequest) -> Response:
@@ -137,12 +127,21 @@ async def upload(page: PageRequest) -> Response:
 
 
 async def _form(page: PageRequest, draft: dict[str, str], problem: PageError | None = None) -> Response:
+    """Show the forms. A topic's schemas are chosen in advance, since its consumers could not read plain JSON."""
+    encodings = {}
+    with suppress(TimeoutError):
+        async with asyncio.timeout(page.settings.timeout_ms / 2000):
+            for name in ("value", "key"):
+                with suppress(RafkaError):
+                    await _latest_id(page, name)
+                    encodings[f"{name}_encoding"] = "schema"
     return page.render(
         "topic/produce.html",
         200 if problem is None else problem.status,
         problem=problem,
         partitions=len((await page.topic()).partitions),
-        draft=dict.fromkeys(FIELDS, "") | draft,
+        draft=dict.fromkeys(FIELDS, "") | encodings | draft,
+        by_schema=page.text("by_schema") if "kind" in page.form else "value_encoding" in encodings,
         key_encodings=KEY_ENCODINGS,
         value_encodings=VALUE_ENCODINGS,
         kinds=FILE_KINDS,

@@ -26,6 +26,10 @@ async def set_password(page: PageRequest) -> Response:
     if not (name and password):
         raise PageError("Enter a name and a password.")
     existing = (await _users(page)).get(name)
+    if existing and name == NODE:
+        raise PageError(
+            f"The nodes log in at each other as {NODE}: another password would stop the cluster.", 409
+        )
     if existing and not page.text("replace"):
         raise PageError(f"{name} exists. To change the password, tick “Replace an existing password”.", 409)
     for mechanism, iterations in (existing or dict.fromkeys(SCRAM_MECHANISMS, ITERATIONS_MIN)).items():
