@@ -8,7 +8,7 @@ ARGS ?=
 # Tests start thousands of Python processes. Without bytecode, each would compile every file that was edited.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup run fast lint check test test-fast test-peers test-python bench sim sim-nodes
+.PHONY: help setup run fast lint check test test-sim test-fast test-peers test-python bench sim sim-nodes
 help:
 	@echo "make run     make .venv with what running needs, and start a broker with its data in ./data"
 	@echo "             ARGS='--listen 0.0.0.0:9092' and the like are passed on to 'rafka run'"
@@ -19,6 +19,7 @@ help:
 	@echo "make sim-nodes   the same with clusters of three nodes"
 	@echo "make check   lint, and the tests nearest to the files that differ from HEAD (or from SINCE=commit)"
 	@echo "make test    lint, types, import contracts, the tests that need only Python, and simulations"
+	@echo "make test-sim    the simulator's own tests, the planted bugs, and seeds of every workload"
 	@echo "make test-fast   make fast, then tests and simulations on the compiled modules"
 	@echo "make test-peers  tests with Java, Go, Node.js, Rust, kcat and Chromium, and installations by pip, uv and pipx"
 	@echo "make test-python PYTHON=python3.15   a broker, a simulation and the core's tests on another Python"
@@ -66,14 +67,19 @@ lint: setup
 	$(BIN)/lint-imports
 
 NEEDS_PEERS := jvm or matrix or install or browser or prometheus
-test check test-peers test-python: export RAFKA_PURE := 1
-# Three workers keep two cores busy, because many tests wait for processes.
+test test-sim check test-peers test-python: export RAFKA_PURE := 1
+# Four workers keep two cores busy, because many tests wait for processes.
 test: lint
-	$(BIN)/python -m pytest -n 3 --dist worksteal -m 'not ($(NEEDS_PEERS))'
-	@$(MAKE) --no-print-directory sim
-	$(BIN)/rafka sim --seeds 1..60 --nodes 3 --time 1000 --jobs 2
+	$(BIN)/python -m pytest -n 4 --dist worksteal -m 'not (simulator or $(NEEDS_PEERS))'
+	@$(MAKE) --no-print-directory sim SEEDS=150
+	$(BIN)/rafka sim --seeds 1..20 --nodes 3 --time 1000 --jobs 2
+
+WORKLOADS := transactions consumer-groups share streams pipeline authentication acls quotas tenants audit encryption
+test-sim: setup
+	$(BIN)/python -m pytest -n 2 --dist worksteal -m 'simulator and not ($(NEEDS_PEERS))'
+	$(BIN)/rafka sim --seeds 21..60 --nodes 3 --time 1000 --jobs 2
 	$(BIN)/rafka sim --seeds 1..4 --nodes 3 --profile protocol --time 1000 --jobs 2
-	set -e; for profile in transactions consumer-groups share streams; do \
+	set -e; for profile in $(WORKLOADS); do \
 		$(BIN)/rafka sim --seeds 101..112 --profile $$profile --time 2000 --jobs 2; \
 		$(BIN)/rafka sim --seeds 101..104 --nodes 3 --profile $$profile --time 2000 --jobs 2; done
 
@@ -81,7 +87,7 @@ test-fast: export RAFKA_PURE := 0
 test-fast: fast
 	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m 'not (pure or $(NEEDS_PEERS))' \
 		tests/package/test_builds.py $(addprefix tests/core/,test_*.py log node record replication) tests/net tests/io tests/clients
-	@$(MAKE) --no-print-directory sim SEEDS=200
+	@$(MAKE) --no-print-directory sim
 	@$(MAKE) --no-print-directory sim NODES=3 SEEDS=30
 
 SINCE ?= HEAD

@@ -3,6 +3,7 @@
 import gc
 import signal
 
+import pytest
 from hypothesis import settings
 
 # A shell starts background jobs with SIGINT ignored, and children would inherit that; tests send them Ctrl-C.
@@ -18,6 +19,16 @@ def pytest_addoption(parser) -> None:
     parser.addoption(
         "--rewrite", action="store_true", help="Record what scripts do now, instead of comparing."
     )
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items) -> None:
+    """Mark the simulator's own tests and pages. The seeds that once found a bug test the broker, and stay unmarked."""
+    for item in items:
+        name = item.nodeid
+        is_own = name.startswith(("tests/sim/", "tests/cli/sim/")) and not name.startswith("tests/sim/seeds/")
+        if is_own or "[docs/internals/" in name:
+            item.add_marker(pytest.mark.simulator)
 
 
 def pytest_collection_finish() -> None:
