@@ -59,7 +59,7 @@ def peers_of(settings: Settings, node_id: int, entropy: Entropy) -> "Peers":
 
 def add_sasl(server: Server[KafkaProtocol], node: "Node") -> None:
     """Make a new server require the logins that the node's settings ask for, and log in at its peers."""
-    authentication = node.authentication
+    authentication = node.security.authentication
     if authentication is None:
         return
     from rafka.net.kafka.sasl import SaslProtocol

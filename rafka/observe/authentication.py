@@ -11,7 +11,7 @@ RESULTS = ("authenticated", "reauthenticated", "failed", "timed_out", "expired")
 
 def put_authentication(page: Page, node: Node, now: Now) -> None:
     """Add the metrics of SASL."""
-    sasl = node.authentication
+    sasl = node.security.authentication
     page.begin(of.LOGINS)
     if sasl is not None:
         for name, listener in sasl.listeners.items():

@@ -12,7 +12,7 @@ QUOTAS_MAX: Final = 1_000
 
 def put_quotas(page: Page, node: Node) -> None:
     """Add the metrics of client quotas."""
-    stage = node.quotas.stage
+    stage = node.security.quotas.stage
     usages = (
         sorted(stage.manager.usage_by_name().items(), key=lambda one: -one[1].throttle_s) if stage else []
     )

@@ -20,7 +20,7 @@ _MEASURES: Final = (
 
 def put_tenants(page: Page, node: Node) -> None:
     """Add the metrics of tenants."""
-    manager = node.tenants.manager
+    manager = node.security.tenants.manager
     accounts, used = (manager.meter.accounts, manager.meter.usage()) if manager else ({}, {})
     for metric, measure in _MEASURES:
         page.begin(metric)

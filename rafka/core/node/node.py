@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, get_args
 from rafka.core.api_rules import FORWARDED, RULES, Family
 from rafka.core.client_identity import ClientIdentity, identify
 from rafka.core.config.observability import LAG_INTERVAL_ROW, number_of
-from rafka.core.config.security.audit import is_audited
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.group.partitioner import partition_for
 from rafka.core.effects import Effect
@@ -47,12 +46,8 @@ from rafka.core.node.metadata_publisher import MetadataPublisher
 from rafka.core.node.partition_events import PartitionEvents
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
-from rafka.core.node.quorum.config import (
-    QuorumConfig,
-    alone,
-)
+from rafka.core.node.quorum.config import QuorumConfig, alone
 from rafka.core.node.quorum.raft_manager import RaftManager
-from rafka.core.node.quota.publisher import QuotaPublisher
 from rafka.core.node.replicas.manager import replicas_of
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.requests.fetch import FetchHandler
@@ -63,11 +58,11 @@ from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.requests.quorum import QuorumHandler
 from rafka.core.node.requests.telemetry import TelemetryHandler
 from rafka.core.node.router import CheckChain, RequestHandler, Router
-from rafka.core.node.security.stages import RequestStages, StageOrder
+from rafka.core.node.security.manager import SecurityManager
+from rafka.core.node.security.stages import RequestStages
 from rafka.core.node.share.routes import ShareRoutes
 from rafka.core.node.shutdown import Shutdown
 from rafka.core.node.startup import Stage, Startup
-from rafka.core.node.tenants.publisher import TenantPublisher
 from rafka.core.node.transactions.routes import TransactionRoutes
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.record.compression import Codecs
@@ -77,11 +72,8 @@ from rafka.core.shape import value
 from rafka.core.types import MonoNs, NodeId, Now, Uuid
 
 if TYPE_CHECKING:
-    from rafka.core.node.audit.stage import AuditStage
     from rafka.core.node.cluster.membership import ClusterMembership
     from rafka.core.node.lag.monitor import LagMonitor
-    from rafka.core.node.security.authentication import Authentication
-    from rafka.core.node.security.authorization.stage import AuthorizationStage
 
 _DISK_EVENTS = frozenset(get_args(DiskEvent))
 
@@ -142,6 +134,16 @@ class Node:
         self.member = self._member() if self.quorum.has_peers else None
         """None on a single node."""
         self.events = PartitionEvents(self.fetches, self.queries, self.coordinators)
+        self.security = SecurityManager(
+            settings,
+            entropy,
+            self.router,
+            self.control,
+            self.coordinators,
+            self.produces,
+            self.fetches,
+            self._route_held,
+        )
         self._add_routes()
         self.startup = Startup(out, self.control, partitions, self.coordinators, settings, self.member)
         self.log_manager = LogManager(
@@ -170,12 +172,7 @@ class Node:
 
     def _add_routes(self) -> None:
         """Name the handler of each family of requests, and the checks before them."""
-        self.authorization = self._authorization() if self.settings.authorization.is_enabled else None
         self.telemetry = TelemetryHandler(self.out, self.image, self.entropy, self.coordinators.codecs)
-        self.tenants = TenantPublisher(self.control, self.router, self.coordinators)
-        self.quotas = QuotaPublisher(self.router.stages, self.control, self._route_held)
-        self.authentication = self._authentication() if self.settings.uses_sasl else None
-        self.audit = self._audit() if is_audited(self.settings.given) else None
         local = LocalResources(self.router, self.partitions, self.image)
         self.lag = self._lag_monitor(local)
         quorum = QuorumHandler(self.quorum, self.member)
@@ -223,34 +220,6 @@ class Node:
         from rafka.core.node.lag.monitor import LagMonitor
 
         return LagMonitor(self.coordinators, local.lag_reader, interval_ms)
-
-    def _authorization(self) -> "AuthorizationStage":
-        """Add the authorizer's stage, and give it to the handlers whose requests wait."""
-        from rafka.core.node.security.authorization.stage import AuthorizationStage
-
-        router = self.router
-        stage = AuthorizationStage(
-            router.stages, router.clients, self.quorum, self.settings, self.produces.errors
-        )
-        router.stages.add(StageOrder.AUTHORIZATION, stage)
-        self.produces.authorization = self.control.authorization = stage
-        self.fetches.access = stage.records
-        return stage
-
-    def _authentication(self) -> "Authentication":
-        from rafka.core.node.security.authentication import Authentication
-
-        return Authentication(self.out, self.settings, self.image, self.router, self.entropy)
-
-    def _audit(self) -> "AuditStage":
-        from rafka.core.node.audit.stage import AuditStage
-        from rafka.core.node.security.peer_requests import PeerRequests
-
-        peers = PeerRequests(self.settings, self.authorization)
-        stage = AuditStage.install(self.router.stages, self.brokers, self.partitions, peers, self.entropy)
-        if self.authentication is not None:
-            self.authentication.failure_observers.append(stage.login_failed)
-        return stage
 
     def _member(self) -> "ClusterMembership":
         """Build the parts that only a node in a cluster has."""
@@ -303,12 +272,10 @@ class Node:
                 self.out.answer(event, now)
             case Connected():
                 self.router.connected(event.conn, identify(event, self.settings, self.startup.ports))
-                if self.quotas.stage is not None:
-                    self.quotas.stage.connected(event.conn, self.router.clients[event.conn], now)
+                self.security.connected(event.conn, now)
             case Disconnected():
                 self.router.disconnected(event.conn)
-                if self.authentication is not None:
-                    self.authentication.clear_alarm(event.conn)
+                self.security.disconnected(event.conn)
                 self.produces.backlog.disconnected(event.conn)
                 self.fetches.disconnected(event.conn)
                 if self.events.shares is not None:
@@ -319,8 +286,8 @@ class Node:
             case Listening():
                 self.out.owners.pop(event.token, None)
                 self.startup.listening(event, now)
-            case KeysFetched() | TokenFetched() if self.authentication is not None:
-                self.authentication.fetched(event, now)
+            case KeysFetched() | TokenFetched():
+                self.security.fetched(event, now)
             case Terminated():
                 self._terminated(event, now)
             case _:
@@ -335,7 +302,9 @@ class Node:
         if self.router.is_holding or self.shutdown.has_begun or request.api_key not in self.router.routes:
             return False
         if self.member is not None and RULES[request.api_key].has(FORWARDED):
-            self.member.forwarder.forward(request, client if self.authorization is None else None, now)
+            self.member.forwarder.forward(
+                request, client if self.security.authorization is None else None, now
+            )
         else:
             _, handler = self.router.routes[request.api_key]
             handler(request, client, now)
@@ -398,8 +367,7 @@ class Node:
         """Continue the start-up, and start the parts that its stage allows."""
         self.startup.tick(now)
         if not self.replicas.has_begun and self.startup.has_open_logs:
-            self.quotas.publish(now)
-            self.tenants.publish(now)
+            self.security.publish(now)
             self.publisher.begin(now)
             if self.lag is not None:
                 self.lag.schedule(now)
@@ -407,8 +375,8 @@ class Node:
             self._is_starting = self.startup.epochs.is_pending
             self.log_manager.begin(now)
             self.router.open(now)
-            if self.audit is not None and not self.shutdown.has_begun:
-                self.audit.sender.open()
+            if self.security.audit is not None and not self.shutdown.has_begun:
+                self.security.audit.sender.open()
 
     def _tick_membership(self, member: "ClusterMembership", now: Now) -> None:
         """Follow the broker's registration; stop after a fatal error or a completed controlled shutdown."""
@@ -437,7 +405,7 @@ class Node:
         if self.events.shares is not None:
             self.events.shares.close(now)
         self.log_manager.end()
-        self.tenants.end()
+        self.security.tenants.end()
         if self.lag is not None:
             self.lag.end()
         self.replicas.end()
@@ -445,8 +413,8 @@ class Node:
         if member is not None:
             # An unregistered broker has acknowledged nothing, so the previous clean shutdown still holds.
             epoch = member.broker_epoch if member.broker_epoch >= 0 else self.startup.last_epoch
-        if self.audit is not None:
-            self.shutdown.is_flushed = self.audit.has_stopped
+        if self.security.audit is not None:
+            self.shutdown.is_flushed = self.security.audit.has_stopped
         self.shutdown.begin(self._signal, epoch, now)
 
     def _settle(self, now: Now) -> None:
@@ -456,8 +424,8 @@ class Node:
         while out.moved or quorum.is_due:
             if quorum.is_due:
                 quorum.tick(now)
-                if self.authorization is not None:
-                    self.authorization.metadata_changed(now)
+                if self.security.authorization is not None:
+                    self.security.authorization.metadata_changed(now)
                 self.control.quorum_changed(now)
             moved, out.moved = out.moved, []
             for one in moved if len(moved) == 1 else dict.fromkeys(moved):
@@ -469,8 +437,7 @@ class Node:
         changes = self.image.changes
         if changes.is_unseen and self.startup.has_open_logs:  # until then start-up reads the whole image
             changes.is_unseen = False
-            self.quotas.publish(now)
-            self.tenants.publish(now)
+            self.security.publish(now)
             if changes.created or changes.deleted or changes.configured or changes.led or changes.brokers:
                 self.publisher.publish(now)
 

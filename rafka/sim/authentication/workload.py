@@ -54,8 +54,8 @@ class AuthenticationWorkload:
             if (
                 host.process
                 and node
-                and node.authentication
-                and node.authentication.validators[LISTENER].wants_keys
+                and node.security.authentication
+                and node.security.authentication.validators[LISTENER].wants_keys
             ):
                 host.process.fetched(KeysFetched(LISTENER, self._issuer.jwks))
         self._world.at(self._world.time_ns + self._chance.one_of(20, 300) * MS, self._supply_keys, None)

@@ -1,0 +1,109 @@
+"""The parts of a node that decide who a client is, what it may do, and how much.
+
+Authentication, authorization and the audit log exist only if the settings ask for them, and are imported only then.
+Quotas and tenants add their stages when the metadata log first names one.
+"""
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from rafka.core.config.security.audit import is_audited
+from rafka.core.config.settings import Settings
+from rafka.core.events import KeysFetched, Requested, TokenFetched
+from rafka.core.machine import Entropy
+from rafka.core.node.coordinators.table import Coordinators
+from rafka.core.node.quota.publisher import QuotaPublisher
+from rafka.core.node.requests.controller import ControllerRuntime
+from rafka.core.node.requests.fetch import FetchHandler
+from rafka.core.node.requests.produce import ProduceHandler
+from rafka.core.node.router import Router
+from rafka.core.node.security.stages import StageOrder
+from rafka.core.node.tenants.publisher import TenantPublisher
+from rafka.core.types import ConnId, Now
+
+if TYPE_CHECKING:
+    from rafka.core.node.audit.stage import AuditStage
+    from rafka.core.node.security.authentication import Authentication
+    from rafka.core.node.security.authorization.stage import AuthorizationStage
+
+
+class SecurityManager:
+    """Builds these parts, and tells them of connections and metadata. resume: routes a request that a quota held."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        entropy: Entropy,
+        router: Router,
+        control: ControllerRuntime,
+        coordinators: Coordinators,
+        produces: ProduceHandler,
+        fetches: FetchHandler,
+        resume: Callable[[Requested, Now], None],
+    ) -> None:
+        self._router = router
+        self.authorization: AuthorizationStage | None = None
+        if settings.authorization.is_enabled:
+            self.authorization = _authorization(settings, router, control, produces, fetches)
+        self.tenants = TenantPublisher(control, router, coordinators)
+        self.quotas = QuotaPublisher(router.stages, control, resume)
+        self.authentication = (
+            _authentication(settings, router, control, entropy) if settings.uses_sasl else None
+        )
+        self.audit = self._audit(settings, coordinators, entropy) if is_audited(settings.given) else None
+
+    def _audit(self, settings: Settings, coordinators: Coordinators, entropy: Entropy) -> "AuditStage":
+        from rafka.core.node.audit.stage import AuditStage
+        from rafka.core.node.security.peer_requests import PeerRequests
+
+        peers = PeerRequests(settings, self.authorization)
+        stages = self._router.stages
+        stage = AuditStage.install(stages, coordinators.brokers, coordinators.partitions, peers, entropy)
+        if self.authentication is not None:
+            self.authentication.failure_observers.append(stage.login_failed)
+        return stage
+
+    def connected(self, conn: ConnId, now: Now) -> None:
+        """Count a new connection against the quotas."""
+        if self.quotas.stage is not None:
+            self.quotas.stage.connected(conn, self._router.clients[conn], now)
+
+    def disconnected(self, conn: ConnId) -> None:
+        """Forget the deadline of a connection's login."""
+        if self.authentication is not None:
+            self.authentication.clear_alarm(conn)
+
+    def fetched(self, event: KeysFetched | TokenFetched, now: Now) -> None:
+        """Take an OAuth issuer's keys, or the node's own token."""
+        assert self.authentication is not None, "only a node with logins asks an issuer"
+        self.authentication.fetched(event, now)
+
+    def publish(self, now: Now) -> None:
+        """Apply the image's quotas and tenants."""
+        self.quotas.publish(now)
+        self.tenants.publish(now)
+
+
+def _authorization(
+    settings: Settings,
+    router: Router,
+    control: ControllerRuntime,
+    produces: ProduceHandler,
+    fetches: FetchHandler,
+) -> "AuthorizationStage":
+    """Add the authorizer's stage, and give it to the handlers whose requests wait."""
+    from rafka.core.node.security.authorization.stage import AuthorizationStage
+
+    stage = AuthorizationStage(router.stages, router.clients, control.quorum, settings, produces.errors)
+    router.stages.add(StageOrder.AUTHORIZATION, stage)
+    produces.authorization = control.authorization = stage
+    fetches.access = stage.records
+    return stage
+
+
+def _authentication(
+    settings: Settings, router: Router, control: ControllerRuntime, entropy: Entropy
+) -> "Authentication":
+    from rafka.core.node.security.authentication import Authentication
+
+    return Authentication(control.out, settings, control.image, router, entropy)
