@@ -1,0 +1,229 @@
+"""Counts a whole broker's instructions for each request, which other load on the machine does not change.
+
+    python bench/instructions.py [--loads 'small-*,transaction'] [--profiles FOLDER]
+
+The broker runs under callgrind, which counts user space only. All connections send, then all read their responses, so
+each turn has the same requests on every run. Records are not sampled, since that depends on the time. --profiles keeps
+a file for each load and node, for `callgrind_annotate`. Needs Linux and valgrind.
+"""
+
+import argparse
+import json
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, closing
+from fnmatch import fnmatch
+from functools import partial
+from pathlib import Path
+
+from peers import ROOT
+
+from rafka.client import Admin
+from rafka.client.drivers.direct import DirectConnection
+from rafka.core.api.end_txn_request import EndTxnRequest
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
+from rafka.core.api.init_producer_id_request import InitProducerIdRequest
+from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
+from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.record.builder import build_batch
+
+PATIENCE_S = 120
+ROUNDS = 20
+SMALL, KIB_16 = [bytes(100)], [bytes(1024)] * 15
+CALLGRIND = ["valgrind", "-q", "--tool=callgrind", "--instr-atstart=no", "--trace-children=yes"]
+SETTINGS = ["flush=os", "record.validation=header", "transaction.state.log.num.partitions=2"]
+
+
+class Brokers:
+    """Nodes under callgrind, and connections that work in step."""
+
+    def __init__(self, nodes: int, temp: Path, stack: ExitStack) -> None:
+        self.temp, self.stack = temp, stack
+        rafka = [*CALLGRIND, f"--callgrind-out-file={temp}/%p", sys.executable, "-m", "rafka"]
+        options = ["--data-dir", temp / "data", *(word for one in SETTINGS for word in ("--set", one))]
+        if nodes == 1:
+            command = [*rafka, "run", "--listen", "127.0.0.1:0", *options]
+            process = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, cwd=ROOT))
+            said, self.pids = process.stdout.readline(), {"broker": process.pid}
+        else:
+            command = [*rafka, "cluster", "up", "--nodes", str(nodes), "--port", "0", *options]
+            said = subprocess.check_output(command, cwd=ROOT)
+            found = json.loads((temp / "data" / "cluster.json").read_text())["nodes"]
+            self.pids = {number: node["pid"] for number, node in enumerate(found, 1)}
+        for pid in self.pids.values():
+            stack.callback(os.kill, pid, signal.SIGKILL)
+        self.bootstrap = said.decode().strip().rpartition("=")[2]
+        self.address = self.bootstrap.partition(",")[0]
+        self.wires: list[DirectConnection] = []
+
+    def connect(self, count: int) -> None:
+        host, _, port = self.address.rpartition(":")
+        self.wires = [DirectConnection((host, int(port)), "bench", PATIENCE_S) for _ in range(count)]
+        for wire in self.wires:
+            self.stack.enter_context(closing(wire)).handshake()
+
+    def create(self, name: str, partitions: int, config: dict[str, str] | None = None) -> bytes:
+        """Create a topic, aim new connections at the leader of its first partition, and return its id."""
+        with Admin(self.bootstrap) as admin:
+            admin.create_topic(name, partitions, len(self.pids), config)
+        self.connect(1)
+        request = MetadataRequest(topics=[MetadataRequestTopic(name=name)])
+        found = self.until(request, lambda response: not response.topics[0].error_code)
+        leader = found.topics[0].partitions[0].leader_id
+        self.address = next(f"{one.host}:{one.port}" for one in found.brokers if one.node_id == leader)
+        if leader in self.pids:
+            self.pids = {
+                "leader" if node == leader else f"follower-{node}": pid for node, pid in self.pids.items()
+            }
+        return found.topics[0].topic_id
+
+    def ask(self, requests: list) -> list:
+        """Send one request on each of the first connections while the nodes are stopped, and return the responses."""
+        wires = self.wires[: len(requests)]
+        self.signal(signal.SIGSTOP if len(wires) > 1 else 0)
+        for wire, request in zip(wires, requests, strict=True):
+            wire.socket.sendall(wire.session.send(request))
+        self.signal(signal.SIGCONT if len(wires) > 1 else 0)
+        return [response_of(wire) for wire in wires]
+
+    def until(self, request, is_done: Callable):
+        deadline = time.monotonic() + PATIENCE_S
+        while not is_done(response := self.ask([request])[0]):
+            assert time.monotonic() < deadline, response
+            time.sleep(0.1)
+        return response
+
+    def signal(self, number: int) -> None:
+        for pid in self.pids.values():
+            os.kill(pid, number)
+
+    def control(self, *words: str) -> None:
+        for pid in self.pids.values():
+            subprocess.run(["vgdb", f"--pid={pid}", *words], check=True, capture_output=True)
+
+    def count(self, one_round: Callable[[], int]) -> dict[str, tuple[float, Path]]:
+        """Return each node's instructions for one unit of a round's work, and its profile."""
+        for _ in range(ROUNDS):
+            one_round()
+        self.control("instrumentation", "on")
+        one_round()
+        self.control("zero")
+        work = sum(one_round() for _ in range(ROUNDS))
+        self.control("dump")
+        self.control("instrumentation", "off")
+        counts = {}
+        for node, pid in self.pids.items():
+            profile = max(self.temp.glob(f"{pid}.*"), key=os.path.getmtime)
+            counts[node] = int(profile.read_text().rpartition("totals:")[2]) / work, profile
+        return counts
+
+
+def response_of(wire: DirectConnection):
+    while data := wire.socket.recv(1 << 20):
+        if responses := wire.session.receive(memoryview(data)):
+            return responses[0]
+    raise EOFError("the broker closed the connection")
+
+
+def produce_request(topic_id: bytes, indexes, values: list[bytes], name: str | None = None, **producer):
+    batch = bytes(build_batch(values, timestamp=int(time.time() * 1000), **producer))
+    data = [PartitionProduceData(index=index, records=batch) for index in indexes]
+    topics = [TopicProduceData(topic_id=topic_id, partition_data=data)]
+    return ProduceRequest(transactional_id=name, acks=-1, timeout_ms=60_000, topic_data=topics)
+
+
+def produced(brokers: Brokers, requests: list) -> int:
+    for response in brokers.ask(requests):
+        assert not any(one.error_code for one in response.responses[0].partition_responses), response
+    return len(requests)
+
+
+def produce(brokers: Brokers, name: str, connections: int, values=SMALL, partitions=1, config=None):
+    request = produce_request(brokers.create(name, partitions, config), range(partitions), values)
+    brokers.connect(connections)
+    brokers.until(request, lambda response: not response.responses[0].partition_responses[0].error_code)
+    return partial(produced, brokers, [request] * connections)
+
+
+def fetch(brokers: Brokers, name: str):
+    topic_id, offsets = brokers.create(name, 1), iter(range(0, 1 << 30, len(KIB_16)))
+    for _ in range(3 * ROUNDS):
+        produced(brokers, [produce_request(topic_id, [0], KIB_16)])
+
+    def one_round() -> int:
+        wanted = FetchPartition(fetch_offset=next(offsets), partition_max_bytes=16 << 10)
+        (response,) = brokers.ask([FetchRequest(topics=[FetchTopic(topic_id=topic_id, partitions=[wanted])])])
+        assert response.responses[0].partitions[0].records
+        return 1
+
+    return one_round
+
+
+def transaction(brokers: Brokers, name: str, count: int = 4):
+    """Commit one record on each connection, in protocol version 2."""
+    topic_id, names = brokers.create(name, count), [f"{name}-{index}" for index in range(count)]
+    brokers.connect(count)
+    lookup = FindCoordinatorRequest(key_type=1, coordinator_keys=names)
+    brokers.until(lookup, lambda response: not any(one.error_code for one in response.coordinators))
+    starts = [InitProducerIdRequest(transactional_id=one, transaction_timeout_ms=600_000) for one in names]
+    states = [brokers.until(one, lambda response: not response.error_code) for one in starts]
+
+    def one_round() -> int:
+        ids = [{"producer_id": one.producer_id, "producer_epoch": one.producer_epoch} for one in states]
+        request = partial(produce_request, topic_id, values=SMALL, base_sequence=0, transactional=True)
+        produced(brokers, [request([index], name=names[index], **ids[index]) for index in range(count)])
+        states[:] = brokers.ask(
+            [
+                EndTxnRequest(transactional_id=names[index], committed=True, **ids[index])
+                for index in range(count)
+            ]
+        )
+        assert not any(one.error_code for one in states), states
+        return count
+
+    return one_round
+
+
+LOADS = {
+    "small-1": (1, partial(produce, connections=1)),
+    "small-32": (1, partial(produce, connections=32)),
+    "general-32": (1, partial(produce, connections=32, config={"message.timestamp.type": "LogAppendTime"})),
+    "partitions-8": (1, partial(produce, connections=4, partitions=8)),
+    "produce-16k": (1, partial(produce, connections=4, values=KIB_16)),
+    "fsync-32": (1, partial(produce, connections=32, config={"flush.messages": "1"})),
+    "fetch-16k": (1, fetch),
+    "transaction": (1, transaction),
+    "replicated-1": (3, partial(produce, connections=1)),
+}
+"""The number of nodes, and the function that prepares a round."""
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--loads", default="*", help=f"comma-separated patterns for: {', '.join(LOADS)}")
+    parser.add_argument("--profiles", type=Path, help="a folder for callgrind's files")
+    args = parser.parse_args()
+    names = [name for name in LOADS if any(fnmatch(name, one) for one in args.loads.split(","))]
+    if not names:
+        parser.error(f"no load matches {args.loads}; the loads are {', '.join(LOADS)}")
+    for nodes in sorted({LOADS[name][0] for name in names}):
+        with tempfile.TemporaryDirectory(prefix="rafka-bench-") as temp, ExitStack() as stack:
+            brokers = Brokers(nodes, Path(temp), stack)
+            for name in (name for name in names if LOADS[name][0] == nodes):
+                for node, (count, profile) in brokers.count(LOADS[name][1](brokers, name)).items():
+                    print(f"{name:14}{node:12}{count:12,.0f}", flush=True)
+                    if args.profiles:
+                        args.profiles.mkdir(parents=True, exist_ok=True)
+                        (args.profiles / f"{name}-{node}").write_text(profile.read_text())
+
+
+if __name__ == "__main__":
+    main()
