@@ -1,6 +1,6 @@
 """Rafka beside Apache Kafka and other servers under the same loads: Markdown tables of ratios and goals.
 
-    make bench                                      # every row, in about ten minutes
+    make bench                                      # every row, in about seven minutes
     make bench BENCH="--rows 'small-*,fsync' --redis 127.0.0.1:6379@PID --nats 127.0.0.1:4222@PID"
 
 Rafka, Kafka and a bare C server are started on loopback. Rounds alternate between the servers, so that noise
@@ -81,16 +81,11 @@ class Comparison:
     def run(self, rows: list[Row], all_loads: list[Loads]) -> None:
         for loads in all_loads:
             is_jvm = loads.server.name == "Kafka"
-            warm_at = time.monotonic() + self.args.warmup
             for row in rows:
                 seconds = self.args.warmup / len(rows)
                 if not is_jvm:  # the Java client of transactions needs a warm-up too
                     seconds = seconds / 2 if row.kind == "transactions" else min(seconds, 0.5)
-                self.attempt(row, loads, partial(loads.run, row, seconds))
-            if (
-                is_jvm and rows and (left := warm_at - time.monotonic()) > 1
-            ):  # loads of a fixed volume end early
-                self.attempt(rows[0], loads, partial(loads.small, rows[0], left))
+                self.attempt(row, loads, partial(loads.warm_up, row, seconds))
         for row in rows:
             for loads in all_loads * self.args.rounds:
                 if sample := self.attempt(row, loads, partial(loads.measure, row)):

@@ -16,6 +16,7 @@ from rafka.client import Admin, ClientError
 TICKS = os.sysconf("SC_CLK_TCK")
 MB_A_SECOND = 120
 """Large batches are limited by volume instead of time, so that a fast server does not fill the page cache."""
+WARM_UP_PART_S = 0.5
 
 
 class LoadError(Exception):
@@ -62,6 +63,13 @@ class Loads:
 
     def run(self, row: Row, seconds: float) -> tuple[float, float]:
         return getattr(self, row.kind)(row, seconds)
+
+    def warm_up(self, row: Row, seconds: float) -> None:
+        """Run a load for about this long. A fixed volume comes in parts, since a cold server takes minutes for it."""
+        until = time.monotonic() + seconds
+        self.run(row, min(seconds, WARM_UP_PART_S) if row.kind == "produce" else seconds)
+        while row.kind == "produce" and time.monotonic() < until:
+            self.run(row, WARM_UP_PART_S)
 
     def measure(self, row: Row) -> Sample:
         os.sync()  # the write-back of one server's data must not slow the next server
