@@ -15,7 +15,6 @@ import os
 import socket
 import threading
 from collections.abc import Callable, Sequence
-from ipaddress import ip_address
 
 from rafka.core.effects import Dial
 from rafka.core.events import Disconnected, Event
@@ -154,6 +153,8 @@ def _reached(host: str, port: int) -> socket.socket:
 
 
 def _is_address(host: str) -> bool:
+    from ipaddress import ip_address  # a single broker never dials
+
     try:
         ip_address(host.partition("%")[0])
     except ValueError:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from rafka.core.api_rules import API_KEYS
 from rafka.core.client_identity import ClientIdentity
-from rafka.core.config.loggers import LoggerLevels
+from rafka.core.config.loggers import REQUEST_LOGGER, LoggerLevels
 from rafka.core.config.observability import LOGGER_LEVELS
 from rafka.core.events import Requested
 from rafka.core.metadata.image import BROKER_LOGGER, Image
@@ -31,7 +31,8 @@ class LocalResources:
         self._partitions = partitions
         self._image = image
         self._lag_reader: LagReader | None = None
-        self._loggers = self._new_loggers() if LOGGER_LEVELS in image.static else None
+        self._levels = LoggerLevels(image.static.get(LOGGER_LEVELS, ""))
+        self._loggers = self._new_loggers() if self._levels.shows(REQUEST_LOGGER, "info") else None
 
     @property
     def lag_reader(self) -> "LagReader":
@@ -58,5 +59,4 @@ class LocalResources:
     def _new_loggers(self) -> "BrokerLoggers":
         from rafka.core.node.config.broker_loggers import BrokerLoggers
 
-        levels = LoggerLevels(self._image.static.get(LOGGER_LEVELS, ""))
-        return BrokerLoggers(self._router, self._image.node_id, levels)
+        return BrokerLoggers(self._router, self._image.node_id, self._levels)
