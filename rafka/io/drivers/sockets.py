@@ -1,9 +1,10 @@
 """A connection's receive state and send queue, and the system calls for both.
 
 Sockets never block. All connections receive into a shared slab with `recv_into`, and each event gets a writable view
-of its bytes, without a copy. A slab is freed with its last view. Sending gathers buffers into one `sendmsg`. A file
-slice below `SENDFILE_MIN` is read and gathered with them. A longer one goes by `sendfile`, after MSG_MORE so that
-header and data share packets. With TLS every slice is read, `TLS_GATHER_BYTES` at a time, as the socket takes them.
+of its bytes, without a copy. A slab is reused or freed after its last view. Sending gathers buffers into one `sendmsg`.
+A file slice below `SENDFILE_MIN` is read and gathered with them. A longer one goes by `sendfile`, after MSG_MORE so
+that header and data share packets. With TLS every slice is read, `TLS_GATHER_BYTES` at a time, as the socket takes
+them.
 """
 
 import errno
@@ -51,10 +52,12 @@ class SliceError(Exception):
 class Slab:
     """The receive buffer that a driver's connections share. is_full: the last receive used all its space."""
 
-    __slots__ = ("_end", "_view", "is_full")
+    __slots__ = ("_end", "_memory", "_previous", "_view", "is_full")
 
     def __init__(self) -> None:
-        self._view = memoryview(bytearray(SLAB_SIZE))
+        self._memory = bytearray(SLAB_SIZE)
+        self._previous: bytearray | None = None
+        self._view = memoryview(self._memory)
         self._end = 0
         self.is_full = False
 
@@ -62,12 +65,26 @@ class Slab:
         """Receive once; an empty view is the end of the stream. Raises OSError, BlockingIOError among them."""
         start = self._end
         if SLAB_SIZE - start < SLAB_ROOM_MIN:
-            self._view = memoryview(bytearray(SLAB_SIZE))
+            self._renew()
             start = 0
         view = self._view
         end = self._end = start + sock.recv_into(view[start:])
         self.is_full = end == SLAB_SIZE
         return view[start:end]
+
+    def _renew(self) -> None:
+        """Go back to the previous memory if nothing uses it: new memory must be zeroed, and is in no cache."""
+        previous, self._previous = self._previous, self._memory
+        self._memory = bytearray(SLAB_SIZE) if previous is None or _has_views(previous) else previous
+        self._view = memoryview(self._memory)
+
+
+def _has_views(memory: bytearray) -> bool:
+    try:
+        memory.append(memory.pop())
+    except BufferError:  # only then does a bytearray refuse to change its length
+        return True
+    return False
 
 
 class Slice:
