@@ -2,25 +2,31 @@
 
 
 class Histogram:
-    """Counts of integers in buckets by powers of two, and their sum.
+    """Counts of integers in buckets by powers of two, and their sum."""
 
-    counts: by bit length; bucket i holds 2^(i-1) to 2^i - 1, and bucket 0 holds 0. A `Counter` would be slower.
-    """
-
-    __slots__ = ("counts", "total")
+    __slots__ = ("_buckets", "total")
 
     def __init__(self) -> None:
-        self.counts: dict[int, int] = {}
+        self._buckets: list[int] = []
         self.total = 0
+
+    @property
+    def counts(self) -> dict[int, int]:
+        """The buckets that are not empty, by bit length: bucket i holds 2^(i-1) to 2^i - 1, and bucket 0 holds 0."""
+        return {bucket: count for bucket, count in enumerate(self._buckets) if count}
 
     def add(self, number: int, times: int = 1) -> None:
         """Count a non-negative number `times` times."""
-        bucket = number.bit_length()
-        self.counts[bucket] = self.counts.get(bucket, 0) + times
+        self._count(number.bit_length(), times)
         self.total += number * times
 
     def merge(self, other: "Histogram") -> None:
         """Add the counts of another histogram."""
         for bucket, count in other.counts.items():
-            self.counts[bucket] = self.counts.get(bucket, 0) + count
+            self._count(bucket, count)
         self.total += other.total
+
+    def _count(self, bucket: int, times: int) -> None:
+        while len(self._buckets) <= bucket:
+            self._buckets.append(0)
+        self._buckets[bucket] += times

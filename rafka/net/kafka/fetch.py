@@ -36,6 +36,8 @@ _ENDPOINTS_FROM = 16
 _HIGH_WATERMARK_UNSUPPORTED = 0x7FFF_FFFF_FFFF_FFFF
 
 _ID_REQUEST = Struct(">iiibiiB16sBiiqiqiHBB")
+_REPLICA_STATE = Struct(">BBBiqB")
+"""A follower's tagged section: one field, its tag and size, the replica's id and epoch, and no further tags."""
 _FIXED_HEAD = Struct(">iiiibiiih")
 _FIXED_PARTITION = Struct(">iiiqqii")
 _INT16 = Struct(">h")
@@ -99,7 +101,12 @@ def _one_by_id(body: memoryview) -> FetchRequest | None:
     end = _ID_REQUEST.size + rack_length - 1
     if topics != 2 or partitions != 2 or tags or forgotten != 1 or not 0 < rack_length < 0x80:
         return None
-    if end + 1 != len(body) or body[end]:
+    if end + _REPLICA_STATE.size == len(body):
+        state = request.replica_state
+        count, tag, size, state.replica_id, state.replica_epoch, tags = _REPLICA_STATE.unpack_from(body, end)
+        if count != 1 or tag != 1 or size != 13 or tags:
+            return None
+    elif end + 1 != len(body) or body[end]:
         return None
     topic.topic = ""
     request.replica_id = -1

@@ -29,12 +29,14 @@ _MARK = 0x5EED_0FF5_E700_0000
 
 _short = Struct(">h").unpack_from
 _int = Struct(">i").unpack_from
+_answer_head = Struct(">ii").pack
+_offsets = Struct(">qqq").pack
 
 
 class ProduceTemplate:
     """The decoded fields and the response template of one prefix."""
 
-    __slots__ = ("_middle", "_pack", "_size", "_tail", "head")
+    __slots__ = ("_middle", "_size", "_tail", "head")
 
     def __init__(self, head: PlainHead) -> None:
         self.head = head
@@ -45,15 +47,12 @@ class ProduceTemplate:
         at = body.rindex(_MARK.to_bytes(8, "big"))
         tags = bytes(response_header_version(PRODUCE, head.api_version))
         self._middle, self._tail = tags + body[:at], body[at + 24 :]  # three offsets lie in between
-        answer = Struct(f">ii{len(self._middle)}sqqq{len(self._tail)}s")
-        self._pack = answer.pack
-        self._size = answer.size - 4
+        self._size = 4 + len(tags) + len(body)
 
     def answer(self, correlation_id: int, base_offset: int, log_start_offset: int) -> bytes:
         """Return the response frame for a committed batch with CreateTime timestamps (log append time -1)."""
-        return self._pack(
-            self._size, correlation_id, self._middle, base_offset, -1, log_start_offset, self._tail
-        )
+        head = _answer_head(self._size, correlation_id)
+        return head + self._middle + _offsets(base_offset, -1, log_start_offset) + self._tail
 
 
 class PrefixCache:

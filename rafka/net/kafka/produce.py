@@ -35,10 +35,11 @@ _NAME_PARTITION = Struct(">BiB")
 _ID_HEAD = Struct(">BhiB16sBiB")
 
 _FIXED_NAME = Struct(">ih")
-_FIXED_ANSWER = Struct(">iihqqqi")
-_FIXED_ANSWER_8 = Struct(">iihqqqihi")
-_NAME_ANSWER = Struct(">BihqqqHHiB")
-_ID_ANSWER = Struct(">B16sBihqqqHHiB")
+_ID_TOPIC = Struct(">B16sB")
+_INT32 = Struct(">i")
+_NUMBERS = Struct(">ihqqq")
+_FLEXIBLE_END = Struct(">HHiB")
+_FIXED_NOTHING_WRONG = b"\0\0\0\0\xff\xff"
 _NOTHING_WRONG = 0x0100
 """No record errors (an empty compact array) and no error message (a null compact string)."""
 
@@ -157,27 +158,29 @@ def _encode_one(version: int, response: ProduceResponse) -> bytes | None:
         return None
     if leader.leader_id != -1 or leader.leader_epoch != -1:
         return None
-    numbers = (
-        partition.index,
-        partition.error_code,
-        partition.base_offset,
-        partition.log_append_time_ms,
-        partition.log_start_offset,
-    )
     throttle_ms = response.throttle_time_ms
     try:
+        numbers = _NUMBERS.pack(
+            partition.index,
+            partition.error_code,
+            partition.base_offset,
+            partition.log_append_time_ms,
+            partition.log_start_offset,
+        )
         if version == IDS_FROM and len(topic.topic_id) == 16:
-            return _ID_ANSWER.pack(2, topic.topic_id, 2, *numbers, _NOTHING_WRONG, 0, throttle_ms, 0)
+            return (
+                _ID_TOPIC.pack(2, topic.topic_id, 2)
+                + numbers
+                + _FLEXIBLE_END.pack(_NOTHING_WRONG, 0, throttle_ms, 0)
+            )
         name = topic.name.encode()
         if FLEXIBLE_FROM <= version < IDS_FROM and len(name) < 0x7F:
-            answer = _NAME_ANSWER.pack(2, *numbers, _NOTHING_WRONG, 0, throttle_ms, 0)
-            return b"\x02%c%b%b" % (len(name) + 1, name, answer)
-        if version == _ERRORS_FROM:  # no record errors, and a null message
-            return (
-                _FIXED_NAME.pack(1, len(name)) + name + _FIXED_ANSWER_8.pack(1, *numbers, 0, -1, throttle_ms)
-            )
-        if 5 <= version < _ERRORS_FROM:
-            return _FIXED_NAME.pack(1, len(name)) + name + _FIXED_ANSWER.pack(1, *numbers, throttle_ms)
+            end = _FLEXIBLE_END.pack(_NOTHING_WRONG, 0, throttle_ms, 0)
+            return b"\x02%c%b\x02%b%b" % (len(name) + 1, name, numbers, end)
+        if 5 <= version <= _ERRORS_FROM:
+            errors = _FIXED_NOTHING_WRONG if version == _ERRORS_FROM else b""
+            start = _FIXED_NAME.pack(1, len(name)) + name + _INT32.pack(1)
+            return start + numbers + errors + _INT32.pack(throttle_ms)
     except (StructError, UnicodeEncodeError):
         return None
     return None

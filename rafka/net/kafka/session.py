@@ -417,7 +417,9 @@ def _framed(slot: _Slot | _PlainSlot, body: object) -> list[Piece]:
         size += piece.length if isinstance(piece, FileSlice) else len(piece)
     first = pieces[0]
     assert not isinstance(first, FileSlice), "a body begins with bytes"
-    answer: list[Piece] = [head.pack(size, slot.correlation_id, *dialect.head_tags) + first]
+    answer: list[Piece] = [
+        _ANSWER.pack(size, slot.correlation_id) + (b"\0" if dialect.head_tags else b"") + first
+    ]
     if len(pieces) > 1:
         answer += pieces[1:]
     return answer

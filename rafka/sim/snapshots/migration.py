@@ -17,6 +17,7 @@ from typing import Any
 from rafka.core.client_identity import FORWARDED_CLIENT, ClientIdentity
 from rafka.core.config.broker import AUTO_UPGRADE
 from rafka.core.coordinator.shard import ShardDecision
+from rafka.core.counters import Histogram
 from rafka.core.log.log import Log
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import FileDeletions, RecoveryPoints, StartCheckpoint
@@ -122,6 +123,9 @@ def _reshape(new: object, old: dict[str, Any], node: Node) -> None:
                     waiter.request.acks = 1
         case OffsetWaiters():
             new._queue = deque((offset, _commit_waiter(waiter, node)) for offset, waiter in new._queue)
+        case Histogram():
+            counts = old["counts"]
+            new._buckets = [counts.get(bucket, 0) for bucket in range(max(counts, default=-1) + 1)]
         case Timeouts():
             new._find_earliest()
         case _Write():

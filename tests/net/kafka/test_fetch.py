@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic, ReplicaState
 from rafka.core.api.fetch_response import (
     AbortedTransaction,
     EpochEndOffset,
@@ -69,6 +69,24 @@ def flat(pieces: list[Piece], content: dict[File, bytes]) -> bytes:
 def test_a_request_for_one_partition_is_read_in_every_version(version: int, rack_id: str) -> None:
     request = one_request(version, rack_id)
     assert fetch.decode_request(version, memoryview(encode(request, version))) == request
+
+
+@pytest.mark.parametrize("version", range(15, FetchRequest.VERSIONS.stop))
+def test_a_followers_request_is_read_as_the_compiled_codec_reads_it_whatever_its_last_bytes(version):
+    def outcome(read, *arguments):
+        try:
+            return read(*arguments)
+        except RemoteProtocolError:
+            return None
+
+    request = one_request(version)
+    request.replica_state = ReplicaState(replica_id=3, replica_epoch=2**40)
+    body = encode(request, version)
+    assert fetch._one_by_id(memoryview(body)) == request
+    for position, byte in itertools.product(range(len(body) - 18, len(body)), (0, 1, 2, 13, 0xFF)):
+        changed = memoryview(body[:position] + bytes([byte]) + body[position + 1 :])
+        expected = outcome(decode_prefix, FetchRequest, version, changed)
+        assert outcome(fetch.decode_request, version, changed) == expected
 
 
 @settings(max_examples=300, deadline=None)
