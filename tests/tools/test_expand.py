@@ -10,6 +10,7 @@ import rafka
 from tools.native import support
 from tools.native.expand import UnsupportedSource, expand_all
 from tools.native.modules import PATHS
+from tools.native.structs import StructCall, calls_in
 from tools.source_tree import ROOT
 
 HEAD = "import attrs\n\n\n"
@@ -75,3 +76,15 @@ def test_exceptions_of_different_types_get_different_names():
     source = "def f():\n try: g()\n except KeyError as e: h(e)\n except (A, B) as e: h(f'{e.errno}')\n"
     expanded = expand_all({"a.py": HEAD + source}, ["a.py"])["a.py"]
     assert "except KeyError as e_6: h(e_6)\n except (A, B) as e_7: h(f'{e_7.errno}')" in expanded
+
+
+def test_calls_of_a_constant_struct_get_a_function_for_their_format():
+    sources = {
+        "a.py": 'from struct import Struct\nHEAD = Struct(">i2s")\nread = HEAD.unpack_from\nREAL = Struct(">d")\n',
+        "b.py": "from a import HEAD, REAL, read\nf(read(x), HEAD.pack(HEAD.size, y), HEAD.pack(*z), REAL.pack(1))",
+    }
+    expanded = expand_all(sources, list(sources))["b.py"].splitlines()[1]
+    assert expanded == (
+        "f(_support.unpack_from_big_i2s(x, 0), _support.pack_big_i2s(6, y), HEAD.pack(*z), REAL.pack(1))"
+    )
+    assert calls_in(expanded) == [StructCall("pack", ">i2s"), StructCall("unpack_from", ">i2s")]

@@ -1,8 +1,8 @@
 """Compiles the broker's hot modules with mypyc: `python -m tools.native.build [FOLDER]`.
 
 The result goes to rafka/_native, where `rafka/compiled.py` finds it, or to FOLDER for a wheel. The expanded sources
-and objects stay in build/, so that the next build compiles only what has changed. MYPYC_OPT_LEVEL=0 builds
-sooner and runs slower; MAX_JOBS sets the number of compilers.
+and objects stay in build/, so that the next build compiles only what has changed. MYPYC_OPT_LEVEL replaces
+the optimisation level of the modules, which is 1 because 2 takes twice as long; MAX_JOBS sets the number of compilers.
 """
 
 import ctypes
@@ -22,16 +22,20 @@ from setuptools.command.build_ext import build_ext
 from setuptools.errors import CCompilerError, PlatformError
 
 from rafka.compiled import FOLDER, MANIFEST, SUFFIX, checksum
+from tools.native import structs
 from tools.native.expand import SUPPORT, UnsupportedSource, expand_all
 from tools.native.modules import PATHS
 
 ROOT = Path(__file__).resolve().parents[2]
+HERE = Path(__file__).parent
 STAGE = ROOT / "build" / f"mypyc-{version('mypy')}{SUFFIX.rpartition('.')[0]}"
 LIBRARIES = "libraries"
 RUNTIME = "rafka_runtime"
 TYPED_BY = ("rafka/core/", "rafka/net/", "rafka/observe/", "rafka/io/")
 """The C code relies on the types and constants of interpreted modules in these packages."""
 MYPY_SETTINGS = b"[mypy]\nfollow_imports = silent\nignore_missing_imports = True\n"
+SHORTCUTS = ["shortcuts.c", "structs.c"]
+"""C sources that join mypyc's runtime."""
 ADVICE = "CONTRIBUTING.md says what compiled modules must avoid; tools/native/modules.py lists them."
 
 
@@ -78,7 +82,13 @@ def stage(sources: dict[str, bytes]) -> None:
     """Write the package to STAGE, with the modules to compile expanded. Unchanged files are not touched."""
     texts = {path: content.decode().replace("\r\n", "\n") for path, content in sources.items()}
     files = sources | {path: text.encode() for path, text in expand_all(texts, PATHS).items()}
-    files[f"rafka/{SUPPORT}.py"] = Path(__file__).with_name("support.py").read_bytes()
+    files[f"rafka/{SUPPORT}.py"] = (HERE / "support.py").read_bytes()
+    files["shortcuts.c"] = (HERE / "shortcuts.c").read_bytes()
+    calls = structs.calls_in(b"".join(files[path] for path in PATHS).decode())
+    files["structs.c"] = "\n".join([structs.PREAMBLE, *(one.definition() for one in calls)]).encode()
+    files[f"rafka/{structs.STUB}.pyi"] = "".join(
+        ["from typing import Any\n", *(one.stub() for one in calls)]
+    ).encode()
     files["mypy.ini"] = MYPY_SETTINGS
     for old in STAGE.glob("rafka/**/*.py"):
         if old.relative_to(STAGE).as_posix() not in files:
@@ -90,27 +100,42 @@ def stage(sources: dict[str, bytes]) -> None:
             path.write_bytes(content)
 
 
-def with_exact_checks(source: str, finals: set[str]) -> str:
-    """Write a copy of a C file that recognises final classes by one comparison, and return its path.
+def tuned(source: str, finals: set[str]) -> str:
+    """Write a faster copy of a module's C file, and return its path.
 
-    mypyc does that only in a single library. Otherwise each `Event` argument costs a call for each kind of event.
+    It uses the shortcuts, takes positional arguments without a parser, and recognises final classes by one comparison.
+    mypyc does the last only in a single library, so each `Event` argument would cost a call for each kind of event.
     """
-    copy = Path(source).with_suffix(".exact.c")
+    copy = Path(source).with_suffix(".tuned.c")
     code = re.sub(
         r"PyObject_TypeCheck(\(\w+, [*\w.]+___([A-Z][A-Za-z\d]*)\))",
         lambda check: f"Py_IS_TYPE{check[1]}" if check[2] in finals else check[0],
         Path(source).read_text("utf-8"),
     )
-    copy.write_text(code, "utf-8")
+    parser = (
+        r"CPyArg_ParseStackAndKeywords(?:NoArgs|OneArg|Simple)\(args, nargs, kwnames, &parser([, &\w]*)\)"
+    )
+    prototypes = [f"{one.declaration()};\n" for one in structs.calls_in(code)]
+    parts = [(HERE / "shortcuts.h").read_text("utf-8"), *prototypes, re.sub(parser, _positional_first, code)]
+    copy.write_text("".join(parts), "utf-8")
     return str(copy)
+
+
+def _positional_first(parse: re.Match[str]) -> str:
+    names = re.findall(r"\w+", parse[1])
+    taken = "".join(f"{name} = args[{index}], " for index, name in enumerate(names))
+    return f"(likely(nargs == {len(names)} && !kwnames) ? ({taken}1) : {parse[0]})"
 
 
 def translate() -> list[Extension]:
     """Generate the C code: one library for each module, which includes the loader that mypyc keeps apart."""
+    expanded = "".join(Path(path).read_text("utf-8") for path in PATHS)
+    for call in structs.calls_in(expanded):
+        call.register()
     try:
         parts = mypycify(
             [*PATHS, f"rafka/{SUPPORT}.py"],
-            opt_level=os.environ.get("MYPYC_OPT_LEVEL", "2"),
+            opt_level=os.environ.get("MYPYC_OPT_LEVEL", "1"),
             debug_level="0",
             separate=True,
             include_runtime_files=False,
@@ -119,16 +144,13 @@ def translate() -> list[Extension]:
         sys.exit(f"mypyc refused the lines above. Does `make lint` pass?\n{ADVICE}")
     by_name = {one.name: one for one in parts}
     libraries = [one for one in parts if one.name.endswith("__mypyc")]
-    expanded = "".join(Path(path).read_text("utf-8") for path in PATHS)
     finals = set(re.findall(rf"@{SUPPORT}.final\nclass (\w+)\({SUPPORT}.NativeValue", expanded))
     for library in libraries:
-        library.sources = [
-            with_exact_checks(one, finals) if "__native" in one else one for one in library.sources
-        ]
+        library.sources = [tuned(one, finals) if "__native" in one else one for one in library.sources]
         library.name = library.name.removesuffix("__mypyc")
         # mypyc forgets the parts of its runtime that only unchanged modules need.
         runtime = map(str, Path("build").glob("*_ops.c"))
-        library.sources = sorted({*library.sources, *by_name[library.name].sources, *runtime})
+        library.sources = sorted({*library.sources, *by_name[library.name].sources, *runtime, *SHORTCUTS})
         # A newer compiler's warnings about generated code must not fail an installation.
         library.extra_compile_args = [one for one in library.extra_compile_args if one != "-Werror"]
         if sys.platform == "linux":
@@ -148,7 +170,12 @@ def shared_runtime(libraries: list[Extension]) -> Extension:
         RUNTIME,
         sources,
         include_dirs=first.include_dirs,
-        extra_compile_args=[*first.extra_compile_args, "-fvisibility=default", "-fno-semantic-interposition"],
+        extra_compile_args=[
+            *first.extra_compile_args,
+            "-O2",
+            "-fvisibility=default",
+            "-fno-semantic-interposition",
+        ],
         extra_link_args=[f"-Wl,-soname,{RUNTIME}{SUFFIX}"],
     )
 

@@ -2,7 +2,8 @@
 
     @value, @attrs.define       a plain class with its `__init__` written out; its fields become C fields
     name = module.function      in a class: a method that calls the function, since a C function does not bind
-    NAME = constant             Final, which makes it a C variable
+    NAME = constant             Final, which makes it a C variable; likewise `A, B = 0, 1` and `A, B = range(2)`
+    STRUCT.pack(a, b)           a C function for that format (`structs.py`)
     class without subclasses    final, which makes its methods direct calls
     x in (*a, *b)               the same with a call around the tuple, since mypyc crashes on it
     except A as e, B as e       a name for each, since mypyc would check every `e` against A
@@ -15,12 +16,15 @@ import ast
 import builtins
 import re
 from collections.abc import Callable
+from functools import cache
+from struct import calcsize
 
 from tools.native.modules import INTERPRETED_BASES
+from tools.native.structs import StructCall, constants_of, meaning_of
 
 SUPPORT = "_support"
-Insertion = tuple[int, int, bytes]
-"""A line, a column and the text to put there."""
+Edit = tuple[int, int, int, bytes]
+"""A line, two columns and the text to put between them."""
 TYPE_FACTORIES = {"TypeVar", "NewType", "ParamSpec"}
 
 
@@ -34,9 +38,18 @@ def expand_all(sources: dict[str, str], paths: list[str]) -> dict[str, str]:
         raise UnsupportedSource(f"{min(missing)} is listed for compilation, but does not exist")
     bases = {name for path in paths for name in _bases(sources[path])}
     expanded = {}
+
+    @cache
+    def compiled_tree(module: str) -> ast.Module | None:
+        return ast.parse(sources[_path_of(module)]) if _path_of(module) in paths else None
+
     for path in paths:
         try:
-            expanded[path] = _expand(sources[path], bases, lambda name: sources[_path_of(name)])
+            tree = ast.parse(sources[path])
+            structs = _struct_calls(tree, constants_of(tree, compiled_tree))
+            expanded[path] = _expand(
+                sources[path], tree, structs, bases, lambda name: sources[_path_of(name)]
+            )
         except (UnsupportedSource, SyntaxError) as error:
             raise UnsupportedSource(f"{path}: {error}") from None
     for path in sorted(sources.keys() - expanded.keys()):
@@ -57,10 +70,11 @@ def _bases(source: str) -> set[str]:
     return {name for one in lists for name in re.findall(r"\w+", re.sub(r"\[.*\]", "", one))}
 
 
-def _expand(source: str, bases: set[str], source_of: Callable[[str], str]) -> str:
-    tree = ast.parse(source)
+def _expand(
+    source: str, tree: ast.Module, edits: list[Edit], bases: set[str], source_of: Callable[[str], str]
+) -> str:
     lines = ["", *source.split("\n"), ""]  # indexed by line number
-    _insert([*_starred_wrappers(tree), *_exception_suffixes(tree)], lines)
+    _apply([*edits, *_starred_wrappers(tree), *_exception_suffixes(tree)], lines)
     rebound = set(re.findall(r"\w+", " ".join(re.findall(r"\n +global (.*)", source))))
     for statement in tree.body:
         if isinstance(statement, ast.ClassDef):
@@ -69,6 +83,8 @@ def _expand(source: str, bases: set[str], source_of: Callable[[str], str]) -> st
             _bind_functions(statement, tree, lines, source_of)
         elif isinstance(statement, ast.Assign) and _is_constant(statement, rebound):
             lines[statement.lineno] = lines[statement.lineno].replace(" =", f": {SUPPORT}.Final =", 1)
+        elif numbers := _enumerated(statement):
+            _replace(statement, "; ".join(f"{name}: {SUPPORT}.Final = {one}" for name, one in numbers), lines)
     imports = [one for one in tree.body if isinstance(one, ast.Import | ast.ImportFrom)]
     if imports:
         lines[imports[-1].lineno] = f"import rafka.{SUPPORT} as {SUPPORT}; {lines[imports[-1].lineno]}"
@@ -77,7 +93,30 @@ def _expand(source: str, bases: set[str], source_of: Callable[[str], str]) -> st
     return "\n".join(lines[1:])
 
 
-def _exception_suffixes(tree: ast.Module) -> set[Insertion]:
+def _struct_calls(tree: ast.Module, constants: dict[str, str | StructCall]) -> list[Edit]:
+    edits = []
+    for node in ast.walk(tree) if constants else ():
+        match node:
+            case ast.Attribute(ast.Name() as name, "size") if isinstance(
+                layout := meaning_of(name, constants), str
+            ):
+                edits.append((node.lineno, node.col_offset, node.end_col_offset, b"%d" % calcsize(layout)))
+            case ast.Call(function, [*_, last] as arguments, []):
+                call = meaning_of(function, constants)
+                if not isinstance(call, StructCall) or any(isinstance(one, ast.Starred) for one in arguments):
+                    continue
+                name = f"{SUPPORT}.{call.name}".encode()
+                edits.append((function.lineno, function.col_offset, function.end_col_offset, name))
+                if call.method == "unpack_from" and len(arguments) == 1:
+                    edits.append(_insertion(last.end_lineno, last.end_col_offset, b", 0"))
+    return edits
+
+
+def _insertion(line: int, column: int, text: bytes) -> Edit:
+    return line, column, column, text
+
+
+def _exception_suffixes(tree: ast.Module) -> set[Edit]:
     insertions = set()
     for function in (one for one in ast.walk(tree) if isinstance(one, ast.FunctionDef)):
         handlers = [one for one in ast.walk(function) if isinstance(one, ast.ExceptHandler) and one.name]
@@ -85,30 +124,44 @@ def _exception_suffixes(tree: ast.Module) -> set[Insertion]:
             if len({ast.unparse(one.type) for one in handlers if one.name == handler.name}) == 1:
                 continue
             suffix, caught = b"_%d" % handler.lineno, handler.type
-            insertions.add((caught.end_lineno, caught.end_col_offset + len(f" as {handler.name}"), suffix))
+            insertions.add(
+                _insertion(caught.end_lineno, caught.end_col_offset + len(f" as {handler.name}"), suffix)
+            )
             for node in ast.walk(handler):
                 if isinstance(node, ast.Name) and node.id == handler.name:
-                    insertions.add((node.end_lineno, node.end_col_offset, suffix))
+                    insertions.add(_insertion(node.end_lineno, node.end_col_offset, suffix))
     return insertions
 
 
-def _starred_wrappers(tree: ast.Module) -> list[Insertion]:
+def _starred_wrappers(tree: ast.Module) -> list[Edit]:
     insertions = []
     for node in ast.walk(tree):
         match node:
             case ast.Compare(_, [ast.In() | ast.NotIn()], [ast.Tuple(items) | ast.List(items) as one]):
                 if any(isinstance(item, ast.Starred) for item in items):
                     insertions += [
-                        (one.lineno, one.col_offset, b"list("),
-                        (one.end_lineno, one.end_col_offset, b")"),
+                        _insertion(one.lineno, one.col_offset, b"list("),
+                        _insertion(one.end_lineno, one.end_col_offset, b")"),
                     ]
     return insertions
 
 
-def _insert(insertions: list[Insertion], lines: list[str]) -> None:
-    for number, column, text in sorted(insertions, reverse=True):
+def _apply(edits: list[Edit], lines: list[str]) -> None:
+    for number, start, end, text in sorted(edits, reverse=True):
         line = lines[number].encode()
-        lines[number] = (line[:column] + text + line[column:]).decode()
+        lines[number] = (line[:start] + text + line[end:]).decode()
+
+
+def _enumerated(statement: ast.stmt) -> list[tuple[str, object]]:
+    """Return the names and the values of a statement that defines several constants."""
+    match statement:
+        case ast.Assign([ast.Tuple(names)], ast.Tuple(items)):
+            values = [ast.unparse(one) for one in items]
+        case ast.Assign([ast.Tuple(names)], ast.Call(ast.Name("range"), [ast.Constant(count)])):
+            values = range(count)
+        case _:
+            return []
+    return list(zip(map(ast.unparse, names), values, strict=True))
 
 
 def _is_constant(assign: ast.Assign, rebound: set[str]) -> bool:

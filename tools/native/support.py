@@ -8,6 +8,7 @@ from rafka.core.shape import _equal, _text
 
 if TYPE_CHECKING:
     from mypy_extensions import mypyc_attr  # noqa: F401
+    from rafka._structs import *  # noqa: F403 – the stub that the build writes
 
 
 def _no_decorator(**_options: bool) -> object:

@@ -207,15 +207,11 @@ class Ring:
         count = (tail - head) & 0xFFFFFFFF
         if not count:
             return []
-        first = head & (self._cq_entries - 1)
-        start = self._cqes + first * _CQE.size
-        if first + count <= self._cq_entries:
-            found = list(_CQE.iter_unpack(self._ring[start : start + count * _CQE.size]))
-        else:  # wraps around
-            split = self._cq_entries - first
-            raw = self._ring[start : start + split * _CQE.size]
-            raw += self._ring[self._cqes : self._cqes + (count - split) * _CQE.size]
-            found = list(_CQE.iter_unpack(raw))
+        mask = self._cq_entries - 1
+        found = [
+            _CQE.unpack_from(self._ring, self._cqes + (at & mask) * _CQE.size)
+            for at in range(head, head + count)
+        ]
         words[self._cq_head] = tail
         return found
 

@@ -270,7 +270,7 @@ class UringDriver:
     @contextlib.contextmanager
     def _handlers(self) -> Iterator[None]:
         fd_before = signal.set_wakeup_fd(self._signal_to.fileno(), warn_on_full_buffer=False)
-        handlers = [(number, signal.signal(number, lambda *_: None)) for number in handled_signals()]
+        handlers = [(number, signal.signal(number, _do_nothing)) for number in handled_signals()]
         try:
             yield
         finally:
@@ -292,6 +292,10 @@ class UringDriver:
             self._soon.popleft()()
         if not flags & MORE:
             self._poll_signals()
+
+
+def _do_nothing(_number: int, _frame: object) -> None:
+    """Handle a signal. Python has already written its number to the wake-up socket."""
 
 
 def _number_of(conn: SocketConnection) -> int:

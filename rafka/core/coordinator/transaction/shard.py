@@ -185,7 +185,7 @@ class TransactionShard:
     def _end_write(self, record: ShardRecord) -> tuple[str, TransactionMetadata | None] | None:
         """Release the id that waits for a record, and return it with the record's state."""
         write = self._writes.get(record[0])
-        if write is None or write[0] is not record:
+        if write is None or write[0][0] is not record[0]:  # a pair has no identity in compiled code
             return None  # the delayed record of a completed transaction
         _, key, state = self._writes.pop(record[0])
         activity = self._active[key]

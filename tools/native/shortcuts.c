@@ -1,0 +1,234 @@
+/* Faster forms of the generic calls that compiled code makes on objects whose class it does not know: messages,
+ * settings, protocols, deques and memoryviews. The interpreter specialises these operations, and mypyc does not.
+ * Anything unusual, and every error, is left to CPython's own function. All of this relies on the GIL. */
+
+#include <Python.h>
+#include <structmember.h>
+
+#define CACHE_SIZE 4096
+#define ARGUMENTS_MAX 24
+
+typedef enum { OTHER, SLOT, PROPERTY, CONSTANT, C_METHOD, METHOD } Kind;
+
+/* What a name means for the instances of a class. CPython gives a class a new version when it or a base changes. */
+typedef struct {
+    unsigned int version;
+    Kind kind;
+    PyObject *name;
+    union {
+        Py_ssize_t offset;
+        PyGetSetDef *property;
+        PyMethodDef *c_method;
+        PyObject *object; /* borrowed from the class */
+    };
+} Meaning;
+
+static Meaning cache[CACHE_SIZE];
+
+static int has_dict(PyTypeObject *type) {
+    return type->tp_dictoffset || (type->tp_flags & Py_TPFLAGS_MANAGED_DICT);
+}
+
+static int is_descriptor_for(PyObject *found, PyTypeObject *kind, PyTypeObject *type) {
+    return Py_IS_TYPE(found, kind) && PyType_IsSubtype(type, PyDescr_TYPE(found));
+}
+
+static Meaning classify(PyTypeObject *type, PyObject *found) {
+    if (found == NULL || type->tp_getattro != PyObject_GenericGetAttr)
+        return (Meaning){.kind = OTHER};
+    if (is_descriptor_for(found, &PyMemberDescr_Type, type)) {
+        PyMemberDef *member = ((PyMemberDescrObject *)found)->d_member;
+        return (Meaning){.kind = member->type == T_OBJECT_EX && !member->flags ? SLOT : OTHER, .offset = member->offset};
+    }
+    if (is_descriptor_for(found, &PyGetSetDescr_Type, type)) {
+        PyGetSetDef *property = ((PyGetSetDescrObject *)found)->d_getset;
+        return (Meaning){.kind = property->get ? PROPERTY : OTHER, .property = property};
+    }
+    if (has_dict(type)) /* an instance may hide the remaining kinds */
+        return (Meaning){.kind = OTHER};
+    if (is_descriptor_for(found, &PyMethodDescr_Type, type))
+        return (Meaning){.kind = C_METHOD, .c_method = ((PyMethodDescrObject *)found)->d_method};
+    if (PyFunction_Check(found))
+        return (Meaning){.kind = METHOD, .object = found};
+    return (Meaning){.kind = PyLong_CheckExact(found) || PyUnicode_CheckExact(found) ? CONSTANT : OTHER, .object = found};
+}
+
+static Meaning *place_of(PyTypeObject *type, PyObject *name) {
+    return &cache[(type->tp_version_tag * 97 ^ (unsigned int)((uintptr_t)name >> 4)) % CACHE_SIZE];
+}
+
+static Py_NO_INLINE const Meaning *learn(PyTypeObject *type, PyObject *name) {
+    static const Meaning unknown = {.kind = OTHER};
+    if (!PyUnicode_CheckExact(name))
+        return &unknown;
+    Meaning meaning = classify(type, _PyType_Lookup(type, name)); /* the lookup assigns a version, while any are left */
+    if (!type->tp_version_tag)
+        return &unknown;
+    meaning.version = type->tp_version_tag;
+    meaning.name = Py_NewRef(name);
+    Meaning *place = place_of(type, name);
+    Py_XDECREF(place->name);
+    *place = meaning;
+    return place;
+}
+
+/* The result is valid until Python code runs. */
+static inline const Meaning *meaning_of(PyTypeObject *type, PyObject *name) {
+    const Meaning *place = place_of(type, name);
+    return place->name == name && place->version == type->tp_version_tag ? place : learn(type, name);
+}
+
+static PyObject **slot_of(PyObject *object, const Meaning *meaning) {
+    return (PyObject **)((char *)object + meaning->offset);
+}
+
+/* Return a module's variable or an enum's member, borrowed; NULL for any other attribute. */
+static PyObject *global_of(PyObject *object, PyObject *name) {
+    if (!PyUnicode_CheckExact(name))
+        return NULL;
+    if (PyModule_CheckExact(object))
+        return PyDict_GetItemWithError(PyModule_GetDict(object), name);
+    if (!PyType_Check(object) || _PyType_Lookup(Py_TYPE(object), name))
+        return NULL;
+    PyObject *found = _PyType_Lookup((PyTypeObject *)object, name);
+    return found && Py_IS_TYPE(found, (PyTypeObject *)object) && !Py_TYPE(found)->tp_descr_get ? found : NULL;
+}
+
+PyObject *rafka_get_attribute(PyObject *object, PyObject *name) {
+    const Meaning *meaning = meaning_of(Py_TYPE(object), name);
+    PyObject *found;
+    if (meaning->kind == SLOT)
+        found = *slot_of(object, meaning);
+    else if (meaning->kind == PROPERTY)
+        return meaning->property->get(object, meaning->property->closure);
+    else if (meaning->kind == CONSTANT)
+        found = meaning->object;
+    else
+        found = global_of(object, name);
+    return found ? Py_NewRef(found) : PyObject_GetAttr(object, name);
+}
+
+int rafka_set_attribute(PyObject *object, PyObject *name, PyObject *value) {
+    if (value && Py_TYPE(object)->tp_setattro == PyObject_GenericSetAttr) {
+        const Meaning *meaning = meaning_of(Py_TYPE(object), name);
+        if (meaning->kind == SLOT) {
+            PyObject **slot = slot_of(object, meaning);
+            Py_XSETREF(*slot, Py_NewRef(value));
+            return 0;
+        }
+        if (meaning->kind == PROPERTY && meaning->property->set)
+            return meaning->property->set(object, value, meaning->property->closure);
+    }
+    return PyObject_SetAttr(object, name, value);
+}
+
+typedef PyObject *(*FastMethod)(PyObject *, PyObject *const *, Py_ssize_t, PyObject *);
+
+PyObject *rafka_call_method(PyObject *name, PyObject *const *args, size_t nargsf, PyObject *kwnames) {
+    const Meaning *meaning = meaning_of(Py_TYPE(args[0]), name);
+    Py_ssize_t count = PyVectorcall_NARGS(nargsf);
+    if (meaning->kind == C_METHOD) {
+        PyMethodDef *method = meaning->c_method;
+        if (method->ml_flags == (METH_FASTCALL | METH_KEYWORDS))
+            return ((FastMethod)(void (*)(void))method->ml_meth)(args[0], args + 1, count - 1, kwnames);
+        if (!kwnames && count <= 2 && method->ml_flags == (count == 2 ? METH_O : METH_NOARGS))
+            return method->ml_meth(args[0], count == 2 ? args[1] : NULL);
+    } else if (meaning->kind == METHOD) {
+        PyObject *function = Py_NewRef(meaning->object);
+        PyObject *result = PyObject_Vectorcall(function, args, count, kwnames);
+        Py_DECREF(function);
+        return result;
+    }
+    return PyObject_VectorcallMethod(name, args, nargsf, kwnames);
+}
+
+static PyObject *interned(PyObject **place, const char *text) {
+    if (!*place && !(*place = PyUnicode_InternFromString(text)))
+        Py_FatalError("out of memory");
+    return *place;
+}
+
+/* Make an instance of a slotted Python class, without the tuple and the dict of arguments that `type` would build. */
+static Py_NO_INLINE PyObject *construct(PyTypeObject *type, PyObject *const *args, size_t nargsf, PyObject *kwnames) {
+    static PyObject *init;
+    Py_ssize_t count = PyVectorcall_NARGS(nargsf), total = count + (kwnames ? PyTuple_GET_SIZE(kwnames) : 0);
+    const Meaning *meaning = meaning_of(type, interned(&init, "__init__"));
+    if (meaning->kind != METHOD || total >= ARGUMENTS_MAX || (type->tp_flags & Py_TPFLAGS_IS_ABSTRACT))
+        return PyObject_Vectorcall((PyObject *)type, args, nargsf, kwnames);
+    PyObject *function = Py_NewRef(meaning->object), *arguments[ARGUMENTS_MAX];
+    PyObject *self = arguments[0] = type->tp_alloc(type, 0);
+    for (Py_ssize_t index = 0; index < total; index++)
+        arguments[index + 1] = args[index];
+    PyObject *result = self ? PyObject_Vectorcall(function, arguments, count + 1, kwnames) : NULL;
+    Py_DECREF(function);
+    if (result == NULL)
+        Py_CLEAR(self);
+    Py_XDECREF(result);
+    return self;
+}
+
+PyObject *rafka_call(PyObject *callable, PyObject *const *args, size_t nargsf, PyObject *kwnames) {
+    if (Py_IS_TYPE(callable, &PyType_Type) && ((PyTypeObject *)callable)->tp_new == PyBaseObject_Type.tp_new)
+        return construct((PyTypeObject *)callable, args, nargsf, kwnames);
+    return PyObject_Vectorcall(callable, args, nargsf, kwnames);
+}
+
+/* Return a memoryview's buffer if it is a row of bytes, otherwise NULL. */
+Py_buffer *rafka_bytes_of_view(PyObject *object) {
+    PyMemoryViewObject *view = (PyMemoryViewObject *)object;
+    if (!PyMemoryView_Check(object) || (view->flags & _Py_MEMORYVIEW_RELEASED) ||
+        (view->mbuf->flags & _Py_MANAGED_BUFFER_RELEASED))
+        return NULL;
+    Py_buffer *buffer = &view->view;
+    int is_row = buffer->ndim == 1 && buffer->strides[0] == 1 && !buffer->suboffsets;
+    return is_row && buffer->format[0] == 'B' && !buffer->format[1] ? buffer : NULL;
+}
+
+/* Return an index, or `absent` for None; -1 for a negative or unusual one. */
+static Py_ssize_t index_of(PyObject *number, Py_ssize_t absent) {
+    int overflow;
+    if (number == Py_None)
+        return absent;
+    return PyLong_CheckExact(number) ? PyLong_AsLongAndOverflow(number, &overflow) : -1;
+}
+
+PyObject *rafka_get_item(PyObject *object, PyObject *key) {
+    Py_buffer *buffer = rafka_bytes_of_view(object);
+    if (buffer && PySlice_Check(key)) {
+        PySliceObject *slice = (PySliceObject *)key;
+        Py_ssize_t start = index_of(slice->start, 0), stop = index_of(slice->stop, buffer->len);
+        if (slice->step == Py_None && 0 <= start && start <= stop && stop <= buffer->len) {
+            PyObject *part = PyMemoryView_FromObject(object);
+            if (part) {
+                Py_buffer *cut = PyMemoryView_GET_BUFFER(part);
+                cut->buf = (char *)cut->buf + start;
+                cut->len = cut->shape[0] = stop - start;
+            }
+            return part;
+        }
+    } else if (buffer) {
+        Py_ssize_t index = index_of(key, -1);
+        if (0 <= index && index < buffer->len)
+            return PyLong_FromLong(((unsigned char *)buffer->buf)[index]);
+    } else if (!Py_TYPE(object)->tp_as_mapping || !Py_TYPE(object)->tp_as_mapping->mp_subscript) { /* a deque */
+        PySequenceMethods *sequence = Py_TYPE(object)->tp_as_sequence;
+        Py_ssize_t index = index_of(key, -1);
+        if (sequence && sequence->sq_item && index >= 0)
+            return sequence->sq_item(object, index);
+    }
+    return PyObject_GetItem(object, key);
+}
+
+int rafka_is_instance(PyObject *object, PyObject *cls) {
+    static PyObject *check, *class_name, *usual_check;
+    if (!usual_check)
+        usual_check = _PyType_Lookup(&PyType_Type, interned(&check, "__instancecheck__"));
+    if (PyType_Check(cls) && (PyType_CheckExact(cls) || _PyType_Lookup(Py_TYPE(cls), check) == usual_check)) {
+        if (PyObject_TypeCheck(object, (PyTypeObject *)cls))
+            return 1;
+        const Meaning *meaning = meaning_of(Py_TYPE(object), interned(&class_name, "__class__"));
+        if (meaning->kind == PROPERTY && meaning->property == PyBaseObject_Type.tp_getset)
+            return 0; /* it does not claim another class */
+    }
+    return PyObject_IsInstance(object, cls);
+}
