@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 import sys
+from importlib import import_module
 
 import pytest
 
@@ -61,6 +62,28 @@ def test_a_seed_has_the_same_trace_hash_on_both_builds(profile, nodes, seeds):
     )
     assert compiled == pure
     assert len(set(compiled)) == seeds
+
+
+def test_a_compiled_class_has_no_field_that_its_source_has_no_slot_for():
+    """A snapshot of a compiled broker names the fields, and is loaded by the pure build."""
+    fields = {
+        name: {
+            key: one.__mypyc_attrs__
+            for key, one in vars(import_module(name)).items()
+            if hasattr(one, "__mypyc_attrs__")
+        }
+        for name in FINDER.modules - {"rafka._support"}
+    }
+    code = (
+        "import importlib, json, sys\n"
+        "for name, classes in json.load(sys.stdin).items():\n"
+        "    for key, fields in classes.items():\n"
+        "        kind = getattr(importlib.import_module(name), key)\n"
+        "        slots = {slot for base in kind.__mro__ for slot in getattr(base, '__slots__', ())}\n"
+        "        assert kind.__dictoffset__ or slots >= set(fields), (kind, set(fields) - slots)"
+    )
+    pure = os.environ | {"RAFKA_PURE": "1"}
+    subprocess.run([sys.executable, "-c", code], env=pure, input=json.dumps(fields), text=True, check=True)
 
 
 def test_the_recording_of_a_compiled_broker_replays_from_a_snapshot():

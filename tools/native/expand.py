@@ -209,6 +209,9 @@ def _expand_class(cls: ast.ClassDef, lines: list[str]) -> None:
     for one in cls.body:
         if isinstance(one, ast.Assign) and _called(one.targets[0]) == "__hash__":
             _replace(one, "", lines)  # a native class with `__eq__` has none anyway
+        elif isinstance(one, ast.Assign) and _called(one.targets[0]) == "__match_args__":
+            # Otherwise it is a field of each instance, which a snapshot would store and could not restore.
+            lines[one.lineno] = lines[one.lineno].replace(" =", f": {SUPPORT}.ClassVar =", 1)
         elif "NamedTuple" in bases and isinstance(one, ast.AnnAssign):  # mypyc cannot look up `object` here
             lines[one.lineno] = lines[one.lineno].replace(": object", f": {SUPPORT}.Any")
     if not cls.decorator_list:
