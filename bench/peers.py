@@ -2,6 +2,7 @@
 
 import argparse
 import json
+import random
 import signal
 import socket
 import subprocess
@@ -78,8 +79,11 @@ class Kafka:
         command += ["--brokers", str(brokers), *(word for one in settings for word in ("--set", one))]
         if flush == "fsync":
             command += ["--set", "log.flush.interval.messages=1"]
-        said = subprocess.run(command, check=True, capture_output=True, text=True).stdout.split()
-        facts = dict(word.split("=", 1) for word in said if "=" in word)
+        done = subprocess.run(command, check=False, capture_output=True, text=True)
+        if done.returncode:
+            self.stop()
+            raise RuntimeError(f"Kafka did not start: {done.stderr.strip()}")
+        facts = dict(word.split("=", 1) for word in done.stdout.split() if "=" in word)
         self.bootstrap, self.pids = facts["bootstrap"], facts["pids"]
 
     def stop(self) -> None:
@@ -89,15 +93,13 @@ class Kafka:
 
 
 def free_ports(count: int) -> int:
-    """Find a port after which `count - 1` more are free."""
+    """Find a port after which `count - 1` more are free. Outgoing connections would take those from 32768 up."""
     while True:
-        with socket.socket() as first:
-            first.bind(("127.0.0.1", 0))
-            port = first.getsockname()[1]
-            try:
-                for more in range(1, count):
-                    with socket.socket() as other:
-                        other.bind(("127.0.0.1", port + more))
-            except OSError:
-                continue
-            return port
+        first = random.randrange(10_000, 32_768 - count)
+        try:
+            for port in range(first, first + count):
+                with socket.socket() as probe:
+                    probe.bind(("127.0.0.1", port))
+        except OSError:
+            continue
+        return first

@@ -121,6 +121,7 @@ def start_and_memory(temp: Path, driver: str) -> tuple[float, float]:
 def main() -> int:
     args = arguments()
     conditions, comparison = report.conditions(args), Comparison(args)
+    unstarted: list[str] = []
     with tempfile.TemporaryDirectory(prefix="rafka-bench-") as name:
         temp = Path(name)
         started = report.start_rows(*start_and_memory(temp, args.driver)) if "start" in args.rows else []
@@ -128,7 +129,11 @@ def main() -> int:
         for nodes in (1, 3):
             if rows := [row for row in ROWS if row.name in args.rows and row.nodes == nodes]:
                 with ExitStack() as stack:
-                    running = servers.start(nodes, args, temp, stack)
+                    try:
+                        running = servers.start(nodes, args, temp, stack)
+                    except (RuntimeError, subprocess.CalledProcessError) as error:
+                        unstarted.append(f"\nThe rows for {nodes} node(s) are missing: {error}")
+                        continue
                     loads = [Loads(server, temp / "kload", temp, stack, args.seconds) for server in running]
                     # Transactions run other code, which gets a warm-up of its own.
                     comparison.run([row for row in rows if row.kind != "transactions"], loads)
@@ -137,10 +142,10 @@ def main() -> int:
     lines += [
         f"\n{server.name} failed {row.name}: {why}" for (row, server), why in comparison.failures.items()
     ]
-    print(text := "\n".join(lines))
+    print(text := "\n".join(lines + unstarted))
     if args.markdown:
         args.markdown.write_text(text + "\n")
-    return 1 if comparison.failures else 0
+    return 1 if comparison.failures or unstarted else 0
 
 
 if __name__ == "__main__":
