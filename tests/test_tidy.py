@@ -139,7 +139,8 @@ def classes(modules):
 
 
 def full_folders(root):
-    files = [path for path in root.rglob("*") if path.is_file() and "__pycache__" not in path.parts]
+    built = {"__pycache__", "_native"}
+    files = [path for path in root.rglob("*") if path.is_file() and built.isdisjoint(path.parts)]
     counts = Counter(f"{path.parent.relative_to(root.parent)}/" for path in files if path.stat().st_size)
     return {
         folder: count for folder, count in counts.items() if count > FOLDER_FILES and folder not in GENERATED
