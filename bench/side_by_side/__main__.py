@@ -1,6 +1,6 @@
 """Rafka beside Apache Kafka and other servers under the same loads: Markdown tables of ratios and goals.
 
-    make bench                                      # every row, in about ten minutes
+    make bench                                      # every row, in about seven minutes
     make bench BENCH="--rows 'small-*,fsync' --redis 127.0.0.1:6379@PID --nats 127.0.0.1:4222@PID"
 
 Rafka, Kafka and a bare C server are started on loopback. Rounds alternate between the servers, so that noise
@@ -81,16 +81,11 @@ class Comparison:
     def run(self, rows: list[Row], all_loads: list[Loads]) -> None:
         for loads in all_loads:
             is_jvm = loads.server.name == "Kafka"
-            warm_at = time.monotonic() + self.args.warmup
             for row in rows:
                 seconds = self.args.warmup / len(rows)
                 if not is_jvm:  # the Java client of transactions needs a warm-up too
                     seconds = seconds / 2 if row.kind == "transactions" else min(seconds, 0.5)
-                self.attempt(row, loads, partial(loads.run, row, seconds))
-            if (
-                is_jvm and rows and (left := warm_at - time.monotonic()) > 1
-            ):  # loads of a fixed volume end early
-                self.attempt(rows[0], loads, partial(loads.small, rows[0], left))
+                self.attempt(row, loads, partial(loads.warm_up, row, seconds))
         for row in rows:
             for loads in all_loads * self.args.rounds:
                 if sample := self.attempt(row, loads, partial(loads.measure, row)):
@@ -126,6 +121,7 @@ def start_and_memory(temp: Path, driver: str) -> tuple[float, float]:
 def main() -> int:
     args = arguments()
     conditions, comparison = report.conditions(args), Comparison(args)
+    unstarted: list[str] = []
     with tempfile.TemporaryDirectory(prefix="rafka-bench-") as name:
         temp = Path(name)
         started = report.start_rows(*start_and_memory(temp, args.driver)) if "start" in args.rows else []
@@ -133,7 +129,11 @@ def main() -> int:
         for nodes in (1, 3):
             if rows := [row for row in ROWS if row.name in args.rows and row.nodes == nodes]:
                 with ExitStack() as stack:
-                    running = servers.start(nodes, args, temp, stack)
+                    try:
+                        running = servers.start(nodes, args, temp, stack)
+                    except (RuntimeError, subprocess.CalledProcessError) as error:
+                        unstarted.append(f"\nThe rows for {nodes} node(s) are missing: {error}")
+                        continue
                     loads = [Loads(server, temp / "kload", temp, stack, args.seconds) for server in running]
                     # Transactions run other code, which gets a warm-up of its own.
                     comparison.run([row for row in rows if row.kind != "transactions"], loads)
@@ -142,10 +142,10 @@ def main() -> int:
     lines += [
         f"\n{server.name} failed {row.name}: {why}" for (row, server), why in comparison.failures.items()
     ]
-    print(text := "\n".join(lines))
+    print(text := "\n".join(lines + unstarted))
     if args.markdown:
         args.markdown.write_text(text + "\n")
-    return 1 if comparison.failures else 0
+    return 1 if comparison.failures or unstarted else 0
 
 
 if __name__ == "__main__":
