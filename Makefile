@@ -86,7 +86,7 @@ test-sim: setup
 test-fast: export RAFKA_PURE := 0
 test-fast: fast
 	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m 'not (pure or $(NEEDS_PEERS))' \
-		tests/package/test_builds.py $(addprefix tests/core/,test_*.py log node record replication) tests/net tests/io tests/clients
+		tests/package/test_builds.py $(addprefix tests/core/,test_*.py log node record replication coordinator/transaction) tests/net tests/io tests/clients
 	@$(MAKE) --no-print-directory sim
 	@$(MAKE) --no-print-directory sim NODES=3 SEEDS=30
 
