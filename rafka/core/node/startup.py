@@ -16,7 +16,7 @@ The complete image has every decision from before this start. A replica that was
 is removed, as it would be at run time. A log of a topic unknown to the metadata is renamed, as Kafka renames stray
 logs: controllers with lost or restored disks forget topics, so it may be the last copy, even if a new topic has the
 same name. The same holds for a replica that moved to brokers of which none can lead. Any other directory stays, with a
-warning, until a new topic needs its name. Deletions that a crash interrupted are completed.
+warning, until a new topic needs its name. Deletions that a crash interrupted are completed, and creations undone.
 """
 
 from collections.abc import Mapping
@@ -32,6 +32,7 @@ from rafka.core.effects import List, Listen, Stop, SyncDir, Unlink
 from rafka.core.errors import RafkaError, StorageError
 from rafka.core.events import Entry, Failed, Listed, Listening
 from rafka.core.log.directory import (
+    IDENTITY,
     ROOT,
     STRAY,
     discard,
@@ -281,7 +282,10 @@ class Startup:
         try:
             entries = (yield from entries_of(directory)) or []
             topic_id = yield from owner_of(directory, entries)
-            if topic_id is None or topic_id == ZERO_UUID:
+            if topic_id is None and [entry.name for entry in entries] == [IDENTITY]:
+                self.out.note("info", "replica removed", log=directory)  # a crash interrupted its creation
+                yield from remove(directory)
+            elif topic_id is None or topic_id == ZERO_UUID:
                 self.partitions.unowned[directory] = None
                 self.out.note("warning", UNOWNED, directory=directory)
             elif topic_id in known and _is_needless(directory, known[topic_id]):

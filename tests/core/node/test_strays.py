@@ -56,6 +56,17 @@ def test_a_start_removes_what_has_moved_away() -> None:
     assert {("directory of no topic", name) for name in left(host)} <= told
 
 
+def test_a_start_removes_a_directory_whose_creation_was_interrupted() -> None:
+    world = World()
+    put(world, "t-0", IDENTITY, b"")
+    put(world, "t-1", IDENTITY, identity_text(ZERO_UUID)[:20])
+    put(world, "t-2", IDENTITY, b"")
+    put(world, "t-2", "00000000000000000000.log", b"x")
+    world.restart()
+    assert left(world) == {"t-2"}
+    assert world.notes.count(("warning", "directory of no topic")) == 1
+
+
 def test_a_replica_moved_to_an_absent_broker_is_kept() -> None:
     fleet, topic, gone, host = begun()
     put(host, "t-0", IDENTITY, identity_text(topic.topic_id))
