@@ -134,16 +134,7 @@ class Node:
         self.member = self._member() if self.quorum.has_peers else None
         """None on a single node."""
         self.events = PartitionEvents(self.fetches, self.queries, self.coordinators)
-        self.security = SecurityManager(
-            settings,
-            entropy,
-            self.router,
-            self.control,
-            self.coordinators,
-            self.produces,
-            self.fetches,
-            self._route_held,
-        )
+        self.security = self._security()
         self._add_routes()
         self.startup = Startup(out, self.control, partitions, self.coordinators, settings, self.member)
         self.log_manager = LogManager(
@@ -220,6 +211,18 @@ class Node:
         from rafka.core.node.lag.monitor import LagMonitor
 
         return LagMonitor(self.coordinators, local.lag_reader, interval_ms)
+
+    def _security(self) -> SecurityManager:
+        return SecurityManager(
+            self.settings,
+            self.entropy,
+            self.router,
+            self.control,
+            self.coordinators,
+            self.produces,
+            self.fetches,
+            self._route_held,
+        )
 
     def _member(self) -> "ClusterMembership":
         """Build the parts that only a node in a cluster has."""
