@@ -3,6 +3,7 @@
 from typing import Any
 
 from rafka.core.effects import Reply, Resume
+from rafka.core.errors import ErrorCode
 from rafka.core.log import writer
 from rafka.core.log.log import Log
 from rafka.core.machine import Decision, OffsetWaiters
@@ -77,9 +78,9 @@ def _answers_twice(plant: Plant) -> None:
     has_sessions=True,
 )
 def _session_forgets(plant: Plant) -> None:
-    def go_on(original: Any, sessions: Any, session: Any, request: Any, now: Now) -> Any:
-        context = original(sessions, session, request, now)
-        if len(context.partitions) > 1:
+    def go_on(original: Any, sessions: Any, *update: Any) -> Any:
+        context = original(sessions, *update)
+        if not isinstance(context, ErrorCode) and len(context.partitions) > 1:
             plant.hit()
             context.partitions.pop(next(iter(context.partitions)))
         return context
