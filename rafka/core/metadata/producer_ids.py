@@ -53,8 +53,7 @@ class ProducerIds:
 
         assert isinstance(response, AllocateProducerIdsResponse)
         if response.error_code == ErrorCode.NONE and response.producer_id_len > 0:
-            self.next = response.producer_id_start
-            self.end = response.producer_id_start + response.producer_id_len
+            self._adopt(response.producer_id_start, response.producer_id_start + response.producer_id_len)
 
     def resigned(self) -> None:
         """Drop the proposed block: if it is never committed, the next controller allocates it again.
@@ -66,8 +65,17 @@ class ProducerIds:
     def _claim(self, end_of_mine: int) -> None:
         """Adopt the proposed block if its record is committed. Its first id is already in use."""
         if self._asked >= 0 and end_of_mine == self._asked + BLOCK:
-            self.next, self.end = self._asked + 1, self._asked + BLOCK
+            self._adopt(self._asked + 1, self._asked + BLOCK)
             self._asked = -1
+
+    def _adopt(self, first: int, end: int) -> None:
+        """Move on to a later block, and never back.
+
+        A block can arrive twice: a proposal that has to wait is dropped, and this node's AllocateProducerIds may then
+        get the same ids.
+        """
+        if end > self.end:
+            self.next, self.end = first, end
 
     def _next_block(self, context: ControllerContext) -> ControllerResult:
         start = context.image.next_producer_id

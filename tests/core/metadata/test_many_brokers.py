@@ -238,6 +238,22 @@ def test_a_block_that_was_lost_with_the_leadership_and_then_granted_is_given_onc
     assert given == [0, 1, 2, 3, 4, 5]
 
 
+@pytest.mark.parametrize("before_the_grant", [0, 2])
+def test_a_block_that_a_new_controller_proposed_and_granted_itself_is_given_once(before_the_grant):
+    cluster = Cluster([CONTROLLER])
+    request = InitProducerIdRequest(transactional_id=None)
+    cluster.controller.resign(1)
+    cluster.ask(request)
+    cluster.controller.is_active = True
+    answer = cluster.decide(cluster.controller.wanted[0])
+    assert len(cluster.decide(request).records) == 1, "it waits for that commit, and is decided again"
+    cluster.commit(answer)
+    given = [cluster.ask(request).producer_id for _ in range(before_the_grant)]
+    cluster.controller.granted(answer.replies[0].body)
+    given += [cluster.ask(request).producer_id for _ in range(3)]
+    assert given == list(range(given[0], given[0] + before_the_grant + 3))
+
+
 # ---- settings of other brokers -----------------------------------------------------------------
 
 
