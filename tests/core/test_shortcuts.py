@@ -1,5 +1,6 @@
 """The C that replaces generic calls gives CPython's results and errors. It is reached through compiled modules."""
 
+import re
 import struct
 from array import array
 from random import Random
@@ -23,7 +24,8 @@ def outcome(function, *arguments):
     try:
         return function(*arguments)
     except (struct.error, TypeError, ValueError, IndexError, BufferError) as error:
-        return type(error), str(error)
+        # Python 3.15 numbers the arguments of struct.pack_into and Struct.pack_into differently.
+        return type(error), re.sub(r"argument \d", "argument", str(error))
 
 
 def released(data):
