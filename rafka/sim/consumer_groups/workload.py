@@ -26,7 +26,8 @@ from rafka.sim.world.world import World
 _GROWTH: Final = (ORDERS[2], 1), (ORDERS[0], FIRST_PARTITIONS + 1), (ORDERS[3], 1)
 """Topics with their new sizes. Only the first step is tried while faults strike."""
 _TIMEOUT_MS: Final = 2 * CONSUMER_SESSION_MS
-_PATIENCE_NS: Final = 30_000 * MS
+_PATIENCE_NS: Final = 45_000 * MS
+"""Longer than replica.socket.timeout.ms: a fetch that a partition swallowed keeps the coordinator's ISR too small."""
 
 
 class ConsumerGroupWorkload:

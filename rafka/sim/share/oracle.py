@@ -121,12 +121,19 @@ class ShareOracle:
         if count < self.limit and REJECT not in record.sent_kinds:
             raise Violation("SH4", f"{place} is a dead letter after {count} deliveries, and was not rejected")
 
-    def drained(self) -> None:
-        """Check that nothing is lost, once the group has no lag and the dead-letter queue has been read."""
+    def written(self) -> set[QueuePlace]:
+        """Return the records that are known to be in the topic."""
+        return {place for place, record in self._records.items() if record.content is not None}
+
+    def drained(self, written: set[QueuePlace]) -> None:
+        """Check that nothing is lost, once the group has no lag and the dead-letter queue has been read.
+
+        written: the records from before the question about the lag. A delayed produce may add others.
+        """
         begun: set[int] = set()
         for (index, offset), record in sorted(self._records.items()):
             if record.deliveries or self.starts_earliest:
                 begun.add(index)
-            is_due = record.content is not None and index in begun and offset >= self.deleted_before[index]
+            is_due = (index, offset) in written and index in begun and offset >= self.deleted_before[index]
             if is_due and ACCEPT not in record.sent_kinds and not record.is_dead_letter:
                 raise Violation("SH4", f"{(index, offset)} is neither accepted nor a dead letter")

@@ -147,16 +147,18 @@ class ShareWorkload:
         """Wait until the group has no lag, read its dead letters, and delete it once its members have expired."""
         queue = self._queue
         group = DescribeShareGroupOffsetsRequestGroup(group_id=SHARE_GROUP, topics=None)
+        written = queue.oracle.written()
         while queue.is_draining:
             yield Wait(200)
             yield from route.to_coordinator(SHARE_GROUP)
+            written = queue.oracle.written()
             response = yield from route.ask(DescribeShareGroupOffsetsRequest(groups=[group]))
             topics = response.groups[0].topics if response else []
             queue.is_draining = [one.lag for topic in topics for one in topic.partitions] != [
                 0
             ] * queue.partitions
         yield from self._read_dead_letters(route)
-        queue.oracle.drained()
+        queue.oracle.drained(written)
         code = -1
         while code not in (ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND):
             yield Wait(500)
