@@ -8,7 +8,7 @@ ARGS ?=
 # Tests start thousands of Python processes. Without bytecode, each would compile every file that was edited.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup run fast lint check test test-sim test-fast test-peers test-python bench sim sim-nodes
+.PHONY: help setup run fast lint check test test-sim test-fast test-peers test-sdks test-python bench sim sim-nodes
 help:
 	@echo "make run     make .venv with what running needs, and start a broker with its data in ./data"
 	@echo "             ARGS='--listen 0.0.0.0:9092' and the like are passed on to 'rafka run'"
@@ -22,6 +22,7 @@ help:
 	@echo "make test-sim    the simulator's own tests, the planted bugs, and seeds of every workload"
 	@echo "make test-fast   make fast, then tests and simulations on the compiled modules"
 	@echo "make test-peers  tests with Java, Go, Node.js, Rust, kcat and Chromium, and installations by pip, uv and pipx"
+	@echo "make test-sdks   build, lint and test the SDKs in Rust, Java and JavaScript, and run the conformance kit on all"
 	@echo "make test-python PYTHON=python3.15   a broker, a simulation and the core's tests on another Python"
 
 # An environment whose Python is too old, or gone, is recreated.
@@ -66,8 +67,8 @@ lint: setup
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-NEEDS_PEERS := jvm or matrix or install or browser or prometheus
-test test-sim check test-peers test-python: export RAFKA_PURE := 1
+NEEDS_PEERS := jvm or matrix or install or browser or prometheus or services or sdk
+test test-sim check test-peers test-sdks test-python: export RAFKA_PURE := 1
 # Four workers keep two cores busy, because many tests wait for processes.
 test: lint
 	$(BIN)/python -m pytest -n 4 --dist worksteal -m 'not (simulator or $(NEEDS_PEERS))'
@@ -96,7 +97,10 @@ check: lint
 	$(BIN)/python -m pytest -q -n 2 -m 'not ($(NEEDS_PEERS))' $$tests
 
 test-peers: setup
-	$(BIN)/python -m pytest -n 2 -m '$(NEEDS_PEERS)'
+	$(BIN)/python -m pytest -n 2 -m '($(NEEDS_PEERS)) and not sdk'
+
+test-sdks: setup
+	$(BIN)/python -m pytest -n 2 -m sdk tests/sdk
 
 # The other Python gets an environment of its own, and must simulate the same history as the one in .venv.
 OTHER = .peers/venv-$(shell $(PYTHON) -c 'import platform; print(platform.python_version())')
