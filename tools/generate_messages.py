@@ -58,11 +58,19 @@ OURS: dict[str, list[Json]] = {
     "DescribeProducersRequest": [
         {"name": "HistoryOffset", "type": "int64", "tag": 10_000, "default": "-1"},
         {"name": "HistoryEpoch", "type": "int32", "tag": 10_001, "default": "-1"},
+        {"name": "ProofKind", "type": "int8", "tag": 10_002},
+        {"name": "ProofOffset", "type": "int64", "tag": 10_003, "default": "-1"},
+        {"name": "ProofSize", "type": "int64", "tag": 10_004, "default": "-1"},
+        {"name": "ProofFromSize", "type": "int64", "tag": 10_005, "default": "-1"},
+        {"name": "ProofWithRecord", "type": "bool", "tag": 10_006},
+        {"name": "ProofWaitMs", "type": "int32", "tag": 10_007, "default": "10000"},
+        {"name": "ProofReplica", "type": "bytes", "tag": 10_008},
     ],
     "DescribeProducersResponse": [
         {"name": "HistoryBytes", "type": "int32", "tag": 10_000, "default": "-1"},
         {"name": "History", "type": "[]HistoryEvent", "tag": 10_001, "fields": HISTORY_EVENT},
         {"name": "IsWriterHidden", "type": "bool", "tag": 10_002},
+        {"name": "Proof", "type": "bytes", "tag": 10_003},
     ],
 }
 """Rafka's own fields, under tags that Kafka is unlikely to reach; Kafka's nodes skip them (KIP-482)."""

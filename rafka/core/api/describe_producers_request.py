@@ -27,7 +27,18 @@ class TopicRequest(Message):
 
 
 class DescribeProducersRequest(Message):
-    __slots__ = ("topics", "history_offset", "history_epoch")
+    __slots__ = (
+        "topics",
+        "history_offset",
+        "history_epoch",
+        "proof_kind",
+        "proof_offset",
+        "proof_size",
+        "proof_from_size",
+        "proof_with_record",
+        "proof_wait_ms",
+        "proof_replica",
+    )
     API_KEY: ClassVar[int] = 61
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
@@ -35,6 +46,13 @@ class DescribeProducersRequest(Message):
         ("topics", "[]struct", TopicRequest, "0+", "", "", (), False),
         ("history_offset", "int64", None, "0+", "", "10000:0+", -1, False),
         ("history_epoch", "int32", None, "0+", "", "10001:0+", -1, False),
+        ("proof_kind", "int8", None, "0+", "", "10002:0+", 0, False),
+        ("proof_offset", "int64", None, "0+", "", "10003:0+", -1, False),
+        ("proof_size", "int64", None, "0+", "", "10004:0+", -1, False),
+        ("proof_from_size", "int64", None, "0+", "", "10005:0+", -1, False),
+        ("proof_with_record", "bool", None, "0+", "", "10006:0+", False, False),
+        ("proof_wait_ms", "int32", None, "0+", "", "10007:0+", 10000, False),
+        ("proof_replica", "bytes", None, "0+", "", "10008:0+", b"", False),
     )
 
     def __init__(
@@ -43,7 +61,21 @@ class DescribeProducersRequest(Message):
         topics: list[TopicRequest] | None = None,
         history_offset: int = -1,
         history_epoch: int = -1,
+        proof_kind: int = 0,
+        proof_offset: int = -1,
+        proof_size: int = -1,
+        proof_from_size: int = -1,
+        proof_with_record: bool = False,
+        proof_wait_ms: int = 10000,
+        proof_replica: bytes = b"",
     ) -> None:
         self.topics: list[TopicRequest] = [] if topics is None else topics
         self.history_offset: int = history_offset
         self.history_epoch: int = history_epoch
+        self.proof_kind: int = proof_kind
+        self.proof_offset: int = proof_offset
+        self.proof_size: int = proof_size
+        self.proof_from_size: int = proof_from_size
+        self.proof_with_record: bool = proof_with_record
+        self.proof_wait_ms: int = proof_wait_ms
+        self.proof_replica: bytes = proof_replica

@@ -138,7 +138,14 @@ class HistoryEvent(Message):
 
 
 class DescribeProducersResponse(Message):
-    __slots__ = ("throttle_time_ms", "topics", "history_bytes", "history", "is_writer_hidden")
+    __slots__ = (
+        "throttle_time_ms",
+        "topics",
+        "history_bytes",
+        "history",
+        "is_writer_hidden",
+        "proof",
+    )
     API_KEY: ClassVar[int] = 61
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
@@ -148,6 +155,7 @@ class DescribeProducersResponse(Message):
         ("history_bytes", "int32", None, "0+", "", "10000:0+", -1, False),
         ("history", "[]struct", HistoryEvent, "0+", "", "10001:0+", (), False),
         ("is_writer_hidden", "bool", None, "0+", "", "10002:0+", False, False),
+        ("proof", "bytes", None, "0+", "", "10003:0+", b"", False),
     )
 
     def __init__(
@@ -158,9 +166,11 @@ class DescribeProducersResponse(Message):
         history_bytes: int = -1,
         history: list[HistoryEvent] | None = None,
         is_writer_hidden: bool = False,
+        proof: bytes = b"",
     ) -> None:
         self.throttle_time_ms: int = throttle_time_ms
         self.topics: list[TopicResponse] = [] if topics is None else topics
         self.history_bytes: int = history_bytes
         self.history: list[HistoryEvent] = [] if history is None else history
         self.is_writer_hidden: bool = is_writer_hidden
+        self.proof: bytes = proof

@@ -134,7 +134,7 @@ class RequestBuilder:
         message = cls()
         for field in fields_of(cls, self._version):
             # With these tags of Rafka's, a DescribeProducers would not describe producers.
-            if field.present and field.name not in ("history_offset", "history_epoch"):
+            if field.present and not field.name.startswith(("history_", "proof_")):
                 is_invalid = self._chance.happens(self._invalid_share)
                 content = self._invalid_value(field) if is_invalid else self._valid_value(field, message)
                 setattr(message, field.name, content)

@@ -1,0 +1,211 @@
+"""Verifies heads, receipts and consistency proofs. A document may come from anyone, so its shape is checked first."""
+
+import json
+import re
+from binascii import Error, a2b_base64
+from collections.abc import Callable, Collection, Mapping
+from typing import Any, Final
+
+from rafka.client.errors import ClientError
+from rafka.core.receipts.documents import VERSION, ProofDocument, head_statement, record_statement
+from rafka.core.receipts.merkle import EMPTY_ROOT, is_consistent, is_included
+from rafka.core.record.hashing import record_hash
+
+DOCUMENT_BYTES_MAX: Final = 512 << 20
+"""Room for the largest record in base64."""
+_PATH_MAX: Final = 128
+
+
+class InvalidProof(ClientError):
+    """A document does not prove what it states."""
+
+
+class MalformedProof(InvalidProof):
+    """A document is not in the format."""
+
+
+class UntrustedKey(InvalidProof):
+    """A document is signed with a key that is not among the trusted ones."""
+
+
+_Shape = tuple[str, Callable[[Any], object]]
+"""The description of a field's values, and their test."""
+
+
+def _hex(digits: int) -> _Shape:
+    pattern = re.compile(f"[0-9a-f]{{{digits}}}")
+    return f"{digits} lower-case hexadecimal digits", lambda one: type(one) is str and pattern.fullmatch(one)
+
+
+def _is_header(one: object) -> bool:
+    return isinstance(one, list) and len(one) == 2 and _is_text(one[0]) and _BASE64[1](one[1]) is True
+
+
+def _is_text(one: object) -> bool:
+    return isinstance(one, str) and not re.search("[\ud800-\udfff]", one)
+
+
+_HASH: Final = _hex(64)
+_SIGNATURE: Final = _hex(128)
+_NUMBER: Final[_Shape] = "a whole number from 0 on", lambda one: type(one) is int and 0 <= one < 1 << 63
+_TIME: Final[_Shape] = "a whole number of 64 bits", lambda one: type(one) is int and -1 << 63 <= one < 1 << 63
+_LINE: Final[_Shape] = "one line of text", lambda one: isinstance(one, str) and one.isprintable()
+_OBJECT: Final[_Shape] = "an object", lambda one: isinstance(one, dict)
+_BASE64: Final[_Shape] = "base64 or null", lambda one: one is None or (isinstance(one, str) and one.isascii())
+_HEADERS: Final[_Shape] = "a list of pairs", lambda one: isinstance(one, list) and all(map(_is_header, one))
+_PATH: Final[_Shape] = (
+    "a list of hashes",
+    lambda one: isinstance(one, list) and len(one) <= _PATH_MAX and all(map(_HASH[1], one)),
+)
+_FIELDS: Final[dict[str, dict[str, _Shape]]] = {
+    "head": {
+        **dict.fromkeys(("cluster", "topic", "topic_id"), _LINE),
+        **dict.fromkeys(("partition", "start", "end", "size", "broker"), _NUMBER),
+        "root": _HASH, "key": _HASH, "signature": _SIGNATURE,
+    },
+    "receipt": {
+        "offset": _NUMBER, "hash": _HASH, "index": _NUMBER,
+        "path": _PATH, "batch": _OBJECT, "head": _OBJECT,
+    },
+    "batch": {
+        "index": _NUMBER, "leaf": _HASH, "count": _NUMBER,
+        "root": _HASH, "path": _PATH, "signature": _SIGNATURE,
+    },
+    "record": {"timestamp": _TIME, "key": _BASE64, "value": _BASE64, "headers": _HEADERS},
+    "consistency": {"size": _NUMBER, "root": _HASH, "path": _PATH, "head": _OBJECT},
+    "keys": {"cluster": _LINE, "keys": ("a list", lambda one: isinstance(one, list))},
+    "key": {"broker": _NUMBER, "key": _HASH},
+}
+_TYPES: Final = ("head", "receipt", "consistency", "keys")
+
+
+def parse_document(text: str | bytes) -> ProofDocument:
+    """Read a head, a receipt, a consistency proof or a list of keys. Raises MalformedProof."""
+    if len(text) > DOCUMENT_BYTES_MAX:
+        raise MalformedProof(f"the document is larger than {DOCUMENT_BYTES_MAX >> 20} MiB")
+    try:
+        text = text.removeprefix("\ufeff") if isinstance(text, str) else text
+        document: ProofDocument = json.loads(text, object_pairs_hook=_without_repeats)
+    except (ValueError, RecursionError) as error:
+        raise MalformedProof(f"the document is not JSON: {error}") from None
+    if not isinstance(document, dict) or document.get("type") not in _TYPES:
+        raise MalformedProof(f"the document's type must be one of {', '.join(_TYPES)}")
+    _check_document(document, document["type"])
+    return document
+
+
+def trusted_keys(document: Mapping[str, Any]) -> set[str]:
+    """Return the public keys in a list of keys. Raises MalformedProof."""
+    _check_document(document, "keys")
+    for entry in document["keys"]:
+        _check_fields(entry, "key")
+    return {entry["key"] for entry in document["keys"]}
+
+
+def verify_head(head: Mapping[str, Any], keys: Collection[str]) -> None:
+    """Check that one of the keys, given in hex, has signed a head. Raises InvalidProof."""
+    _check_document(head, "head")
+    if head["key"] not in keys:
+        raise UntrustedKey(f"the head is signed with the key {head['key']}, which is not trusted")
+    if not _is_signed(head_statement(head), head["signature"], head["key"]):
+        raise InvalidProof("the head's signature does not match its fields")
+    if head["start"] + head["size"] > head["end"]:
+        raise InvalidProof("the head has more batches than offsets")
+    if head["size"] == 0 and head["root"] != EMPTY_ROOT.hex():
+        raise InvalidProof("the head has no batches, but not the root of an empty tree")
+
+
+def verify_receipt(receipt: Mapping[str, Any], keys: Collection[str]) -> None:
+    """Check that a receipt leads from its record to a head that one of the keys has signed. Raises InvalidProof."""
+    _check_document(receipt, "receipt")
+    batch, head = receipt["batch"], receipt["head"]
+    _check_fields(batch, "batch")
+    verify_head(head, keys)
+    if not head["start"] <= receipt["offset"] < head["end"]:
+        raise InvalidProof(f"offset {receipt['offset']} is not among the offsets of the head")
+    if receipt.get("record") is not None and _hash_of(receipt) != receipt["hash"]:
+        raise InvalidProof("the record does not have the receipt's hash")
+    if not _leads(receipt["hash"], receipt["index"], batch["count"], receipt["path"], batch["root"]):
+        raise InvalidProof("the path does not lead from the record's hash to the root of its batch")
+    if not _leads(batch["leaf"], batch["index"], head["size"], batch["path"], head["root"]):
+        raise InvalidProof("the path does not lead from the batch to the root of the head")
+    if not _is_signed(record_statement(receipt), batch["signature"], head["key"]):
+        raise InvalidProof("the batch's signature does not match the record")
+
+
+def verify_consistency(proof: Mapping[str, Any], earlier: Mapping[str, Any], keys: Collection[str]) -> None:
+    """Check that the head in a consistency proof extends an earlier head. Raises InvalidProof."""
+    _check_document(proof, "consistency")
+    head = proof["head"]
+    verify_head(earlier, keys)
+    verify_head(head, keys)
+    for field in ("cluster", "topic_id", "partition", "start"):
+        if head[field] != earlier[field]:
+            raise InvalidProof(
+                f"the heads are of different trees: {field} {earlier[field]} and {head[field]}"
+            )
+    if proof["size"] != earlier["size"]:
+        raise InvalidProof(
+            f"the proof starts at size {proof['size']}, but the earlier head has {earlier['size']}"
+        )
+    if proof["root"] != earlier["root"]:
+        raise InvalidProof(f"the first {proof['size']} batches are not those of the earlier head")
+    path = list(map(bytes.fromhex, proof["path"]))
+    if not is_consistent(
+        proof["size"], bytes.fromhex(proof["root"]), head["size"], bytes.fromhex(head["root"]), path
+    ):
+        raise InvalidProof("the path does not lead from the earlier root to the later one")
+
+
+def _without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Refuse a repeated field: a person might read one value, and the verifier check the other."""
+    fields = dict(pairs)
+    if len(fields) != len(pairs):
+        raise MalformedProof("an object of the document has a field twice")
+    return fields
+
+
+def _check_document(document: object, kind: str) -> None:
+    if not isinstance(document, Mapping) or document.get("type") != kind:
+        raise MalformedProof(f"a document of the type {kind} is needed here")
+    if type(document.get("version")) is not int or document["version"] != VERSION:
+        raise MalformedProof(f"the {kind} is not of version {VERSION}: a newer verifier may know it")
+    _check_fields(document, kind)
+
+
+def _check_fields(fields: object, kind: str) -> None:
+    if not isinstance(fields, Mapping):
+        raise MalformedProof(f"the {kind} must be an object")
+    for name, (description, is_valid) in _FIELDS[kind].items():
+        if name not in fields or not is_valid(fields[name]):
+            raise MalformedProof(f"the {kind} needs the field {name}, as {description}")
+
+
+def _hash_of(receipt: Mapping[str, Any]) -> str:
+    record = receipt["record"]
+    _check_fields(record, "record")
+    headers = [(name, _decoded(content)) for name, content in record["headers"]]
+    key, value = _decoded(record["key"]), _decoded(record["value"])
+    return record_hash(receipt["offset"], record["timestamp"], key, value, headers).hex()
+
+
+def _decoded(text: str | None) -> bytes | None:
+    try:
+        return None if text is None else a2b_base64(text, strict_mode=True)
+    except Error:
+        raise MalformedProof("the record's key, value and headers must be base64") from None
+
+
+def _leads(leaf: str, index: int, size: int, path: list[str], root: str) -> bool:
+    return is_included(bytes.fromhex(leaf), index, size, list(map(bytes.fromhex, path)), bytes.fromhex(root))
+
+
+def _is_signed(statement: bytes, signature: str, key: str) -> bool:
+    from cryptography.exceptions import InvalidSignature
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
+
+    try:
+        Ed25519PublicKey.from_public_bytes(bytes.fromhex(key)).verify(bytes.fromhex(signature), statement)
+    except (InvalidSignature, ValueError):
+        return False
+    return True

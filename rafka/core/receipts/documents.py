@@ -1,0 +1,48 @@
+"""The kinds of document that a broker gives, and the texts that it signs. docs/receipts.md has the formats."""
+
+from collections.abc import Mapping
+from enum import IntEnum
+from typing import Any, Final
+
+VERSION: Final = 1
+
+ProofDocument = dict[str, Any]
+"""A head, a receipt, a consistency proof or a list of keys, as JSON has it."""
+
+
+class ProofKind(IntEnum):
+    """The values of `proof_kind` in a DescribeProducers request; with 0 it describes producers."""
+
+    HEAD = 1
+    RECEIPT = 2
+    CONSISTENCY = 3
+    KEYS = 4
+    REPLICA = 5
+    """Between brokers: a part of the tree itself."""
+
+
+def head_statement(head: Mapping[str, Any]) -> bytes:
+    """Return the bytes that the signature of a head covers."""
+    return _lines("rafka head 1", *_tree_of(head), head["end"], head["size"], head["root"])
+
+
+def record_statement(receipt: Mapping[str, Any]) -> bytes:
+    """Return the bytes that the signature in a receipt's batch covers."""
+    batch = receipt["batch"]
+    record = (
+        receipt["offset"],
+        receipt["hash"],
+        batch["index"],
+        batch["leaf"],
+        batch["count"],
+        batch["root"],
+    )
+    return _lines("rafka record 1", *_tree_of(receipt["head"]), *record)
+
+
+def _tree_of(head: Mapping[str, Any]) -> tuple[object, ...]:
+    return head["cluster"], head["topic"], head["topic_id"], head["partition"], head["start"]
+
+
+def _lines(*lines: object) -> bytes:
+    return "".join([f"{line}\n" for line in lines]).encode()
