@@ -1,7 +1,7 @@
 """Every API that a node serves, with the rules for its requests.
 
 To serve another API, add a row here, a handler to its family, and its rights to
-`node/security/authorization/rules.py`. `node/node.py` names the handler of each family, and
+`node/security/authorization/rules.py`. `node/routes.py` names the handler of each family, and
 `node/router.py` runs the checks that the rules ask for. Keys, versions and listener types come from Kafka's message
 definitions (`api/table.py`).
 """

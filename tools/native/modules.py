@@ -10,7 +10,7 @@ MODULES = {
     "core/log": "appender epochs log producers roll segment state traffic transactions writer",
     "core/log/read": "index_cache offsets search segment_reader tail time_scan",
     "core/message": "wire",
-    "core/node": "broker_client node partition_events partitions purgatory router",
+    "core/node": "broker_client log_events node partition_events partitions purgatory router",
     "core/node/replicas": "alter_partition fetcher manager",
     "core/node/requests": "fetch fetch_results produce",
     "core/node/transactions": "markers verifier writes",

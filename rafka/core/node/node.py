@@ -6,14 +6,14 @@
              woken fetches are retried once; every log with new batches is flushed with one write
     drain    returns the effects
 
+`routes.py` names the handler of each request.
 No state of the node survives it: a restart reads everything from the logs.
 """
 
 from typing import TYPE_CHECKING, get_args
 
-from rafka.core.api_rules import FORWARDED, RULES, Family
+from rafka.core.api_rules import FORWARDED, RULES
 from rafka.core.client_identity import ClientIdentity, identify
-from rafka.core.config.observability import LAG_INTERVAL_ROW, number_of
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.group.partitioner import partition_for
 from rafka.core.effects import Effect
@@ -39,14 +39,17 @@ from rafka.core.metadata.controller import Controller
 from rafka.core.metadata.image import Image
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.config.dynamic import DynamicConfig
-from rafka.core.node.config.local_resources import CONFIG_APIS, LocalResources
+from rafka.core.node.config.local_resources import LocalResources
+from rafka.core.node.connection_events import ConnectionEvents
 from rafka.core.node.coordinators.table import Coordinators
+from rafka.core.node.log_events import LogEvents
 from rafka.core.node.log_manager import LogManager
 from rafka.core.node.metadata_publisher import MetadataPublisher
+from rafka.core.node.optional_parts import cluster_membership, initial_quorum, lag_monitor, replica_selector
 from rafka.core.node.partition_events import PartitionEvents
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
-from rafka.core.node.quorum.config import QuorumConfig, alone
+from rafka.core.node.quorum.config import QuorumConfig
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.replicas.manager import replicas_of
 from rafka.core.node.requests.controller import ControllerRuntime
@@ -55,15 +58,13 @@ from rafka.core.node.requests.groups import GroupCoordinatorService
 from rafka.core.node.requests.leader_hints import LeaderHints
 from rafka.core.node.requests.partition_queries import PartitionQueries
 from rafka.core.node.requests.produce import ProduceHandler
-from rafka.core.node.requests.quorum import QuorumHandler
 from rafka.core.node.requests.telemetry import TelemetryHandler
-from rafka.core.node.router import CheckChain, RequestHandler, Router
+from rafka.core.node.router import Router
+from rafka.core.node.routes import add_routes
 from rafka.core.node.security.manager import SecurityManager
 from rafka.core.node.security.stages import RequestStages
-from rafka.core.node.share.routes import ShareRoutes
 from rafka.core.node.shutdown import Shutdown
 from rafka.core.node.startup import Stage, Startup
-from rafka.core.node.transactions.routes import TransactionRoutes
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.record.compression import Codecs
 from rafka.core.replication.fetch_session import FetchSessions
@@ -73,7 +74,6 @@ from rafka.core.types import MonoNs, NodeId, Now, Uuid
 
 if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
-    from rafka.core.node.lag.monitor import LagMonitor
 
 _DISK_EVENTS = frozenset(get_args(DiskEvent))
 
@@ -107,6 +107,8 @@ class Node:
         self.settings = settings
         self.identity = identity
         self.entropy = entropy
+        self._signal = ""
+        """The signal that asked the node to stop."""
         self.out = out = Outbox()
         self.purgatory = Purgatory()
         self.partitions = partitions = Partitions(out, keyring_of(settings))
@@ -118,25 +120,43 @@ class Node:
         self.fetches = FetchHandler(
             out, partitions, self.purgatory, sessions, settings.fetch_max_bytes, hints
         )
-        self._add_replica_selector()
+        self.fetches.nearest = replica_selector(settings, self.image)
         self.coordinators = Coordinators(out, partitions, self.image, codecs, self.brokers)
         self.groups = self.coordinators.add(GroupCoordinatorService(settings, self.image, entropy))
-        self._signal = ""
-        """The signal that asked the node to stop."""
         self.queries = PartitionQueries(out, partitions, codecs, self.image, self.purgatory, hints)
         self.served: dict[int, tuple[int, int]] = {}
-        self.quorum = RaftManager(
-            out, self.image, quorum_config or _quorum_config(settings, identity), entropy
-        )
+        if quorum_config is None:
+            quorum_config = initial_quorum(
+                settings, identity.cluster_id, identity.node_id, identity.directory_id
+            )
+        self.quorum = RaftManager(out, self.image, quorum_config, entropy)
         self.control = ControllerRuntime(out, self._controller(entropy), self.quorum)
         self.router = Router(self.produces.try_plain, RequestStages(out), is_holding=self.quorum.has_peers)
         partitions.history.start(settings.record_history_bytes, self.router.clients)
-        self.member = self._member() if self.quorum.has_peers else None
+        self.member = cluster_membership(settings, self.control, partitions, self.router, entropy)
         """None on a single node."""
         self.events = PartitionEvents(self.fetches, self.queries, self.coordinators)
-        self.security = self._security()
-        self._add_routes()
-        self.startup = Startup(out, self.control, partitions, self.coordinators, settings, self.member)
+        self.security = SecurityManager(
+            settings,
+            entropy,
+            self.router,
+            self.control,
+            self.coordinators,
+            self.produces,
+            self.fetches,
+            self._route_held,
+        )
+        self.telemetry = TelemetryHandler(out, self.image, entropy, codecs)
+        local = LocalResources(self.router, partitions, self.image)
+        self.lag = lag_monitor(settings, self.coordinators, local)
+        add_routes(self, local)
+        self.served.update(served_versions(self.router.routes))
+        self._add_upkeep(settings, codecs)
+
+    def _add_upkeep(self, settings: Settings, codecs: Codecs) -> None:
+        """Build the parts that run without requests: start-up, cleaning, replication, shutdown, and their events."""
+        out, partitions, member, events = self.out, self.partitions, self.member, self.events
+        self.startup = Startup(out, self.control, partitions, self.coordinators, settings, member)
         self.log_manager = LogManager(
             out,
             partitions,
@@ -147,97 +167,19 @@ class Node:
             settings.producer_id_expiration_ms,
         )
         self.shutdown = Shutdown(out, partitions, self.control, self.fetches, self.startup.epochs)
-        self.replicas = replicas_of(settings, out, partitions, self.image, self.events.leadership_changed)
-        dynamic = DynamicConfig(settings, self.startup, self.log_manager, self.replicas, self.member)
+        self.replicas = replicas_of(settings, out, partitions, self.image, events.leadership_changed)
+        dynamic = DynamicConfig(settings, self.startup, self.log_manager, self.replicas, member)
         self.publisher = MetadataPublisher(
-            out, self.image, partitions, self.replicas, self.coordinators, self.events, dynamic, self.member
+            out, self.image, partitions, self.replicas, self.coordinators, events, dynamic, member
         )
-        if self.member is not None:
+        self.log_events = LogEvents(
+            partitions, self.quorum, self.replicas, self.produces, self.fetches, self.queries, events, member
+        )
+        self.connection_events = ConnectionEvents(
+            self.router, self.security, self.produces, self.fetches, events, self.quorum, member
+        )
+        if member is not None:
             self.replicas.join(self.quorum, settings.membership.inter_broker)
-
-    def _add_replica_selector(self) -> None:
-        if self.settings.replica_selector_class is not None:
-            from rafka.core.node.requests.replica_selector import RackAwareSelector
-
-            self.fetches.nearest = RackAwareSelector(self.image)
-
-    def _add_routes(self) -> None:
-        """Name the handler of each family of requests, and the checks before them."""
-        self.telemetry = TelemetryHandler(self.out, self.image, self.entropy, self.coordinators.codecs)
-        local = LocalResources(self.router, self.partitions, self.image)
-        self.lag = self._lag_monitor(local)
-        quorum = QuorumHandler(self.quorum, self.member)
-        transactions = TransactionRoutes(self.coordinators, self.produces, self.settings)
-        shares = ShareRoutes(
-            self.coordinators, self.settings, self.purgatory, self.events, self.fetches.access
-        )
-        handlers: dict[Family, RequestHandler] = {
-            Family.PRODUCE: self.produces.handle,
-            Family.FETCH: self.fetches.handle,
-            Family.PARTITION: self.queries.handle,
-            Family.GROUP: self.groups.handle,
-            Family.ALL_GROUPS: self.groups.broadcast,
-            Family.TRANSACTION: transactions.handle,
-            Family.TRANSACTION_MARKERS: transactions.write_markers,
-            Family.TRANSACTION_OFFSETS: transactions.commit_offsets,
-            Family.ALL_TRANSACTIONS: transactions.broadcast,
-            Family.TELEMETRY: self.telemetry.handle,
-            Family.SHARE_FETCH: shares.handle_fetch,
-            Family.SHARE_STATE: shares.handle_state,
-            Family.CONTROLLER: self.control.handle,
-            Family.QUORUM_ADMIN: quorum.handle_admin,
-        }
-        rules = list(RULES.values())
-        chain: CheckChain = [
-            (quorum.take_metadata_fetch, lambda rule: rule.family is Family.FETCH),
-            (self.router.note_software, lambda rule: rule.api.name == "ApiVersions"),
-            (transactions.take_init, lambda rule: rule.api.name == "InitProducerId"),
-        ]
-        if self.member is not None:
-            from rafka.core.node.cluster.request_checks import ClusterChecks
-
-            cluster, roles = ClusterChecks(self.member, self.router), self.settings.membership.roles
-            handlers |= {Family.RAFT: quorum.handle_replica, Family.ENVELOPE: cluster.handle_envelope}
-            rules = [rule for rule in rules if any(role in rule.api.listeners for role in roles)]
-            chain = [*cluster.chain(), *chain]
-        chain = [(local.take, lambda rule: rule.api.name in CONFIG_APIS), *chain]
-        self.router.add(rules, handlers, chain)
-        self.served.update(served_versions(self.router.routes))
-
-    def _lag_monitor(self, local: LocalResources) -> "LagMonitor | None":
-        interval_ms = int(number_of(LAG_INTERVAL_ROW, self.settings.given))
-        if self.settings.metrics_listen is None or not interval_ms:
-            return None
-        from rafka.core.node.lag.monitor import LagMonitor
-
-        return LagMonitor(self.coordinators, local.lag_reader, interval_ms)
-
-    def _security(self) -> SecurityManager:
-        return SecurityManager(
-            self.settings,
-            self.entropy,
-            self.router,
-            self.control,
-            self.coordinators,
-            self.produces,
-            self.fetches,
-            self._route_held,
-        )
-
-    def _member(self) -> "ClusterMembership":
-        """Build the parts that only a node in a cluster has."""
-        from rafka.core.node.cluster.membership import ClusterMembership
-
-        return ClusterMembership(
-            self.out,
-            self.settings,
-            self.quorum,
-            self.control.controller,
-            self.control.tick,
-            self.partitions,
-            self.router.clients,
-            Uuid(self.entropy.bytes(16)),
-        )
 
     def _controller(self, entropy: Entropy) -> Controller:
         known = self.identity
@@ -274,18 +216,10 @@ class Node:
             case Answered() | Unanswered():
                 self.out.answer(event, now)
             case Connected():
-                self.router.connected(event.conn, identify(event, self.settings, self.startup.ports))
-                self.security.connected(event.conn, now)
+                client = identify(event, self.settings, self.startup.ports)
+                self.connection_events.connected(event.conn, client, now)
             case Disconnected():
-                self.router.disconnected(event.conn)
-                self.security.disconnected(event.conn)
-                self.produces.backlog.disconnected(event.conn)
-                self.fetches.disconnected(event.conn)
-                if self.events.shares is not None:
-                    self.events.shares.disconnected(event.conn, now)
-                self.quorum.disconnected(event.conn)
-                if self.member is not None:
-                    self.member.disconnected(event.conn)
+                self.connection_events.disconnected(event.conn, now)
             case Listening():
                 self.out.owners.pop(event.token, None)
                 self.startup.listening(event, now)
@@ -305,9 +239,7 @@ class Node:
         if self.router.is_holding or self.shutdown.has_begun or request.api_key not in self.router.routes:
             return False
         if self.member is not None and RULES[request.api_key].has(FORWARDED):
-            self.member.forwarder.forward(
-                request, client if self.security.authorization is None else None, now
-            )
+            self.member.forwarder.forward(request, None if self.security.has_authorizer else client, now)
         else:
             _, handler = self.router.routes[request.api_key]
             handler(request, client, now)
@@ -378,8 +310,8 @@ class Node:
             self._is_starting = self.startup.epochs.is_pending
             self.log_manager.begin(now)
             self.router.open(now)
-            if self.security.audit is not None and not self.shutdown.has_begun:
-                self.security.audit.sender.open()
+            if not self.shutdown.has_begun:
+                self.security.begin()
 
     def _tick_membership(self, member: "ClusterMembership", now: Now) -> None:
         """Follow the broker's registration; stop after a fatal error or a completed controlled shutdown."""
@@ -408,7 +340,7 @@ class Node:
         if self.events.shares is not None:
             self.events.shares.close(now)
         self.log_manager.end()
-        self.security.tenants.end()
+        self.shutdown.is_flushed = self.security.end()
         if self.lag is not None:
             self.lag.end()
         self.replicas.end()
@@ -416,8 +348,6 @@ class Node:
         if member is not None:
             # An unregistered broker has acknowledged nothing, so the previous clean shutdown still holds.
             epoch = member.broker_epoch if member.broker_epoch >= 0 else self.startup.last_epoch
-        if self.security.audit is not None:
-            self.shutdown.is_flushed = self.security.audit.has_stopped
         self.shutdown.begin(self._signal, epoch, now)
 
     def _settle(self, now: Now) -> None:
@@ -427,13 +357,12 @@ class Node:
         while out.moved or quorum.is_due:
             if quorum.is_due:
                 quorum.tick(now)
-                if self.security.authorization is not None:
-                    self.security.authorization.metadata_changed(now)
+                self.security.quorum_changed(now)
                 self.control.quorum_changed(now)
             moved, out.moved = out.moved, []
             for one in moved if len(moved) == 1 else dict.fromkeys(moved):
                 if isinstance(one, Log):
-                    self._log_moved(one, now)
+                    self.log_events.moved(one, now)
                 else:
                     assert isinstance(one, StartedScript)
                     one.deliver(now)
@@ -443,41 +372,3 @@ class Node:
             self.security.publish(now)
             if changes.created or changes.deleted or changes.configured or changes.led or changes.brokers:
                 self.publisher.publish(now)
-
-    def _log_moved(self, log: Log, now: Now) -> None:
-        partition = self.partitions.of_log(log)
-        if partition is None:
-            if log is self.quorum.partition.log:
-                self.quorum.log_moved(now)
-            return
-        released = partition.advance()
-        if partition.following is None:
-            self.partitions.history.advanced(log, partition.leader_epoch, partition.high_watermark, now)
-        for waiter in released:
-            waiter.committed(now)
-        if partition.doubts:
-            self.produces.leadership_proven(partition)
-        if log.failed is not None:
-            code = log.failed
-            for waiter in partition.give_up():
-                waiter.lost(code, now)
-        if self.member is not None and (log.failed is not None or log.is_damaged):
-            self.member.offline_replicas.failed(partition, now)
-        if partition.role is not None:
-            self.replicas.moved(partition, now)
-        if partition.purges:
-            self.queries.moved(partition)
-        if partition.readers or partition.copiers:
-            self.fetches.moved(partition)
-        if self.events.shares is not None:
-            self.events.shares.manager.moved(partition)
-
-
-def _quorum_config(settings: Settings, identity: NodeIdentity) -> QuorumConfig:
-    """Return the initial quorum. Raises ConfigError for an address that other nodes cannot dial."""
-    known = (identity.cluster_id, identity.node_id, identity.directory_id)
-    if not settings.membership.is_clustered:
-        return alone(*known)
-    from rafka.core.node.quorum.bootstrap import quorum_config_of
-
-    return quorum_config_of(settings, *known)

@@ -63,6 +63,21 @@ class SecurityManager:
             self.authentication.failure_observers.append(stage.login_failed)
         return stage
 
+    @property
+    def has_authorizer(self) -> bool:
+        """Whether requests are checked against ACLs."""
+        return self.authorization is not None
+
+    def begin(self) -> None:
+        """Start writing the audit log, once the node serves."""
+        if self.audit is not None:
+            self.audit.sender.open()
+
+    def end(self) -> Callable[[Now], bool] | None:
+        """Stop the periodic work. Return the test for "the audit log is written out"; None without an audit log."""
+        self.tenants.end()
+        return None if self.audit is None else self.audit.has_stopped
+
     def connected(self, conn: ConnId, now: Now) -> None:
         """Count a new connection against the quotas."""
         if self.quotas.stage is not None:
@@ -77,6 +92,11 @@ class SecurityManager:
         """Take an OAuth issuer's keys, or the node's own token."""
         assert self.authentication is not None, "only a node with logins asks an issuer"
         self.authentication.fetched(event, now)
+
+    def quorum_changed(self, now: Now) -> None:
+        """Apply the ACLs that the quorum has just committed."""
+        if self.authorization is not None:
+            self.authorization.metadata_changed(now)
 
     def publish(self, now: Now) -> None:
         """Apply the image's quotas and tenants."""

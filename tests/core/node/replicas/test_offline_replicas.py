@@ -31,7 +31,7 @@ class Sick:
         self.offline_replicas = OfflineReplicas(
             node.out, node.image, node.partitions, broker, directory_of(broker.node_id), broker.epoch
         )
-        self.log_moved, node._log_moved = node._log_moved, self.moved
+        self.log_moved, node.log_events.moved = node.log_events.moved, self.moved
 
     def moved(self, log, now):
         self.log_moved(log, now)

@@ -1,0 +1,70 @@
+"""Tells the parts of a node that a log has moved: it has written, synced, truncated or failed."""
+
+from typing import TYPE_CHECKING
+
+from rafka.core.log.log import Log
+from rafka.core.node.partition_events import PartitionEvents
+from rafka.core.node.partitions import Partitions
+from rafka.core.node.quorum.raft_manager import RaftManager
+from rafka.core.node.replicas.manager import ReplicaManager
+from rafka.core.node.requests.fetch import FetchHandler
+from rafka.core.node.requests.partition_queries import PartitionQueries
+from rafka.core.node.requests.produce import ProduceHandler
+from rafka.core.types import Now
+
+if TYPE_CHECKING:
+    from rafka.core.node.cluster.membership import ClusterMembership
+
+
+class LogEvents:
+    """The parts of a node that wait for logs. member: None on a single node."""
+
+    def __init__(
+        self,
+        partitions: Partitions,
+        quorum: RaftManager,
+        replicas: ReplicaManager,
+        produces: ProduceHandler,
+        fetches: FetchHandler,
+        queries: PartitionQueries,
+        events: PartitionEvents,
+        member: "ClusterMembership | None",
+    ) -> None:
+        self._partitions = partitions
+        self._quorum = quorum
+        self._replicas = replicas
+        self._produces = produces
+        self._fetches = fetches
+        self._queries = queries
+        self._events = events
+        self._member = member
+
+    def moved(self, log: Log, now: Now) -> None:
+        """Raise the partition's high watermark, release the commits below it, and wake its readers."""
+        partitions = self._partitions
+        partition = partitions.of_log(log)
+        if partition is None:
+            if log is self._quorum.partition.log:
+                self._quorum.log_moved(now)
+            return
+        released = partition.advance()
+        if partition.following is None:
+            partitions.history.advanced(log, partition.leader_epoch, partition.high_watermark, now)
+        for waiter in released:
+            waiter.committed(now)
+        if partition.doubts:
+            self._produces.leadership_proven(partition)
+        if log.failed is not None:
+            code = log.failed
+            for waiter in partition.give_up():
+                waiter.lost(code, now)
+        if self._member is not None and (log.failed is not None or log.is_damaged):
+            self._member.offline_replicas.failed(partition, now)
+        if partition.role is not None:
+            self._replicas.moved(partition, now)
+        if partition.purges:
+            self._queries.moved(partition)
+        if partition.readers or partition.copiers:
+            self._fetches.moved(partition)
+        if self._events.shares is not None:
+            self._events.shares.manager.moved(partition)
