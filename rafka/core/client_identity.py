@@ -7,6 +7,7 @@ listener, those of controllers on a controller listener (KIP-919). Source: Kafka
 from collections.abc import Sequence
 from typing import Final
 
+from rafka.core.config.native import native_listeners
 from rafka.core.config.settings import Settings
 from rafka.core.events import Connected
 from rafka.core.shape import value
@@ -28,6 +29,8 @@ class ClientListener:
     is_controller: bool = False
     server_name: str = ""
     """The host that the client named in its TLS handshake, if any."""
+    is_native: bool = False
+    """Whether it speaks the native protocol, whose session needs fetched records in memory."""
 
 
 @value
@@ -86,7 +89,10 @@ def identify(event: Connected, settings: Settings, ports: Sequence[int]) -> Clie
         if advertised.name == name:
             host, port = advertised.host, advertised.port or event.local_port
     is_controller = name in settings.membership.controller_names
-    listener = ClientListener(host, port, name or UNKNOWN_LISTENER, is_controller, event.server_name)
+    is_native = name in native_listeners(settings.given)
+    listener = ClientListener(
+        host, port, name or UNKNOWN_LISTENER, is_controller, event.server_name, is_native
+    )
     peer_host, _, peer_port = event.peer.rpartition(":")
     return ClientIdentity(
         listener,

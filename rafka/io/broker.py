@@ -40,7 +40,7 @@ from rafka.io.entropy import SystemEntropy
 from rafka.io.log_output import LogOutput, open_log_output
 from rafka.io.storage.datadir import DataDir, is_full, need_unused, open_data_dir
 from rafka.io.storage.headroom import set_aside
-from rafka.net.assembly import add_sasl, limits_of, peers_factory_of, protocol_of
+from rafka.net.assembly import add_listeners, limits_of, peers_factory_of, protocol_of
 from rafka.net.kafka.session import KafkaProtocol
 from rafka.net.server import Server
 
@@ -291,7 +291,7 @@ def serving(node: Node, settings: Settings) -> Server[KafkaProtocol]:
     """Wrap a node in Kafka sessions and peer connections, with the limits of its settings."""
     peers_factory = peers_factory_of(settings, node.identity.node_id, node.entropy)
     server = Server(node, protocol_of(node.served), limits_of(settings), peers_factory=peers_factory)
-    add_sasl(server, node)
+    add_listeners(server, node)
     return server
 
 

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from rafka.core.api_rules import API_KEYS
+from rafka.core.config.native import native_listeners
 from rafka.core.config.settings import Settings
 from rafka.core.machine import Entropy
 from rafka.core.plain_produce import PRODUCE
@@ -57,15 +58,18 @@ def peers_of(settings: Settings, node_id: int, entropy: Entropy) -> "Peers":
     return peers_factory_of(settings, node_id, entropy).peers()
 
 
-def add_sasl(server: Server[KafkaProtocol], node: "Node") -> None:
-    """Make a new server require the logins that the node's settings ask for, and log in at its peers."""
+def add_listeners(server: Server[KafkaProtocol], node: "Node") -> None:
+    """Give a new server the logins and the native listeners that the node's settings ask for."""
     authentication = node.security.authentication
-    if authentication is None:
-        return
-    from rafka.net.kafka.sasl import SaslProtocol
+    if authentication is not None:
+        from rafka.net.kafka.sasl import SaslProtocol
 
-    for name, listener in authentication.listeners.items():
-        server.listener_protocols[name] = SaslProtocol(server.protocol, listener, authentication)
-    if authentication.logins:
-        server.peers = server.peers or peers_of(node.settings, node.identity.node_id, node.entropy)
-        server.peers.logins = authentication.logins
+        for name, listener in authentication.listeners.items():
+            server.listener_protocols[name] = SaslProtocol(server.protocol, listener, authentication)
+        if authentication.logins:
+            server.peers = server.peers or peers_of(node.settings, node.identity.node_id, node.entropy)
+            server.peers.logins = authentication.logins
+    if native_listeners(node.settings.given):
+        from rafka.net.native.protocol import native_protocols
+
+        server.listener_protocols.update(native_protocols(node, server.protocol))

@@ -233,7 +233,9 @@ class Server(Generic[W]):
         self.accepted += 1
         protocol = self.listener_protocols.get(event.listener, self.protocol)
         session = protocol.open(event.conn, self.limits.frame_bytes_max)
-        self._connections[event.conn] = _Connection(session, event.peer, now.mono)
+        connection = self._connections[event.conn] = _Connection(session, event.peer, now.mono)
+        if session.has_answers:  # a greeting
+            self._sendable[event.conn] = connection
         self._count(ip, 1)
         if self._sweep_at is None:
             self._sweep_at = self._next_sweep(now)
@@ -255,6 +257,8 @@ class Server(Generic[W]):
             return
         self._count(_ip(connection.peer), -1)
         self.room.left(event.conn)
+        for request in connection.session.close():
+            self.node.handle(request, now)
         self.node.handle(event, now)
 
     def _of_peer(self, event: Dialled | Received | Filled | Disconnected, now: Now) -> None:

@@ -1,4 +1,4 @@
-"""The interface between the server and a wire protocol. `kafka/session.py` implements it.
+"""The interface between the server and a wire protocol. `kafka/session.py` and `native/session.py` implement it.
 
 A session turns the bytes of one connection into the core's requests, and the core's responses into bytes. Framing,
 versions and the order of requests are its business; limits, back-pressure and idleness are the server's.
@@ -89,6 +89,9 @@ class Session(Protocol):
 
     def drain(self) -> Sequence[Piece]:
         """Return the bytes that may be sent."""
+
+    def close(self) -> Sequence[ClientRequest]:
+        """End with the connection, and return last requests, whose responses are dropped."""
 
 
 class WireProtocol(Protocol):

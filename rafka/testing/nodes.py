@@ -22,6 +22,7 @@ from rafka.io.storage.datadir import format_data_dir, random_uuid, uuid_text
 from rafka.testing.arguments import need_count
 from rafka.testing.deployment import Deployment
 from rafka.testing.faults import FaultTarget, FaultyNode
+from rafka.testing.native_ports import NativePorts, native_ports
 from rafka.testing.ports import HOST, steady_ports
 from rafka.testing.runner import Runner
 from rafka.testing.waits import TIMEOUT_S, WaitTimeout, attempts
@@ -44,7 +45,7 @@ QUICK = {
 class Node(FaultTarget):
     """One node of a test cluster. bootstrap: its own address; notes: its log output, newest last."""
 
-    def __init__(self, owner: "Cluster", node_id: int, ports: list[int]) -> None:
+    def __init__(self, owner: "Cluster", node_id: int, ports: list[int], native: NativePorts | None) -> None:
         super().__init__()
         self.id = node_id
         self.port = ports[0]
@@ -52,6 +53,7 @@ class Node(FaultTarget):
         self.notes: list[Note] = []
         self._cluster = owner
         self._ports = ports
+        self._native = native
         self._runner: Runner | None = None
 
     def __repr__(self) -> str:
@@ -68,6 +70,16 @@ class Node(FaultTarget):
         if not self._cluster.data_dir:
             raise RafkaError("the test cluster is not running: use it within its `with`, or start it")
         return str(Path(self._cluster.data_dir, f"node-{self.id}"))
+
+    @property
+    def native(self) -> str:
+        """The node's address for the native protocol."""
+        return native_ports(self._native).address
+
+    @property
+    def websocket(self) -> str:
+        """Its URL for the native protocol inside a WebSocket."""
+        return native_ports(self._native).url(is_secure=self._cluster._is_secure)
 
     def start(self) -> None:
         """Start the node with its data and ports; return once its replicas are in sync."""
@@ -123,7 +135,8 @@ class Node(FaultTarget):
         for name in (*own, "advertised.listeners"):
             if name in given:
                 raise ConfigError(name, given[name], "a test cluster sets this for each node", "leave it out")
-        return self._cluster._node_settings(given | own)
+        settings = self._cluster._node_settings(given | own)
+        return settings if self._native is None else self._native.added_to(settings)
 
     def _wrap(self, core: Core) -> FaultyNode:
         assert core.member is not None
@@ -151,6 +164,7 @@ class Cluster(Deployment):
         settings: Mapping[str, object],
         driver: str,
         secure: bool = False,
+        native: bool = False,
     ) -> None:
         need_count("nodes", nodes, NODES_MIN)
         if nodes > NODES_MAX:
@@ -162,9 +176,18 @@ class Cluster(Deployment):
             "min.insync.replicas": replicas - 1,
         }
         super().__init__(topics, {**QUICK, **replication, **settings}, None, driver, secure)
-        ports = steady_ports(nodes * len(LISTENERS))
-        self.nodes = tuple(Node(self, index + 1, ports[index::nodes]) for index in range(nodes))
+        ports = steady_ports(nodes * (len(LISTENERS) + 2 * native))
+        own, count = [ports[index::nodes] for index in range(nodes)], len(LISTENERS)
+        self.nodes = tuple(
+            Node(self, node_id, some[:count], NativePorts(some[count:]) if native else None)
+            for node_id, some in enumerate(own, 1)
+        )
         self.bootstrap = ",".join(node.bootstrap for node in self.nodes)
+
+    @property
+    def native(self) -> str:
+        """The addresses of all nodes for the native protocol, with commas between them."""
+        return ",".join(node.native for node in self.nodes)
 
     def node(self, node_id: int) -> Node:
         """Return the node with this id."""
@@ -280,6 +303,7 @@ def cluster(
     settings: Mapping[str, object] | None = None,
     driver: str = "auto",
     secure: bool = False,
+    native: bool = False,
 ) -> Cluster:
     """Return a cluster of 2 to 9 nodes, which `with` or `start()` starts. The other arguments are as for `broker`."""
-    return Cluster(nodes, topics or {}, settings or {}, driver, secure)
+    return Cluster(nodes, topics or {}, settings or {}, driver, secure, native)

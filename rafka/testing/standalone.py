@@ -7,7 +7,8 @@ from functools import partial
 from rafka.core.effects import Note
 from rafka.testing.deployment import Deployment
 from rafka.testing.faults import FaultyNode
-from rafka.testing.ports import HOST, steady_port
+from rafka.testing.native_ports import NativePorts, native_ports
+from rafka.testing.ports import HOST, steady_port, steady_ports
 from rafka.testing.runner import Runner
 
 
@@ -22,11 +23,23 @@ class Broker(Deployment):
         data_dir: str | os.PathLike[str] | None,
         driver: str,
         secure: bool = False,
+        native: bool = False,
     ) -> None:
         super().__init__(topics, settings, data_dir, driver, secure)
         self.port = port
+        self._native = NativePorts(steady_ports(2)) if native else None
         self.notes: list[Note] = []
         self._runner: Runner | None = None
+
+    @property
+    def native(self) -> str:
+        """The address of the native protocol."""
+        return native_ports(self._native).address
+
+    @property
+    def websocket(self) -> str:
+        """The URL of the native protocol inside a WebSocket."""
+        return native_ports(self._native).url(is_secure=self._is_secure)
 
     def stop(self) -> None:
         """Shut down cleanly, as on SIGTERM. Raises the exception that ended the broker's thread, if one did."""
@@ -45,6 +58,7 @@ class Broker(Deployment):
             return
         listener = f"{self._protocol}://{HOST}:{self.port or steady_port()}"
         settings = self._node_settings({"listeners": listener, **self._settings})
+        settings = settings if self._native is None else self._native.added_to(settings)
         wrap = partial(FaultyNode, targets=[self._faults])
         self._runner = Runner(settings, self.data_dir, self._driver, self._clock, self.notes, wrap)
         self._runner.wait_until_serving()
@@ -66,11 +80,13 @@ def broker(
     data_dir: str | os.PathLike[str] | None = None,
     driver: str = "auto",
     secure: bool = False,
+    native: bool = False,
 ) -> Broker:
     """Return a broker, which `with` or `start()` starts.
 
     topics: names with numbers of partitions. settings: broker settings by Kafka's names. port: 0 picks a free one.
     data_dir: a directory that is kept afterwards; by default a temporary one. driver: as `rafka run --driver`.
     secure: with TLS, SCRAM and ACLs, as `rafka run --secure`; clients need `client_settings()`.
+    native: with listeners for the native protocol, at `native` and `websocket`.
     """
-    return Broker(topics or {}, settings or {}, port, data_dir, driver, secure)
+    return Broker(topics or {}, settings or {}, port, data_dir, driver, secure, native)

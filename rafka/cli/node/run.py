@@ -75,6 +75,7 @@ def with_add_scram(purpose: str) -> Callable[[Callable[..., None]], Callable[...
     examples=[
         "rafka run",
         "rafka run --secure",
+        "rafka run --native 7993",
         "rafka run --data-dir /var/lib/rafka --set num.partitions=3",
         "rafka run --listen :9092 --advertise broker.example.com:9092",
         "rafka run --config server.properties",
@@ -105,6 +106,12 @@ def with_add_scram(purpose: str) -> Callable[[Callable[..., None]], Callable[...
     metavar="HOST:PORT",
     help="The address that clients are told to use, if it differs from --listen.",
 )
+@click.option(
+    "--native",
+    metavar="[HOST:]PORT",
+    help="Also speak the native protocol here, with the security of --listen.",
+)
+@click.option("--websocket", metavar="[HOST:]PORT", help="The same, inside a WebSocket for browsers.")
 @click.option(
     "--secure",
     is_flag=True,
@@ -183,7 +190,7 @@ def run(  # noqa: PLR0913 – one parameter for each option
     add_scram: tuple[str, ...],
     secure: bool,
     secure_dir: str | None,
-    **_console_options: object,
+    **_other_options: object,
 ) -> None:
     """Run a broker until SIGTERM or Ctrl-C."""
     if record is None:
@@ -202,6 +209,12 @@ def run(  # noqa: PLR0913 – one parameter for each option
     else:
         refuse_idle(ctx, ("secure_dir",), "--secure")
         _refuse_downgrade(settings, _data_dir(settings, data_dir))
+    if ctx.params["native"] or ctx.params["websocket"]:
+        settings, listen, advertise = (
+            _with_native(settings, listen, advertise, ctx.params),
+            DEFAULT_BOOTSTRAP,
+            None,
+        )
     given = ctx.params | {"listen": listen, "advertise": advertise}
     with _format_advised(settings, given):
         code = _launcher(workers).run(
@@ -234,6 +247,24 @@ def _add_options(settings: dict[str, str], metrics_listen: str | None, add_scram
             raise ConfigError(METRICS_LISTEN, settings[METRICS_LISTEN], "contradicts --metrics-listen")
     if add_scram:
         settings[INITIAL_USERS] = " ".join((settings.get(INITIAL_USERS, ""), *add_scram))
+
+
+def _with_native(
+    settings: Mapping[str, str], listen: str, advertise: str | None, options: Mapping[str, Any]
+) -> dict[str, str]:
+    """Return the settings with all listeners, in place of the options."""
+    from rafka.io.broker import settings_of
+    from rafka.io.native_setup import NATIVE, WEBSOCKET, with_native
+
+    addresses: dict[str, tuple[str | None, int]] = {}
+    for name in (NATIVE, WEBSOCKET):
+        if text := options[name.lower()]:
+            host, colon, port = text.rpartition(":")
+            check_address(f"--{name.lower()}", text if colon else f":{text}", needs_host=False)
+            addresses[name] = host.strip("[]") if colon else None, int(port)
+    return with_native(
+        settings_of(settings, options["data_dir"], listen, advertise, options["node_id"]), addresses
+    )
 
 
 def _data_dir(settings: Mapping[str, str], option: str) -> str:

@@ -16,7 +16,6 @@ from rafka.cli.network.errors import Unavailable, check
 from rafka.cli.network.offsets import NO_EPOCH, PartitionKey, by_leader
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.records.bounds import StopCondition, offsets_at
-from rafka.client.consumer.isolation import BatchFilter
 from rafka.client.offsets import CONSUMER, LATEST, Position
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.fetch_response import FetchResponse, PartitionData
@@ -30,6 +29,7 @@ from rafka.core.api.offset_for_leader_epoch_response import OffsetForLeaderEpoch
 from rafka.core.errors import ErrorCode
 from rafka.core.record import batch
 from rafka.core.record.compression import Codecs
+from rafka.core.record.isolation import BatchFilter
 from rafka.core.record.reader import RecordRow, rows_of
 from rafka.core.types import Uuid
 from rafka.net.compression import Compression

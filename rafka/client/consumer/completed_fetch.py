@@ -7,12 +7,12 @@ Sources: KIP-98, KIP-74, Kafka's `CompletedFetch`.
 
 from collections.abc import Iterator
 
-from rafka.client.consumer.isolation import BatchFilter
 from rafka.core.api.fetch_response import AbortedTransaction
 from rafka.core.errors import CorruptRecord
 from rafka.core.record.batch import LENGTH_OVERHEAD, Header, check, size_at
 from rafka.core.record.builder import Record, records_of
 from rafka.core.record.compression import Codecs
+from rafka.core.record.isolation import BatchFilter
 
 
 def records_from(

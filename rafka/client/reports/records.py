@@ -2,7 +2,6 @@
 
 from collections.abc import Iterable, Mapping
 
-from rafka.client.consumer.isolation import BatchFilter
 from rafka.client.errors import Unanswered, check
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition, ask_leaders
@@ -12,6 +11,7 @@ from rafka.core.api.fetch_response import FetchResponse, PartitionData
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.record import batch
 from rafka.core.record.compression import Codecs
+from rafka.core.record.isolation import BatchFilter
 from rafka.core.record.reader import RecordRow, rows_of
 from rafka.core.shape import value
 

@@ -10,6 +10,7 @@ Sources: `SocketServerConfigs`, `ServerLogConfigs`, `CleanerConfig` and `GroupCo
 from rafka.core.config.coordinators import COORDINATOR_ROWS
 from rafka.core.config.cordoned import CORDONED
 from rafka.core.config.group_protocols import GROUP_PROTOCOL_SETTINGS
+from rafka.core.config.native import NATIVE_ROWS
 from rafka.core.config.observability import OBSERVABILITY_ROWS
 from rafka.core.config.quorum import ROWS, address_of
 from rafka.core.config.security.audit import AUDIT_ROWS
@@ -439,6 +440,7 @@ BROKER_SETTINGS: dict[str, Setting] = table(
     *ROWS,
     *TLS_ROWS,
     *TENANT_ROWS,
+    *NATIVE_ROWS,
     *ENCRYPTION_ROWS,
     *SASL_ROWS,
     *AUTHORIZATION_ROWS,

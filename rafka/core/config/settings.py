@@ -14,6 +14,7 @@ from typing import Any, cast
 from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.group_protocols import check_group_protocols
 from rafka.core.config.log import LogConfig
+from rafka.core.config.native import check_native_listeners
 from rafka.core.config.quorum import (
     BROKER,
     CONTROLLER,
@@ -213,6 +214,8 @@ class Settings:
         _check_listener_security(settings)
         _check_tenant_listeners(settings)
         _check_sasl(settings)
+        of_nodes = [settings.membership.inter_broker, *settings.membership.controller_names]
+        check_native_listeners(given, [one.name for one in listeners], of_nodes)
         return settings
 
     def revealed(self) -> dict[str, str]:

@@ -3,6 +3,7 @@
 Source: Kafka's `BrokerMetadataPublisher`.
 """
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 import attrs
@@ -33,11 +34,15 @@ class MetadataPublisher:
     events: PartitionEvents
     dynamic: DynamicConfig
     member: "ClusterMembership | None"
+    observers: list[Callable[[Image], None]] = attrs.field(factory=list)
+    """Called when the image is first applied, and with each later `image.changes`."""
 
     def begin(self, now: Now) -> None:
         """Apply the whole image, once start-up has opened the logs."""
         self.dynamic.apply(self.image, self.out, now)
         self.events.leadership_changed(self.replicas.begin(now), now)
+        for observer in self.observers:
+            observer(self.image)
 
     def publish(self, now: Now) -> None:
         """Apply the image's changes, and clear them."""
@@ -64,6 +69,8 @@ class MetadataPublisher:
                 self.member.offline_replicas.learned(topic.topic_id, index)
         self.events.leadership_changed(self.replicas.follow(now), now)
         self.coordinators.metadata_changed(now)
+        for observer in self.observers:
+            observer(image)
         changes.clear()
 
     def _delete(self, topic: str, now: Now) -> None:

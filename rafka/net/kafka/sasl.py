@@ -31,22 +31,19 @@ from rafka.core.errors import ErrorCode
 from rafka.core.machine import NEVER, Alarm
 from rafka.core.message import Message
 from rafka.core.node.security.authentication import Authentication
-from rafka.core.security.sasl.login import LoginDeferred, LoginFailure, ServerMechanism, Subject
-from rafka.core.security.sasl.server import OAuthBearerServer
+from rafka.core.security.sasl.login import LoginDeferred, LoginFailure, Subject
 from rafka.core.security.sasl.settings import SaslListener
-from rafka.core.tenant.names import RESERVED_USER, prefix_of_principal
 from rafka.core.types import ConnId, MonoNs, Now
 from rafka.net.client_warnings import ClientWarnings
 from rafka.net.kafka.session import API_VERSIONS, KafkaProtocol, KafkaSession
+from rafka.net.login import POLL_MS, REAUTH_PAUSE_MS, ConnectionLogin
 
 SASL_HANDSHAKE: Final = API_KEYS["SaslHandshake"]
 SASL_AUTHENTICATE: Final = API_KEYS["SaslAuthenticate"]
 API_VERSIONS_MAX: Final = 4
 MS: Final = 1_000_000
-POLL_NS: Final = 50 * MS
-"""How often a deferred login, or a connection that waits for its last responses, is looked at."""
-REAUTH_PAUSE_NS: Final = 1_000 * MS
-"""The least time between two re-authentications."""
+POLL_NS: Final = POLL_MS * MS
+"""Also how often a connection that waits for its last responses is looked at."""
 
 
 class SaslState(Enum):
@@ -72,7 +69,8 @@ class SaslProtocol:
         """Return the session for a new connection."""
         session = self.kafka.open(conn, frame_bytes_max)
         session.frames.limit(self.listener.receive_bytes_max, RECEIVE_SIZE)
-        session.authenticator = one = SaslAuthenticator(conn, session, frame_bytes_max, self)
+        login = ConnectionLogin(conn, self.listener, self.node, self.warnings)
+        session.authenticator = one = SaslAuthenticator(conn, session, frame_bytes_max, self, login)
         self.node.set_alarm(conn, one.start_timer, 0)
         return session
 
@@ -88,21 +86,17 @@ class SaslAuthenticator:
     session: KafkaSession
     frame_bytes_max: int
     protocol: SaslProtocol
+    login: ConnectionLogin
     _state: SaslState = SaslState.HANDSHAKE
     _valid_until: int = 0
     """The end of the session; 0 in any state but AUTHENTICATED."""
     _deadline: int = NEVER
     """The time limit of the present login."""
     _reauth_from: int = 0
-    _subject: Subject | None = None
-    _mechanism: str = ""
-    _exchange: ServerMechanism | None = None
     _is_bare: bool = False
     _api_versions: int = 0
     _message: tuple[int, bytes] = (0, b"")
     """The correlation and content of the message that is being evaluated."""
-    _reason: str = ""
-    """Why the connection is being closed."""
     _refusal: Reply | None = None
     _ignored: int = 0
     """The frames that get no response."""
@@ -127,7 +121,7 @@ class SaslAuthenticator:
             case SaslState.HANDSHAKE if key == SASL_HANDSHAKE:
                 self._handshake(frame, now)
             case SaslState.AUTHENTICATED if key == SASL_HANDSHAKE and self._reauth_from <= now.mono:
-                self._reauth_from = now.mono + REAUTH_PAUSE_NS
+                self._reauth_from = now.mono + REAUTH_PAUSE_MS * MS
                 self._handshake(frame, now)
             case SaslState.AUTHENTICATED if now.mono < self._valid_until:
                 return False  # the node answers ILLEGAL_SASL_STATE
@@ -148,18 +142,18 @@ class SaslAuthenticator:
         self.session.reserve(SASL_AUTHENTICATE)
         self._ignored += 1
         if self._state is SaslState.AUTHENTICATED:
-            self._report("expired", "the session has expired, and the client did not log in again", now)
+            self.login.report("expired", "the session has expired, and the client did not log in again", now)
             self._close_after(0, now)
         elif self._state is not SaslState.CLOSING:
             self._ignored += self._state is SaslState.DEFERRED
-            hint = "" if self._mechanism else ": the client's security.protocol must begin with SASL_"
+            hint = "" if self.login.mechanism else ": the client's security.protocol must begin with SASL_"
             self._refuse(f"a request came before the login{hint}", None, now)
 
     def _handshake(self, frame: memoryview, now: Now) -> None:
-        request, listener = self.session.decode(frame), self.protocol.listener
+        request = self.session.decode(frame)
         assert isinstance(request.body, SaslHandshakeRequest)
         name = request.body.mechanism
-        offered = [self._mechanism] if self._mechanism else list(listener.mechanisms)
+        offered = self.login.offered
         response = SaslHandshakeResponse(mechanisms=offered)
         reply = Reply(self.conn, request.correlation, response)
         if name not in offered:
@@ -168,15 +162,15 @@ class SaslAuthenticator:
             self._refuse(f"the client asks for {shown}, not for {' or '.join(offered)}", reply, now)
             return
         self._state, self._valid_until = SaslState.EXCHANGE, 0
-        self._mechanism, self._is_bare = name, request.api_version == 0
-        self._exchange = self.protocol.node.exchange(listener, name)
+        self._is_bare = request.api_version == 0
+        self.login.begin(name)
         self.start_timer(now)
         self.protocol.node.out.effects.append(reply)
 
     def _evaluate(self, now: Now) -> None:
         correlation, message = self._message
         try:
-            answer, subject = self._step(message, now)
+            answer, subject = self.login.step(message, now)
         except LoginDeferred as deferred:
             self._defer(str(deferred), now)
             return
@@ -192,40 +186,12 @@ class SaslAuthenticator:
             Reply(self.conn, correlation, answer if self._is_bare else response)
         )
 
-    def _step(self, message: bytes, now: Now) -> tuple[bytes, Subject | None]:
-        exchange, first = self._exchange, self._subject
-        assert exchange is not None
-        if len(message) > self.protocol.listener.receive_bytes_max:
-            raise LoginFailure(f"a message over {RECEIVE_SIZE}")
-        answer, subject = exchange.evaluate(message, now)
-        if isinstance(exchange, OAuthBearerServer) and exchange.rejection:
-            self._report("failed", exchange.rejection, now)  # some clients leave without another message
-        if subject and prefix_of_principal(subject.principal):
-            raise LoginFailure(RESERVED_USER)
-        if first and subject and (first.principal, first.by_token) != (subject.principal, subject.by_token):
-            names = ": ".join(one.principal.replace(":", ".", 1) for one in (first, subject))
-            why = f"Cannot change principals during re-authentication from {names}"
-            raise LoginFailure(why, why)
-        return answer, subject
-
     def _accept(self, subject: Subject, now: Now) -> int:
         """Begin a session, and return its lifetime in milliseconds; 0: unlimited."""
-        node = self.protocol.node
-        self._count("authenticated" if self._subject is None else "reauthenticated")
-        if self._subject is None:
-            self.session.frames.limit(self.frame_bytes_max)
-            node.authenticated(self.conn, subject)
-        node.clear_alarm(self.conn)
-        self._state, self._subject, self._exchange, self._deadline = (
-            SaslState.AUTHENTICATED,
-            subject,
-            None,
-            NEVER,
-        )
-        lifetime_ms = self.protocol.listener.mechanisms[self._mechanism].reauth_ms
-        if subject.expires_ms is not None:
-            lifetime_ms = min(lifetime_ms or NEVER, subject.expires_ms - now.wall)
-            assert lifetime_ms > 0, "a mechanism refuses an expired credential"
+        self.session.frames.limit(self.frame_bytes_max)
+        lifetime_ms = self.login.accept(subject, now)
+        self.protocol.node.clear_alarm(self.conn)
+        self._state, self._deadline = SaslState.AUTHENTICATED, NEVER
         if lifetime_ms:
             self._valid_until = now.mono + lifetime_ms * MS
         else:
@@ -233,9 +199,9 @@ class SaslAuthenticator:
         return lifetime_ms
 
     def _error(self, failure: LoginFailure) -> Message:
-        during = "authentication" if self._subject is None else "re-authentication"
+        during = "authentication" if self.login.subject is None else "re-authentication"
         general = f"Authentication failed during {during} due to invalid credentials"
-        general += f" with SASL mechanism {self._mechanism}"
+        general += f" with SASL mechanism {self.login.mechanism}"
         return SaslAuthenticateResponse(
             error_code=ErrorCode.SASL_AUTHENTICATION_FAILED, error_message=failure.message or general
         )
@@ -247,17 +213,17 @@ class SaslAuthenticator:
             self._arm(self._evaluate, min(now.mono + POLL_NS, self._deadline))
             return
         self._ignored += 1
-        self._report("timed_out", reason, now)
+        self.login.report("timed_out", reason, now)
         self._close_after(0, now)
 
     def _time_out(self, now: Now) -> None:
         if (
-            self._subject is not None and self.session.unanswered
+            self.login.subject is not None and self.session.unanswered
         ):  # the client's next step waits behind a long poll
             self._deadline = NEVER
             self._arm(self._await_responses, now.mono + POLL_NS)
             return
-        self._report("timed_out", f"no login within {LOGIN_TIMEOUT}", now)
+        self.login.report("timed_out", f"no login within {LOGIN_TIMEOUT}", now)
         self._close_after(0, now)
 
     def _await_responses(self, now: Now) -> None:
@@ -268,7 +234,7 @@ class SaslAuthenticator:
 
     def _refuse(self, reason: str, refusal: Reply | None, now: Now) -> None:
         self._refusal = refusal
-        self._report("failed", reason, now)
+        self.login.report("failed", reason, now)
         self._close_after(self.protocol.listener.failure_delay_ms, now)
 
     def _close_after(self, delay_ms: int, now: Now) -> None:
@@ -282,28 +248,10 @@ class SaslAuthenticator:
             effects.append(self._refusal)
             self._refusal = None
             self._arm(self._close, now.mono + MS)
-        elif self._subject is not None and self.session.unanswered > self._ignored:
+        elif self.login.subject is not None and self.session.unanswered > self._ignored:
             self._arm(self._close, now.mono + POLL_NS)
         else:
-            effects.append(Close(self.conn, self._reason))
-
-    def _report(self, outcome: str, reason: str, now: Now) -> None:
-        """Count and log the first cause of the connection's end."""
-        if self._reason:
-            return
-        self._reason = reason
-        self._count(outcome)
-        node = self.protocol.node
-        client = node.router.clients[self.conn]
-        fields = {"listener": client.listener.name, "mechanism": self._mechanism or "none", "reason": reason}
-        peer = f"{client.host}:{client.port}"
-        node.out.effects += self.protocol.warnings.of(peer, "authentication failed", now.mono, **fields)
-        if outcome == "failed":
-            for observer in node.failure_observers:
-                observer(client, self._mechanism, reason, now)
-
-    def _count(self, outcome: str) -> None:
-        self.protocol.node.outcomes[self.protocol.listener.name, self._mechanism or "none", outcome] += 1
+            effects.append(Close(self.conn, self.login.reason))
 
     def _arm(self, alarm: Alarm, at: int) -> None:
         self.protocol.node.set_alarm(self.conn, alarm, at)

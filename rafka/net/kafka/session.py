@@ -318,6 +318,10 @@ class KafkaSession:
         _join(pieces, small)
         return pieces
 
+    def close(self) -> Sequence[ClientRequest]:
+        """Return no requests: Kafka's clients say farewell themselves."""
+        return ()
+
     def _requests(self, frames: Sequence[memoryview]) -> list[ClientRequest]:
         """Decode frames into requests, except those that the session answers itself."""
         requests: list[ClientRequest] = []

@@ -13,7 +13,7 @@ from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.node.startup import Stage
 from rafka.core.replication.partition import Partition
 from rafka.core.types import Now, Uuid
-from rafka.net.assembly import add_sasl, limits_of, peers_of, protocol_of
+from rafka.net.assembly import add_listeners, limits_of, peers_of, protocol_of
 from rafka.net.compression import Compression
 from rafka.net.kafka.session import KafkaProtocol
 from rafka.net.peers import Peers
@@ -33,7 +33,7 @@ class CheckedBroker(Server[KafkaProtocol]):
 
     def __init__(self, node: Node, protocol: KafkaProtocol, limits: Limits, peers: Peers | None) -> None:
         super().__init__(node, protocol, limits, peers)
-        add_sasl(self, node)
+        add_listeners(self, node)
         self.core = node
         self.on_turn: Callable[[list[Reply]], None] | None = None
         """An oracle that sees each turn, with its responses."""

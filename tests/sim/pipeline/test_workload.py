@@ -3,7 +3,7 @@
 import pytest
 
 from rafka.client.consumer.checkpoint import ConsumerCheckpoint
-from rafka.client.consumer.isolation import BatchFilter
+from rafka.core.record.isolation import BatchFilter
 from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
 

@@ -1,4 +1,7 @@
-"""Holds a response to Fetch or ShareFetch back until its slices of encrypted logs are replaced by plain batches."""
+"""Holds a response to Fetch or ShareFetch back until its slices of encrypted logs are replaced by plain batches.
+
+A native session turns batches into lines, so for it the slices of any log are replaced.
+"""
 
 from collections import Counter
 from typing import TYPE_CHECKING, Final, cast
@@ -52,9 +55,9 @@ class DecryptedReplies:
     out: Outbox
     _pending: Counter[ConnId] = attrs.field(factory=Counter)
 
-    def send(self, reply: Reply, reads: list[EncryptedRead]) -> None:
-        """Send a response once its reads are complete."""
-        if self._pending[reply.conn] < PIPELINED_MAX:
+    def send(self, reply: Reply, reads: list[EncryptedRead], *, is_native: bool) -> None:
+        """Send a response once its reads are complete. A native session limits its own requests."""
+        if is_native or self._pending[reply.conn] < PIPELINED_MAX:
             self._pending[reply.conn] += 1
             run(_read_all(reads), self.out, bind(self._finished, reply))
             return

@@ -26,6 +26,7 @@ Sources: KIP-73, KIP-74, KIP-227, KIP-320, KIP-392, KIP-516, KIP-595; Kafka's `R
 """
 
 from collections import Counter
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 import attrs
@@ -87,6 +88,7 @@ class DelayedFetch:
         "conn",
         "context",
         "correlation",
+        "is_native",
         "lookups",
         "missing",
         "places",
@@ -104,6 +106,7 @@ class DelayedFetch:
         self.correlation = event.correlation
         self.version = event.api_version
         self.uses_ids = event.api_version >= IDS_FROM
+        self.is_native = False
         self.request = request
         state = request.replica_state
         self.replica_id = state.replica_id if self.version >= REPLICA_STATE_FROM else request.replica_id
@@ -173,6 +176,7 @@ class FetchHandler:
             self.out.effects.append(Reply(event.conn, event.correlation, FetchResponse(error_code=opened)))
             return
         fetch = DelayedFetch(event, request, opened, now.mono + max(request.max_wait_ms, 0) * 1_000_000)
+        fetch.is_native = client.listener.is_native
         self._try_complete(fetch, now)
 
     def moved(self, partition: Partition) -> None:
@@ -238,7 +242,14 @@ class FetchHandler:
 
     def answer_all(self, now: Now) -> None:
         """Answer every fetch that waits: the node stops."""
-        for parked in self.purgatory.all():
+        self._hurry(self.purgatory.all(), now)
+
+    def answer_connection(self, conn: ConnId, now: Now) -> None:
+        """Answer the fetches of one connection that wait."""
+        self._hurry([fetch for fetch in self._of_conn.get(conn, ()) if fetch.ticket], now)
+
+    def _hurry(self, requests: Iterable[object], now: Now) -> None:
+        for parked in requests:
             if isinstance(parked, DelayedFetch):
                 parked.until_ns = now.mono
                 self._unpark(parked)
@@ -289,7 +300,7 @@ class FetchHandler:
                     missing[key] = None
             elif fetch.replica_id >= 0:
                 data = self._copy(fetch, key, partition, wanted, room - taken.size_bytes, taken, counted)
-            elif partition.log.config.encryption_key_ids:
+            elif fetch.is_native or partition.log.config.encryption_key_ids:
                 data = self._read_encrypted(fetch, key, partition, min(room, DECRYPTED_BYTES_MAX), taken)
             else:
                 data = self._read(fetch, key, partition, wanted, room - taken.size_bytes, taken)
@@ -474,7 +485,8 @@ class FetchHandler:
         if taken.encrypted is None:
             self.out.effects.append(Reply(fetch.conn, fetch.correlation, response))
         else:
-            self._decrypted.send(Reply(fetch.conn, fetch.correlation, response), taken.encrypted)
+            reply = Reply(fetch.conn, fetch.correlation, response)
+            self._decrypted.send(reply, taken.encrypted, is_native=fetch.is_native)
 
     def _mark_idle(self, fetch: DelayedFetch, key: SessionKey) -> None:
         """Skip a partition until it changes, if the reader is caught up and knows the high watermark."""

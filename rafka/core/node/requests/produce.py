@@ -164,6 +164,8 @@ class ProduceHandler:
     errors: Counter[int] = attrs.field(factory=Counter)
     """How often each error code was given to a partition."""
     authorization: "AuthorizationStage | None" = None
+    conditions: dict[tuple[ConnId, int], int] = attrs.field(factory=dict)
+    """By connection and correlation: the offset at which a native session's request must begin."""
     _cohorts: dict[Partition, Cohort] = attrs.field(factory=dict)
     """The cohorts that may still grow in this turn."""
     _is_sent_on: bool = False
@@ -440,8 +442,8 @@ class ProduceHandler:
         if isinstance(batch, BatchRejection):
             self._refuse(result, batch, None if validated[1] is None else partition)
             return
-        log = partition.log
-        header = batch[1]
+        log, header = partition.log, batch[1]
+        end = log.log_end_offset
         duplicate = log.producers.check(header) if header.producer_id >= 0 else None
         if isinstance(duplicate, ErrorCode):
             self._refuse_sequence(part, duplicate, event, now)
@@ -450,6 +452,11 @@ class ProduceHandler:
             result.base_offset = duplicate.base_offset
             kept = log.durable_offset if request.acks == 1 else partition.high_watermark
             is_committed = duplicate.base_offset + header.last_offset_delta < kept
+        elif self.conditions and self.conditions.get((event.conn, event.correlation), end) != end:
+            log.producers.refused(header, now.wall)
+            self._fail(result, ErrorCode.OFFSET_OUT_OF_RANGE)
+            result.base_offset = end
+            return
         else:
             result.base_offset = self.partitions.append(partition, [batch], now)
             is_committed = False

@@ -1,6 +1,6 @@
 """A node's part in SASL: it has the credentials, and gives a connection its principal.
 
-`net/kafka/sasl.py` runs the exchanges. It calls this object directly, not through the router, because the outcome of
+`net/login.py` runs the exchanges. It calls this object directly, not through the router, because the outcome of
 one frame decides whether the next may be decoded. Only a node that uses SASL imports this module.
 """
 

@@ -65,6 +65,7 @@ class DelayedShareRequest:
     session: ShareSession
     fetch: ShareFetchRequest | None
     arrived_ns: int
+    is_native: bool = False
     outcomes: dict[TopicIdPartition, ShareOutcome] = attrs.field(factory=dict)
     writes: dict[TopicIdPartition, tuple[SharePartitionLeader, int]] = attrs.field(factory=dict)
     """The version that each share partition has yet to store."""
@@ -103,7 +104,7 @@ class ShareFetchHandler:
         self._latest: dict[ShareSession, DelayedShareRequest] = {}
         """Each session's last request, while it is unanswered."""
 
-    def handle(self, event: Requested, now: Now) -> None:
+    def handle(self, event: Requested, now: Now, *, is_native: bool) -> None:
         """Begin a request, and answer it if it need not wait."""
         request = event.body
         assert isinstance(request, ShareFetchRequest | ShareAcknowledgeRequest)
@@ -118,7 +119,7 @@ class ShareFetchHandler:
             else:
                 self._refuse(refusal, now)
             return
-        delayed = self._latest[session] = DelayedShareRequest(event, session, None, now.mono)
+        delayed = self._latest[session] = DelayedShareRequest(event, session, None, now.mono, is_native)
         self._acknowledge(delayed, request, now)
         if request.share_session_epoch == CLOSING_EPOCH:
             self.manager.end_session(session, now)
@@ -344,8 +345,8 @@ class ShareFetchHandler:
         )
         lock_ms = group_config(self.context.image, session.group_id).share_record_lock_duration_ms
         reply = Reply(event.conn, event.correlation, build(outcomes, self.manager.hints, lock_ms))
-        if reads := _encrypted_reads(reply.body, delayed.sources or {}):
-            self._decrypted.send(reply, reads)
+        if reads := _encrypted_reads(reply.body, delayed):
+            self._decrypted.send(reply, reads, is_native=delayed.is_native)
         else:
             self.context.out.effects.append(reply)
 
@@ -357,9 +358,8 @@ class ShareFetchHandler:
         )
 
 
-def _encrypted_reads(
-    response: object, sources: Mapping[TopicIdPartition, SharePartitionLeader]
-) -> list[EncryptedRead]:
+def _encrypted_reads(response: object, delayed: DelayedShareRequest) -> list[EncryptedRead]:
+    sources = delayed.sources or {}
     topics = response.responses if isinstance(response, ShareFetchResponse) else []
     parts = (
         (sources[topic.topic_id, data.partition_index].partition, data)
@@ -368,7 +368,9 @@ def _encrypted_reads(
         if data.records
     )
     return [
-        EncryptedRead(partition, data) for partition, data in parts if partition.log.config.encryption_key_ids
+        EncryptedRead(partition, data)
+        for partition, data in parts
+        if delayed.is_native or partition.log.config.encryption_key_ids
     ]
 
 

@@ -35,7 +35,7 @@ class ShareRoutes:
         """Pass a request to the share coordinator."""
         self.coordinators.handle(SHARE_GROUP_STATE, event, client, now)
 
-    def handle_fetch(self, event: Requested, _client: ClientIdentity, now: Now) -> None:
+    def handle_fetch(self, event: Requested, client: ClientIdentity, now: Now) -> None:
         """Serve a ShareFetch or a ShareAcknowledge."""
         if self.events.shares is None:
             from rafka.core.node.share.context import ShareContext
@@ -46,7 +46,7 @@ class ShareRoutes:
             self.events.shares = ShareFetchHandler(
                 context, node.partitions, self.purgatory, self.settings.fetch_max_bytes, self.access
             )
-        self.events.shares.handle(event, now)
+        self.events.shares.handle(event, now, is_native=client.listener.is_native)
 
     def _coordinator(self) -> Coordinator[Any]:
         from rafka.core.coordinator.share.service import ShareCoordinatorService

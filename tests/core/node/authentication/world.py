@@ -11,7 +11,7 @@ from rafka.core.events import Connected
 from rafka.core.security.sasl.client import SaslCredentials, SaslLogin
 from rafka.core.security.sasl.scram import SCRAM_MECHANISMS
 from rafka.core.types import ConnId
-from rafka.net.assembly import add_sasl
+from rafka.net.assembly import add_listeners
 from tests.core.node.world import Client, World
 
 SHA256, SHA512 = SCRAM_MECHANISMS
@@ -81,7 +81,7 @@ class SaslWorld(World):
 
     def boot(self):
         super().boot()
-        add_sasl(self.server, self.node)
+        add_listeners(self.server, self.node)
 
     def dial(self, credentials=None):
         """Connect to the SASL listener; log in if there are credentials."""

@@ -1,0 +1,160 @@
+"""Cuts received bytes into commands.
+
+A command is read to its end even after a mistake in it, so that the data of its literals is never taken for commands.
+A literal costs memory as its bytes arrive, not when it is announced.
+"""
+
+import re
+from typing import Final
+
+from rafka.core.errors import RemoteProtocolError
+from rafka.core.shape import value
+from rafka.core.types import Buffer
+from rafka.net.frame import START_BYTES
+from rafka.net.native.syntax import BadCommand, Item, ItemParser
+
+LINE_BYTES_MAX: Final = 64 << 10
+_LITERAL: Final = re.compile(rb"\{(\d{1,19})(\+?)\}\Z")
+
+
+@value
+class ParsedCommand:
+    """The items of a command, beginning with its tag. mistake: why it is incomplete, or ""."""
+
+    items: list[Item]
+    mistake: str
+
+
+class CommandReader:
+    """The `ReceiveBuffer` of a session. bytes_max: of a command; may_have_literals: False before the login.
+
+    buffer, position: the input that is not yet read. work: grows with each line and item, for the caller's budget.
+    prompts: the literals that the client waits to be asked for. rest, is_mid_frame: set by the session.
+    """
+
+    __slots__ = (
+        "_bytes", "_literal", "_mistake", "_parser", "buffer", "bytes_max", "is_mid_frame", "may_have_literals",
+        "missing", "position", "prompts", "rest", "work",
+    )  # fmt: skip
+
+    def __init__(self, bytes_max: int) -> None:
+        self.bytes_max = bytes_max
+        self.may_have_literals = True
+        self.buffer = b""
+        self.position = 0
+        self.missing = 0
+        self.prompts = 0
+        self.work = 0
+        self.rest: memoryview | None = None
+        self.is_mid_frame = False
+        self._parser: ItemParser | None = None
+        self._literal: bytearray | None = None
+        self._mistake = ""
+        self._bytes = 0
+
+    @property
+    def is_between_commands(self) -> bool:
+        """Whether `position` is at the beginning of a command."""
+        return self._parser is None
+
+    @property
+    def has_part(self) -> bool:
+        """Whether it holds a part of a command."""
+        return self._parser is not None or self.position < len(self.buffer)
+
+    @property
+    def held_bytes(self) -> int:
+        """The memory that the incomplete command holds."""
+        return self._bytes - self.missing
+
+    @property
+    def is_large(self) -> bool:
+        """Whether the incomplete command counts against queued.max.request.bytes."""
+        return self._bytes > START_BYTES
+
+    @property
+    def lent(self) -> memoryview | None:
+        """No buffer: the reader lends none."""
+        return None
+
+    def wanted(self) -> memoryview | None:
+        """Lend no buffer."""
+        return None
+
+    def feed(self, data: Buffer) -> None:
+        """Add input."""
+        self.buffer, self.position = self.buffer[self.position :] + data, 0
+
+    def take_unread(self) -> bytes:
+        """Remove and return the input behind the last command."""
+        unread, self.buffer, self.position = self.buffer[self.position :], b"", 0
+        return unread
+
+    def line(self) -> bytes | None:
+        """Return the next line without its end; None if it is incomplete. Raises RemoteProtocolError."""
+        start = self.position
+        end = self.buffer.find(b"\n", start, start + LINE_BYTES_MAX + 2)
+        if end < 0:
+            if len(self.buffer) - start >= LINE_BYTES_MAX + 2:
+                raise RemoteProtocolError(
+                    f"a line is longer than {LINE_BYTES_MAX} bytes: send long data as a literal"
+                )
+            return None
+        self.position = end + 1
+        self.work += 1 + (end - start >> 7)
+        return self.buffer[start:end].removesuffix(b"\r")
+
+    def command(self, work_max: int) -> ParsedCommand | None:
+        """Return the next command; None if more input is needed, or `work` has reached its limit.
+
+        Raises RemoteProtocolError if the connection must end.
+        """
+        while self.work < work_max and self._read_literal() and (line := self.line()) is not None:
+            parser = self._parser = self._parser or ItemParser()
+            found = _LITERAL.search(line, max(len(line) - 22, 0)) if line.endswith(b"}") else None
+            self._parse(parser, line if found is None else line[: found.start()], is_last=found is None)
+            if found is None or (self._mistake and not found[2]):  # a waiting client sends no more after BAD
+                command = ParsedCommand(parser.items, self._mistake)
+                self._parser, self._mistake, self._bytes = None, "", 0
+                return command
+            self._begin_literal(int(found[1]), len(line))
+            self.prompts += not found[2]
+        return None
+
+    def _parse(self, parser: ItemParser, line: bytes, *, is_last: bool) -> None:
+        before = parser.count
+        try:
+            if not self._mistake:
+                parser.add_line(line)
+                if is_last:
+                    parser.end()
+        except BadCommand as mistake:
+            self._mistake = str(mistake)
+        self.work += parser.count - before
+
+    def _begin_literal(self, size: int, line_bytes: int) -> None:
+        if not self.may_have_literals:
+            raise RemoteProtocolError("log in before you send a literal")
+        if self._bytes + line_bytes + size > self.bytes_max:
+            raise RemoteProtocolError(f"a command is over socket.request.max.bytes={self.bytes_max}")
+        self._bytes += line_bytes + size
+        self._literal, self.missing = bytearray(), size
+
+    def _read_literal(self) -> bool:
+        """Read on in the literal, if there is one; return whether a line comes next."""
+        literal, parser = self._literal, self._parser
+        if literal is None or parser is None:
+            return True
+        piece = self.buffer[self.position : self.position + self.missing]
+        self.position += len(piece)
+        self.missing -= len(piece)
+        if self.missing:
+            literal += piece
+            return False
+        self._literal = None
+        try:
+            if not self._mistake:
+                parser.add(b"".join((literal, piece)) if literal else piece)
+        except BadCommand as mistake:
+            self._mistake = str(mistake)
+        return True

@@ -1,0 +1,185 @@
+"""The life of a command, from its arguments to its one completion."""
+
+from typing import ClassVar, Final
+
+import attrs
+
+from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from rafka.core.api.list_offsets_response import ListOffsetsResponse
+from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
+from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.errors import ErrorCode
+from rafka.core.machine import bind
+from rafka.core.message import Message
+from rafka.core.node.requests.fetch import READ_COMMITTED
+from rafka.net.native.arguments import Arguments, PartitionName
+from rafka.net.native.connection import Continuation, NativeConnection
+from rafka.net.native.feed import Feed
+from rafka.net.native.login_gate import LoginGate
+from rafka.net.native.refusals import MOVED, Refused, check, only
+from rafka.net.native.syntax import BadCommand, sentence
+from rafka.net.native.topic_journal import TopicJournal
+from rafka.net.native.transport import NativeTransport
+
+EARLIEST: Final = -2
+LATEST: Final = -1
+STANDING_MAX: Final = 1024
+TIMEOUT_MS: Final = 30_000
+
+
+@attrs.frozen(eq=False, repr=False)
+class CommandContext:
+    """The parts of a session that its commands work with. gate: None on a listener without SASL."""
+
+    connection: NativeConnection
+    transport: NativeTransport
+    feed: Feed
+    journal: TopicJournal
+    gate: LoginGate | None
+
+    @property
+    def capabilities(self) -> str:
+        """The list in the greeting."""
+        mechanisms = () if self.gate is None else self.gate.login.listener.mechanisms
+        return " ".join(["RAFKA1", "COMPRESS=DEFLATE", *(f"AUTH={name}" for name in mechanisms)])
+
+
+class NativeCommand:
+    """A running command. Its methods may raise Refused or BadCommand, which completes it."""
+
+    usage: ClassVar[str]
+    """Its name and arguments."""
+
+    def __init__(self, context: CommandContext, tag: str) -> None:
+        self.context = context
+        self.connection = context.connection
+        self.tag = tag
+        self.is_done = False
+        self._is_standing = self._overlaps = False
+        self._timer = 0
+        self.connection.others += 1
+
+    def start(self, arguments: Arguments) -> None:
+        """Read the arguments, and begin."""
+        raise NotImplementedError
+
+    def ended(self) -> None:
+        """Release what the command holds; called once, however it ends."""
+
+    def resume(self, then: Continuation, response: object) -> None:
+        """See `Waiter`."""
+        if self.is_done:
+            return
+        try:
+            then(response)
+        except Refused as refusal:
+            self.complete(f"NO [{refusal.code}] {refusal}")
+        except BadCommand as mistake:
+            self.complete(f"BAD {mistake}; the form is {self.usage}")
+
+    # ---- answering ---------------------------------------------------------------------------------
+
+    def data(self, line: bytes) -> None:
+        """Send a data line."""
+        self.connection.output.append(b"* %b %b\r\n" % (self.tag.encode(), line))
+
+    def complete(self, outcome: str = "OK") -> None:
+        """Send the completion."""
+        assert not self.is_done
+        connection = self.connection
+        self.is_done = True
+        connection.output.append(b"%b %b\r\n" % (self.tag.encode(), sentence(outcome)))
+        connection.cancel(self._timer)
+        if self._is_standing:
+            del connection.standing[self.tag]
+        elif self._overlaps:
+            connection.appends -= 1
+        else:
+            connection.others -= 1
+        self.ended()
+
+    def overlap(self) -> None:
+        """Let later APPENDs start."""
+        self._overlaps = True
+        self.connection.others -= 1
+        self.connection.appends += 1
+
+    def stand(self) -> None:
+        """Let later commands start, and run on until `stop`."""
+        if self._is_standing:
+            return
+        if len(self.connection.standing) >= STANDING_MAX:
+            raise Refused("LIMIT", f"a connection has at most {STANDING_MAX} standing commands: open another")
+        self._is_standing = True
+        self.connection.others -= 1
+        self.connection.standing[self.tag] = self
+
+    def stop(self) -> None:
+        """See `StandingCommand`."""
+        self.complete()
+
+    # ---- asking the node ---------------------------------------------------------------------------
+
+    def ask(self, request: Message, then: Continuation) -> None:
+        """Send a request to the node."""
+        self.connection.ask(request, self, then)
+
+    def sleep(self, delay_ms: int, then: Continuation) -> None:
+        """Start the command's one timer anew."""
+        self.connection.cancel(self._timer)
+        self._timer = self.connection.sleep(delay_ms, self, then)
+
+    def find_offset(self, partition: PartitionName, time: int, then: Continuation) -> None:
+        """Pass on the first committed offset from a time, EARLIEST or LATEST; -1 if there is none."""
+        self.ask(list_offsets([partition], time), bind(self._offset_found, (partition, then)))
+
+    def is_served(self, partition: PartitionName, error_code: int, message: str | None = None) -> bool:
+        """Return whether a partition's response has no error. Otherwise the command ends, with a referral if it can."""
+        if error_code in MOVED:
+            self.ask(metadata_of([partition.topic]), bind(self._refer, partition))
+            return False
+        check(error_code, message)
+        return True
+
+    def _offset_found(self, asked: tuple[PartitionName, Continuation], response: ListOffsetsResponse) -> None:
+        partition, then = asked
+        found = only(only(response.topics).partitions)
+        if self.is_served(partition, found.error_code):
+            then(found.offset)
+
+    def _refer(self, partition: PartitionName, response: MetadataResponse) -> None:
+        topic = only(response.topics)
+        check(topic.error_code)
+        if partition.number >= len(topic.partitions):
+            raise Refused(
+                "NONEXISTENT", f"the last partition is {partition.topic}/{len(topic.partitions) - 1}"
+            )
+        found = topic.partitions[partition.number]
+        check(found.error_code)
+        for broker in response.brokers:
+            if broker.node_id == found.leader_id != self.connection.node.identity.node_id:
+                raise referral(broker.node_id, broker.host, broker.port, f"leads {partition}")
+        check(ErrorCode.LEADER_NOT_AVAILABLE)
+
+
+def referral(node_id: int, host: str, port: int, role: str) -> Refused:
+    """Return the refusal that sends a client to another broker."""
+    return Refused(f"REFERRAL {node_id} {host} {port}", f"broker {node_id} {role}")
+
+
+def metadata_of(topics: list[str]) -> MetadataRequest:
+    """Return the request that describes the brokers and these topics."""
+    return MetadataRequest(
+        topics=[MetadataRequestTopic(name=one) for one in topics], allow_auto_topic_creation=False
+    )
+
+
+def list_offsets(partitions: list[PartitionName], time: int) -> ListOffsetsRequest:
+    """Return the request for an offset of each of these distinct partitions."""
+    topics: dict[str, ListOffsetsTopic] = {}
+    for name, number in partitions:
+        wanted = ListOffsetsPartition(partition_index=number, timestamp=time)
+        topics.setdefault(name, ListOffsetsTopic(name=name)).partitions.append(wanted)
+    return ListOffsetsRequest(
+        replica_id=-1, isolation_level=READ_COMMITTED, topics=list(topics.values()), timeout_ms=TIMEOUT_MS
+    )

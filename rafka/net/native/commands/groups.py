@@ -1,0 +1,240 @@
+"""JOIN, CONFIRM, STORE and POSITION. For a JOIN the session is a member of KIP-848 or KIP-932 on the client's behalf."""
+
+import re
+from typing import Final
+
+from rafka.core.api.consumer_group_heartbeat_request import ConsumerGroupHeartbeatRequest, TopicPartitions
+from rafka.core.api.consumer_group_heartbeat_response import ConsumerGroupHeartbeatResponse
+from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
+from rafka.core.api.find_coordinator_response import FindCoordinatorResponse
+from rafka.core.api.offset_commit_request import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+)
+from rafka.core.api.offset_commit_response import OffsetCommitResponse
+from rafka.core.api.offset_fetch_request import (
+    OffsetFetchRequest,
+    OffsetFetchRequestGroup,
+    OffsetFetchRequestTopics,
+)
+from rafka.core.api.offset_fetch_response import OffsetFetchResponse
+from rafka.core.api.share_group_heartbeat_request import ShareGroupHeartbeatRequest
+from rafka.core.api.share_group_heartbeat_response import ShareGroupHeartbeatResponse
+from rafka.core.errors import ErrorCode
+from rafka.core.machine import bind
+from rafka.core.types import Uuid, uuid_text
+from rafka.net.native.arguments import Arguments, HashedPosition, PartitionName
+from rafka.net.native.commands.command import NativeCommand, referral
+from rafka.net.native.connection import MS
+from rafka.net.native.refusals import Refused, check, only
+
+SILENCE_MS_MAX: Final = 30_000
+REBALANCE_TIMEOUT_MS: Final = 300_000
+HEARTBEAT_MS_MAX: Final = 1_000
+"""A heartbeat does not leave the node, and frequent ones shorten a rebalance."""
+RETRY_MS: Final = 100
+_LEAVING: Final = -1
+_ELSEWHERE: Final = (
+    ErrorCode.NOT_COORDINATOR,
+    ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+)
+_STORED_HASH: Final = re.compile(r"@([0-9a-f]{64})")
+
+
+class _GroupCommand(NativeCommand):
+    """A command for a coordinator. It waits a while for one that is being created or is loading."""
+
+    group: str
+    _tries = 50
+
+    def send(self, _: None) -> None:
+        raise NotImplementedError
+
+    def is_coordinated(self, error_code: int, message: str | None = None) -> bool:
+        """Return whether a response has no error. Otherwise the request is sent again, or the command ends."""
+        if error_code in _ELSEWHERE:
+            self.ask(FindCoordinatorRequest(coordinator_keys=[self.group]), self._located)
+            return False
+        check(error_code, message)
+        self._tries = _GroupCommand._tries
+        return True
+
+    def retry(self, error_code: int) -> None:
+        self._tries -= 1
+        check(0 if self._tries else error_code)
+        self.sleep(RETRY_MS, self.send)
+
+    def _located(self, response: FindCoordinatorResponse) -> None:
+        found = only(response.coordinators)
+        if found.error_code not in _ELSEWHERE:
+            check(found.error_code, found.error_message)
+            if found.node_id != self.connection.node.identity.node_id:
+                raise referral(found.node_id, found.host, found.port, "coordinates the group")
+        self.retry(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+
+
+class JoinCommand(_GroupCommand):
+    """owned: the partitions that the client may still be reading, which are those assigned since its last CONFIRM."""
+
+    usage = "JOIN group (topic...) [SHARE] [MEMBER id]"
+    epoch = 0
+    _has_asked = False
+
+    def start(self, arguments: Arguments) -> None:
+        self.group, topics = arguments.name("a group"), arguments.inner("topics")
+        self._topics = [topics.name("a topic")]
+        while topics:
+            self._topics.append(topics.name("a topic"))
+        self._is_share, self.member = False, ""
+        for option in arguments.options("SHARE", "MEMBER"):
+            if option == "SHARE":
+                self._is_share = True
+            else:
+                self.member = arguments.name("a member's id")
+        arguments.end()
+        self.member = self.member or uuid_text(Uuid(self.connection.node.entropy.bytes(16)))
+        self.owned: dict[PartitionName, Uuid] = {}
+        self._assigned: dict[PartitionName, Uuid] = {}
+        self._generation = 0
+        self._is_asking = self._has_news = False
+        self.send(None)
+
+    def send(self, _: None) -> None:
+        if self.epoch and self.connection.now.mono - self.connection.heard_ns > SILENCE_MS_MAX * MS:
+            raise Refused("FENCED", "the member has been silent: send a NOOP every 10 seconds")
+        self._has_asked, self._is_asking, self._has_news = True, True, False
+        self.ask(self._heartbeat(self.epoch), self._answered)
+
+    def confirm(self, generation: int) -> None:
+        """Give up the partitions that an assignment does not have, unless there is a later one."""
+        if generation > self._generation:
+            raise Refused("INVALID", f"the last generation is {self._generation}")
+        if generation == self._generation and self.owned != self._assigned:
+            self.owned, self._has_news = dict(self._assigned), True
+            if not self._is_asking:
+                self.sleep(0, self.send)
+
+    def ended(self) -> None:
+        """See `NativeCommand`."""
+        if self._has_asked:
+            self.connection.tell(self._heartbeat(_LEAVING))
+
+    def _heartbeat(self, epoch: int) -> ConsumerGroupHeartbeatRequest | ShareGroupHeartbeatRequest:
+        topics = None if epoch else self._topics
+        if self._is_share:
+            return ShareGroupHeartbeatRequest(
+                group_id=self.group, member_id=self.member, member_epoch=epoch, subscribed_topic_names=topics
+            )
+        owned: dict[Uuid, TopicPartitions] = {}
+        for partition, topic_id in self.owned.items():
+            owned.setdefault(topic_id, TopicPartitions(topic_id=topic_id)).partitions.append(partition.number)
+        return ConsumerGroupHeartbeatRequest(
+            group_id=self.group,
+            member_id=self.member,
+            member_epoch=epoch,
+            rebalance_timeout_ms=-1 if epoch else REBALANCE_TIMEOUT_MS,
+            subscribed_topic_names=topics,
+            topic_partitions=list(owned.values()),
+        )
+
+    def _answered(self, response: ConsumerGroupHeartbeatResponse | ShareGroupHeartbeatResponse) -> None:
+        if not self.is_coordinated(response.error_code, response.error_message):
+            return
+        self.stand()
+        self.epoch, self._is_asking = response.member_epoch, False
+        if response.assignment is not None:
+            self._assign({one.topic_id: one.partitions for one in response.assignment.topic_partitions})
+        self.sleep(0 if self._has_news else min(response.heartbeat_interval_ms, HEARTBEAT_MS_MAX), self.send)
+
+    def _assign(self, partitions: dict[Uuid, list[int]]) -> None:
+        image, tenant = self.connection.node.image, self.connection.client.tenant
+        assigned = {
+            PartitionName(topic.name.removeprefix(tenant), number): topic_id
+            for topic_id, numbers in partitions.items()
+            if (topic := image.topic_by_id(topic_id)) is not None
+            for number in numbers
+        }
+        if assigned != self._assigned or not self._generation:
+            self._generation += 1
+            self._assigned = assigned
+            self.owned = dict(assigned) if self._is_share else self.owned | assigned
+            self.data(f"ASSIGNED {self._generation} ({' '.join(map(str, sorted(assigned)))})".encode())
+
+
+class ConfirmCommand(NativeCommand):
+    usage = "CONFIRM tag generation"
+
+    def start(self, arguments: Arguments) -> None:
+        tag, generation = arguments.atom("the tag of a JOIN"), arguments.number("a generation")
+        arguments.end()
+        join = self.connection.standing.get(tag)
+        if not isinstance(join, JoinCommand):
+            raise Refused("FENCED", f"no JOIN stands under the tag {tag}")
+        join.confirm(generation)
+        self.complete()
+
+
+class StoreCommand(_GroupCommand):
+    usage = "STORE [partition] group position"
+
+    def start(self, arguments: Arguments) -> None:
+        self._partition, self.group = arguments.partition(is_before_name=True), arguments.name("a group")
+        self._position = arguments.position()
+        arguments.end()
+        self.send(None)
+
+    def send(self, _: None) -> None:
+        offset, previous = self._position
+        part = OffsetCommitRequestPartition(
+            partition_index=self._partition.number,
+            committed_offset=offset,
+            committed_metadata=f"@{previous.hex()}" if previous else "",
+        )
+        topic = OffsetCommitRequestTopic(name=self._partition.topic, partitions=[part])
+        request = OffsetCommitRequest(group_id=self.group, topics=[topic])
+        if (join := self._member()) is not None:
+            request.member_id, request.generation_id_or_member_epoch = join.member, join.epoch
+        self.ask(request, bind(self._answered, join is not None))
+
+    def _member(self) -> JoinCommand | None:
+        """Return the member that has the partition; None if this connection has never joined the group."""
+        standing = self.connection.standing.values()
+        joins = [one for one in standing if isinstance(one, JoinCommand) and one.group == self.group]
+        owner = next((one for one in joins if self._partition in one.owned), None)
+        if owner is None and joins:
+            raise Refused("FENCED", f"{self._partition} is not assigned to this member")
+        return owner
+
+    def _answered(self, is_member: bool, response: OffsetCommitResponse) -> None:
+        code = only(only(response.topics).partitions).error_code
+        if is_member and code == ErrorCode.STALE_MEMBER_EPOCH:
+            self.retry(code)  # a heartbeat is bringing the new epoch
+        elif self.is_coordinated(code):
+            self.complete()
+
+
+class PositionCommand(_GroupCommand):
+    usage = "POSITION [partition] group"
+
+    def start(self, arguments: Arguments) -> None:
+        self._partition, self.group = arguments.partition(is_before_name=True), arguments.name("a group")
+        arguments.end()
+        self.send(None)
+
+    def send(self, _: None) -> None:
+        topic = OffsetFetchRequestTopics(
+            name=self._partition.topic, partition_indexes=[self._partition.number]
+        )
+        group = OffsetFetchRequestGroup(group_id=self.group, topics=[topic])
+        self.ask(OffsetFetchRequest(groups=[group], require_stable=True), self._answered)
+
+    def _answered(self, response: OffsetFetchResponse) -> None:
+        group = only(response.groups)
+        if self.is_coordinated(group.error_code):
+            found = only(only(group.topics).partitions)
+            check(found.error_code)
+            offset, stored = found.committed_offset, _STORED_HASH.fullmatch(found.metadata or "")
+            position = HashedPosition(offset, bytes.fromhex(stored[1]) if stored and offset else b"")
+            self.complete(f"OK [POSITION {'NIL' if offset < 0 else position}]")

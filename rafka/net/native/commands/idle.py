@@ -1,0 +1,150 @@
+"""IDLE on a partition's log, and the commands that steer the standing ones."""
+
+from rafka.core.api.fetch_response import PartitionData
+from rafka.core.share.acknowledgements import ACCEPT, REJECT, RELEASE, RENEW
+from rafka.net.native.arguments import Arguments, HashedPosition, PartitionName
+from rafka.net.native.commands.command import LATEST, NativeCommand
+from rafka.net.native.commands.reading import LogReader
+from rafka.net.native.commands.share import ShareSubscription
+from rafka.net.native.cursor import cost_of, entry_line
+from rafka.net.native.feed import SUBSCRIBERS_MAX
+from rafka.net.native.refusals import Refused
+
+
+class IdleCommand(NativeCommand):
+    """share: its subscription if it reads for a share group."""
+
+    usage = "IDLE [partition] (position | * | SHARE group) [CREDIT n]"
+    share: ShareSubscription | None = None
+    partition: PartitionName | None = None
+    _log: "_LogSubscription | None" = None
+
+    def start(self, arguments: Arguments) -> None:
+        partition = arguments.partition()
+        credit = arguments.number("a credit") if arguments.has("CREDIT") else 0
+        group = arguments.name("a group") if arguments.has("SHARE") else None
+        self._start = None if group or arguments.has("*") else arguments.position()
+        credit += arguments.number("a credit") if arguments.has("CREDIT") else 0
+        arguments.end()
+        others = [one for one in self.connection.standing.values() if isinstance(one, IdleCommand)]
+        if sum(bool(one.share) if group else one.partition == partition for one in others) >= SUBSCRIBERS_MAX:
+            what = "for share groups" if group else "of one partition"
+            raise Refused("LIMIT", f"a connection has at most {SUBSCRIBERS_MAX} IDLEs {what}: open another")
+        self.partition = partition
+        self.context.feed.grant(credit)
+        if group:
+            self.share = ShareSubscription(self, partition, group)
+        else:
+            self.find_offset(partition, LATEST, self._begin)
+
+    def ended(self) -> None:
+        """See `NativeCommand`."""
+        if self.share is not None:
+            self.share.close()
+        elif self._log is not None:
+            self.context.feed.remove(self._log)
+
+    def _begin(self, end: int) -> None:
+        assert self.partition is not None
+        start = self._start or HashedPosition(end)
+        self.stand()
+        self.data(b"READY %d" % start.offset)
+        self._log = _LogSubscription(LogReader(self, self.partition, start))
+        self.context.feed.regroup()
+        self.context.feed.add(self._log)
+
+
+class _LogSubscription:
+    """A `FeedSubscriber`."""
+
+    def __init__(self, reader: LogReader) -> None:
+        self._reader = reader
+        self._command = reader.command
+        self._tag = reader.command.tag.encode()
+
+    @property
+    def is_done(self) -> bool:
+        return self._command.is_done
+
+    @property
+    def is_drained(self) -> bool:
+        return self._reader.cursor.is_empty
+
+    def push(self, credit: int) -> int:
+        cursor, output, cost = self._reader.cursor, self._command.connection.output, 0
+        if not cursor.entries:
+            self._command.resume(self._step, None)
+        while cursor.entries and cost < credit and not self._command.is_done:
+            output.append(line := entry_line(self._tag, cursor.entries.popleft()))
+            cost += cost_of(line)
+        return cost
+
+    def wanted(self, _credit: int) -> tuple[PartitionName, int]:
+        return self._reader.partition, self._reader.cursor.fetch_offset
+
+    def fetched(self, data: PartitionData) -> None:
+        self._command.resume(self._load, data)
+
+    def _step(self, _: None) -> None:
+        self._reader.cursor.step()
+
+    def _load(self, data: PartitionData) -> None:
+        self._reader.load(data, self._loaded)
+
+    def _loaded(self, _has_more: bool) -> None:
+        self._command.context.feed.add(self)
+
+
+class CreditCommand(NativeCommand):
+    usage = "CREDIT n"
+
+    def start(self, arguments: Arguments) -> None:
+        credit = arguments.number("a credit")
+        arguments.end()
+        self.context.feed.grant(credit)
+        self.complete()
+
+
+class DoneCommand(NativeCommand):
+    usage = "DONE [tag]"
+
+    def start(self, arguments: Arguments) -> None:
+        standing = self.connection.standing
+        tags = [arguments.atom("a tag")] if arguments else list(standing)
+        arguments.end()
+        for tag in tags:
+            if tag not in standing:
+                raise Refused("NONEXISTENT", f"no command stands under the tag {tag}")
+            standing[tag].stop()
+        self.complete()
+
+
+class _Acknowledgement(NativeCommand):
+    def acknowledge(self, tag: str, arguments: Arguments, kind: int) -> None:
+        hashes = arguments.hashes()
+        idle = self.connection.standing.get(tag)
+        if not isinstance(idle, IdleCommand) or idle.share is None:
+            raise Refused("NOTHELD", f"no IDLE for a share group stands under the tag {tag}")
+        idle.share.acknowledge(self, hashes, kind)
+
+
+class AckCommand(_Acknowledgement):
+    usage = "ACK tag hash..."
+
+    def start(self, arguments: Arguments) -> None:
+        self.acknowledge(arguments.atom("the tag of an IDLE"), arguments, ACCEPT)
+
+
+class NackCommand(_Acknowledgement):
+    usage = "NACK tag [REJECT] hash..."
+
+    def start(self, arguments: Arguments) -> None:
+        tag = arguments.atom("the tag of an IDLE")
+        self.acknowledge(tag, arguments, REJECT if arguments.has("REJECT") else RELEASE)
+
+
+class ExtendCommand(_Acknowledgement):
+    usage = "EXTEND tag hash..."
+
+    def start(self, arguments: Arguments) -> None:
+        self.acknowledge(arguments.atom("the tag of an IDLE"), arguments, RENEW)

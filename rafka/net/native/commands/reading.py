@@ -1,0 +1,179 @@
+"""FETCH and SEARCH: reads that end at the end of the log. They give way to other clients after each step."""
+
+from typing import Final
+
+from rafka.core.api.fetch_response import FetchResponse, PartitionData
+from rafka.core.errors import ErrorCode
+from rafka.core.machine import bind
+from rafka.net.native.arguments import (
+    INT64_MAX,
+    Arguments,
+    HashedPosition,
+    PartitionName,
+    number_of,
+    position_of,
+)
+from rafka.net.native.commands.command import EARLIEST, LATEST, NativeCommand
+from rafka.net.native.connection import Continuation
+from rafka.net.native.cursor import (
+    FETCH_BYTES,
+    STEP_ITEMS,
+    RecordCursor,
+    Vanished,
+    cost_of,
+    entry_line,
+    fetch_of,
+)
+from rafka.net.native.refusals import Refused, check, only
+from rafka.net.native.syntax import BadCommand
+
+ANSWER_BYTES_MAX: Final = 1 << 20
+SEARCH_BYTES_MAX: Final = 16 << 20
+FOUND_MAX: Final = 1000
+
+
+class LogReader:
+    """Fills the cursor of a command. end: the end of the committed records, as last seen."""
+
+    def __init__(self, command: NativeCommand, partition: PartitionName, start: HashedPosition) -> None:
+        self.command = command
+        self.partition = partition
+        self.cursor = RecordCursor(start, command.connection.node.produces.codecs)
+        self.end = INT64_MAX
+        self.fetched_bytes = 0
+        self._leadership = self._current_leadership()
+
+    def fetch(self, then: Continuation, max_bytes: int = FETCH_BYTES) -> None:
+        """Fetch without waiting, and pass on whether there may be more."""
+        request = fetch_of({self.partition: self.cursor.fetch_offset}, 0, max_bytes)
+        self.command.ask(request, bind(self._fetched, then))
+
+    def load(self, data: PartitionData, then: Continuation) -> None:
+        """Take the partition's part of a response, and pass on whether the cursor has got anything."""
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            self.command.find_offset(self.partition, EARLIEST, bind(self._out_of_range, then))
+        elif self.command.is_served(self.partition, data.error_code):
+            if self.fetched_bytes and self._current_leadership() != self._leadership:
+                check(
+                    ErrorCode.FENCED_LEADER_EPOCH
+                )  # it may be another log now, which the client's hash will show
+            self._leadership = self._current_leadership()
+            self.end = data.last_stable_offset
+            self.cursor.load(data.records, data.aborted_transactions)
+            self.fetched_bytes += 1 + (len(data.records) if isinstance(data.records, bytearray) else 0)
+            then(not self.cursor.is_empty)
+
+    def _fetched(self, then: Continuation, response: FetchResponse) -> None:
+        check(response.error_code)
+        self.load(only(only(response.responses).partitions), then)
+
+    def _out_of_range(self, then: Continuation, log_start: int) -> None:
+        if self.cursor.fetch_offset >= log_start:
+            raise Refused(
+                "DIVERGED", f"the log of {self.partition} ends before offset {self.cursor.next_offset}"
+            )
+        self.cursor.skip_to(log_start, b"DELETED")
+        then(True)
+
+    def _current_leadership(self) -> tuple[bytes, int] | None:
+        connection = self.command.connection
+        topic = connection.node.image.topic(connection.client.tenant + self.partition.topic)
+        if topic is None or self.partition.number >= len(topic.partitions):
+            return None
+        return topic.topic_id, topic.partitions[self.partition.number].leader_epoch
+
+
+class FetchCommand(NativeCommand):
+    usage = "FETCH [partition] position[:last] [LIMIT n], where last may be *"
+
+    def start(self, arguments: Arguments) -> None:
+        partition = arguments.partition()
+        first, colon, last = arguments.atom("a range such as 10:20").partition(":")
+        start = position_of(first)
+        self._last = (
+            INT64_MAX if last == "*" else number_of(last, "the last offset") if colon else start.offset
+        )
+        self._records = arguments.number("a limit", 1) if arguments.has("LIMIT") else INT64_MAX
+        arguments.end()
+        if self._last < start.offset:
+            raise BadCommand("the range ends before it begins")
+        self._bytes = ANSWER_BYTES_MAX
+        self._reader = LogReader(self, partition, start)
+        self._reader.fetch(self._step)
+
+    def _step(self, has_more: bool | None) -> None:
+        reader, output, tag = self._reader, self.connection.output, self.tag.encode()
+        cursor, work = reader.cursor, 0
+        if not cursor.entries:
+            cursor.step()
+        while cursor.entries and work < STEP_ITEMS and not self._has_enough():
+            entry = cursor.entries.popleft()
+            if isinstance(entry, Vanished):
+                entry = entry._replace(last=min(entry.last, self._last))
+            else:
+                self._records -= 1
+            output.append(line := entry_line(tag, entry))
+            self._bytes -= len(line)
+            work += cost_of(line)
+        is_at_end = has_more is False or (cursor.is_empty and cursor.fetch_offset >= reader.end)
+        if reader.end < INT64_MAX and (is_at_end or self._has_enough()):
+            self.complete(f"OK [NEXT {min(cursor.next_offset, self._last + 1)} END {reader.end}]")
+        elif cursor.is_empty:
+            reader.fetch(self._step)
+        else:
+            self.sleep(0, self._step)
+
+    def _has_enough(self) -> bool:
+        cursor = self._reader.cursor
+        return self._records <= 0 or self._bytes <= 0 or cursor.next_offset > self._last
+
+
+class SearchCommand(NativeCommand):
+    usage = "SEARCH [partition] [KEY string] [SINCE time] [BEFORE time] [FROM offset] [LIMIT n]"
+
+    def start(self, arguments: Arguments) -> None:
+        self._partition = arguments.partition()
+        self._keys: list[bytes | None] = []
+        self._since, self._before, self._from, self._limit = EARLIEST, INT64_MAX, 0, FOUND_MAX
+        for option in arguments.options("KEY", "SINCE", "BEFORE", "FROM", "LIMIT"):
+            if option == "KEY":
+                self._keys = [arguments.data("a key")]
+            elif option == "SINCE":
+                self._since = arguments.time()
+            elif option == "BEFORE":
+                self._before = arguments.time()
+            elif option == "FROM":
+                self._from = arguments.number("an offset", 0, INT64_MAX)
+            else:
+                self._limit = min(arguments.number("a limit", 1), FOUND_MAX)
+        arguments.end()
+        self._found: list[int] = []
+        self.find_offset(self._partition, LATEST, self._seek)
+
+    def _seek(self, end: int) -> None:
+        self.find_offset(self._partition, self._since, bind(self._begin, end))
+
+    def _begin(self, end: int, first: int) -> None:
+        """Begin at the first record that is late enough, or at the end as it was before that was looked for."""
+        start = min(max(self._from, end if first < 0 else first), max(end, first))
+        self._reader = LogReader(self, self._partition, HashedPosition(start))
+        self._reader.fetch(self._step)
+
+    def _step(self, has_more: bool | None) -> None:
+        reader, found = self._reader, self._found
+        cursor = reader.cursor
+        cursor.step()
+        while cursor.entries and len(found) < self._limit:
+            entry = cursor.entries.popleft()
+            if isinstance(entry, Vanished) or not self._since <= entry[3] < self._before:
+                continue
+            if not self._keys or entry[0] in self._keys:
+                found.append(entry[4])
+        is_spent = cursor.fetch_offset >= reader.end or reader.fetched_bytes >= SEARCH_BYTES_MAX
+        if has_more is False or len(found) >= self._limit or (cursor.is_empty and is_spent):
+            self.data(b"FOUND" + b"".join([b" %d" % offset for offset in found]))
+            self.complete(f"OK [NEXT {cursor.next_offset} END {reader.end}]")
+        elif cursor.is_empty:
+            reader.fetch(self._step)
+        else:
+            self.sleep(0, self._step)

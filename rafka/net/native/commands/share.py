@@ -1,0 +1,203 @@
+"""An IDLE for a share group: a share session (KIP-932) with one partition, whose records are known by their hashes.
+
+A new request of the session ends its waiting fetch, so acknowledgements never wait for records.
+"""
+
+from collections import deque
+from typing import Final
+
+from rafka.core.api import share_acknowledge_request, share_fetch_request
+from rafka.core.api.fetch_response import PartitionData
+from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.api.share_acknowledge_request import (
+    AcknowledgePartition,
+    AcknowledgeTopic,
+    ShareAcknowledgeRequest,
+)
+from rafka.core.api.share_acknowledge_response import ShareAcknowledgeResponse
+from rafka.core.api.share_fetch_request import FetchPartition, FetchTopic, ShareFetchRequest
+from rafka.core.api.share_fetch_response import AcquiredRecords, ShareFetchResponse
+from rafka.core.config.setting import INT32_MAX
+from rafka.core.errors import ErrorCode
+from rafka.core.machine import bind
+from rafka.core.node.share.handler import RECORD_LIMIT
+from rafka.core.share.acknowledgements import GAP, RENEW
+from rafka.core.share.session import CLOSING_EPOCH, OPENING_EPOCH
+from rafka.core.types import ZERO_UUID, Uuid, uuid_text
+from rafka.net.native.arguments import HashedPosition, PartitionName
+from rafka.net.native.commands.command import NativeCommand, metadata_of
+from rafka.net.native.cursor import FETCH_BYTES, RecordCursor, Vanished, cost_of, entry_line, hash_of
+from rafka.net.native.feed import WAIT_MS
+from rafka.net.native.refusals import Refused, check, only
+
+ACQUIRED_MAX: Final = 500
+HELD_MAX: Final = 10_000
+"""The widest window of a share partition, so no record is forgotten while it is locked."""
+
+
+class ShareSubscription:
+    """The `FeedSubscriber` of an IDLE, which it begins."""
+
+    def __init__(self, command: NativeCommand, partition: PartitionName, group: str) -> None:
+        node = command.connection.node
+        self._command = command
+        self._partition = partition
+        self._group = group
+        self._member = uuid_text(Uuid(node.entropy.bytes(16)))
+        self._topic_id = ZERO_UUID
+        self._epoch = OPENING_EPOCH
+        self._cursor = RecordCursor(HashedPosition(0), node.produces.codecs)
+        self._acquired: deque[AcquiredRecords] = deque()
+        """The ranges that are locked for the client, and not yet pushed."""
+        self._gaps: list[share_fetch_request.AcknowledgementBatch] = []
+        """The locked offsets that turned out to have no record."""
+        self._held: dict[bytes, int] = {}
+        """The offsets of the records that were pushed last. The share partition knows which are still locked."""
+        command.ask(metadata_of([partition.topic]), self._described)
+
+    @property
+    def is_done(self) -> bool:
+        """See `FeedSubscriber`."""
+        return self._command.is_done
+
+    @property
+    def is_drained(self) -> bool:
+        """See `FeedSubscriber`."""
+        return not self._acquired
+
+    def wanted(self, credit: int) -> None:
+        """See `FeedSubscriber`."""
+        self._fetch(min(credit, ACQUIRED_MAX))
+
+    def fetched(self, data: PartitionData) -> None:
+        """See `FeedSubscriber`."""
+        raise AssertionError("a share group has no part in the shared Fetch")
+
+    def push(self, credit: int) -> int:
+        """See `FeedSubscriber`."""
+        cursor, command, cost = self._cursor, self._command, 0
+        if not cursor.entries:
+            command.resume(self._step, None)
+        while cursor.entries and self._acquired and cost < credit and not command.is_done:
+            entry = cursor.entries.popleft()
+            if not isinstance(entry, Vanished) and (deliveries := self._pass(entry[4])):
+                self._hold(hash_of(entry), entry[4])
+                command.connection.output.append(
+                    line := entry_line(command.tag.encode(), entry, b" %d" % deliveries)
+                )
+                cost += cost_of(line)
+        if cursor.is_empty and self._acquired:
+            self._pass(self._acquired[-1].last_offset + 1)
+        return cost
+
+    def acknowledge(self, command: NativeCommand, hashes: list[bytes], kind: int) -> None:
+        """Send an acknowledgement, and complete its command. Raises Refused."""
+        for one in hashes:
+            if one not in self._held:
+                raise Refused("NOTHELD", f"this IDLE holds no record with the hash {one.hex()}")
+        batches = [
+            share_acknowledge_request.AcknowledgementBatch(
+                first_offset=one, last_offset=one, acknowledge_types=[kind]
+            )
+            for one in sorted({self._held[one] for one in hashes})
+        ]
+        part = AcknowledgePartition(partition_index=self._partition.number, acknowledgement_batches=batches)
+        request = self._acknowledgement(self._next_epoch())
+        request.topics, request.is_renew_ack = (
+            [AcknowledgeTopic(topic_id=self._topic_id, partitions=[part])],
+            kind == RENEW,
+        )
+        command.ask(request, bind(self._acknowledged, command))
+
+    def close(self) -> None:
+        """End the share session, which releases its records."""
+        self._command.context.feed.remove(self)
+        if self._epoch != OPENING_EPOCH:
+            self._command.connection.tell(self._acknowledgement(CLOSING_EPOCH))
+
+    def _described(self, response: MetadataResponse) -> None:
+        topic = only(response.topics)
+        check(topic.error_code)
+        self._topic_id, leaders = topic.topic_id, [one.leader_id for one in topic.partitions]
+        is_here = leaders[self._partition.number :][:1] == [self._command.connection.node.identity.node_id]
+        if self._command.is_served(self._partition, 0 if is_here else ErrorCode.NOT_LEADER_OR_FOLLOWER):
+            self._fetch(0)  # opens the session
+
+    def _fetch(self, records_max: int) -> None:
+        part = FetchPartition(partition_index=self._partition.number, acknowledgement_batches=self._gaps)
+        self._gaps = []
+        request = ShareFetchRequest(
+            group_id=self._group,
+            member_id=self._member,
+            share_session_epoch=self._next_epoch(),
+            max_wait_ms=WAIT_MS,
+            min_bytes=1,
+            max_bytes=FETCH_BYTES,
+            max_records=records_max,
+            batch_size=ACQUIRED_MAX,
+            share_acquire_mode=RECORD_LIMIT,
+            topics=[FetchTopic(topic_id=self._topic_id, partitions=[part])],
+        )
+        self._command.ask(request, bind(self._acquired_by, not records_max))
+
+    def _acquired_by(self, is_first: bool, response: ShareFetchResponse) -> None:
+        command = self._command
+        check(response.error_code, response.error_message)
+        for data in (one for topic in response.responses for one in topic.partitions):
+            if not command.is_served(self._partition, data.error_code, data.error_message):
+                return
+            if data.acquired_records:
+                self._acquired.extend(data.acquired_records)
+                start = HashedPosition(data.acquired_records[0].first_offset)
+                self._cursor = RecordCursor(start, command.connection.node.produces.codecs)
+                self._cursor.load(data.records, None)
+        if is_first:
+            command.stand()
+            command.data(b"READY NIL")
+        command.context.feed.add(self)
+
+    def _step(self, _: None) -> None:
+        self._cursor.step()
+
+    def _pass(self, offset: int) -> int:
+        """Move past a record's offset, and return its number of deliveries; 0 if it is not locked for the client."""
+        acquired = self._acquired
+        while acquired and acquired[0].first_offset <= offset:
+            first, last, deliveries = (
+                acquired[0].first_offset,
+                acquired[0].last_offset,
+                acquired[0].delivery_count,
+            )
+            acquired.popleft()
+            if first < offset:
+                gap = share_fetch_request.AcknowledgementBatch(first_offset=first, acknowledge_types=[GAP])
+                gap.last_offset = min(last, offset - 1)
+                self._gaps.append(gap)
+            if offset < last:
+                acquired.appendleft(
+                    AcquiredRecords(first_offset=offset + 1, last_offset=last, delivery_count=deliveries)
+                )
+            if offset <= last:
+                return deliveries
+        return 0
+
+    def _hold(self, digest: bytes, offset: int) -> None:
+        self._held.pop(digest, None)
+        self._held[digest] = offset
+        if len(self._held) > HELD_MAX:
+            del self._held[next(iter(self._held))]
+
+    def _acknowledgement(self, epoch: int) -> ShareAcknowledgeRequest:
+        return ShareAcknowledgeRequest(
+            group_id=self._group, member_id=self._member, share_session_epoch=epoch
+        )
+
+    def _acknowledged(self, command: NativeCommand, response: ShareAcknowledgeResponse) -> None:
+        check(response.error_code, response.error_message)
+        result = only(only(response.responses).partitions)
+        if command.is_served(self._partition, result.error_code):
+            command.complete()
+
+    def _next_epoch(self) -> int:
+        epoch, self._epoch = self._epoch, self._epoch % INT32_MAX + 1
+        return epoch

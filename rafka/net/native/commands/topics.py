@@ -1,0 +1,198 @@
+"""CREATE, LIST, SELECT and STATUS."""
+
+from fnmatch import fnmatchcase
+from typing import Final
+
+from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
+from rafka.core.api.create_topics_response import CreateTopicsResponse
+from rafka.core.api.list_offsets_response import ListOffsetsResponse
+from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.errors import ErrorCode
+from rafka.core.machine import bind
+from rafka.core.node.security.authorization import rights
+from rafka.core.types import uuid_text
+from rafka.net.native.arguments import INT64_MAX, Arguments, PartitionName, number_of, partition_of
+from rafka.net.native.commands.command import (
+    EARLIEST,
+    LATEST,
+    TIMEOUT_MS,
+    NativeCommand,
+    list_offsets,
+    metadata_of,
+)
+from rafka.net.native.refusals import Refused, check, only
+from rafka.net.native.syntax import BadCommand
+
+PAGE_PARTITIONS: Final = 1000
+FOLLOWERS_MAX: Final = 4
+WILDCARDS_MAX: Final = 8
+STATUS_MAX: Final = 1000
+
+
+class CreateCommand(NativeCommand):
+    usage = "CREATE topic [PARTITIONS n]"
+
+    def start(self, arguments: Arguments) -> None:
+        name = arguments.name("a topic")
+        count = arguments.number("a number of partitions", 1) if arguments.has("PARTITIONS") else -1
+        arguments.end()
+        topic = CreatableTopic(name=name, num_partitions=count, replication_factor=-1)
+        self.ask(CreateTopicsRequest(topics=[topic], timeout_ms=TIMEOUT_MS), self._answered)
+
+    def _answered(self, response: CreateTopicsResponse) -> None:
+        result = only(response.topics)
+        check(result.error_code, result.error_message)
+        self.complete("OK created")
+
+
+class ListCommand(NativeCommand):
+    """The image only says which topics to ask for. All that is sent comes from Metadata, a page in each turn."""
+
+    usage = "LIST [pattern] [SINCE version] [FOLLOW]"
+
+    def start(self, arguments: Arguments) -> None:
+        first = arguments.peek()
+        has_pattern = isinstance(first, bytes) or (
+            isinstance(first, str) and first.upper() not in ("SINCE", "FOLLOW")
+        )
+        pattern = arguments.name("a pattern") if has_pattern else "*"
+        self._pattern = pattern.replace("[", "[[]").replace("?", "[?]")
+        self._since, self._follows = -1, False
+        for option in arguments.options("SINCE", "FOLLOW"):
+            if option == "SINCE":
+                self._since = arguments.number("a version", 0, INT64_MAX)
+            else:
+                self._follows = True
+        arguments.end()
+        if pattern.count("*") > WILDCARDS_MAX:
+            raise BadCommand(f"a pattern has at most {WILDCARDS_MAX} stars")
+        followers = sum(isinstance(one, ListCommand) for one in self.connection.standing.values())
+        if self._follows and followers >= FOLLOWERS_MAX:
+            raise Refused("LIMIT", f"a connection follows at most {FOLLOWERS_MAX} lists")
+        self._begin(None)
+
+    def topics_changed(self) -> None:
+        """See `JournalFollower`."""
+        self.sleep(0, self._begin)
+
+    def ended(self) -> None:
+        """See `NativeCommand`."""
+        self.context.journal.followers.pop(self, None)
+
+    def _begin(self, _: None) -> None:
+        self.context.journal.followers.pop(self, None)
+        self.ask(metadata_of([]), bind(self._brokers_known, self.context.journal.version))
+
+    def _brokers_known(self, version: int, response: MetadataResponse) -> None:
+        check(response.error_code)
+        image = self.connection.node.image
+        names = None if image.acls.changed_at > self._since else self.context.journal.since(self._since)
+        self._is_whole, self._since = names is None, version
+        if names is None:
+            self.data(b"RESET")
+        self._names = sorted(image.topics if names is None else names, reverse=True)
+        for one in response.brokers:
+            self.data(f"BROKER {one.node_id} {one.host} {one.port}".encode())
+        self._next_page(None)
+
+    def _next_page(self, _: None) -> None:
+        image, tenant = self.connection.node.image, self.connection.client.tenant
+        page: list[str] = []
+        work = 0
+        while self._names and work < PAGE_PARTITIONS:
+            name = self._names.pop()
+            work += 2
+            if (
+                name.startswith(tenant)
+                and fnmatchcase(name[len(tenant) :], self._pattern)
+                and self._may_see(name)
+            ):
+                page.append(name[len(tenant) :])
+                work += len(topic.partitions) if (topic := image.topic(name)) else 0
+        if page:
+            self.ask(metadata_of(page), self._described)
+        elif self._names:
+            self.sleep(0, self._next_page)
+        else:
+            self._finish()
+
+    def _may_see(self, stored_name: str) -> bool:
+        """Leave out what Metadata would deny, so that a list does not fill the audit log with denials."""
+        stage = self.connection.node.security.authorization
+        client = self.connection.client
+        return (
+            stage is None
+            or stage.policy.decide(client, "Metadata", rights.DESCRIBE_TOPIC, stored_name).is_allowed
+        )
+
+    def _described(self, response: MetadataResponse) -> None:
+        for topic in response.topics:
+            if not topic.error_code:
+                leaders = " ".join([str(one.leader_id) for one in topic.partitions])
+                self.data(f"TOPIC {topic.name} {uuid_text(topic.topic_id)} ({leaders})".encode())
+            elif topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and not self._is_whole:
+                self.data(f"DELETED {topic.name}".encode())
+        self._next_page(None)
+
+    def _finish(self) -> None:
+        journal = self.context.journal
+        self.data(b"VERSION %d" % max(self._since, 0))
+        if not self._follows:
+            self.complete()
+            return
+        self.stand()
+        journal.followers[self] = None
+        if journal.version > self._since:
+            self.topics_changed()
+
+
+class SelectCommand(NativeCommand):
+    usage = "SELECT topic/partition"
+
+    def start(self, arguments: Arguments) -> None:
+        self.connection.selected = (
+            None  # as in IMAP: the commands behind a failed SELECT must not use the last one
+        )
+        self._partition = partition_of(arguments.atom("a partition such as orders/0"))
+        arguments.end()
+        self.find_offset(self._partition, EARLIEST, self._start_known)
+
+    def _start_known(self, start: int) -> None:
+        self.find_offset(self._partition, LATEST, bind(self._end_known, start))
+
+    def _end_known(self, start: int, end: int) -> None:
+        self.connection.selected = self._partition
+        self.complete(f"OK [START {start} END {end}] selected")
+
+
+class StatusCommand(NativeCommand):
+    """The other partitions are reported even if one of them makes it end with NO."""
+
+    usage = "STATUS partition[:end]..."
+
+    def start(self, arguments: Arguments) -> None:
+        self._known: dict[PartitionName, int] = {}
+        while arguments or not self._known:
+            name, colon, end = arguments.atom("a partition such as orders/0").partition(":")
+            self._known[partition_of(name)] = number_of(end, "an offset") if colon else -1
+            if len(self._known) > STATUS_MAX:
+                raise Refused("TOOBIG", f"a STATUS has at most {STATUS_MAX} partitions: split it")
+        self.ask(list_offsets(list(self._known), EARLIEST), self._starts_known)
+
+    def _starts_known(self, starts: ListOffsetsResponse) -> None:
+        self.ask(list_offsets(list(self._known), LATEST), bind(self._ends_known, starts))
+
+    def _ends_known(self, *responses: ListOffsetsResponse) -> None:
+        starts, ends = (
+            {(topic.name, one.partition_index): one for topic in response.topics for one in topic.partitions}
+            for response in responses
+        )
+        failures: list[tuple[PartitionName, int]] = []
+        for partition, known in self._known.items():
+            start, end = (only([found[partition]] if partition in found else []) for found in (starts, ends))
+            if code := start.error_code or end.error_code:
+                failures.append((partition, code))
+            elif end.offset != known:
+                self.data(f"STATUS {partition} {start.offset} {end.offset}".encode())
+        if not failures or self.is_served(*failures[0]):
+            self.complete()

@@ -1,0 +1,143 @@
+"""Pushes records for all IDLEs of a connection, as far as their shared credit goes.
+
+    hungry ──▶ in a fetch ──▶ loaded ──▶ hungry
+
+One Fetch waits for all hungry subscribers. The next is sent only once all loaded ones are drained, and only while there
+is credit, so a client that does not read costs bounded memory. The driver stops reading from such a client, and so no
+further credit arrives.
+"""
+
+from typing import Final, Protocol
+
+from rafka.core.api.fetch_response import FetchResponse, PartitionData
+from rafka.core.errors import ErrorCode
+from rafka.core.machine import bind
+from rafka.core.types import MonoNs
+from rafka.net.native.arguments import PartitionName
+from rafka.net.native.connection import Continuation, NativeConnection
+from rafka.net.native.cursor import STEP_ITEMS, fetch_of
+
+CREDIT_MAX: Final = 16_384
+WAIT_MS: Final = 10_000
+SUBSCRIBERS_MAX: Final = 16
+"""Of one partition or of share groups: each has a request of its own, and may hold a batch in memory."""
+
+
+class FeedSubscriber(Protocol):
+    """An IDLE. A failure in one of its methods completes it."""
+
+    @property
+    def is_done(self) -> bool:
+        """Whether its command has been completed."""
+
+    @property
+    def is_drained(self) -> bool:
+        """Whether it has pushed all that it has fetched."""
+
+    def push(self, credit: int) -> int:
+        """Send while this credit lasts, and return the cost."""
+
+    def wanted(self, credit: int, /) -> tuple[PartitionName, int] | None:
+        """Return its partition and offset for the shared Fetch, or send a request of its own and return None."""
+
+    def fetched(self, data: PartitionData) -> None:
+        """Take its part of the shared response, and call `Feed.add` when it is ready to go on."""
+
+
+class Feed:
+    """The credit and the subscribers of one connection."""
+
+    def __init__(self, connection: NativeConnection) -> None:
+        self._connection = connection
+        self._credit = 0
+        self._loaded: dict[FeedSubscriber, None] = {}
+        self._hungry: dict[FeedSubscriber, None] = {}
+        self._fetches = 0
+        self._is_paused = False
+        """Whether a later call of `_go_on` is certain."""
+
+    def grant(self, credit: int) -> None:
+        """Add credit. Pushing begins in the next turn, so that one receive cannot spend it again and again."""
+        was_spent = self._credit <= 0
+        self._credit = min(self._credit + credit, CREDIT_MAX)
+        if was_spent:
+            self._rest()
+
+    def add(self, subscriber: FeedSubscriber) -> None:
+        """Take a subscriber that has begun, or whose fetch has been answered."""
+        (self._hungry if subscriber.is_drained else self._loaded)[subscriber] = None
+        if not self._is_paused:
+            self._go_on()
+
+    def remove(self, subscriber: FeedSubscriber) -> None:
+        """Forget a subscriber that has ended."""
+        self._loaded.pop(subscriber, None)
+        self._hungry.pop(subscriber, None)
+        self.regroup()
+
+    def regroup(self) -> None:
+        """Have the waiting fetches answered, so that their subscribers share the next one with a newcomer."""
+        if self._fetches:
+            node = self._connection.node
+            node.out.alarms.set(bind(node.fetches.answer_connection, self._connection.conn), MonoNs(0))
+
+    def resume(self, then: Continuation, response: object) -> None:
+        """See `Waiter`."""
+        then(response)
+
+    def _rest(self) -> None:
+        if not self._is_paused:
+            self._is_paused = True
+            self._connection.sleep(0, self, self._wake)
+
+    def _wake(self, _: None) -> None:
+        self._is_paused = False
+        self._go_on()
+
+    def _go_on(self) -> None:
+        work = 0
+        while self._loaded and self._credit > 0 and work < STEP_ITEMS:
+            subscriber = next(iter(self._loaded))
+            cost = subscriber.push(min(self._credit, STEP_ITEMS))
+            self._credit -= cost
+            work += cost + 10 if cost else STEP_ITEMS
+            if not subscriber.is_done and subscriber.is_drained:
+                del self._loaded[subscriber]
+                self._hungry[subscriber] = None
+        if self._credit > 0:
+            if self._loaded:
+                self._rest()
+            else:
+                self._fetch()
+
+    def _fetch(self) -> None:
+        """Send one Fetch, and a further one for each further subscriber of the same partition."""
+        hungry, self._hungry = self._hungry, {}
+        rounds: list[dict[PartitionName, tuple[FeedSubscriber, int]]] = []
+        for subscriber in hungry:
+            if (wanted := subscriber.wanted(self._credit)) is not None:
+                free = next((one for one in rounds if wanted[0] not in one), None)
+                if free is None:
+                    rounds.append(free := {})
+                free[wanted[0]] = subscriber, wanted[1]
+        for one in rounds:
+            request = fetch_of({partition: offset for partition, (_, offset) in one.items()}, WAIT_MS)
+            self._fetches += 1
+            self._connection.ask(request, self, bind(self._fetched, one))
+
+    def _fetched(
+        self, asked: dict[PartitionName, tuple[FeedSubscriber, int]], response: FetchResponse
+    ) -> None:
+        self._fetches -= 1
+        parts = {
+            (topic.topic, one.partition_index): one
+            for topic in response.responses
+            for one in topic.partitions
+        }
+        was_paused, self._is_paused = self._is_paused, True
+        for partition, (subscriber, _) in asked.items():
+            code = response.error_code or ErrorCode.TOPIC_AUTHORIZATION_FAILED
+            subscriber.fetched(parts.get(partition) or PartitionData(error_code=code))
+        self._is_paused = was_paused
+        if not was_paused:
+            self._go_on()

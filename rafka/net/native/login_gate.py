@@ -1,0 +1,61 @@
+"""Keeps a connection of a SASL listener shut until its login, and ends it when a login or a session takes too long."""
+
+from typing import Final
+
+from rafka.core.config.security.sasl import LOGIN_TIMEOUT
+from rafka.core.machine import bind
+from rafka.core.security.sasl.login import Subject
+from rafka.net.login import REAUTH_PAUSE_MS, ConnectionLogin
+from rafka.net.native.connection import MS, Continuation, NativeConnection
+
+EARLY_COMMANDS_MAX: Final = 16
+
+
+class LoginGate:
+    """renews_from_ns: the earliest time of the next login."""
+
+    def __init__(self, connection: NativeConnection, login: ConnectionLogin) -> None:
+        self.login = login
+        self.renews_from_ns = 0
+        self._connection = connection
+        self._login_timer = self._session_timer = 0
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the client has logged in."""
+        return self.login.subject is not None
+
+    def start(self) -> None:
+        """Start the time limit of the first login, in the connection's first turn."""
+        self._login_timer = self._connection.sleep(0, self, self._start_timer)
+
+    def exchange_begun(self) -> None:
+        """Start the time limit of a renewal."""
+        if self.is_open:
+            self.renews_from_ns = self._connection.now.mono + REAUTH_PAUSE_MS * MS
+            self._start_timer(None)
+
+    def open(self, subject: Subject) -> int:
+        """Begin a session, and return its lifetime in milliseconds; 0: unlimited."""
+        connection = self._connection
+        lifetime_ms = self.login.accept(subject, connection.now)
+        connection.cancel(self._login_timer)
+        connection.cancel(self._session_timer)
+        if lifetime_ms:
+            why = "expired", "the session has expired, and the client did not log in again"
+            self._session_timer = connection.sleep(lifetime_ms, self, bind(self._shut, why))
+        return lifetime_ms
+
+    def resume(self, then: Continuation, response: object) -> None:
+        """See `Waiter`."""
+        then(response)
+
+    def _start_timer(self, _: None) -> None:
+        why = "timed_out", f"no login within {LOGIN_TIMEOUT}"
+        self._login_timer = self._connection.sleep(
+            self.login.listener.timeout_ms, self, bind(self._shut, why)
+        )
+
+    def _shut(self, why: tuple[str, str], _: None) -> None:
+        self.login.report(*why, self._connection.now)
+        self._connection.end(why[1])

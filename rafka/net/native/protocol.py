@@ -1,0 +1,71 @@
+"""The `WireProtocol` of a native listener."""
+
+from typing import TYPE_CHECKING
+
+import attrs
+
+from rafka.core.config.native import WEBSOCKET_LISTENERS, WEBSOCKET_ORIGINS, native_listeners
+from rafka.core.config.setting import entries
+from rafka.core.types import ConnId, MonoNs
+from rafka.net.client_warnings import ClientWarnings
+from rafka.net.kafka.session import KafkaProtocol
+from rafka.net.login import ConnectionLogin
+from rafka.net.native.command_reader import CommandReader
+from rafka.net.native.commands.command import CommandContext
+from rafka.net.native.connection import NativeConnection
+from rafka.net.native.feed import Feed
+from rafka.net.native.login_gate import LoginGate
+from rafka.net.native.session import NativeSession
+from rafka.net.native.topic_journal import TopicJournal
+from rafka.net.native.transport import NativeTransport
+from rafka.net.native.websocket import WebSocket
+
+if TYPE_CHECKING:
+    from rafka.core.node.node import Node
+
+
+@attrs.define(eq=False, repr=False)
+class NativeProtocol:
+    """kafka: says whether produces may take the fast path. origins: None unless the listener is for WebSockets."""
+
+    listener: str
+    node: "Node"
+    kafka: KafkaProtocol
+    journal: TopicJournal
+    origins: tuple[str, ...] | None
+    warnings: ClientWarnings = attrs.field(factory=ClientWarnings)
+
+    def open(self, conn: ConnId, frame_bytes_max: int) -> NativeSession:
+        """Return the session for a new connection."""
+        connection = NativeConnection(conn, self.node, self.kafka.has_plain)
+        reader = CommandReader(frame_bytes_max)
+        transport = NativeTransport(reader, None if self.origins is None else WebSocket(self.origins))
+        context = CommandContext(
+            connection, transport, Feed(connection), self.journal, self._gate(connection)
+        )
+        return NativeSession(context, reader)
+
+    def tick(self, now: MonoNs) -> None:
+        """Do nothing: the sessions use the node's alarms."""
+
+    def _gate(self, connection: NativeConnection) -> LoginGate | None:
+        authentication = self.node.security.authentication
+        if authentication is None or self.listener not in authentication.listeners:
+            return None
+        listener = authentication.listeners[self.listener]
+        gate = LoginGate(
+            connection, ConnectionLogin(connection.conn, listener, authentication, self.warnings)
+        )
+        gate.start()
+        return gate
+
+
+def native_protocols(node: "Node", kafka: KafkaProtocol) -> dict[str, NativeProtocol]:
+    """Return the protocol of each native listener of a new node."""
+    given, journal = node.settings.given, TopicJournal()
+    node.publisher.observers.append(journal.observe)
+    origins = tuple(entries(given.get(WEBSOCKET_ORIGINS, "").lower()))
+    return {
+        name: NativeProtocol(name, node, kafka, journal, origins if kind == WEBSOCKET_LISTENERS else None)
+        for name, kind in native_listeners(given).items()
+    }

@@ -1,0 +1,215 @@
+"""One connection's side of the native protocol: reads commands, and starts them in their order.
+
+The session takes no more input than it can work at. When a command must wait for earlier ones, or a turn's work is done,
+it keeps the input that it has, and gives only the last byte back to the driver. That byte comes again as soon as the
+connection is read from, which is not while its output is unsent. So a client that does not read gets no further answers.
+"""
+
+import re
+from collections.abc import Sequence
+from difflib import get_close_matches
+from typing import Final
+
+from rafka.core.errors import RemoteProtocolError
+from rafka.core.plain_produce import PlainProduce
+from rafka.core.types import MonoNs, Piece
+from rafka.net.frame import MANY
+from rafka.net.native.arguments import Arguments
+from rafka.net.native.command_reader import CommandReader, ParsedCommand
+from rafka.net.native.commands.append import take_plain_appends
+from rafka.net.native.commands.command import CommandContext, NativeCommand
+from rafka.net.native.commands.table import BEFORE_LOGIN, COMMANDS
+from rafka.net.native.login_gate import EARLY_COMMANDS_MAX
+from rafka.net.native.syntax import TAG, sentence
+from rafka.net.session import ClientRequest
+
+WORK_MAX: Final = 2_000
+"""The work of one receive, in items."""
+COMMAND_WORK: Final = 20
+_is_tag: Final = re.compile(TAG.decode(), re.ASCII).fullmatch
+
+
+class NativeSession:
+    """The `Session` of a native listener, and its own `Admission`."""
+
+    def __init__(self, context: CommandContext, reader: CommandReader) -> None:
+        self.now = MonoNs(0)
+        self.frames = reader
+        self.admission = self
+        self.has_answers = True
+        self._context = context
+        self._connection = connection = context.connection
+        self._next: ParsedCommand | None = None
+        self._has_given_back = False
+        greeting = (
+            f"* OK [CAPABILITY {context.capabilities}] broker {connection.node.identity.node_id} is ready\r\n"
+        )
+        connection.output.append(greeting.encode())
+
+    @property
+    def count(self) -> int:
+        """See `Session`."""
+        return self._connection.commands
+
+    @property
+    def unanswered(self) -> int:
+        """The number of running commands, or MANY to have the server pause the connection."""
+        connection = self._connection
+        if self.frames.rest is not None or (self._has_given_back and not self._may_go_on()):
+            return MANY
+        return connection.appends + connection.others - (connection.on_line is not None)
+
+    def admits(self, _request: ClientRequest) -> bool:
+        """Let every request start: the commands are in order already."""
+        return True
+
+    def receive(self, data: memoryview, requests_max: int) -> Sequence[ClientRequest]:
+        """See `Session`. A violation gets its BYE, so nothing is raised."""
+        connection, reader = self._connection, self.frames
+        if connection.has_ended or not data:
+            return ()
+        connection.heard_ns = self.now
+        self._context.transport.receive(data[1:] if self._has_given_back else data)
+        reader.work = 0
+        try:
+            self._has_given_back = self._read(connection.appends + requests_max) and not connection.has_ended
+        except RemoteProtocolError as error:
+            self._has_given_back = False
+            connection.end(str(error))
+        if self._has_given_back:
+            reader.rest, reader.is_mid_frame = data[-1:], False
+        else:
+            reader.is_mid_frame = not connection.has_ended and reader.has_part
+        websocket = self._context.transport.websocket
+        self.has_answers = bool(connection.output) or self._has_given_back or websocket is not None
+        return self._requests()
+
+    def filled(self) -> Sequence[ClientRequest]:
+        """See `Session`."""
+        raise AssertionError("the session lends no buffer")
+
+    def answer(self, correlation: int, body: object) -> Sequence[ClientRequest]:
+        """Continue the owner of a response or a timer."""
+        connection = self._connection
+        found = connection.waiting.pop(correlation, None)
+        if found is not None and not connection.has_ended:
+            found[0].resume(found[1], body)
+        return self._requests()
+
+    def acknowledge(self, produce: PlainProduce) -> Sequence[ClientRequest]:
+        """See `Session`."""
+        return self.answer(produce.correlation, produce)
+
+    def error_for(self, _correlation: int) -> None:
+        """See `Session`. No response is encoded, so none fails."""
+
+    def drain(self) -> Sequence[Piece]:
+        """See `Session`."""
+        self.has_answers = False
+        return self._context.transport.wrap(self._connection.output, is_last=self._connection.has_ended)
+
+    def close(self) -> Sequence[ClientRequest]:
+        """End all commands, and return the requests by which they leave their groups."""
+        connection = self._connection
+        connection.has_ended = True
+        for owner in [*connection.standing.values(), *(owner for owner, _ in connection.waiting.values())]:
+            if isinstance(owner, NativeCommand) and not owner.is_done:
+                owner.complete("NO")
+        connection.cancel_timers()
+        return self._requests()
+
+    def _requests(self) -> Sequence[ClientRequest]:
+        requests = self._connection.requests
+        if not requests:
+            return ()
+        self._connection.requests = []
+        return requests
+
+    def _read(self, appends_max: int) -> bool:
+        """Start commands until the input is used up; return True if it stops before that."""
+        connection, reader, context = self._connection, self.frames, self._context
+        while not connection.has_ended:
+            if reader.work >= WORK_MAX:
+                return True
+            if connection.on_line is not None and self._next is None:
+                has_read = self._take_line()
+            elif self._next is not None:
+                if not self._may_go_on() or connection.appends >= appends_max:
+                    return True
+                command, self._next = self._next, None
+                self._start(command)
+                continue
+            elif reader.position == len(reader.buffer) and reader.is_between_commands:
+                has_read = False
+            else:
+                has_read = self._take_command(appends_max - connection.appends)
+            if not (has_read or reader.work >= WORK_MAX or context.transport.refill()):
+                break
+        return False
+
+    def _take_line(self) -> bool:
+        connection, line = self._connection, self.frames.line()
+        if line is not None and connection.on_line is not None:
+            (owner, then), connection.on_line = connection.on_line, None
+            owner.resume(then, line)
+        return line is not None
+
+    def _take_command(self, appends_max: int) -> bool:
+        connection, reader, gate = self._connection, self.frames, self._context.gate
+        if connection.others and gate is not None and not gate.is_open:
+            self._next = ParsedCommand([], "")  # the login that is under way decides how to read on
+            return True
+        reader.may_have_literals = is_open = gate is None or gate.is_open
+        if is_open and not connection.others and reader.is_between_commands and appends_max > 0:
+            if take_plain_appends(self._context, reader, appends_max):
+                return True
+        self._next = reader.command(WORK_MAX)
+        connection.output += [b"+ go on\r\n"] * reader.prompts
+        reader.prompts = 0
+        return self._next is not None
+
+    def _may_go_on(self) -> bool:
+        """Return whether the next command may start: an APPEND beside other APPENDs, any other alone."""
+        connection, command = self._connection, self._next
+        if command is None or (not command.items and connection.on_line is not None):
+            return True
+        name = command.items[1] if len(command.items) > 1 else None
+        return not connection.others and (
+            not connection.appends or (isinstance(name, str) and name.upper() == "APPEND")
+        )
+
+    def _start(self, command: ParsedCommand) -> None:
+        connection, gate, items = self._connection, self._context.gate, command.items
+        if not (items or command.mistake):
+            return  # an empty line
+        connection.commands += 1
+        self.frames.work += COMMAND_WORK
+        is_shut = gate is not None and not gate.is_open
+        if is_shut and connection.commands > EARLY_COMMANDS_MAX:
+            raise RemoteProtocolError(f"more than {EARLY_COMMANDS_MAX} commands came before the login")
+        tag, name = (one if isinstance(one, str) else "" for one in [*items[:2], None, None][:2])
+        name = name.upper()
+        if tag.upper() == "DONE" and len(items) == 1:
+            for standing in list(connection.standing.values()):
+                standing.stop()
+        elif not _is_tag(tag):
+            self._say("* BAD a command begins with a tag of letters and digits, as in: a1 NOOP")
+        elif tag in connection.standing:
+            self._say(f"* BAD a standing command has the tag {tag}: choose another")
+        elif command.mistake or name not in COMMANDS:
+            self._say(f"{tag} BAD {command.mistake or _unknown(tag, name)}")
+        elif is_shut and name not in BEFORE_LOGIN:
+            self._say(f"{tag} NO [LOGIN] log in first, with AUTHENTICATE")
+        else:
+            running = COMMANDS[name](self._context, tag)
+            running.resume(running.start, Arguments(items[2:], connection.selected))
+
+    def _say(self, line: str) -> None:
+        self._connection.output.append(sentence(line) + b"\r\n")
+
+
+def _unknown(tag: str, name: str) -> str:
+    if tag.upper() in COMMANDS:
+        return f"a command begins with a tag of your choice, as in: a1 {tag.upper()}"
+    near = get_close_matches(name[:20], COMMANDS, 1)
+    return f"no such command; did you mean {near[0]}?" if near else f"the commands are {' '.join(COMMANDS)}"

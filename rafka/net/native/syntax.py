@@ -1,0 +1,85 @@
+"""The items of a line, in both directions. docs/native-protocol.md has the grammar."""
+
+import re
+from typing import Final, TypeAlias
+
+from rafka.core.types import Buffer
+
+Item: TypeAlias = "str | bytes | list[Item] | None"
+"""An atom, a string, a list or NIL."""
+
+DEPTH_MAX: Final = 2
+ITEMS_MAX: Final = 10_000
+TAG: Final = rb"(?!(?i:OK|NO|BAD|BYE|DONE)(?![\w.-]))[\w.-]{1,32}"
+
+_TOKEN: Final = re.compile(
+    rb'[ \t]*+(?:([^\x00-\x20"()\[\\\]{}\x7f-\xff]++)|"((?:[^\0\r"\\]++|\\["\\])*+)"|(.))', re.DOTALL
+)
+_ESCAPE: Final = re.compile(rb"\\(.)")
+_is_quotable: Final = re.compile(rb"[ !#-\[\]-~]{0,200}").fullmatch
+_UNPRINTABLE: Final = re.compile(r"[\x00-\x1f\x7f]")
+
+
+class BadCommand(Exception):
+    """A command that was not understood. The message tells the client what to send instead."""
+
+
+class ItemParser:
+    """Collects the items of one command from its lines and literals. count: how many there are so far."""
+
+    __slots__ = ("_open", "count", "items")
+
+    def __init__(self) -> None:
+        self.items: list[Item] = []
+        self.count = 0
+        self._open = [self.items]
+
+    def add_line(self, line: bytes) -> None:
+        """Add the items of a line, without its end and its literal's announcement. Raises BadCommand."""
+        for token in _TOKEN.finditer(line.rstrip(b" \t")):
+            atom, quoted, other = token.groups()
+            if atom:
+                self.add(None if atom.upper() == b"NIL" else atom.decode())
+            elif quoted is not None:
+                self.add(_ESCAPE.sub(rb"\1", quoted) if b"\\" in quoted else quoted)
+            elif other == b"(" and len(self._open) <= DEPTH_MAX:
+                inner: list[Item] = []
+                self.add(inner)
+                self._open.append(inner)
+            elif other == b")" and len(self._open) > 1:
+                self._open.pop()
+            else:
+                raise BadCommand(_misplaced(other))
+
+    def add(self, item: Item) -> None:
+        """Add one item. Raises BadCommand."""
+        self.count += 1
+        if self.count > ITEMS_MAX:
+            raise BadCommand(f"a command has at most {ITEMS_MAX} items: split it")
+        self._open[-1].append(item)
+
+    def end(self) -> None:
+        """Check that the command is whole. Raises BadCommand."""
+        if len(self._open) > 1:
+            raise BadCommand("a list lacks its )")
+
+
+def _misplaced(character: bytes) -> str:
+    return {
+        b"(": f"lists are at most {DEPTH_MAX} deep",
+        b")": "a ) closes no list",
+        b'"': 'a quoted string lacks its end, or has an escape other than \\" and \\\\',
+        b"{": "a literal is announced at the end of a line, as {5} or {5+}",
+    }.get(character, f"the byte 0x{character.hex()} belongs inside a quoted string or a literal")
+
+
+def string(data: Buffer | None) -> bytes:
+    """Write bytes as a quoted string if they are short and need no escapes, and otherwise as a literal."""
+    if data is None:
+        return b"NIL"
+    return b'"%b"' % data if _is_quotable(data) else b"{%d}\r\n%b" % (len(data), data)
+
+
+def sentence(text: str) -> bytes:
+    """Write the text of a response. It may quote a client, and must not end the line."""
+    return _UNPRINTABLE.sub("?", text[:1000]).encode(errors="replace")

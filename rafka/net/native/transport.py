@@ -1,0 +1,98 @@
+"""The layers between a connection's bytes and its lines: a WebSocket, and deflate inside it. Both are optional."""
+
+import zlib
+from typing import Final
+
+from rafka.core.errors import RemoteProtocolError
+from rafka.core.types import Buffer
+from rafka.net.native.command_reader import CommandReader
+from rafka.net.native.websocket import WebSocket
+
+PIECE_BYTES: Final = 64 << 10
+"""Compressed input grows a thousandfold, so it is inflated only as the reader needs it."""
+PIECE_WORK: Final = 100
+_RAW_DEFLATE: Final = -15
+_LEVEL: Final = 1
+
+
+class NativeTransport:
+    """Feeds a reader, and wraps the output."""
+
+    def __init__(self, reader: CommandReader, websocket: WebSocket | None) -> None:
+        self.websocket = websocket
+        self._reader = reader
+        self._inflater: zlib._Decompress | None = None
+        self._deflater: zlib._Compress | None = None
+        self._compressed = b""
+        self._may_inflate = False
+        self._uncompressed = b""
+        """The output up to the completion of COMPRESS."""
+
+    @property
+    def is_compressed(self) -> bool:
+        """Whether COMPRESS has succeeded."""
+        return self._inflater is not None
+
+    def compress(self, output: list[bytes]) -> None:
+        """Compress everything behind the last command and this output, which is taken."""
+        self._uncompressed = b"".join(output)
+        output.clear()
+        self._inflater = zlib.decompressobj(_RAW_DEFLATE)
+        self._deflater = zlib.compressobj(_LEVEL, wbits=_RAW_DEFLATE)
+        self._pass_on(self._reader.take_unread())
+
+    def receive(self, data: Buffer) -> None:
+        """Take received bytes."""
+        if self.websocket is None:
+            self._pass_on(data)
+        else:
+            self.websocket.feed(data)
+
+    def refill(self) -> bool:
+        """Give the reader a little more; return False if there is nothing left. Raises RemoteProtocolError."""
+        if self._may_inflate:
+            self._inflate()
+        elif self.websocket is not None and self.websocket.may_have_more:
+            self._pass_on(self.websocket.pull())
+        else:
+            return False
+        self._reader.work += PIECE_WORK
+        return True
+
+    def wrap(self, output: list[bytes], *, is_last: bool) -> list[bytes]:
+        """Return the pieces to send. The output is taken, unless a WebSocket's handshake has yet to come."""
+        websocket = self.websocket
+        data = b""
+        if output and (websocket is None or websocket.is_open):
+            data = b"".join(output)
+            output.clear()
+        if self._deflater is not None:
+            packed = self._deflater.compress(data) + self._deflater.flush(zlib.Z_SYNC_FLUSH) if data else b""
+            data, self._uncompressed = self._uncompressed + packed, b""
+        if websocket is None:
+            return [data] if data else []
+        websocket.output += websocket.wrap(data) if data else ()
+        if is_last:
+            websocket.close()
+        pieces, websocket.output = websocket.output, []
+        return [b"".join(pieces)] if pieces else []
+
+    def _pass_on(self, data: Buffer) -> None:
+        if self._inflater is None:
+            self._reader.feed(data)
+        else:
+            self._compressed += data
+            self._may_inflate = True
+
+    def _inflate(self) -> None:
+        inflater = self._inflater
+        assert inflater is not None
+        try:
+            piece = inflater.decompress(self._compressed, PIECE_BYTES)
+        except zlib.error as error:
+            raise RemoteProtocolError(f"the input is not raw deflate: {error}") from error
+        if inflater.unused_data:
+            raise RemoteProtocolError("the deflate stream has ended: flush it with Z_SYNC_FLUSH instead")
+        self._compressed = inflater.unconsumed_tail
+        self._may_inflate = bool(self._compressed) or len(piece) == PIECE_BYTES
+        self._reader.feed(piece)
