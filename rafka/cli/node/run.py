@@ -1,6 +1,5 @@
 """`rafka run`: collect options and settings, and pass them to the broker, which validates them."""
 
-import gc
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
@@ -264,11 +263,7 @@ def load_broker() -> BrokerLauncher:
     """Import the broker on demand, so that other commands start without it."""
     if find_spec("rafka.io.broker") is None:
         raise RafkaError("this version of rafka has no broker to run")
-    gc.disable()  # the imports would start 75 collections, which find almost nothing
-    try:
-        return cast("BrokerLauncher", load("rafka.io.broker"))
-    finally:
-        gc.enable()
+    return cast("BrokerLauncher", load("rafka.io.broker"))
 
 
 def check_address(option: str, text: str, *, needs_host: bool = True) -> None:
