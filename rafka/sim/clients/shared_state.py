@@ -58,6 +58,8 @@ class SharedState:
     """Returns the log ends of a partition's out-of-sync replicas."""
     has_former_leader: Callable[[str], bool] = attrs.field(default=lambda _: False)
     """Returns whether a deposed leader of a partition still acts as leader."""
+    has_former_coordinator: Callable[[str], bool] = attrs.field(default=lambda _: False)
+    """Returns whether a deposed coordinator of a group still serves it."""
     _processes: dict[str, int] = attrs.field(factory=dict)
     _values: dict[str, int] = attrs.field(factory=dict)
 

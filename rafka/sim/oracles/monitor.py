@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Collection
 
+from rafka.core.coordinator.group.partitioner import partition_for
 from rafka.core.log.formats.checkpoint import LOG_START, log_start_in
 from rafka.core.log.segment import base_offset_of
 from rafka.core.record.batch import HEADER_BYTES, Header
@@ -26,6 +27,8 @@ class ClusterMonitor:
         """The offset of the newest metadata record that any node has applied."""
         self.probes: dict[int, NodeProbe] = {}
         """The probes of the running nodes, by node id."""
+        self._coordinator_epochs: list[int] = []
+        """The leader epochs of the offsets topic's partitions, in the newest metadata."""
         self._led: dict[int, frozenset[str]] = {}
         self._asked: dict[str, tuple[int, int]] = {}
         """The leader and partition epoch of the last ISR expansion request, by partition."""
@@ -43,6 +46,7 @@ class ClusterMonitor:
         if probe.offset > self.newest:
             self.newest = probe.offset
             replication.committed(probe.states(), probe.fenced(), probe.leaving())
+            self._coordinator_epochs = probe.coordinator_epochs()
         for view in probe.views():
             replication.saw(node_id, view)
             if view.asked and self._asked.get(view.key) != (node_id, view.partition_epoch):
@@ -58,6 +62,17 @@ class ClusterMonitor:
                 if key not in self._led[node_id]:
                     self.on_lead(node_id, key)
             self._led[node_id] = frozenset(led)
+
+    def has_former_coordinator(self, group_id: str) -> bool:
+        """Return whether a node serves a group in an older leader epoch than the newest metadata has."""
+        if not self._coordinator_epochs:
+            return False
+        index = partition_for(group_id, len(self._coordinator_epochs))
+        return any(
+            probe.coordinator_epochs()[index] < self._coordinator_epochs[index]
+            for probe in self.probes.values()
+            if index in probe.node.groups.shards
+        )
 
     def stopped(self, node_id: int, disk: SimDisk, keys: list[str], lied: Collection[str] = ()) -> None:
         """Check a node's disk after its process has ended. keys: the partitions to check.

@@ -11,6 +11,7 @@ import attrs
 
 from rafka.core.config.resolve import topic_value
 from rafka.core.config.topic import TOPIC_SETTINGS
+from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC
 from rafka.core.log.log import Log
 from rafka.core.metadata.image import RECOVERING, Image, PartitionImage
 from rafka.core.node.node import Node
@@ -99,6 +100,11 @@ class NodeProbe:
         """Return the partitions that the node leads, with a log that works."""
         leading = [one for one in self.shown() if one.leading is not None and not one.log.is_offline]
         return [key_of(one.topic, one.index) for one in leading]
+
+    def coordinator_epochs(self) -> list[int]:
+        """Return the leader epoch of each partition of the offsets topic, in the node's image."""
+        topic = self.node.image.topic(OFFSETS_TOPIC)
+        return [] if topic is None else [one.leader_epoch for one in topic.partitions]
 
     def view(self, partition: Partition, batches: tuple[BatchView, ...] = ()) -> ReplicaView:
         """Return the view of one replica, with its new batches."""

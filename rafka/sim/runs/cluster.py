@@ -342,6 +342,7 @@ class ReplicatedRun(MultiHostRun):
         self.shared.bootstrap = ",".join(f"{host.address}:{PORT}" for host in self.world.hosts)
         self.shared.out_of_sync_ends = self.monitor.replication.out_of_sync_ends
         self.shared.has_former_leader = self.monitor.replication.has_former_leader
+        self.shared.has_former_coordinator = self.monitor.has_former_coordinator
         self.stale_metadata = StaleMetadataFaults(self.nemesis, self.chance.fork("belated"))
         self.monitor.on_isr_expansion = self._on_isr_expansion
         self.monitor.on_isr_change = lambda number: self.nemesis.on_isr_change(self.world.hosts[number - 1])

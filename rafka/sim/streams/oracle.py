@@ -7,6 +7,9 @@
 
 A member that the coordinator has removed runs on until it learns so. SG1 to SG3 therefore hold during a member's
 lease: the time after a heartbeat in which no timeout can remove it.
+
+A deposed coordinator answers heartbeats until it learns of its successor, as Kafka's does: they write nothing.
+Meanwhile the member's session runs out at the successor. A heartbeat that it may have answered ends the lease.
 """
 
 import attrs

@@ -59,11 +59,14 @@ class ScriptedStreamThread:
 
     def beat(self) -> WorkloadScript:
         """Send one heartbeat, act on the response, and pause."""
-        view, sent_ns = self.view, self.oracle.shared.clock.time_ns
+        view, shared = self.view, self.oracle.shared
+        sent_ns, is_doubtful = shared.clock.time_ns, shared.has_former_coordinator(APPLICATION)
         response = yield from self.route.ask(self._request(view.epoch), self.chance.below(2))
+        if is_doubtful := is_doubtful or shared.has_former_coordinator(APPLICATION):
+            view.lease_end_ns = 0
         code = None if response is None else response.error_code
         if code == ErrorCode.NONE:
-            self._take(response, sent_ns)
+            self._take(response, 0 if is_doubtful else sent_ns + _LEASE_NS)
             if self._is_in_sync and self._given_up:
                 yield from self._commit_stale(*self._given_up.popitem())
         else:
@@ -102,12 +105,12 @@ class ScriptedStreamThread:
             )
         return request
 
-    def _take(self, response: StreamsGroupHeartbeatResponse, sent_ns: int) -> None:
+    def _take(self, response: StreamsGroupHeartbeatResponse, lease_end_ns: int) -> None:
         view = self.view
         self.oracle.told_epoch(view, response.member_epoch)
         self._is_in_sync = response.active_tasks is None
         if self._is_in_sync or view.epoch == 0:  # otherwise a rebalance timeout may be running
-            view.lease_end_ns = sent_ns + _LEASE_NS
+            view.lease_end_ns = lease_end_ns
         if response.active_tasks is not None and self.chance.happens(0.7):
             tasks = roles_of(response.active_tasks, response.standby_tasks or (), response.warmup_tasks or ())
             self._given_up |= {
