@@ -64,7 +64,7 @@ if TYPE_CHECKING:
     from rafka.client.reports.quorum import QuorumStatus
     from rafka.client.reports.quotas import ClientQuota
     from rafka.client.reports.topic import TopicStatus
-    from rafka.client.reports.transactions import ActiveProducer, TransactionDescription
+    from rafka.client.reports.transactions import ActiveProducer, TransactionDescription, TransactionOutcome
 
 R = TypeVar("R", bound=Message)
 T = TypeVar("T")
@@ -469,8 +469,8 @@ class AdminMachine(ClientMachine):
             "describing a transaction",
         )
 
-    def abort_transaction(self, transactional_id: str, now: Now) -> Pending[None]:
-        """Abort the open transaction of an id, if any, and fence its producer."""
+    def abort_transaction(self, transactional_id: str, now: Now) -> "Pending[TransactionOutcome]":
+        """Abort the open transaction of an id, if any, and fence its producer. A commit may arrive first."""
         from rafka.client.reports.transactions import abort_transaction
 
         return self.perform(

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from rafka.client.reports.quorum import QuorumStatus
     from rafka.client.reports.quotas import ClientQuota
     from rafka.client.reports.topic import TopicStatus
-    from rafka.client.reports.transactions import ActiveProducer, TransactionDescription
+    from rafka.client.reports.transactions import ActiveProducer, TransactionDescription, TransactionOutcome
     from rafka.client.share.machine import ShareConsumerMachine  # noqa: F401 – a base class names it
 
 T = TypeVar("T")
@@ -532,9 +532,9 @@ class Admin(AsyncClient[admin.AdminMachine]):
         """Return the current or last transaction of an id."""
         return await self._result(self.machine.describe_transaction(transactional_id, now()))
 
-    async def abort_transaction(self, transactional_id: str) -> None:
-        """Abort the open transaction of an id, if any, and fence its producer."""
-        await self._result(self.machine.abort_transaction(transactional_id, now()))
+    async def abort_transaction(self, transactional_id: str) -> "TransactionOutcome":
+        """Abort the open transaction of an id, if any, and fence its producer. A commit may arrive first."""
+        return await self._result(self.machine.abort_transaction(transactional_id, now()))
 
     async def describe_producers(self, partitions: Iterable[TopicPartition]) -> "list[ActiveProducer]":
         """Return the idempotent and transactional producers that the partitions' leaders know."""

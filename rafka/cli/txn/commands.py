@@ -111,11 +111,13 @@ def abort(
         state = perform(cluster, transactions.describe_transaction, name).state
         if state != "Ongoing":
             raise RafkaError(f"{name} has no transaction to abort: its state is {state}")
-        perform(cluster, transactions.abort_transaction, name)
+        outcome = perform(cluster, transactions.abort_transaction, name)
+    if outcome != "aborted":
+        raise RafkaError(transactions.abort_summary(name, outcome))
     if as_json:
         show_json({"aborted": name})
     else:
-        click.echo(f"aborted the open transaction of {name}, and fenced its producer")
+        click.echo(transactions.abort_summary(name, outcome))
 
 
 def abort_hanging(cluster: ConnectionPool, topics: Sequence[str], *, execute: bool, as_json: bool) -> None:

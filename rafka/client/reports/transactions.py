@@ -5,14 +5,17 @@ consumers and compaction for good.
 Source: KIP-664.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Literal
 
 from rafka.client.errors import BrokerError, ClientError, NotThere, Unanswered, check, check_exists
 from rafka.client.group.requests import TRANSACTION_KEY, find_coordinator
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import TopicPartition
+from rafka.client.offsets import LATEST, TopicPartition
 from rafka.client.producer.transaction_requests import TransactionRequests
+from rafka.client.reports.records import fetch_batches, offsets_at
 from rafka.client.script import Steps, call
 from rafka.core.api.describe_producers_request import DescribeProducersRequest, TopicRequest
 from rafka.core.api.describe_producers_response import DescribeProducersResponse
@@ -26,13 +29,23 @@ from rafka.core.api.write_txn_markers_request import (
     WriteTxnMarkersRequest,
 )
 from rafka.core.api.write_txn_markers_response import WriteTxnMarkersResponse
-from rafka.core.errors import ErrorCode
+from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.grouping import grouped
+from rafka.core.record.builder import records_of
+from rafka.core.record.marker import marker_of
 from rafka.core.shape import value
 
 TRANSACTION_LOG = "__transaction_state"
 ENDING = ("PrepareCommit", "PrepareAbort", "PrepareEpochFence")
 IDS_PER_REQUEST = 1_000
+FETCH_BYTES = 1 << 20
+
+TransactionOutcome = Literal["aborted", "committed", "unknown"]
+"""unknown: the id has had no transaction, or its marker could not be read."""
+_OUTCOMES: dict[str, TransactionOutcome] = {
+    **dict.fromkeys(("PrepareAbort", "PrepareEpochFence", "CompleteAbort"), "aborted"),
+    **dict.fromkeys(("PrepareCommit", "CompleteCommit"), "committed"),
+}
 
 
 @value
@@ -122,10 +135,50 @@ def _describe(node: int, names: list[str]) -> Steps[dict[str, TransactionDescrip
     return found
 
 
-def abort_transaction(topology: Topology, transactional_id: str) -> Steps[None]:
-    """Take over an id as a new producer would. A commit that the coordinator has accepted still completes."""
+def abort_transaction(topology: Topology, transactional_id: str) -> Steps[TransactionOutcome]:
+    """Take over an id as a new producer would, and return how its last transaction has ended.
+
+    A commit that reaches the coordinator first still completes, and the response does not say so. The outcome is
+    therefore read from the marker in one of the transaction's partitions. If that fails, the abort goes ahead.
+    """
     found = yield from describe_transaction(topology, transactional_id)
+    ends: Mapping[TopicPartition, int] = {}
+    if found.state == "Ongoing":
+        with suppress(ClientError):
+            places = sorted(found.partitions, key=lambda place: place.topic.startswith("__"))[:1]
+            yield from _partitions(topology, grouped(places))
+            ends = yield from offsets_at(topology, places, LATEST)
     yield from TransactionRequests(transactional_id, found.timeout_ms).initialize(found.coordinator)
+    for place, end in ends.items():
+        with suppress(ClientError, CorruptRecord):
+            return (yield from _next_outcome(topology, place, end, found.producer_id))
+    return _OUTCOMES.get(found.state, "unknown")
+
+
+def abort_summary(transactional_id: str, outcome: TransactionOutcome) -> str:
+    """Return the sentence that reports the result of `abort_transaction`."""
+    return {
+        "aborted": f"aborted the open transaction of {transactional_id}, and fenced its producer",
+        "committed": f"fenced the producer of {transactional_id}, but it had committed its transaction first",
+        "unknown": f"fenced the producer of {transactional_id}, and its transaction is over. It may have committed "
+        "first: consume its records with read_committed to find out",
+    }[outcome]
+
+
+def _next_outcome(
+    topology: Topology, place: TopicPartition, offset: int, producer_id: int
+) -> Steps[TransactionOutcome]:
+    """Read the producer's first marker at or after an offset."""
+    end = (yield from offsets_at(topology, [place], LATEST))[place]
+    while offset < end and (batches := (yield from fetch_batches(topology, place, offset, FETCH_BYTES))):
+        for one in batches:
+            header = one.header
+            if header.is_control and header.producer_id == producer_id and header.count:
+                marker = marker_of(header, records_of(one.data)[0])
+                if marker is not None:
+                    return "committed" if marker.is_commit else "aborted"
+        offset = max(offset, batches[-1].header.last_offset) + 1
+    return "unknown"
 
 
 def describe_producers(topology: Topology, places: Sequence[TopicPartition]) -> Steps[list[ActiveProducer]]:

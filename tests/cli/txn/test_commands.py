@@ -1,7 +1,7 @@
 """The commands and the test helpers on topics with transactions."""
 
 import uuid
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 
 import pytest
@@ -9,6 +9,7 @@ import pytest
 from rafka import testing
 from rafka.client import Closed, Fenced, Producer
 from rafka.client.producer.transaction_requests import TransactionRequests
+from rafka.client.reports import transactions
 from rafka.testing.waits import WaitTimeout
 from tests.cli.command import CommandLine
 from tests.client.interfaces import until
@@ -81,9 +82,32 @@ def test_an_open_transaction_is_shown_and_aborted(broker, cli, name):
         assert [name, "Ongoing"] in [row[:2] for row in cli.rows("txn list --open")]
         assert cli.rows(f"txn describe {name}")[-1] == [name, "0"]
         assert cli.json(f"txn list --hanging -t {name}") == []
-        cli(f"txn abort {name}")
+        assert cli(f"txn abort {name}").stdout.startswith("aborted")
     assert transaction.state == "aborted"
     assert cli(f"consume {name} -e {COMMITTED}").stdout.split() == list("abcd")
+
+
+@pytest.mark.parametrize(
+    ("owner", "step", "sentence"),
+    [
+        (TransactionRequests, "initialize", "had committed its transaction first"),
+        (transactions, "offsets_at", "may have committed first"),
+    ],
+)
+def test_an_abort_that_a_commit_overtakes_says_so(broker, cli, name, monkeypatch, owner, step, sentence):
+    original = getattr(owner, step)
+    with Producer(broker.bootstrap, transactional_id=name) as producer, ExitStack() as transaction:
+        transaction.enter_context(producer.transaction())
+        producer.send(name, b"won").result()
+
+        def after_the_commit(*arguments):
+            transaction.close()
+            broker.wait_for(name, 4)
+            return original(*arguments)
+
+        monkeypatch.setattr(owner, step, after_the_commit)
+        assert sentence in cli(f"txn abort {name}", 1).stderr
+    assert cli(f"consume {name} -e {COMMITTED}").stdout.split() == [*"abc", "won"]
 
 
 def test_a_transaction_that_has_lost_its_coordinator_is_found_and_aborted():

@@ -4,7 +4,7 @@ import time
 
 from starlette.responses import Response
 
-from rafka.client.reports.transactions import hanging_transactions, list_transactions
+from rafka.client.reports.transactions import abort_summary, hanging_transactions, list_transactions
 from rafka.formats.units import counted
 from rafka.web.console.page import PageRequest
 
@@ -24,8 +24,8 @@ async def abort(page: PageRequest) -> Response:
     """Abort the open transaction of an id."""
     name = page.text("id")
     if page.is_confirmed:
-        await page.admin.abort_transaction(name)
-        return page.done(f"Fenced the producer of {name}, and aborted its open transaction.", "/transactions")
+        summary = abort_summary(name, await page.admin.abort_transaction(name))
+        return page.done(f"{summary[0].upper()}{summary[1:]}.", "/transactions")
     places = (await page.admin.describe_transaction(name)).partitions
     effect = (
         f"This aborts the open transaction of {name} in {counted(len(places), 'partition')}, and fences its producer, "
