@@ -190,6 +190,8 @@ class Knobs:
     """The members of a share group, which has a topic and a producer of its own; never drawn."""
     group_consumers: int = 0
     """The members of a group that mixes the consumer and the classic protocol, with topics of its own; never drawn."""
+    aims_upgrades: bool = False
+    """Whether one of these members upgrades the group whenever a classic member revokes slowly; never drawn."""
     stream_threads: int = 0
     """The members of a streams group, which has topics of its own; never drawn."""
     logins: int = 0

@@ -23,6 +23,9 @@ class JoinScript:
 
     member: PartitionOwner
     is_cooperative: bool
+    revocation_ms: int = 300
+    """The longest time that it takes to give up partitions."""
+    is_revoking: bool = False
     _must_join: bool = True
 
     def step(self) -> WorkloadScript:
@@ -94,7 +97,9 @@ class JoinScript:
             assigned = {(name, i) for name, some in read_assignment(synced.assignment).items() for i in some}
             self._must_join = not member.owned <= assigned
             if self._must_join:
-                yield Wait(member.chance.below(300))
+                self.is_revoking = True
+                yield Wait(member.chance.below(self.revocation_ms))
+                self.is_revoking = False
             member.own(assigned)
 
 

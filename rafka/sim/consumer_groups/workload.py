@@ -50,7 +50,10 @@ class ConsumerGroupWorkload:
         """Return the function that starts the next incarnation of each client."""
         names = [f"group-consumer-{number}" for number in range(self._shared.knobs.group_consumers)]
         start = partial(self._clients.start, timeout_ms=_TIMEOUT_MS)
-        return {name: partial(start, name, partial(self._come_and_go, name)) for name in names}
+        scripts = dict.fromkeys(names, self._come_and_go)
+        if self._shared.knobs.aims_upgrades:
+            scripts[names[0]] = self._upgrade_in_revocations
+        return {name: partial(start, name, partial(script, name)) for name, script in scripts.items()}
 
     def drain(self) -> None:
         """Resume the members, add one that subscribes to everything, and start the client that waits for them."""
@@ -89,6 +92,26 @@ class ConsumerGroupWorkload:
             if chance.happens(0.1):
                 yield from _grow(route, *_GROWTH[0])
 
+    def _upgrade_in_revocations(
+        self, client: str, name: str, route: BrokerRoute, chance: RandomStream
+    ) -> WorkloadScript:
+        """Join by the consumer protocol while a classic member revokes, and soon leave, which downgrades the group."""
+        for life in count():
+            while not any(isinstance(one, JoinScript) and one.is_revoking for one in self._scripts.values()):
+                if self._shared.is_over:
+                    return
+                yield Wait(10)
+            member_id = f"{name}.{life}"
+            member = PartitionOwner(self._oracle, route, chance, PartitionLease(member_id), None, member_id)
+            script = self._scripts[client] = HeartbeatScript(member)
+            for _ in range(12):
+                if self._shared.is_over:
+                    return
+                yield from script.step()
+                yield Wait(chance.below(30))
+            member.reset()
+            yield from script.leave()
+
     def _next_member(
         self, client: str, name: str, route: BrokerRoute, chance: RandomStream
     ) -> HeartbeatScript | JoinScript:
@@ -100,6 +123,8 @@ class ConsumerGroupWorkload:
             member.reset()
         elif chance.happens(self._static_share):
             member.instance_id = name
+        if self._shared.knobs.aims_upgrades:
+            return JoinScript(member, is_cooperative=True, revocation_ms=CONSUMER_SESSION_MS // 2)
         if chance.happens(self._classic_share):
             return JoinScript(member, is_cooperative=chance.happens(0.7))
         member.member_id = name

@@ -51,8 +51,6 @@ ABSENT: dict[str, str] = {
     **raft.ABSENT,
 }
 OPEN: dict[str, str] = {
-    "CG05": "an upgrade seldom falls into a cooperative revocation. 70 seeds miss it, as do 50 with joins aimed "
-    "at revocations. A test of the shard covers it.",
     "L23": "a run that corrupts an index also corrupts its log, which excuses any loss in that partition. "
     "Heavy corruption, dense indexes and small segments do not expose it.",
     "I03": "every fetch compares the logs, which catches nearly all that fencing prevents. 200 seeds miss it, "

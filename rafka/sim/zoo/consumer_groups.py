@@ -54,7 +54,13 @@ def _upgrade_forgets(plant: Plant) -> None:
     plant.replace_result(migration, "_assigned", lambda *_: [])
 
 
-@bug("CG05", "KIP-429", "an upgrade frees what a cooperative member has yet to revoke", "CG1")
+@bug(
+    "CG05",
+    "KIP-429",
+    "an upgrade frees what a cooperative member has yet to revoke",
+    "CG1",
+    aims_upgrades=True,
+)
 def _upgrade_ignores_revocations(plant: Plant) -> None:
     plant.replace_result(migration, "owned_by", lambda *_: [])
 
