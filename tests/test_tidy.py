@@ -2,6 +2,7 @@
 
 import ast
 import asyncio
+import gc
 import re
 from collections import Counter, defaultdict
 from graphlib import CycleError, TopologicalSorter
@@ -10,7 +11,7 @@ import click
 import pytest
 import uvicorn
 
-from tools.source_tree import ROOT, import_graph, parse
+from tools.source_tree import ROOT, forget_trees, import_graph, nodes, parse, tree_of
 
 PURE = ("rafka/core", "rafka/net", "rafka/observe", "rafka/client", "rafka/balance")
 CLIENT_DRIVERS = {
@@ -35,18 +36,29 @@ FOLDER_FILES = 20
 FIELD_WRITERS = 3
 """The number of modules that may assign one field of an object."""
 
-Function = ast.FunctionDef | ast.AsyncFunctionDef
+
+FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def without_collector():
+    """Syntax trees have no cycles, and the collector would scan their million nodes again and again."""
+    gc.disable()
+    yield
+    forget_trees()
+    gc.enable()
 
 
 def impurities(tree):
-    for node in ast.walk(tree):
-        if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id in FORBIDDEN_CALLS:
+    for node in nodes(tree, ast.Call):
+        if isinstance(node.func, ast.Name) and node.func.id in FORBIDDEN_CALLS:
             yield f"{node.lineno}: calls {node.func.id}()"
-        elif isinstance(node, ast.AsyncFunctionDef | ast.Await | ast.AsyncFor | ast.AsyncWith):
-            yield f"{node.lineno}: is asynchronous"
-        elif isinstance(node, ast.Global):
-            yield f"{node.lineno}: has global state"
-        elif isinstance(node, ast.ExceptHandler) and catches_all(node.type):
+    for node in nodes(tree, ast.AsyncFunctionDef, ast.Await, ast.AsyncFor, ast.AsyncWith):
+        yield f"{node.lineno}: is asynchronous"
+    for node in nodes(tree, ast.Global):
+        yield f"{node.lineno}: has global state"
+    for node in nodes(tree, ast.ExceptHandler):
+        if catches_all(node.type):
             yield f"{node.lineno}: catches everything"
 
 
@@ -60,8 +72,8 @@ def catches_all(kind):
 def oversizes(tree, lines):
     if lines > FILE_LINES:
         yield f"1: {lines} lines"
-    for node in ast.walk(tree):
-        if isinstance(node, Function) and node.end_lineno - node.lineno + 1 > FUNCTION_LINES:
+    for node in nodes(tree, *FUNCTIONS):
+        if node.end_lineno - node.lineno + 1 > FUNCTION_LINES:
             yield f"{node.lineno}: {node.name} is {node.end_lineno - node.lineno + 1} lines long"
 
 
@@ -70,7 +82,7 @@ def complaints(path):
     if not text.strip():
         return
     name = path.relative_to(ROOT).as_posix()
-    tree = ast.parse(text)
+    tree = tree_of(path)
     if ast.get_docstring(tree) is None:
         yield "1: has no docstring"
     if name.startswith(PURE) and name not in CLIENT_DRIVERS:
@@ -177,7 +189,7 @@ def test_a_cycle_through_a_local_import_is_found():
 
 def mentions(tree):
     """The identifiers that a module reads, those in strings such as "package.module:name" among them."""
-    for node in ast.walk(tree):
+    for node in nodes(tree, ast.Name, ast.Attribute, ast.alias, ast.Constant):
         match node:
             case ast.Name(id=name, ctx=ast.Load()) | ast.Attribute(attr=name) | ast.alias(name=name):
                 yield name
@@ -191,7 +203,7 @@ def public_names(body):
         match node:
             case ast.ClassDef():
                 yield node.name
-                yield from public_names(one for one in node.body if isinstance(one, Function))
+                yield from public_names(one for one in node.body if isinstance(one, FUNCTIONS))
             case ast.FunctionDef() | ast.AsyncFunctionDef():
                 if not any(isinstance(one, ast.Call) for one in node.decorator_list):
                     yield node.name
@@ -280,11 +292,12 @@ def test_two_types_of_one_name_are_found(source):
     assert ambiguous_types(trees(a="class Turn: ...", b=source)) == {"Turn": ["a", "b"]}
 
 
-def attributes_of(name, node):
+def attributes_of(name, scope, among):
+    """Those of a module's attributes that are taken of a name within a class or function."""
     return [
         one
-        for one in ast.walk(node)
-        if isinstance(one, ast.Attribute) and getattr(one.value, "id", "") == name
+        for one in among
+        if scope.lineno <= one.lineno <= scope.end_lineno and getattr(one.value, "id", "") == name
     ]
 
 
@@ -298,15 +311,15 @@ def split_classes(modules):
     uses = [
         node.func if isinstance(node, ast.Call) else node.value
         for tree in modules.values()
-        for node in ast.walk(tree)
-        if isinstance(node, ast.Call | ast.keyword | ast.Return)
+        for node in nodes(tree, ast.Call, ast.keyword, ast.Return)
     ]
     uses = [one.value if isinstance(one, ast.Subscript) else one for one in uses]
     called = {getattr(one, "id", None) or getattr(one, "attr", None) for one in uses}
     return [
         f"{heir}({base.name})"
         for home, base in classes(modules)
-        if len(heirs[base.name]) == 1 and base.name not in called and attributes_of("self", base)
+        if len(heirs[base.name]) == 1 and base.name not in called
+        if attributes_of("self", base, nodes(modules[home], ast.Attribute))
         for module, heir in heirs[base.name]
         if module != home
     ]
@@ -328,17 +341,20 @@ def test_a_split_class_is_found_and_a_shared_base_is_not():
 
 def scattered_fields(modules):
     """Fields that too many modules assign, through `self` or through a parameter annotated with their class."""
-    scopes = [(module, node, "self", node.name) for module, node in classes(modules)]
+    scopes = [(module, node, "self", ast.Name(node.name)) for module, node in classes(modules)]
     for module, tree in modules.items():
-        for node in ast.walk(tree):
-            if isinstance(node, Function):
-                typed = [one for one in node.args.args + node.args.kwonlyargs if one.annotation]
-                scopes += [(module, node, one.arg, ast.unparse(one.annotation).strip("'")) for one in typed]
+        for node in nodes(tree, *FUNCTIONS):
+            typed = [one for one in node.args.args + node.args.kwonlyargs if one.annotation]
+            scopes += [(module, node, one.arg, one.annotation) for one in typed]
+    stores = {
+        module: [one for one in nodes(tree, ast.Attribute) if isinstance(one.ctx, ast.Store)]
+        for module, tree in modules.items()
+    }
     writers = defaultdict(set)
-    for module, node, name, kind in scopes:
-        for field in attributes_of(name, node):
-            if isinstance(field.ctx, ast.Store):
-                writers[f"{kind}.{field.attr}"].add(module)
+    for module, node, name, annotation in scopes:
+        for field in attributes_of(name, node, stores[module]):
+            kind = ast.unparse(annotation).strip("'")
+            writers[f"{kind}.{field.attr}"].add(module)
     return {field: sorted(found) for field, found in writers.items() if len(found) > FIELD_WRITERS}
 
 
