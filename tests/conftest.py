@@ -2,6 +2,8 @@
 
 import gc
 import signal
+from contextlib import suppress
+from pathlib import Path
 
 import pytest
 from hypothesis import settings
@@ -35,3 +37,16 @@ def pytest_collection_finish() -> None:
     """Keep the collector away from thousands of collected tests, and run it less often than Python would."""
     gc.freeze()
     gc.set_threshold(20_000)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _without_stray_clients() -> None:
+    """Destroy the librdkafka clients of earlier modules, whose threads would reconnect for the rest of the run.
+
+    A client that is not closed ends with its last reference. A caught exception or a callback puts it in a cycle.
+    """
+    for thread in Path("/proc/self/task").glob("*"):
+        with suppress(OSError):  # the thread has ended
+            if (thread / "comm").read_text().startswith("rdk:"):
+                gc.collect()
+                return
