@@ -29,6 +29,7 @@ def three_have(*values):
     return cluster, topic
 
 
+@pytest.mark.pure
 def test_a_leader_whose_batch_no_follower_takes_looks_at_it_and_leaves_the_lead():
     cluster, topic = three_have()
     sick = Sick(cluster, 1)
@@ -46,6 +47,7 @@ def test_a_leader_whose_batch_no_follower_takes_looks_at_it_and_leaves_the_lead(
     assert cluster[1].values() == cluster[2].values() == cluster[3].values()
 
 
+@pytest.mark.pure
 @pytest.mark.parametrize("node_id", [1, 2])
 def test_damage_that_a_consumer_does_not_get_past_is_copied_over(node_id):
     cluster, topic = three_have(*(bytes([n]) * 50 for n in range(10)))
@@ -82,6 +84,7 @@ def test_a_reader_gives_up_only_if_no_other_replica_has_the_damaged_records(monk
     assert answer.responses[0].partitions[0].error_code == code
 
 
+@pytest.mark.pure
 def test_the_only_replica_is_kept_though_it_is_damaged():
     cluster, _ = three_have(b"a" * 50, b"b" * 50)
     Sick(cluster, 1)

@@ -15,6 +15,8 @@ from tests.core.metadata.cluster import directory_of
 from tests.core.node.brokers import MS, Cluster
 from tests.core.node.replicas.test_manager import Producer
 
+pytestmark = pytest.mark.pure  # `Sick` replaces a method of the node's `LogEvents`
+
 
 class Sick:
     """A broker whose disk can be made full, with its `OfflineReplicas`."""
