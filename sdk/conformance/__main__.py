@@ -3,6 +3,7 @@
 import argparse
 import inspect
 import sys
+import time
 from collections.abc import Callable
 from contextlib import closing
 
@@ -39,9 +40,10 @@ def main() -> int:
     passed = 0
     with closing(kit):
         for name, check in checks.items():
-            complaint = kit.run(check)
+            began, complaint = time.monotonic(), kit.run(check)
+            verdict = f"{'FAIL' if complaint else 'ok':4} {time.monotonic() - began:5.2f} s  {name}"
             passed += not complaint
-            print(f"FAIL {name}\n     {complaint}" if complaint else f"ok   {name}", flush=True)  # noqa: T201
+            print(f"{verdict}\n{'':14}{complaint}" if complaint else verdict, flush=True)  # noqa: T201
     print(f"{passed} of {len(checks)} checks passed")  # noqa: T201
     return 0 if passed == len(checks) else 1
 

@@ -46,15 +46,15 @@ class FaultyCluster:
         self._proxies = {node.id: Listener(partial(self._relay, node.native)) for node in self.real.nodes}
         self.servers = [proxy.address for proxy in self._proxies.values()]
 
-    def topic(self, partitions: int = 1, **configs: str) -> str:
+    def topic(self, partitions: int = 1, replicas: int = 3, **configs: str) -> str:
         """Create a topic, and forget the cuts of earlier checks."""
         self.pending.clear()
         name = f"topic{next(self._numbers)}"
-        self.real.create_topic(name, partitions, replication_factor=3, **configs)
+        self.real.create_topic(name, partitions, replication_factor=replicas, **configs)
         return name
 
     def cut_at(self, pattern: bytes, *places: int, then: Callable[[], None] = lambda: None) -> None:
-        """Cut a connection in the middle of the commands or responses that match, at these places among them, from 1."""
+        """Cut connections within commands or responses that match. places: which of those, counted from 1."""
         self.pending += [Cut(re.compile(pattern, re.IGNORECASE), place - 1, then) for place in places]
 
     def cut_all(self) -> None:

@@ -1,7 +1,7 @@
 """A broker that plays a script.
 
-An SDK is free in its tags, its quoting, its connections and its small talk. So the broker itself answers the commands that
-change nothing, and a script names only those that matter, by their meaning.
+An SDK is free in its tags, its quoting, its connections and its small talk. So the broker itself answers the
+commands that change nothing, and a script names only those that matter, by their meaning.
 """
 
 import socket

@@ -1,4 +1,4 @@
-"""The protocol's framing and grammar. The kit has its own reader, which is strict, and shares no bug with the broker's."""
+"""The protocol's framing and grammar. This reader is strict, and shares no bug with the broker's."""
 
 import re
 from collections.abc import Callable

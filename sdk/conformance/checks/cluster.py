@@ -116,8 +116,7 @@ def check_members_of_a_group_share_the_partitions(kit: Kit) -> None:
 
 def check_a_share_group(kit: Kit) -> None:
     topic, real = kit.cluster.topic(), kit.cluster.real
-    with Admin(real.bootstrap) as admin:
-        admin.alter_configs(topic, {"share.auto.offset.reset": "earliest"}, GROUP)
+    _start_at_the_earliest(kit, topic)
     real.produce(topic, "accepted", "released", "rejected", "abandoned")
     reader = _client(kit).join(topic, topic, share=True)
     records = sorted(reader.take(4), key=lambda record: int(record["offset"]))
@@ -131,6 +130,19 @@ def check_a_share_group(kit: Kit) -> None:
     reader.settle("ack", again)
     kit.cluster.cut_all()
     require_equal([record["offset"] for record in reader.take(1)], ["3"], "the deliveries after a cut")
+
+
+def check_a_share_member_with_many_partitions(kit: Kit) -> None:
+    topic, real = kit.cluster.topic(49, replicas=1), kit.cluster.real  # one of the brokers leads over 16
+    _start_at_the_earliest(kit, topic)
+    real.produce(topic, *map(str, range(49)))
+    records = _client(kit).join(topic, topic, share=True).take(49)
+    require_equal(_places(records), [(index, 0) for index in range(49)], "the deliveries")
+
+
+def _start_at_the_earliest(kit: Kit, group: str) -> None:
+    with Admin(kit.cluster.real.bootstrap) as admin:
+        admin.alter_configs(group, {"share.auto.offset.reset": "earliest"}, GROUP)
 
 
 def _client(kit: Kit) -> Client:

@@ -24,7 +24,7 @@ class _Coordinator:
     def __call__(self, broker: ScriptedBroker) -> None:
         for command in broker.commands("JOIN", "CONFIRM", "POSITION", "STORE", "IDLE"):
             match [command.name, *command.words]:
-                case ["JOIN", "billing", "(orders)"]:
+                case ["JOIN", "billing", "(orders)", *_]:
                     self.joins.append(command)
                     command.data(f"ASSIGNED {len(self.joins)} {self.assignment}")
                 case ["CONFIRM", tag, generation] if any(tag == join.tag for join in self.joins):
@@ -95,6 +95,8 @@ def check_a_member_joins_again(kit: Kit) -> None:
     group.log, group.positions["orders/0"] = LOG[:5], LOG[3].position
     group.joins[-1].peer.cut()
     require_equal(reader.take(1), [LOG[4].as_received()], "the records after a cut")
+    members = [join.option("MEMBER") for join in group.joins]
+    require(members[0] and members[0] == members[-1], f"the JOINs do not have one MEMBER id: {members}")
 
 
 def check_a_share_member_settles_each_record(kit: Kit) -> None:
@@ -119,7 +121,9 @@ def check_a_share_member_settles_each_record(kit: Kit) -> None:
     leader = kit.broker(leader_script)
 
     def coordinator_script(broker: ScriptedBroker) -> None:
-        broker.expect("JOIN workers (orders) SHARE").data("ASSIGNED 1 (orders/0)")
+        join = broker.expect("JOIN workers (orders)")
+        require(join.option("SHARE") is not None, f"the JOIN lacks SHARE: `{join}`")
+        join.data("ASSIGNED 1 (orders/0)")
         for command in broker.commands("IDLE"):
             command.complete(leader.referral)
 

@@ -25,6 +25,8 @@ export class Brokers {
   readonly #routes = new Map<string, string>();
   readonly #connections = new Map<string, Connection>();
   readonly #calls = new Set<AbortController>();
+  readonly #forks = new Set<Brokers>();
+  #parent: Brokers | undefined;
   /** Selects the address for subjects without a route. */
   #turn = 0;
   #closed: RafkaError | undefined;
@@ -38,11 +40,13 @@ export class Brokers {
     return this.#options.timeout ?? TIMEOUT_MS;
   }
 
-  /** Returns the same cluster with connections of its own. */
+  /** Returns the same cluster with connections of its own. They end when this one is closed, at the latest. */
   fork(): Brokers {
     if (this.#closed) throw this.#closed;
     const fork = new Brokers(this.#addresses, this.#options);
     fork.#turn = this.#turn;
+    fork.#parent = this;
+    this.#forks.add(fork);
     return fork;
   }
 
@@ -114,6 +118,8 @@ export class Brokers {
 
   close(): void {
     this.#closed ??= new RafkaError("CLOSED", "the client or the reader is closed");
+    if (this.#parent) this.#parent.#forks.delete(this);
+    for (const fork of this.#forks) fork.close();
     for (const call of this.#calls) call.abort(this.#closed);
     for (const connection of this.#connections.values()) connection.close(this.#closed);
   }

@@ -1,6 +1,7 @@
 /** Members of consumer groups and share groups. */
 
-import { toUtf8 } from "./bytes.js";
+import type { Brokers } from "./brokers.js";
+import { toHex, toUtf8 } from "./bytes.js";
 import type { Connection, Standing } from "./connection.js";
 import { hasCode, protocolError, RafkaError } from "./errors.js";
 import { type Inbox, Reader, type ReaderOptions } from "./reader.js";
@@ -22,6 +23,8 @@ export interface Delivery extends StoredRecord {
 }
 
 const STORE_PAUSE_MS = 100;
+/** The most IDLEs for share groups that a broker takes on one connection. */
+const LANE_PARTITIONS_MAX = 16;
 
 interface Roles {
   /** Begins to read a partition, until `source` is aborted. */
@@ -40,7 +43,9 @@ function keepMembership(
   roles: Roles,
   ...options: Item[]
 ) {
-  const items = ["JOIN", toUtf8(group), topics.map((topic) => toUtf8(checkedTopic(topic))), ...options];
+  const member = toUtf8(toHex(crypto.getRandomValues(new Uint8Array(16))));
+  const listed = topics.map((topic) => toUtf8(checkedTopic(topic)));
+  const items = ["JOIN", toUtf8(group), listed, ...options, "MEMBER", member];
   const sources = new Map<string, AbortController>();
   const drop = (names: string[]) => {
     for (const name of names) {
@@ -193,9 +198,16 @@ export class GroupMember extends Reader {
   }
 }
 
+/** Connections of a share member, and the number of partitions that it reads through them. */
+interface Lane {
+  brokers: Brokers;
+  partitions: number;
+}
+
 /** A member of a share group. Each record is locked for it until it is settled, or its lock expires. */
 export class ShareMember extends Reader<Delivery> {
   readonly #inbox: Inbox;
+  readonly #lanes: Lane[] = [];
   /** The IDLE that holds each record, with a signal of its end. */
   readonly #holders = new WeakMap<StoredRecord, { idle: Standing; ended: AbortSignal }>();
 
@@ -250,8 +262,22 @@ export class ShareMember extends Reader<Delivery> {
         return { record, source: ended };
       });
     };
-    onAbort(source, release);
-    this.#inbox.supervise(this.#inbox.brokers.keep(name, source, start, release), source);
+    const lane = this.#laneWithRoom();
+    lane.partitions++;
+    onAbort(source, () => {
+      lane.partitions--;
+      release();
+    });
+    this.#inbox.supervise(lane.brokers.keep(name, source, start, release), source);
+  }
+
+  #laneWithRoom(): Lane {
+    let lane = this.#lanes.find((one) => one.partitions < LANE_PARTITIONS_MAX);
+    if (!lane) {
+      lane = { brokers: this.#inbox.brokers.fork(), partitions: 0 };
+      this.#lanes.push(lane);
+    }
+    return lane;
   }
 
   async #settle(record: Delivery, name: string, ...options: Item[]): Promise<void> {
