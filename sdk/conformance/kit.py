@@ -5,6 +5,7 @@ from contextlib import ExitStack, closing, contextmanager
 from functools import cached_property
 from typing import Any
 
+from rafka.core.errors import RafkaError
 from sdk.conformance.driver import Client, Driver, Refusal
 from sdk.conformance.expectations import Violation, require
 from sdk.conformance.proxy import FaultyCluster
@@ -45,6 +46,8 @@ class Kit:
             # A broker that gives up makes the SDK fail, so its own complaint is the cause.
             cause = next((broker.violation for broker in self._brokers if broker.violation), error)
             return str(cause) if isinstance(cause, Violation) else f"a reply lacks the field {cause}"
+        except RafkaError as error:
+            return f"the kit's own broker failed, which need not be the SDK's fault: {error}"
         finally:
             self._tidy()
         return ""

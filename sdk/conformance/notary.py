@@ -7,7 +7,7 @@ from hashlib import sha256
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from rafka.core.receipts.documents import head_statement, record_statement
-from rafka.core.receipts.merkle import LeafSpan, consistency_spans, inclusion_spans, leaf_hash, root_of
+from rafka.core.receipts.merkle import LeafSpan, consistency_spans, inclusion_spans, root_of
 from sdk.conformance.records import TOPIC, Json, Record, encoded
 
 CLUSTER = "kit-cluster"
@@ -73,7 +73,7 @@ def compact(document: Json) -> bytes:
 
 
 def _leaves(batches: Sequence[Sequence[Record]]) -> list[bytes]:
-    return [leaf_hash("".join(record.hash for record in batch).encode()) for batch in batches]
+    return [sha256("".join(record.hash for record in batch).encode()).digest() for batch in batches]
 
 
 def _path(leaves: Sequence[bytes], spans: Sequence[LeafSpan]) -> list[str]:

@@ -47,8 +47,8 @@ class Peer:
                 return
             for index in range(len(content)):
                 self._connection.sendall(content[index : index + 1])
-                if content[index] in b'\r\n{}"\\()' or index % 16 == 0:
-                    time.sleep(0.0005)  # invites the SDK to read just here
+                if content[index] in b'\r\n{}\\' or index % 32 == 0:
+                    time.sleep(0.0003)  # invites the SDK to read just here
 
     def cut(self) -> None:
         self.is_cut = True
