@@ -47,7 +47,7 @@ class Peer:
                 return
             for index in range(len(content)):
                 self._connection.sendall(content[index : index + 1])
-                if content[index] in b'\r\n{}\\' or index % 32 == 0:
+                if content[index] in b"\r\n{}\\" or index % 32 == 0:
                     time.sleep(0.0003)  # invites the SDK to read just here
 
     def cut(self) -> None:

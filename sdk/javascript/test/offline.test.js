@@ -1,0 +1,40 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { connect, parseDocument, stringifyDocument, verifyHead, verifyReceipt } from "rafka";
+import { scram } from "../dist/sasl.js";
+import { sibling } from "../dist/transport.js";
+
+test("documents keep large integers, and leave text alone", () => {
+  const text =
+    '{"offset":9007199254740993,"small":[-1,0.5],"text":"\\" 9007199254740993 {\\"$bigint\\":\\"1\\"}"}';
+  const document = parseDocument(`\ufeff${text}`);
+  assert.equal(document.offset, 9007199254740993n);
+  assert.deepEqual(document.small, [-1, 0.5]);
+  assert.equal(stringifyDocument(document), text);
+});
+
+test("anything but a document is not valid", async () => {
+  for (const document of [null, undefined, 1, "head", [], { type: "receipt", version: 1, batch: null }]) {
+    await assert.rejects(verifyHead(document, []), { code: "INTEGRITY" });
+    await assert.rejects(verifyReceipt(document, []), { code: "INTEGRITY" });
+  }
+});
+
+test("a server cannot choose a weak or an endless derivation for SCRAM", async () => {
+  for (const iterations of [1, 2 ** 31]) {
+    const challenge = `r=noncemore,s=c2FsdA==,i=${iterations}`;
+    await assert.rejects(scram("SHA-256", "a", "b", "nonce").answer(challenge), /iterations/);
+  }
+});
+
+test("a referral keeps the kind of its address", () => {
+  assert.equal(sibling("a:1", "::1", "2"), "[::1]:2");
+  assert.equal(sibling("wss://a:1/path", "b", "2"), "wss://b:2");
+});
+
+test("wrong arguments are refused before any wait", async () => {
+  await assert.rejects(connect("localhost"), /neither host:port/);
+  await assert.rejects(connect([]), /no server/);
+  await assert.rejects(connect("localhost:1", { timeout: 0 }), RangeError);
+  await assert.rejects(connect("localhost:1", { signal: AbortSignal.abort("enough") }), /enough/);
+});
