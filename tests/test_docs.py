@@ -7,6 +7,7 @@ The first word after the fence says what a block is:
     python             a program
     output             what the block before it printed, exactly
     toml, json         a file for --config, which must be accepted; any JSON
+    java, c, go, js, csharp   the example of a page in docs/clients; see tests/matrix/test_client_pages.py
     text               none of these
 
 A page says 127.0.0.1:9092 where it means the broker. Here the broker has a port of its own: it is told so by the variables
@@ -113,6 +114,8 @@ class Reader:
             case ["toml"]:
                 (self.work / "rafka.toml").write_text(block.code, "utf-8")
                 Settings.from_pairs(read_config(str(self.work / "rafka.toml")))
+            case ["java" | "c" | "go" | "js" | "csharp"]:
+                pass
             case other:
                 assert other == ["text"], "a fence says bash, python, output, toml, json or text"
 

@@ -26,7 +26,7 @@ BUGS = {
     ),
     "offsets as doubles": (
         "wire", "return BigInt(item)", "return BigInt(Number(item))",
-        "appending: contents arrive unchanged", "INTEGRITY",
+        "appending: contents arrive unchanged", "a producer that no broker gave",
     ),
     "a resume without the hash": (
         "records", "record?.position ?? ", "",

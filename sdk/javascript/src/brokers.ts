@@ -78,7 +78,9 @@ export class Brokers {
         const connection = this.#connection(subject);
         try {
           await abortable(connection.ready, call.signal);
-          return await abortable(attempt(connection), call.signal);
+          const result = await abortable(attempt(connection), call.signal);
+          this.#routes.set(subject, connection.address);
+          return result;
         } catch (error) {
           call.signal.throwIfAborted();
           const isYoung = performance.now() - since < Math.min(NEW_TOPIC_MS, timeout / 2);

@@ -132,14 +132,14 @@ export async function verifyConsistency(
   const isFromOld = BigInt(proof.size) === BigInt(old.size) && proof.root === old.root;
   demand(isFromOld, "the proof does not start at the earlier head");
   demand(
-    await extends_(old, head, proof.path),
+    await isPrefix(old, head, proof.path),
     "the path does not lead from the earlier root to the later one",
   );
   return proof;
 }
 
 /** RFC 9162, section 2.1.4.2. */
-async function extends_(old: Head, head: Head, path: string[]): Promise<boolean> {
+async function isPrefix(old: Head, head: Head, path: string[]): Promise<boolean> {
   const [first, second] = [BigInt(old.size), BigInt(head.size)];
   if (first === 0n || first === second) return !path.length && (first === 0n || old.root === head.root);
   const [start, ...siblings] = (first & (first - 1n)) === 0n ? [old.root, ...path] : path;

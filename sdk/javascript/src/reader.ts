@@ -5,7 +5,7 @@ import type { Connection, Standing } from "./connection.js";
 import { hasCode, protocolError, RafkaError } from "./errors.js";
 import { type Cursor, type IncomingRecord, isOfTheLog, type StoredRecord } from "./records.js";
 import { abortable, Deferred } from "./waiting.js";
-import type { Data, Item } from "./wire.js";
+import { asInteger, type Data, type Item } from "./wire.js";
 
 export interface ReaderOptions {
   /** Ends the reader, whose loop then throws the signal's reason. */
@@ -89,7 +89,10 @@ export class Inbox {
     const start = (connection: Connection) =>
       this.idle(connection, [cursor.name, cursor.position], source, (data) => {
         if (data.name === "READY") {
-          if (cursor.position === "*") cursor.position = `${data.items[0]}`;
+          if (cursor.position === "*") {
+            cursor.position = `${asInteger(data.items[0])}`;
+            onTaken(cursor.position);
+          }
           onReady?.();
         }
         if (!isOfTheLog(data)) return undefined;
@@ -201,10 +204,7 @@ export class Subscription extends Reader {
     const onTaken = (position: string) => {
       this.#position = position;
     };
-    inbox.follow(cursor, inbox.stopped, onTaken, () => {
-      if (this.#position === "*") this.#position = cursor.position;
-      onReady();
-    });
+    inbox.follow(cursor, inbox.stopped, onTaken, onReady);
   }
 
   /** The position after the records that were handed out, from which a later subscription can go on. */

@@ -42,7 +42,11 @@ export interface Fields {
 }
 
 export function fieldsOf({ key, value, headers = [] }: NewRecord): Fields {
-  return { key: bytesOf(key), value: bytesOf(value), headers: [...headers].flat().map(bytesOf) };
+  return {
+    key: bytesOf(key),
+    value: bytesOf(value),
+    headers: [...headers].flatMap(([name, content]) => [bytesOf(name), bytesOf(content)]),
+  };
 }
 
 function bytesOf(content: Content | undefined): Uint8Array | null {

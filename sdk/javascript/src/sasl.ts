@@ -58,7 +58,7 @@ export function scram(hash: string, user: string, password: string, nonce: strin
     first: `n,,${bare}`,
     async answer(challenge) {
       const [, nonces = "", salt = "", count] =
-        /^r=([^,]+),s=([\w+/]+=*),i=(\d+)(?:,|$)/.exec(challenge) ?? [];
+        /^r=([^,]+),s=([A-Za-z0-9+/]+=*),i=(\d+)(?:,|$)/.exec(challenge) ?? [];
       const iterations = Number(count);
       if (!nonces.startsWith(nonce)) throw distrust("its nonce does not begin with the client's");
       if (iterations < ITERATIONS_MIN || iterations > ITERATIONS_MAX) throw distrust(`${count} iterations`);
