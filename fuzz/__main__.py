@@ -1,6 +1,6 @@
-"""Run a fuzzer for a while: python -m fuzz [frames|batches|stores|logins|pages]... [--seconds S] [--seed FIRST].
+"""Run fuzzers: python -m fuzz [frames|batches|stores|logins|pages|commands]... [--seconds S] [--seed N].
 
-Seeds count up from FIRST. The first that fails is named with the command that repeats it, and the exit code is 1.
+Seeds count up from N. The first that fails is named with the command that repeats it, and the exit code is 1.
 """
 
 import argparse
@@ -9,7 +9,7 @@ import time
 import traceback
 from collections.abc import Callable
 
-from fuzz import batches, frames, logins, pages, stores
+from fuzz import batches, commands, frames, logins, pages, stores
 
 FUZZERS: dict[str, Callable[[int], None]] = {
     "frames": frames.attack,
@@ -17,6 +17,7 @@ FUZZERS: dict[str, Callable[[int], None]] = {
     "stores": stores.attack,
     "logins": logins.attack,
     "pages": pages.attack,
+    "commands": commands.attack,
 }
 
 

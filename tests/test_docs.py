@@ -7,7 +7,8 @@ The first word after the fence says what a block is:
     python             a program
     output             what the block before it printed, exactly
     toml, json         a file for --config, which must be accepted; any JSON
-    text               none of these
+    transcript         a session of the native protocol, which tests/net/native/test_transcripts.py replays
+    text, abnf         none of these
 
 A page says 127.0.0.1:9092 where it means the broker. Here the broker has a port of its own: it is told so by the variables
 that the commands read anyway, and in Python the text is replaced. A page that starts no broker finds one there.
@@ -113,6 +114,8 @@ class Reader:
             case ["toml"]:
                 (self.work / "rafka.toml").write_text(block.code, "utf-8")
                 Settings.from_pairs(read_config(str(self.work / "rafka.toml")))
+            case ["transcript", *_] | ["abnf"]:
+                pass
             case other:
                 assert other == ["text"], "a fence says bash, python, output, toml, json or text"
 

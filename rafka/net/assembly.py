@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from rafka.core.api_rules import API_KEYS
-from rafka.core.config.native import native_listeners
+from rafka.core.config.security.native import native_listeners
 from rafka.core.config.settings import Settings
 from rafka.core.machine import Entropy
 from rafka.core.plain_produce import PRODUCE

@@ -74,6 +74,10 @@ ERRORS = Metric(
     "rafka_request_errors_total", COUNTER, "Error codes in responses, one for each topic, partition or group.",
     ("api", "error"),
 )  # fmt: skip
+NATIVE_COMMANDS = Metric(
+    "rafka_native_commands_total", COUNTER, "Completed commands of the native protocol: OK, BAD or the code of NO.",
+    ("listener", "command", "outcome"),
+)  # fmt: skip
 
 SYNCS = Metric("rafka_sync_duration_seconds", HISTOGRAM, "Duration of fsync and fdatasync calls.", ("kind",))
 SYNC_FAILURES = Metric("rafka_sync_failures_total", COUNTER, "Failed fsync and fdatasync calls.", ("kind",))

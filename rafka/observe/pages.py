@@ -1,7 +1,9 @@
 """The pages /metrics, /healthz and /readyz of a node, rendered on request."""
 
 from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, cast
 
+from rafka.core.config.security.native import native_listeners
 from rafka.core.node.node import Node
 from rafka.core.types import Now
 from rafka.net.http import HttpRequest, HttpResponse
@@ -31,6 +33,9 @@ from rafka.observe.share_groups import put_share_groups
 from rafka.observe.tally import CodecCounters, Tally
 from rafka.observe.tenants import put_tenants
 from rafka.observe.topic_labels import TopicLabels
+
+if TYPE_CHECKING:
+    from rafka.net.native.protocol import NativeProtocol
 
 Process = Sequence[tuple[Metric, float]]
 """The process metrics that the system provides, with their values."""
@@ -89,6 +94,7 @@ class Pages:
         self._put_driver(page)
         self._put_tls(page, now)
         put_requests(page, self._server.protocol.meters, self._node)
+        self._put_native(page)
         put_topics(page, self._node, self._labels)
         put_codecs(page, self._work)
         put_groups(page, self._node)
@@ -118,6 +124,13 @@ class Pages:
         page.begin(of.TLS_RELOAD_FAILURES)
         for name, counters in listeners:
             page.sample(counters.failed_reloads, name)
+
+    def _put_native(self, page: Page) -> None:
+        page.begin(of.NATIVE_COMMANDS)
+        for listener in native_listeners(self._node.settings.given):
+            protocol = cast("NativeProtocol", self._server.listener_protocols[listener])
+            for labels, count in sorted(protocol.outcomes.items()):
+                page.sample(count, listener, *labels)
 
     def _put_driver(self, page: Page) -> None:
         server, tally = self._server, self._tally

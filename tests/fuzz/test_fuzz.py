@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from fuzz import batches, frames, pages
+from fuzz import batches, commands, frames, pages
 from fuzz.__main__ import FUZZERS
 from fuzz.memory import bounded
 from rafka.core.effects import Close
@@ -32,6 +32,11 @@ def test_hostile_batches_are_taken_refused_or_corrupt(part) -> None:
 def test_hostile_guests_of_the_pages_end_their_own_connection_and_nothing_else() -> None:
     for seed in range(PAGES):
         pages.attack(seed)
+
+
+def test_any_native_command_is_completed_once() -> None:
+    for seed in range(20):
+        commands.attack(seed)
 
 
 def test_a_guest_whose_bytes_reach_the_broker_is_found(monkeypatch) -> None:

@@ -15,10 +15,11 @@ MODULES = {
     "core/node/requests": "fetch fetch_results produce",
     "core/node/transactions": "markers verifier writes",
     "core/node/validation": "backlog sampler validator",
-    "core/record": "batch marker stream validate varint",
+    "core/record": "batch marker stream validate values varint",
     "core/replication": "fetch_session follower idle_partitions isr leader partition throttle",
     "net": "frame memory_pool peers server",
     "net/kafka": "codes fetch meter plain_produce produce request_order session",
+    "net/native": "command_reader connection plain_append session transport",
     "observe": "tally",
 }
 if sys.platform == "linux":  # these use calls that other systems lack

@@ -194,9 +194,7 @@ def run(  # noqa: PLR0913 – one parameter for each option
     """Run a broker until SIGTERM or Ctrl-C."""
     if record is None:
         refuse_idle(ctx, ("record_bytes",), "--record")
-    check_address("--listen", listen, needs_host=False)
-    if advertise is not None:
-        check_address("--advertise", advertise)
+    _check_addresses(listen, advertise)
     settings = read_settings(sources, read_pairs(pairs, "--set"), partial(_warn, log_level, log_format))
     _add_options(settings, metrics_listen, add_scram)
     on_ready = None
@@ -208,19 +206,16 @@ def run(  # noqa: PLR0913 – one parameter for each option
     else:
         refuse_idle(ctx, ("secure_dir",), "--secure")
         _refuse_downgrade(settings, _data_dir(settings, data_dir))
-    if ctx.params["native"] or ctx.params["websocket"]:
-        settings, listen, advertise = (
-            _with_native(settings, listen, advertise, ctx.params),
-            DEFAULT_BOOTSTRAP,
-            None,
-        )
     given = ctx.params | {"listen": listen, "advertise": advertise}
+    if given["native"] is not None or given["websocket"] is not None:
+        settings = load("rafka.cli.node.native").native_settings(settings, given)
+        given |= {"listen": DEFAULT_BOOTSTRAP, "advertise": None}
     with _format_advised(settings, given):
         code = _launcher(workers).run(
             settings=settings,
             data_dir=data_dir,
-            listen=listen,
-            advertise=advertise,
+            listen=given["listen"],
+            advertise=given["advertise"],
             node_id=node_id,
             driver=driver,
             ready_file=ready_file,
@@ -232,6 +227,12 @@ def run(  # noqa: PLR0913 – one parameter for each option
             on_ready=partial(_announce, [console_of(settings, given), on_ready]),
         )
     ctx.exit(code)
+
+
+def _check_addresses(listen: str, advertise: str | None) -> None:
+    check_address("--listen", listen, needs_host=False)
+    if advertise is not None:
+        check_address("--advertise", advertise)
 
 
 def _announce(listeners: Iterable[Callable[[str], None] | None], address: str) -> None:
@@ -246,24 +247,6 @@ def _add_options(settings: dict[str, str], metrics_listen: str | None, add_scram
             raise ConfigError(METRICS_LISTEN, settings[METRICS_LISTEN], "contradicts --metrics-listen")
     if add_scram:
         settings[INITIAL_USERS] = " ".join((settings.get(INITIAL_USERS, ""), *add_scram))
-
-
-def _with_native(
-    settings: Mapping[str, str], listen: str, advertise: str | None, options: Mapping[str, Any]
-) -> dict[str, str]:
-    """Return the settings with all listeners, in place of the options."""
-    from rafka.io.broker import settings_of
-    from rafka.io.native_setup import NATIVE, WEBSOCKET, with_native
-
-    addresses: dict[str, tuple[str | None, int]] = {}
-    for name in (NATIVE, WEBSOCKET):
-        if text := options[name.lower()]:
-            host, colon, port = text.rpartition(":")
-            check_address(f"--{name.lower()}", text if colon else f":{text}", needs_host=False)
-            addresses[name] = host.strip("[]") if colon else None, int(port)
-    return with_native(
-        settings_of(settings, options["data_dir"], listen, advertise, options["node_id"]), addresses
-    )
 
 
 def _data_dir(settings: Mapping[str, str], option: str) -> str:

@@ -122,7 +122,7 @@ class Arguments:
 
     def hashes(self) -> list[bytes]:
         """Take one hash or more, up to the end."""
-        found = []
+        found: list[bytes] = []
         while self or not found:
             text = self.atom("a record's hash")
             found.append(

@@ -83,7 +83,8 @@ class CommandReader:
 
     def feed(self, data: Buffer) -> None:
         """Add input."""
-        self.buffer, self.position = self.buffer[self.position :] + data, 0
+        is_used_up = self.position == len(self.buffer)
+        self.buffer, self.position = bytes(data) if is_used_up else self.buffer[self.position :] + data, 0
 
     def take_unread(self) -> bytes:
         """Remove and return the input behind the last command."""

@@ -1,10 +1,11 @@
 """What the commands of one connection share: its output, its requests to the node, and its timers.
 
-A command is a client of its own node. It asks with the requests of Kafka's protocol, which pass the same stages (quotas,
-tenants, audit, ACLs) as any other. Timers also end as a `Reply`, so all of a session's code runs inside a call of the
-server, and its output and requests leave with that call.
+A command is a client of its own node. It asks with the requests of Kafka's protocol, which pass the same stages
+(quotas, tenants, audit, ACLs) as any other. Timers and reads also end as a `Reply`, so all of a session's code runs
+inside a call of the server, and its output and requests leave with that call.
 """
 
+from collections import Counter
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -14,11 +15,13 @@ from rafka.core.api import APIS
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Close, Reply
 from rafka.core.events import Requested
+from rafka.core.log.read.batch_scan import read_batch_at
 from rafka.core.machine import bind
 from rafka.core.message import Message
 from rafka.core.node.requests.produce import requested
 from rafka.core.plain_produce import PlainHead, PlainProduce
-from rafka.core.types import ConnId, MonoNs, Now, WallMs
+from rafka.core.script import run
+from rafka.core.types import ZERO_UUID, ConnId, MonoNs, Now, WallMs
 from rafka.net.native.arguments import PartitionName
 from rafka.net.native.syntax import sentence
 from rafka.net.session import ClientRequest
@@ -27,7 +30,8 @@ if TYPE_CHECKING:
     from rafka.core.node.node import Node
 
 MS: Final = 1_000_000
-PRODUCE_VERSION: Final = 12
+TIMEOUT_MS: Final = 30_000
+_PRODUCE_VERSION: Final = 12
 _VERSIONS: Final = {"Fetch": 10, "OffsetCommit": 9, "OffsetFetch": 9, "InitProducerId": 5}
 """The versions that name topics, where later ones take ids. From version 11 followers would answer a Fetch."""
 
@@ -59,6 +63,8 @@ class NativeConnection:
     conn: ConnId
     node: "Node"
     has_plain: bool
+    outcomes: Counter[tuple[str, str]]
+    """The completions of all connections of the listener, by command and by status or code."""
     client_id: str | None = None
     selected: PartitionName | None = None
     commands: int = 0
@@ -74,7 +80,6 @@ class NativeConnection:
     requests: list[ClientRequest] = attrs.field(factory=list)
     waiting: dict[int, tuple[Waiter, Continuation]] = attrs.field(factory=dict)
     last_correlation: int = 0
-    last_head: PlainHead | None = None
     _timers: set[int] = attrs.field(factory=set)
 
     @property
@@ -85,10 +90,13 @@ class NativeConnection:
     @property
     def now(self) -> Now:
         """The present time."""
+        return Now(MonoNs(max(self.heard_ns, self.node.router.stages.now.mono)), WallMs(self.wall_ms))
+
+    @property
+    def wall_ms(self) -> int:
+        """The present wall time. Input arrives before the node's tick, which then still has the last turn's."""
         last = self.node.router.stages.now
-        if self.heard_ns <= last.mono:
-            return last
-        return Now(MonoNs(self.heard_ns), WallMs(last.wall + (self.heard_ns - last.mono) // MS))
+        return last.wall + max(self.heard_ns - last.mono, 0) // MS
 
     def expect(self, owner: Waiter, then: Continuation) -> int:
         """Return a new correlation, whose reply goes to a method of `owner`."""
@@ -108,9 +116,22 @@ class NativeConnection:
         version = _VERSIONS.get(APIS[key].name, self.node.served[key][1])
         self.requests.append(Requested(self.conn, correlation, key, version, self.client_id, request))
 
-    def submit(self, produce: PlainProduce) -> None:
-        """Send a produce whose correlation comes from `expect`."""
-        self.requests.append(produce if self.has_plain else requested(produce))
+    def produce_head(self, partition: PartitionName) -> PlainHead:
+        """Return the fields of a Produce besides its batch."""
+        return PlainHead(
+            _PRODUCE_VERSION, self.client_id, -1, TIMEOUT_MS, partition.topic, ZERO_UUID, partition.number
+        )
+
+    def produce(
+        self, head: PlainHead, batch: bytearray, correlation: int, *, may_be_plain: bool = True
+    ) -> None:
+        """Send a Produce to the node."""
+        produce = PlainProduce()
+        produce.conn = self.conn
+        produce.correlation = correlation
+        produce.head = head
+        produce.records = memoryview(batch)
+        self.requests.append(produce if may_be_plain and self.has_plain else requested(produce))
 
     def sleep(self, delay_ms: int, owner: Waiter, then: Continuation) -> int:
         """Start a timer, and return it. With a delay of 0, other clients are served in between."""
@@ -119,11 +140,15 @@ class NativeConnection:
         self.node.out.alarms.set(bind(self._ring, timer), MonoNs(self.now.mono + delay_ms * MS))
         return timer
 
+    def read_batch(self, partition: PartitionName, offset: int, owner: Waiter, then: Continuation) -> None:
+        """Pass on the result of `read_batch_at`. No stage sees this, so the batch must be the client's own."""
+        wanted = self.expect(owner, then), self.client.tenant + partition.topic, partition.number, offset
+        self.node.out.alarms.set(bind(self._start_read, wanted), MonoNs(0))
+
     def cancel(self, timer: int) -> None:
         """Stop a timer, unless it is over."""
-        if timer in self._timers:
-            self._timers.remove(timer)
-            del self.waiting[timer]
+        if self.waiting.pop(timer, None) is not None:
+            self._timers.discard(timer)
             self.node.out.alarms.clear(bind(self._ring, timer))
 
     def end(self, reason: str) -> None:
@@ -138,9 +163,20 @@ class NativeConnection:
         for timer in sorted(self._timers):
             self.cancel(timer)
 
-    def _ring(self, timer: int, _now: Now) -> None:
+    def _ring(self, timer: int, now: Now) -> None:
         self._timers.discard(timer)
-        self.node.out.effects.append(Reply(self.conn, timer, None))
+        self._reply(timer, None, now)
+
+    def _start_read(self, wanted: tuple[int, str, int, int], now: Now) -> None:
+        correlation, topic, number, offset = wanted
+        partition = self.node.partitions.find(topic, number)
+        if partition is None:
+            self._reply(correlation, None, now)
+        else:
+            run(read_batch_at(partition.log, offset), self.node.out, bind(self._reply, correlation))
+
+    def _reply(self, correlation: int, result: object, _now: Now) -> None:
+        self.node.out.effects.append(Reply(self.conn, correlation, result))
 
     def _close(self, reason: str, _now: Now) -> None:
         self.node.out.effects.append(Close(self.conn, reason))

@@ -146,9 +146,7 @@ class RecordCursor:
             self.fetch_offset = offset + 1
 
     def _diverged(self) -> Refused:
-        return Refused(
-            "DIVERGED", f"the record at offset {self._start.offset - 1} is another than the hash says"
-        )
+        return Refused("DIVERGED", f"the record at offset {self._start.offset - 1} has another hash")
 
 
 def fetch_of(

@@ -26,6 +26,8 @@ SUBSCRIBERS_MAX: Final = 16
 class FeedSubscriber(Protocol):
     """An IDLE. A failure in one of its methods completes it."""
 
+    def __hash__(self) -> int: ...
+
     @property
     def is_done(self) -> bool:
         """Whether its command has been completed."""
@@ -40,7 +42,7 @@ class FeedSubscriber(Protocol):
     def wanted(self, credit: int, /) -> tuple[PartitionName, int] | None:
         """Return its partition and offset for the shared Fetch, or send a request of its own and return None."""
 
-    def fetched(self, data: PartitionData) -> None:
+    def fetched(self, data: PartitionData, /) -> None:
         """Take its part of the shared response, and call `Feed.add` when it is ready to go on."""
 
 
@@ -94,7 +96,7 @@ class Feed:
         self._is_paused = False
         self._go_on()
 
-    def _go_on(self) -> None:
+    def _go_on(self, *, may_fetch: bool = True) -> None:
         work = 0
         while self._loaded and self._credit > 0 and work < STEP_ITEMS:
             subscriber = next(iter(self._loaded))
@@ -105,7 +107,7 @@ class Feed:
                 del self._loaded[subscriber]
                 self._hungry[subscriber] = None
         if self._credit > 0:
-            if self._loaded:
+            if self._loaded or not may_fetch:
                 self._rest()
             else:
                 self._fetch()
@@ -122,11 +124,12 @@ class Feed:
                 free[wanted[0]] = subscriber, wanted[1]
         for one in rounds:
             request = fetch_of({partition: offset for partition, (_, offset) in one.items()}, WAIT_MS)
+            asked = tuple((partition, subscriber) for partition, (subscriber, _) in one.items())
             self._fetches += 1
-            self._connection.ask(request, self, bind(self._fetched, one))
+            self._connection.ask(request, self, bind(self._fetched, asked))
 
     def _fetched(
-        self, asked: dict[PartitionName, tuple[FeedSubscriber, int]], response: FetchResponse
+        self, asked: tuple[tuple[PartitionName, FeedSubscriber], ...], response: FetchResponse
     ) -> None:
         self._fetches -= 1
         parts = {
@@ -135,9 +138,9 @@ class Feed:
             for one in topic.partitions
         }
         was_paused, self._is_paused = self._is_paused, True
-        for partition, (subscriber, _) in asked.items():
+        for partition, subscriber in asked:
             code = response.error_code or ErrorCode.TOPIC_AUTHORIZATION_FAILED
             subscriber.fetched(parts.get(partition) or PartitionData(error_code=code))
         self._is_paused = was_paused
         if not was_paused:
-            self._go_on()
+            self._go_on(may_fetch=not self._fetches)  # others may be answered in this turn, too

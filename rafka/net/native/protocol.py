@@ -1,10 +1,11 @@
 """The `WireProtocol` of a native listener."""
 
+from collections import Counter
 from typing import TYPE_CHECKING
 
 import attrs
 
-from rafka.core.config.native import WEBSOCKET_LISTENERS, WEBSOCKET_ORIGINS, native_listeners
+from rafka.core.config.security.native import WEBSOCKET_LISTENERS, WEBSOCKET_ORIGINS, native_listeners
 from rafka.core.config.setting import entries
 from rafka.core.types import ConnId, MonoNs
 from rafka.net.client_warnings import ClientWarnings
@@ -34,10 +35,11 @@ class NativeProtocol:
     journal: TopicJournal
     origins: tuple[str, ...] | None
     warnings: ClientWarnings = attrs.field(factory=ClientWarnings)
+    outcomes: Counter[tuple[str, str]] = attrs.field(factory=Counter)
 
     def open(self, conn: ConnId, frame_bytes_max: int) -> NativeSession:
         """Return the session for a new connection."""
-        connection = NativeConnection(conn, self.node, self.kafka.has_plain)
+        connection = NativeConnection(conn, self.node, self.kafka.has_plain, self.outcomes)
         reader = CommandReader(frame_bytes_max)
         transport = NativeTransport(reader, None if self.origins is None else WebSocket(self.origins))
         context = CommandContext(

@@ -1,8 +1,9 @@
 """One connection's side of the native protocol: reads commands, and starts them in their order.
 
-The session takes no more input than it can work at. When a command must wait for earlier ones, or a turn's work is done,
-it keeps the input that it has, and gives only the last byte back to the driver. That byte comes again as soon as the
-connection is read from, which is not while its output is unsent. So a client that does not read gets no further answers.
+The session takes no more input than it can work at. When a command must wait for earlier ones, or a turn's work is
+done, it keeps the input that it has, and gives only the last byte back to the driver. That byte comes again as soon
+as the connection is read from, which is not while much output is unsent. So a client that does not read gets no
+further answers.
 """
 
 import re
@@ -10,16 +11,18 @@ from collections.abc import Sequence
 from difflib import get_close_matches
 from typing import Final
 
+from rafka.core.api.produce_response import ProduceResponse
 from rafka.core.errors import RemoteProtocolError
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.types import MonoNs, Piece
 from rafka.net.frame import MANY
 from rafka.net.native.arguments import Arguments
 from rafka.net.native.command_reader import CommandReader, ParsedCommand
-from rafka.net.native.commands.append import take_plain_appends
+from rafka.net.native.commands.append import answer_run
 from rafka.net.native.commands.command import CommandContext, NativeCommand
 from rafka.net.native.commands.table import BEFORE_LOGIN, COMMANDS
 from rafka.net.native.login_gate import EARLY_COMMANDS_MAX
+from rafka.net.native.plain_append import PlainAppender
 from rafka.net.native.syntax import TAG, sentence
 from rafka.net.session import ClientRequest
 
@@ -39,6 +42,8 @@ class NativeSession:
         self.has_answers = True
         self._context = context
         self._connection = connection = context.connection
+        self._transport = context.transport
+        self._appender = PlainAppender(connection)
         self._next: ParsedCommand | None = None
         self._has_given_back = False
         greeting = (
@@ -66,22 +71,14 @@ class NativeSession:
     def receive(self, data: memoryview, requests_max: int) -> Sequence[ClientRequest]:
         """See `Session`. A violation gets its BYE, so nothing is raised."""
         connection, reader = self._connection, self.frames
-        if connection.has_ended or not data:
-            return ()
-        connection.heard_ns = self.now
-        self._context.transport.receive(data[1:] if self._has_given_back else data)
-        reader.work = 0
+        connection.heard_ns, reader.work = self.now, 0
         try:
-            self._has_given_back = self._read(connection.appends + requests_max) and not connection.has_ended
+            reader.rest = self._take(data, connection.appends + requests_max)
         except RemoteProtocolError as error:
-            self._has_given_back = False
             connection.end(str(error))
-        if self._has_given_back:
-            reader.rest, reader.is_mid_frame = data[-1:], False
-        else:
-            reader.is_mid_frame = not connection.has_ended and reader.has_part
-        websocket = self._context.transport.websocket
-        self.has_answers = bool(connection.output) or self._has_given_back or websocket is not None
+        self._has_given_back = reader.rest is not None
+        reader.is_mid_frame = reader.has_part and not (self._has_given_back or connection.has_ended)
+        self.has_answers = bool(connection.output) or self._has_given_back or self._transport.has_layers
         return self._requests()
 
     def filled(self) -> Sequence[ClientRequest]:
@@ -91,14 +88,21 @@ class NativeSession:
     def answer(self, correlation: int, body: object) -> Sequence[ClientRequest]:
         """Continue the owner of a response or a timer."""
         connection = self._connection
-        found = connection.waiting.pop(correlation, None)
-        if found is not None and not connection.has_ended:
+        if connection.has_ended:
+            return ()
+        if (found := connection.waiting.pop(correlation, None)) is not None:
             found[0].resume(found[1], body)
+        elif isinstance(body, ProduceResponse):
+            answer_run(self._context, self._appender, self._appender.runs.pop(correlation), body)
         return self._requests()
 
     def acknowledge(self, produce: PlainProduce) -> Sequence[ClientRequest]:
         """See `Session`."""
-        return self.answer(produce.correlation, produce)
+        run = self._appender.runs.pop(produce.correlation, None)
+        if run is None or self._connection.has_ended:
+            return self.answer(produce.correlation, produce)
+        self._appender.acknowledge(run, produce.base_offset, run.time)
+        return ()
 
     def error_for(self, _correlation: int) -> None:
         """See `Session`. No response is encoded, so none fails."""
@@ -106,7 +110,7 @@ class NativeSession:
     def drain(self) -> Sequence[Piece]:
         """See `Session`."""
         self.has_answers = False
-        return self._context.transport.wrap(self._connection.output, is_last=self._connection.has_ended)
+        return self._transport.wrap(self._connection.output, is_last=self._connection.has_ended)
 
     def close(self) -> Sequence[ClientRequest]:
         """End all commands, and return the requests by which they leave their groups."""
@@ -114,7 +118,7 @@ class NativeSession:
         connection.has_ended = True
         for owner in [*connection.standing.values(), *(owner for owner, _ in connection.waiting.values())]:
             if isinstance(owner, NativeCommand) and not owner.is_done:
-                owner.complete("NO")
+                owner.complete("NO [CLOSED]")
         connection.cancel_timers()
         return self._requests()
 
@@ -125,9 +129,20 @@ class NativeSession:
         self._connection.requests = []
         return requests
 
+    def _take(self, data: memoryview, appends_max: int) -> memoryview | None:
+        """Work at the input, and return the bytes to give back."""
+        if self._has_given_back:
+            if self._read(appends_max):
+                return data
+            data = data[1:]
+        if not data or self._connection.has_ended:
+            return None
+        self._transport.receive(data)
+        return data[-1:] if self._read(appends_max) else None
+
     def _read(self, appends_max: int) -> bool:
         """Start commands until the input is used up; return True if it stops before that."""
-        connection, reader, context = self._connection, self.frames, self._context
+        connection, reader = self._connection, self.frames
         while not connection.has_ended:
             if reader.work >= WORK_MAX:
                 return True
@@ -143,7 +158,7 @@ class NativeSession:
                 has_read = False
             else:
                 has_read = self._take_command(appends_max - connection.appends)
-            if not (has_read or reader.work >= WORK_MAX or context.transport.refill()):
+            if not (has_read or reader.work >= WORK_MAX or self._transport.refill()):
                 break
         return False
 
@@ -160,9 +175,9 @@ class NativeSession:
             self._next = ParsedCommand([], "")  # the login that is under way decides how to read on
             return True
         reader.may_have_literals = is_open = gate is None or gate.is_open
-        if is_open and not connection.others and reader.is_between_commands and appends_max > 0:
-            if take_plain_appends(self._context, reader, appends_max):
-                return True
+        may_be_plain = is_open and not connection.others and reader.is_between_commands
+        if may_be_plain and self._appender.take(reader, appends_max):
+            return True
         self._next = reader.command(WORK_MAX)
         connection.output += [b"+ go on\r\n"] * reader.prompts
         reader.prompts = 0
@@ -187,6 +202,10 @@ class NativeSession:
         is_shut = gate is not None and not gate.is_open
         if is_shut and connection.commands > EARLY_COMMANDS_MAX:
             raise RemoteProtocolError(f"more than {EARLY_COMMANDS_MAX} commands came before the login")
+        if items and isinstance(items[0], str) and items[0].upper() == "HOST:":
+            raise RemoteProtocolError(
+                "this is not HTTP"
+            )  # or a web page could send commands in a request's body
         tag, name = (one if isinstance(one, str) else "" for one in [*items[:2], None, None][:2])
         name = name.upper()
         if tag.upper() == "DONE" and len(items) == 1:

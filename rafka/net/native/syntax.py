@@ -3,8 +3,6 @@
 import re
 from typing import Final, TypeAlias
 
-from rafka.core.types import Buffer
-
 Item: TypeAlias = "str | bytes | list[Item] | None"
 """An atom, a string, a list or NIL."""
 
@@ -73,7 +71,7 @@ def _misplaced(character: bytes) -> str:
     }.get(character, f"the byte 0x{character.hex()} belongs inside a quoted string or a literal")
 
 
-def string(data: Buffer | None) -> bytes:
+def string(data: bytes | None) -> bytes:
     """Write bytes as a quoted string if they are short and need no escapes, and otherwise as a literal."""
     if data is None:
         return b"NIL"

@@ -19,7 +19,7 @@ class JournalFollower(Protocol):
 
 @attrs.define(eq=False, repr=False)
 class TopicJournal:
-    """The journal of one node. version: the latest, or -1 before the node has any."""
+    """The journal of one node. version: that of the latest change, or -1 before the node has any."""
 
     version: int = -1
     followers: dict[JournalFollower, None] = attrs.field(factory=dict)
@@ -44,7 +44,7 @@ class TopicJournal:
 
     def since(self, version: int) -> list[str] | None:
         """Return the stored names of the topics that have changed after a version; None if that is unknown."""
-        if not 0 <= self._known_from <= version <= self.version:
+        if not 0 <= self._known_from <= version:
             return None
         changed_at = self._changed_at
         return list(takewhile(lambda name: changed_at[name] > version, reversed(changed_at)))

@@ -16,10 +16,11 @@ _LEVEL: Final = 1
 
 
 class NativeTransport:
-    """Feeds a reader, and wraps the output."""
+    """Feeds a reader, and wraps the output. has_layers: whether it may have output of its own."""
 
     def __init__(self, reader: CommandReader, websocket: WebSocket | None) -> None:
-        self.websocket = websocket
+        self.has_layers = websocket is not None
+        self._websocket = websocket
         self._reader = reader
         self._inflater: zlib._Decompress | None = None
         self._deflater: zlib._Compress | None = None
@@ -37,23 +38,24 @@ class NativeTransport:
         """Compress everything behind the last command and this output, which is taken."""
         self._uncompressed = b"".join(output)
         output.clear()
+        self.has_layers = True
         self._inflater = zlib.decompressobj(_RAW_DEFLATE)
         self._deflater = zlib.compressobj(_LEVEL, wbits=_RAW_DEFLATE)
         self._pass_on(self._reader.take_unread())
 
     def receive(self, data: Buffer) -> None:
         """Take received bytes."""
-        if self.websocket is None:
+        if self._websocket is None:
             self._pass_on(data)
         else:
-            self.websocket.feed(data)
+            self._websocket.feed(data)
 
     def refill(self) -> bool:
         """Give the reader a little more; return False if there is nothing left. Raises RemoteProtocolError."""
         if self._may_inflate:
             self._inflate()
-        elif self.websocket is not None and self.websocket.may_have_more:
-            self._pass_on(self.websocket.pull())
+        elif self._websocket is not None and self._websocket.may_have_more:
+            self._pass_on(self._websocket.pull())
         else:
             return False
         self._reader.work += PIECE_WORK
@@ -61,7 +63,7 @@ class NativeTransport:
 
     def wrap(self, output: list[bytes], *, is_last: bool) -> list[bytes]:
         """Return the pieces to send. The output is taken, unless a WebSocket's handshake has yet to come."""
-        websocket = self.websocket
+        websocket = self._websocket
         data = b""
         if output and (websocket is None or websocket.is_open):
             data = b"".join(output)

@@ -51,7 +51,7 @@ RELEASED_SOURCE = "00630aa9a074c476b4e1f18a5e69093c"
 
 ADDED: AddedFields = {
     ClientSession: lambda: {"_login": None, "_renew_at": None},
-    DelayedFetch: lambda: {"lookups": {}},  # a snapshot has no running script
+    DelayedFetch: lambda: {"lookups": {}, "is_native": False},  # a snapshot has no running script
     DelayedProduce: lambda: {"acks": -1},
     KafkaSession: lambda: {"authenticator": None},
     Log: lambda: {

@@ -1,10 +1,5 @@
-"""APPEND and PRODUCER.
+"""APPEND and PRODUCER. An APPEND becomes one batch in a Produce; `plain_append.py` has its fast path."""
 
-An APPEND becomes one batch in a Produce. The plainest form, a value in a literal, is recognised by its bytes, and
-`PlainAppends` answers a run of them that has arrived together with a single batch.
-"""
-
-import re
 from typing import Final
 
 from rafka.core.api.describe_producers_response import DescribeProducersResponse
@@ -14,30 +9,21 @@ from rafka.core.api.produce_response import ProduceResponse
 from rafka.core.config.setting import INT32_MAX
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import bind
-from rafka.core.node.requests.produce import requested
-from rafka.core.plain_produce import PlainHead, PlainProduce
+from rafka.core.plain_produce import PlainProduce
 from rafka.core.receipts.documents import ProofKind
+from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.hashing import record_hash
 from rafka.core.record.reader import Headers
-from rafka.core.types import ZERO_UUID
 from rafka.net.native.arguments import INT64_MAX, Arguments, HashedPosition, PartitionName, text_of
-from rafka.net.native.command_reader import CommandReader
-from rafka.net.native.commands.command import TIMEOUT_MS, CommandContext, NativeCommand
+from rafka.net.native.commands.command import CommandContext, NativeCommand
 from rafka.net.native.commands.proofs import document_of, proof_request
 from rafka.net.native.commands.reading import LogReader
-from rafka.net.native.connection import PRODUCE_VERSION, Continuation, NativeConnection
+from rafka.net.native.plain_append import AppendRun, PlainAppender
 from rafka.net.native.refusals import Refused, check, only
-from rafka.net.native.syntax import TAG, BadCommand, string
+from rafka.net.native.syntax import BadCommand, string
 
 RECORDS_MAX: Final = 1000
-SHARED_BYTES_MAX: Final = 16 << 10
-_RECORD_OVERHEAD: Final = 16
-_BATCH_OVERHEAD: Final = 128
-"""The header, and what encryption adds."""
-_plain_append: Final = re.compile(
-    rb"(%b) APPEND (?:([\w.-]{1,249}/\d{1,9}) )?\{(\d{1,5})\+\}\r\n" % TAG
-).match
 
 
 class AppendCommand(NativeCommand):
@@ -60,7 +46,8 @@ class AppendCommand(NativeCommand):
             else:
                 producer = arguments.number("a producer's id", 0, INT64_MAX)
                 epoch, sequence = arguments.number("an epoch", 0, (1 << 15) - 1), arguments.number("a number")
-        records, now_ms = _records(arguments, need_time=producer >= 0), self.connection.now.wall
+        records, now_ms = _records(arguments, need_time=producer >= 0), self.connection.wall_ms
+        self._may_be_repeat = producer >= 0
         self._last, self._count = records[-1], len(records)
         self._time = now_ms if self._last.timestamp is None else self._last.timestamp
         self._batch = build_batch(
@@ -91,22 +78,34 @@ class AppendCommand(NativeCommand):
 
     def _produce(self) -> None:
         connection = self.connection
-        produce = _plain(connection, head_of(connection, self._partition), self._batch, self, self._produced)
-        self._batch = bytearray()
+        batch, self._batch = self._batch, bytearray()
+        self._correlation = connection.expect(self, self._produced)
+        if self._at is not None:
+            connection.node.produces.conditions[connection.conn, self._correlation] = self._at.offset
         self.overlap()
-        if self._at is None:
-            connection.submit(produce)
-        else:
-            self._correlation = produce.correlation
-            connection.node.produces.conditions[connection.conn, produce.correlation] = self._at.offset
-            connection.requests.append(requested(produce))
+        head = connection.produce_head(self._partition)
+        connection.produce(head, batch, self._correlation, may_be_plain=self._at is None)
 
     def _produced(self, response: ProduceResponse | PlainProduce) -> None:
         stored = _stored(self, self._partition, response)
         if stored is None:
             return
-        first, record = stored[0], self._last
-        last, time = first + self._count - 1, self._time if stored[1] < 0 else stored[1]
+        first, stamped = stored
+        if stamped >= 0 and self._may_be_repeat:
+            self.connection.read_batch(self._partition, first, self, bind(self._read_back, first))
+        else:
+            self._acknowledge(first, self._time if stamped < 0 else stamped)
+
+    def _read_back(self, first: int, batch: memoryview | ErrorCode | None) -> None:
+        """Take the broker's timestamp from the log, because the response to a repeat has a later one."""
+        if not isinstance(batch, memoryview):
+            raise Refused(
+                "UNAVAILABLE", "the records are stored, but their time cannot be read: try again shortly"
+            )
+        self._acknowledge(first, Header(batch).max_timestamp)
+
+    def _acknowledge(self, first: int, time: int) -> None:
+        record, last = self._last, first + self._count - 1
         digits = record_hash(last, time, record.key, record.value, record.headers).hex()
         outcome = f"OK [APPENDED {first} {last} {time} {digits}]"
         if self._wants_receipt:
@@ -124,124 +123,27 @@ class AppendCommand(NativeCommand):
         self.complete(outcome)
 
 
-class PlainAppends:
-    """APPENDs of one value each that share a batch. They become commands only if something goes wrong."""
-
-    __slots__ = ("connection", "context", "partition", "tags", "time", "values")
-
-    def __init__(self, context: CommandContext, partition: PartitionName) -> None:
-        self.context = context
-        self.connection = connection = context.connection
-        self.partition = partition
-        self.time = connection.now.wall
-        self.tags: list[bytes] = []
-        self.values: list[bytes] = []
-
-    def resume(self, then: Continuation, response: object) -> None:
-        """See `Waiter`."""
-        self.connection.appends -= len(self.tags)
-        then(response)
-
-    def produced(self, response: ProduceResponse | PlainProduce) -> None:
-        """Complete each APPEND."""
-        if isinstance(response, PlainProduce):
-            self._acknowledge(response.base_offset, self.time)
-            return
-        results = [one for topic in response.responses for one in topic.partition_responses]
-        if results and not results[0].error_code:
-            stamped = results[0].log_append_time_ms
-            self._acknowledge(results[0].base_offset, self.time if stamped < 0 else stamped)
-            return
-        for tag in self.tags:
-            failed = _FailedAppend(self.context, tag.decode())
-            failed.overlap()
-            failed.resume(bind(failed.explain, self.partition), response)
-
-    def _acknowledge(self, offset: int, time: int) -> None:
-        add = self.connection.output.append
-        for tag, value in zip(self.tags, self.values, strict=True):
-            digits = record_hash(offset, time, None, value, ()).hex().encode()
-            add(b"%b OK [APPENDED %d %d %d %b]\r\n" % (tag, offset, offset, time, digits))
-            offset += 1
-
-
 class _FailedAppend(NativeCommand):
+    usage = AppendCommand.usage
+
     def explain(self, partition: PartitionName, response: ProduceResponse) -> None:
         _stored(self, partition, response)
 
 
-def take_plain_appends(context: CommandContext, reader: CommandReader, count_max: int) -> bool:
-    """Start the plain APPENDs to one partition at the reader's position; return whether there were any."""
-    connection, buffer, position = context.connection, reader.buffer, reader.position
-    found = _plain_append(buffer, position)
-    if found is None:
-        return False
-    name = found[2]
-    partition = connection.selected if name is None else _partition_of(name)
-    if partition is None:
-        return False
-    run, size, room = PlainAppends(context, partition), _BATCH_OVERHEAD, 0
-    while found is not None and found[2] == name and len(run.tags) < count_max:
-        start = found.end()
-        end = start + int(found[3])
-        size += end - start + _RECORD_OVERHEAD
-        if run.tags and size > (room := room or _room(connection, partition)):
-            break
-        if not buffer.startswith(b"\r\n", end) or size > reader.bytes_max:
-            break
-        if connection.standing and found[1].decode() in connection.standing:
-            break
-        run.tags.append(found[1])
-        run.values.append(buffer[start:end])
-        position = end + 2
-        found = _plain_append(buffer, position)
-    if run.tags:
-        reader.position = position
-        reader.work += 4 + len(run.tags)
-        connection.appends += len(run.tags)
-        connection.commands += len(run.tags)
-        batch = build_batch(run.values, timestamp=run.time)
-        connection.submit(_plain(connection, head_of(connection, partition), batch, run, run.produced))
-    return bool(run.tags)
-
-
-def head_of(connection: NativeConnection, partition: PartitionName) -> PlainHead:
-    """Return the fields of a Produce besides its batch, which are usually those of the last one."""
-    head = connection.last_head
-    if head is None or (head.topic, head.index) != partition or head.client_id is not connection.client_id:
-        head = PlainHead(
-            PRODUCE_VERSION, connection.client_id, -1, TIMEOUT_MS, partition[0], ZERO_UUID, partition[1]
-        )
-        connection.last_head = head
-    return head
-
-
-def _partition_of(name: bytes) -> PartitionName:
-    topic, _, number = name.partition(b"/")
-    return PartitionName(topic.decode(), int(number))
-
-
-def _room(connection: NativeConnection, partition: PartitionName) -> int:
-    """Return the size up to which a shared batch is not refused for its size."""
-    found = connection.node.partitions.find(connection.client.tenant + partition.topic, partition.number)
-    if found is None:
-        return -1
-    return min(SHARED_BYTES_MAX, found.log.config.max_message_bytes, found.log.config.segment_bytes)
-
-
-def _plain(
-    connection: NativeConnection,
-    head: PlainHead,
-    batch: bytearray,
-    owner: AppendCommand | PlainAppends,
-    then: Continuation,
-) -> PlainProduce:
-    produce = PlainProduce()
-    produce.conn = connection.conn
-    produce.correlation = connection.expect(owner, then)
-    produce.head = head
-    produce.records = memoryview(batch)
-    return produce
+def answer_run(
+    context: CommandContext, appender: PlainAppender, run: AppendRun, response: ProduceResponse
+) -> None:
+    """Complete the APPENDs of a run that the node has served on its general path."""
+    results = [one for topic in response.responses for one in topic.partition_responses]
+    if results and not results[0].error_code:
+        stamped = results[0].log_append_time_ms
+        appender.acknowledge(run, results[0].base_offset, run.time if stamped < 0 else stamped)
+        return
+    context.connection.appends -= len(run.tags)
+    for tag in run.tags:
+        failed = _FailedAppend(context, tag.decode())
+        failed.overlap()
+        failed.resume(bind(failed.explain, run.partition), response)
 
 
 def _stored(

@@ -13,7 +13,7 @@ from rafka.core.machine import bind
 from rafka.core.message import Message
 from rafka.core.node.requests.fetch import READ_COMMITTED
 from rafka.net.native.arguments import Arguments, PartitionName
-from rafka.net.native.connection import Continuation, NativeConnection
+from rafka.net.native.connection import TIMEOUT_MS, Continuation, NativeConnection
 from rafka.net.native.feed import Feed
 from rafka.net.native.login_gate import LoginGate
 from rafka.net.native.refusals import MOVED, Refused, check, only
@@ -24,7 +24,6 @@ from rafka.net.native.transport import NativeTransport
 EARLIEST: Final = -2
 LATEST: Final = -1
 STANDING_MAX: Final = 1024
-TIMEOUT_MS: Final = 30_000
 
 
 @attrs.frozen(eq=False, repr=False)
@@ -89,6 +88,8 @@ class NativeCommand:
         connection = self.connection
         self.is_done = True
         connection.output.append(b"%b %b\r\n" % (self.tag.encode(), sentence(outcome)))
+        status, *words = outcome.split(" ", 2)
+        connection.outcomes[self.usage.partition(" ")[0], words[0].strip("[]") if status == "NO" else status] += 1
         connection.cancel(self._timer)
         if self._is_standing:
             del connection.standing[self.tag]

@@ -1,4 +1,4 @@
-"""JOIN, CONFIRM, STORE and POSITION. For a JOIN the session is a member of KIP-848 or KIP-932 on the client's behalf."""
+"""JOIN, CONFIRM, STORE and POSITION. For a JOIN the session is a member (KIP-848, KIP-932) on the client's behalf."""
 
 import re
 from typing import Final
@@ -34,6 +34,7 @@ REBALANCE_TIMEOUT_MS: Final = 300_000
 HEARTBEAT_MS_MAX: Final = 1_000
 """A heartbeat does not leave the node, and frequent ones shorten a rebalance."""
 RETRY_MS: Final = 100
+_TRIES: Final = 50
 _LEAVING: Final = -1
 _ELSEWHERE: Final = (
     ErrorCode.NOT_COORDINATOR,
@@ -47,7 +48,7 @@ class _GroupCommand(NativeCommand):
     """A command for a coordinator. It waits a while for one that is being created or is loading."""
 
     group: str
-    _tries = 50
+    _tries = _TRIES
 
     def send(self, _: None) -> None:
         raise NotImplementedError
@@ -58,12 +59,12 @@ class _GroupCommand(NativeCommand):
             self.ask(FindCoordinatorRequest(coordinator_keys=[self.group]), self._located)
             return False
         check(error_code, message)
-        self._tries = _GroupCommand._tries
+        self._tries = _TRIES
         return True
 
     def retry(self, error_code: int) -> None:
         self._tries -= 1
-        check(0 if self._tries else error_code)
+        check(0 if self._tries > 0 else error_code)
         self.sleep(RETRY_MS, self.send)
 
     def _located(self, response: FindCoordinatorResponse) -> None:
@@ -80,7 +81,7 @@ class JoinCommand(_GroupCommand):
 
     usage = "JOIN group (topic...) [SHARE] [MEMBER id]"
     epoch = 0
-    _has_asked = False
+    _is_asking = False
 
     def start(self, arguments: Arguments) -> None:
         self.group, topics = arguments.name("a group"), arguments.inner("topics")
@@ -98,13 +99,12 @@ class JoinCommand(_GroupCommand):
         self.owned: dict[PartitionName, Uuid] = {}
         self._assigned: dict[PartitionName, Uuid] = {}
         self._generation = 0
-        self._is_asking = self._has_news = False
         self.send(None)
 
     def send(self, _: None) -> None:
         if self.epoch and self.connection.now.mono - self.connection.heard_ns > SILENCE_MS_MAX * MS:
             raise Refused("FENCED", "the member has been silent: send a NOOP every 10 seconds")
-        self._has_asked, self._is_asking, self._has_news = True, True, False
+        self._is_asking, self._has_news = True, False
         self.ask(self._heartbeat(self.epoch), self._answered)
 
     def confirm(self, generation: int) -> None:
@@ -118,7 +118,7 @@ class JoinCommand(_GroupCommand):
 
     def ended(self) -> None:
         """See `NativeCommand`."""
-        if self._has_asked:
+        if self.epoch or self._is_asking:
             self.connection.tell(self._heartbeat(_LEAVING))
 
     def _heartbeat(self, epoch: int) -> ConsumerGroupHeartbeatRequest | ShareGroupHeartbeatRequest:
@@ -142,8 +142,8 @@ class JoinCommand(_GroupCommand):
     def _answered(self, response: ConsumerGroupHeartbeatResponse | ShareGroupHeartbeatResponse) -> None:
         if not self.is_coordinated(response.error_code, response.error_message):
             return
-        self.stand()
         self.epoch, self._is_asking = response.member_epoch, False
+        self.stand()
         if response.assignment is not None:
             self._assign({one.topic_id: one.partitions for one in response.assignment.topic_partitions})
         self.sleep(0 if self._has_news else min(response.heartbeat_interval_ms, HEARTBEAT_MS_MAX), self.send)

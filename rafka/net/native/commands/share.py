@@ -52,7 +52,7 @@ class ShareSubscription:
         self._gaps: list[share_fetch_request.AcknowledgementBatch] = []
         """The locked offsets that turned out to have no record."""
         self._held: dict[bytes, int] = {}
-        """The offsets of the records that were pushed last. The share partition knows which are still locked."""
+        """The offsets of the unacknowledged records. The share partition knows which are still locked."""
         command.ask(metadata_of([partition.topic]), self._described)
 
     @property
@@ -69,7 +69,7 @@ class ShareSubscription:
         """See `FeedSubscriber`."""
         self._fetch(min(credit, ACQUIRED_MAX))
 
-    def fetched(self, data: PartitionData) -> None:
+    def fetched(self, _data: PartitionData) -> None:
         """See `FeedSubscriber`."""
         raise AssertionError("a share group has no part in the shared Fetch")
 
@@ -107,7 +107,9 @@ class ShareSubscription:
             [AcknowledgeTopic(topic_id=self._topic_id, partitions=[part])],
             kind == RENEW,
         )
-        command.ask(request, bind(self._acknowledged, command))
+        # A released record may be pushed again before the response, so it is forgotten now.
+        given_up = () if kind == RENEW else tuple((one, self._held.pop(one)) for one in dict.fromkeys(hashes))
+        command.ask(request, bind(self._acknowledged, (command, given_up)))
 
     def close(self) -> None:
         """End the share session, which releases its records."""
@@ -144,6 +146,10 @@ class ShareSubscription:
         command = self._command
         check(response.error_code, response.error_message)
         for data in (one for topic in response.responses for one in topic.partitions):
+            if data.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                raise Refused(
+                    "UNAVAILABLE", f"the group has not assigned {self._partition} to anybody yet: JOIN it"
+                )
             if not command.is_served(self._partition, data.error_code, data.error_message):
                 return
             if data.acquired_records:
@@ -192,9 +198,14 @@ class ShareSubscription:
             group_id=self._group, member_id=self._member, share_session_epoch=epoch
         )
 
-    def _acknowledged(self, command: NativeCommand, response: ShareAcknowledgeResponse) -> None:
+    def _acknowledged(
+        self, asked: tuple[NativeCommand, tuple[tuple[bytes, int], ...]], response: ShareAcknowledgeResponse
+    ) -> None:
+        command, given_up = asked
         check(response.error_code, response.error_message)
         result = only(only(response.responses).partitions)
+        for digest, offset in given_up if result.error_code else ():
+            self._hold(digest, offset)
         if command.is_served(self._partition, result.error_code):
             command.complete()
 

@@ -15,11 +15,11 @@ from rafka.net.native.arguments import INT64_MAX, Arguments, PartitionName, numb
 from rafka.net.native.commands.command import (
     EARLIEST,
     LATEST,
-    TIMEOUT_MS,
     NativeCommand,
     list_offsets,
     metadata_of,
 )
+from rafka.net.native.connection import TIMEOUT_MS
 from rafka.net.native.refusals import Refused, check, only
 from rafka.net.native.syntax import BadCommand
 
@@ -81,13 +81,14 @@ class ListCommand(NativeCommand):
 
     def _begin(self, _: None) -> None:
         self.context.journal.followers.pop(self, None)
-        self.ask(metadata_of([]), bind(self._brokers_known, self.context.journal.version))
+        self.ask(metadata_of([]), self._brokers_known)
 
-    def _brokers_known(self, version: int, response: MetadataResponse) -> None:
+    def _brokers_known(self, response: MetadataResponse) -> None:
         check(response.error_code)
         image = self.connection.node.image
-        names = None if image.acls.changed_at > self._since else self.context.journal.since(self._since)
-        self._is_whole, self._since = names is None, version
+        is_known = image.acls.changed_at <= self._since <= image.offset
+        names = self.context.journal.since(self._since) if is_known else None
+        self._is_whole, self._since = names is None, image.offset
         if names is None:
             self.data(b"RESET")
         self._names = sorted(image.topics if names is None else names, reverse=True)

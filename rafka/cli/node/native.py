@@ -1,0 +1,27 @@
+"""The options --native and --websocket of `rafka run`."""
+
+from collections.abc import Mapping
+from typing import Any
+
+import click
+
+from rafka.formats.address import split_address
+from rafka.io.broker import settings_of
+from rafka.io.native_setup import NATIVE, WEBSOCKET, with_native
+
+
+def native_settings(settings: Mapping[str, str], options: Mapping[str, Any]) -> dict[str, str]:
+    """Return the settings with all listeners, in place of the options. Raises ConfigError."""
+    names = [name for name in (NATIVE, WEBSOCKET) if options[name.lower()] is not None]
+    addresses = {name: _address(f"--{name.lower()}", options[name.lower()]) for name in names}
+    base = settings_of(settings, *(options[name] for name in ("data_dir", "listen", "advertise", "node_id")))
+    return with_native(base, addresses)
+
+
+def _address(option: str, text: str) -> tuple[str | None, int]:
+    host, colon, port = text.rpartition(":")
+    try:
+        known, number = split_address(f"{host or '*'}:{port}")
+    except ValueError as error:
+        raise click.BadParameter(f"{text!r} is neither a port nor host:port", param_hint=option) from error
+    return (known if host else "" if colon else None), number

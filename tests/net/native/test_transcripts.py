@@ -1,0 +1,48 @@
+"""The transcripts of the specification, in their order against one broker. `--rewrite` records the broker's lines."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from rafka.net.native.commands.table import COMMANDS
+from tests.net.native.world import NativeWorld
+
+PAGE = Path(__file__).parents[3] / "docs" / "native-protocol.md"
+TRANSCRIPT = re.compile(r"^(```transcript ?(\w*)\n)(.*?)^```$", re.MULTILINE | re.DOTALL)
+
+
+def replayed(page, cut):
+    world = NativeWorld()
+
+    def shown(data):
+        assert data.count(b"\n") == data.count(b"\r\n")
+        return "".join(f"S: {line}\n" for line in data.decode().split("\r\n")[:-1])
+
+    def replay(block):
+        if block[2] == "receipts":
+            world.create("ledger", receipts="on")
+        client = world.dial("SECURE" if block[2] == "sasl" else "NATIVE", is_greeted=False)
+        lines = [shown(client.write())]
+        for line in re.findall(r"^C: (.*)$", block[3], re.MULTILINE):
+            lines += [f"C: {line}\n", shown(client.write(*cut(line.encode() + b"\r\n"), wait_ms=250))]
+        return f"{block[1]}{''.join(lines)}```"
+
+    return TRANSCRIPT.sub(replay, page)
+
+
+@pytest.mark.parametrize(
+    "cut", [lambda data: [data], lambda data: [data[at : at + 1] for at in range(len(data))]]
+)
+def test_the_broker_says_what_the_page_shows(request, cut):
+    page = PAGE.read_text("utf-8")
+    assert len(TRANSCRIPT.findall(page)) >= 6
+    if request.config.getoption("--rewrite"):
+        PAGE.write_text(page := replayed(page, cut), "utf-8")
+    assert replayed(page, cut) == page
+
+
+def test_the_page_lists_every_command():
+    table = PAGE.read_text("utf-8").partition("## Commands")[2].partition("###")[0]
+    rows = [line.split("|")[1] for line in table.splitlines() if line.startswith("| `")]
+    assert {name for row in rows for name in re.findall(r"`([A-Z]+)", row)} == set(COMMANDS)
