@@ -25,6 +25,9 @@ from rafka.core.plain_produce import Acknowledge
 from rafka.core.shape import value
 from rafka.core.types import NO_ANSWER, Buffer, ConnId, File, Piece, Token
 
+SECRET_FILE = File("receipts.key")
+"""A file whose name begins so is created for its owner alone."""
+
 # ---- files -------------------------------------------------------------------------------------
 
 
@@ -54,6 +57,19 @@ class Read:
     """Read `length` bytes at `position`.
 
     Answered by Loaded: shorter at the end of the file, empty past it.
+    """
+
+    file: File
+    position: int
+    length: int
+    token: Token = NO_ANSWER
+
+
+@value
+class HashBatches:
+    """Read like `Read`, and hash the batches there off the loop. No write to this range may be pending.
+
+    Answered by Loaded, with the result of `record.hashing.hash_batches`.
     """
 
     file: File
@@ -272,6 +288,8 @@ class Stop:
     code: int
 
 
-DiskEffect = Write | Sync | Read | Truncate | Rename | Unlink | MakeDir | SyncDir | List | Measure
+DiskEffect = (
+    Write | Sync | Read | HashBatches | Truncate | Rename | Unlink | MakeDir | SyncDir | List | Measure
+)
 NetEffect = Listen | Dial | Send | Fill | Pause | Unread | Resume | Close
 Effect = DiskEffect | NetEffect | Reply | Acknowledge | Ask | Limit | Mute | Note | Stop

@@ -214,7 +214,7 @@ def _serve(
     try:
         node = Node(settings, identity, recorder.entropy, codecs)
         server = serving(node, settings)
-        detector = SecretDetector(node.image, server.protocol, key_path(settings, record.directory))
+        detector = SecretDetector(node, server.protocol, key_path(settings, record.directory))
         machine = with_oauth(recorder.around(server, detector), node)
         return _drive(driver, _with_metrics(machine, server, driver, choice.name), server, reporter, tls)
     finally:

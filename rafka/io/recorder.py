@@ -299,7 +299,7 @@ class FlightRecorder:
             return
         self._writer = SegmentWriter(self._files)
         self._header = attrs.evolve(self._header, secrets=cipher.encrypt_settings({}, SystemEntropy()))  # type: ignore[misc]
-        why = "it held credentials, so its plain files were deleted"
+        why = "it held credentials or a signing key, so its plain files were deleted"
         self._notes(Note("warning", ENCRYPTED, {"key": key, "why": why}))
 
     def _disable(self) -> None:

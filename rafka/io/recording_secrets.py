@@ -9,7 +9,7 @@ from rafka.core.config.security.sasl import RECORDING_KEY
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError
 from rafka.core.metadata.credentials.lookup import scram_credentials
-from rafka.core.metadata.image import Image
+from rafka.core.node.node import Node
 from rafka.core.recording.cipher import KEY_BYTES, KEY_FILE_BYTES_MAX, KEY_SUFFIX, RecordingCipher
 from rafka.core.recording.format import RecordingError
 from rafka.net.kafka.session import KafkaProtocol
@@ -77,17 +77,18 @@ def _create_key(path: str) -> None:
 
 
 class SecretDetector:
-    """Notices credentials on a node without SASL, such as one that is being prepared for it. key: a path."""
+    """Notices secrets on a node without SASL: credentials, or the key that signs receipts. key: a path."""
 
-    def __init__(self, image: Image, protocol: KafkaProtocol, key: str) -> None:
+    def __init__(self, node: Node, protocol: KafkaProtocol, key: str) -> None:
         self.key = key
-        self._image = image
+        self._image = node.image
+        self._receipts = node.receipts
         self._protocol = protocol
         self._offset = -1
 
     def has_found(self) -> bool:
         """Whether a request or the metadata has brought a secret."""
-        if any(key in self._protocol.meters for key in SECRET_APIS):
+        if self._receipts.has_secret or any(key in self._protocol.meters for key in SECRET_APIS):
             return True
         seen, self._offset = self._offset, self._image.offset
         return seen != self._offset and bool(scram_credentials(self._image))

@@ -23,6 +23,7 @@ RANGES: Mapping[str, tuple[int, int]] = {
     "logins": (0, 20),
     "tenant_clients": (0, 20),
     "acl_users": (0, 20),
+    "provers": (0, 20),
     "stream_threads": (0, 20),
     "share_consumers": (0, 20),
     "in_flight": (1, 5),

@@ -192,6 +192,8 @@ class Knobs:
     """The members of a group that mixes the consumer and the classic protocol, with topics of its own; never drawn."""
     stream_threads: int = 0
     """The members of a streams group, which has topics of its own; never drawn."""
+    provers: int = 0
+    """The producers that ask for receipts, with topics, an auditor and an operator of their own; never drawn."""
     logins: int = 0
     """The clients of a SASL listener, which the nodes also use among themselves; never drawn."""
     tenant_clients: int = 0
@@ -228,7 +230,7 @@ class Knobs:
             "offsets.retention.minutes": str(self.offsets_retention_minutes),
             "offsets.retention.check.interval.ms": str(self.offsets_check_ms),
             **(_SHARE_SETTINGS | _PIPELINE_SETTINGS if self.copiers else {}),
-            **(_TRANSACTION_SETTINGS if self.transactors else {}),
+            **(_TRANSACTION_SETTINGS if self.transactors or self.provers else {}),
             **(_CONSUMER_SETTINGS if self.group_consumers or self.tenant_clients else {}),
             **(_STREAMS_SETTINGS if self.stream_threads else {}),
             **(sasl_settings("PLAINTEXT://127.0.0.1:9092", "127.0.0.1") if self.logins else {}),

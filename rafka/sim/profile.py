@@ -16,6 +16,7 @@
     pipeline       default, with rafka.client's transactions and new groups: see pipeline/oracle.py
     share          default, with the consumers of a share group: see share/oracle.py
     encryption     default, with encrypted topics and disks that damage bytes: see encryption/oracle.py
+    receipts       default, with hash trees and disks that damage bytes or are replaced: see receipts/oracle.py
     exhaustive     every crash of a small run, with every resulting disk state: see runs/crash_enumeration.py
 
 A TOML file may start from one of these:
@@ -181,6 +182,19 @@ PROFILES: Mapping[str, Profile] = {
         knobs={"has_audit_log": True, "producers": 1, "readers": 0, "groups": 0, "compacts": False},
     ),
     "encryption": Profile("encryption", _swarm(*ALL, without=LYING + REPLACING), knobs={"encrypts": True}),
+    "receipts": Profile(
+        "receipts",
+        _swarm(*ALL, without=LYING),
+        knobs={
+            "provers": 2,
+            "producers": 1,
+            "readers": 0,
+            "groups": 0,
+            "topics": 1,
+            "has_admin": False,
+            "compacts": False,
+        },
+    ),
     "exhaustive": Profile("exhaustive", {EVERYWHERE: HEAVY}, time_ms=300, flush_os=0.0),
 }
 

@@ -56,6 +56,7 @@ Profiles:
   streams          the members of a streams group
   tenants          two tenants that come and go
   pipeline         an exactly-once application
+  receipts         hash trees under compaction, retention and moves
   FILE.toml        your own profile
 """
 OF_ONE = ("only", "history_file", "timeline", "out", "shrink", "curve")

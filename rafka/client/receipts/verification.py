@@ -61,15 +61,25 @@ _FIELDS: Final[dict[str, dict[str, _Shape]]] = {
     "head": {
         **dict.fromkeys(("cluster", "topic", "topic_id"), _LINE),
         **dict.fromkeys(("partition", "start", "end", "size", "broker"), _NUMBER),
-        "root": _HASH, "key": _HASH, "signature": _SIGNATURE,
+        "root": _HASH,
+        "key": _HASH,
+        "signature": _SIGNATURE,
     },
     "receipt": {
-        "offset": _NUMBER, "hash": _HASH, "index": _NUMBER,
-        "path": _PATH, "batch": _OBJECT, "head": _OBJECT,
+        "offset": _NUMBER,
+        "hash": _HASH,
+        "index": _NUMBER,
+        "path": _PATH,
+        "batch": _OBJECT,
+        "head": _OBJECT,
     },
     "batch": {
-        "index": _NUMBER, "leaf": _HASH, "count": _NUMBER,
-        "root": _HASH, "path": _PATH, "signature": _SIGNATURE,
+        "index": _NUMBER,
+        "leaf": _HASH,
+        "count": _NUMBER,
+        "root": _HASH,
+        "path": _PATH,
+        "signature": _SIGNATURE,
     },
     "record": {"timestamp": _TIME, "key": _BASE64, "value": _BASE64, "headers": _HEADERS},
     "consistency": {"size": _NUMBER, "root": _HASH, "path": _PATH, "head": _OBJECT},
@@ -85,7 +95,7 @@ def parse_document(text: str | bytes) -> ProofDocument:
         raise MalformedProof(f"the document is larger than {DOCUMENT_BYTES_MAX >> 20} MiB")
     try:
         text = text.removeprefix("\ufeff") if isinstance(text, str) else text
-        document: ProofDocument = json.loads(text, object_pairs_hook=_without_repeats)
+        document = json.loads(text, object_pairs_hook=_without_repeats)
     except (ValueError, RecursionError) as error:
         raise MalformedProof(f"the document is not JSON: {error}") from None
     if not isinstance(document, dict) or document.get("type") not in _TYPES:

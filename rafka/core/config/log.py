@@ -55,3 +55,4 @@ class LogConfig:
     value_schema_validation: bool = False
     encryption_key_ids: tuple[str, ...] = ()
     """The first encrypts new batches. Empty: the log is plain."""
+    receipts: bool = False

@@ -21,7 +21,7 @@ from rafka.core.config.throttled import (
     LEADER_REPLICAS,
     quota_of,
 )
-from rafka.core.config.topic import NEVER, SCHEMA_VALIDATION, TOPIC_SETTINGS, policies
+from rafka.core.config.topic import NEVER, RECEIPTS, SCHEMA_VALIDATION, TOPIC_SETTINGS, policies
 from rafka.core.shape import value
 
 TOPIC = 1
@@ -113,6 +113,8 @@ def syncs(own: Mapping[str, str], values: Mapping[str, str]) -> bool:
     """Whether a batch must be synced before it is acknowledged; see `topic.py` for the rule."""
     if "flush" in own:
         return own["flush"] == "fsync"
+    if own.get(RECEIPTS) == "on":
+        return True
     bounded = values["flush.messages"] != NEVER or values["flush.ms"] != NEVER
     return bounded or values["flush"] == "fsync"
 
@@ -151,6 +153,7 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
         key_schema_validation=checks_keys,
         value_schema_validation=checks_values,
         encryption_key_ids=entries(values[KEY_IDS]),
+        receipts=values[RECEIPTS] == "on",
         compression_type=values["compression.type"],
         compression_gzip_level=number("compression.gzip.level"),
         compression_lz4_level=number("compression.lz4.level"),

@@ -27,6 +27,7 @@ from rafka.core.config.throttled import (
 from rafka.core.errors import ConfigError
 
 NEVER = str(INT64_MAX)
+RECEIPTS = "receipts"
 _NOT_TIERED = "No effect: it applies only with remote.storage.enable=true."
 SCHEMA_VALIDATION = {f"confluent.{side}.schema.validation": side for side in ("key", "value")}
 CODECS = ("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer")
@@ -257,6 +258,13 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         synonyms=("log.preallocate",),
     ),
     Setting(
+        RECEIPTS,
+        ConfigType.STRING,
+        "off",
+        "Whether each partition has a hash tree that proves its records. It implies flush=fsync. Rafka's own.",
+        choices=("on", "off"),
+    ),
+    Setting(
         "record.validation",
         ConfigType.STRING,
         "auto",
@@ -374,6 +382,10 @@ def check_together(own: Mapping[str, str], effective: Mapping[str, str]) -> None
         if own.get("flush") == "os" and own.get(name, NEVER) != NEVER:
             why = f"flush=os leaves records unsynced without bound; remove {name}, or set flush=fsync"
             raise ConfigError(name, own[name], why)
+    if own.get("flush") == "os" and own.get(RECEIPTS) == "on":
+        raise ConfigError(
+            RECEIPTS, "on", "a receipt is for a synced record; remove flush=os, or set flush=fsync"
+        )
 
 
 def policies(text: str) -> tuple[bool, bool]:

@@ -24,6 +24,8 @@ from rafka.core.script import Script
 from rafka.core.types import NO_ANSWER, ZERO_UUID, File, Uuid, uuid_text
 
 IDENTITY = "partition.metadata"
+RECEIPTS_PREFIX = "receipts"
+"""The beginning of the names of a hash tree's files."""
 DELETED = "-delete"
 STRAY = "-stray"
 NAME_BYTES_MAX = 255

@@ -198,6 +198,9 @@ class LogState:
         "is_swapping": "Whether a compacted segment is replacing its sources on disk.",
         "is_truncating": "Whether a truncation is in progress.",
         "replays": "The number of scripts that are reading the whole log.",
+        # ---- receipts --------------------------------------------------------------------------------
+        "hashed_offset": "The hash tree is saved up to here.",
+        "kept_offset": "The hashes of single records are saved up to here.",
         # ---- encryption ------------------------------------------------------------------------------
         "keyring": "Shared by the logs of a node.",
         "has_copied_encrypted": "Whether the leader has sent an encrypted batch, perhaps ahead of the metadata.",
@@ -262,6 +265,8 @@ class LogState:
         self.is_swapping = False
         self.is_truncating = False
         self.replays = 0
+        self.hashed_offset = 0
+        self.kept_offset = 0
         self.keyring = NO_KEYS
         self.has_copied_encrypted = False
         self.decryption_error = ""
@@ -304,6 +309,16 @@ class LogState:
             and self.active is not None
             and self.active.size_bytes > 0
         )
+
+    @property
+    def removable_offset(self) -> int:
+        """The offset up to which records may be deleted: a hash tree needs the others after a restart."""
+        return self.hashed_offset if self.config.receipts else NEVER
+
+    @property
+    def compactable_offset(self) -> int:
+        """The offset up to which compaction may change batches."""
+        return self.kept_offset if self.config.receipts else NEVER
 
     @property
     def lacks_key(self) -> bool:
@@ -393,6 +408,10 @@ class LogState:
     def hold_appends(self, *, is_held: bool) -> None:
         """Refuse appends as on a full disk, or accept them again; for example until a leader epoch is recorded."""
         self.retry_at = NEVER if is_held else 0
+
+    def release_to(self, hashed_offset: int, kept_offset: int) -> None:
+        """Record how far the hash tree lets retention and compaction go."""
+        self.hashed_offset, self.kept_offset = hashed_offset, kept_offset
 
     def mark_directory_created(self) -> None:
         """Record that the directory and its `partition.metadata` were created and synced."""

@@ -54,6 +54,8 @@ BROKER_LOGGER: Final = 8
 CLIENT_METRICS: Final = 16
 GROUP: Final = 32
 """Resource types of ConfigRecord and of the requests about settings (Kafka's `ConfigResource.Type`)."""
+RECEIPT_FACTS: Final = 121
+"""Rafka's own resource type, for `configs/receipts.py`. Its name is a topic id in hex, or empty for a key."""
 CORDON_MARKER: Final = "rafka.cordoned"
 """The broker config that records a reported cordon below metadata.version 30, where registrations cannot.
 

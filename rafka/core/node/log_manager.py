@@ -86,7 +86,7 @@ class LogManager:
         for partition in self.partitions:
             log = partition.log
             log.expire_producers(now.wall - self.producer_id_expiration_ms)
-            watermark = partition.last_stable_offset
+            watermark = min(partition.last_stable_offset, log.removable_offset)
             if log.is_all_deleted or expired(
                 log.segments, watermark, log.log_end_offset, log.config, now.wall
             ):
@@ -101,7 +101,9 @@ class LogManager:
         from rafka.core.log.compaction.cleaner import clean, dirtiest, survey
 
         surveys = (
-            survey(partition.log, partition.last_stable_offset, now.wall)
+            survey(
+                partition.log, min(partition.last_stable_offset, partition.log.compactable_offset), now.wall
+            )
             for partition in self.partitions
             if partition.log.config.cleanup_compact
             and not (partition.log.is_offline or partition.log.replays)

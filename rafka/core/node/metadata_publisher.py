@@ -13,6 +13,7 @@ from rafka.core.node.config.dynamic import DynamicConfig
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.partition_events import PartitionEvents
 from rafka.core.node.partitions import Partitions
+from rafka.core.node.receipts.routes import ReceiptRoutes
 from rafka.core.node.replicas.manager import ReplicaManager
 from rafka.core.script import run
 from rafka.core.types import Now
@@ -32,12 +33,14 @@ class MetadataPublisher:
     coordinators: Coordinators
     events: PartitionEvents
     dynamic: DynamicConfig
+    receipts: ReceiptRoutes
     member: "ClusterMembership | None"
 
     def begin(self, now: Now) -> None:
         """Apply the whole image, once start-up has opened the logs."""
         self.dynamic.apply(self.image, self.out, now)
         self.events.leadership_changed(self.replicas.begin(now), now)
+        self.receipts.configured(list(self.image.topic_configs), now)
 
     def publish(self, now: Now) -> None:
         """Apply the image's changes, and clear them."""
@@ -64,6 +67,7 @@ class MetadataPublisher:
                 self.member.offline_replicas.learned(topic.topic_id, index)
         self.events.leadership_changed(self.replicas.follow(now), now)
         self.coordinators.metadata_changed(now)
+        self.receipts.configured(names, now)
         changes.clear()
 
     def _delete(self, topic: str, now: Now) -> None:

@@ -51,6 +51,7 @@ from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.quorum.config import QuorumConfig
 from rafka.core.node.quorum.raft_manager import RaftManager
+from rafka.core.node.receipts.routes import ReceiptRoutes
 from rafka.core.node.replicas.manager import replicas_of
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.requests.fetch import FetchHandler
@@ -146,6 +147,7 @@ class Node:
             self.fetches,
             self._route_held,
         )
+        self.receipts = ReceiptRoutes(self)
         self.telemetry = TelemetryHandler(out, self.image, entropy, codecs)
         local = LocalResources(self.router, partitions, self.image)
         self.lag = lag_monitor(settings, self.coordinators, local)
@@ -170,7 +172,15 @@ class Node:
         self.replicas = replicas_of(settings, out, partitions, self.image, events.leadership_changed)
         dynamic = DynamicConfig(settings, self.startup, self.log_manager, self.replicas, member)
         self.publisher = MetadataPublisher(
-            out, self.image, partitions, self.replicas, self.coordinators, events, dynamic, member
+            out,
+            self.image,
+            partitions,
+            self.replicas,
+            self.coordinators,
+            events,
+            dynamic,
+            self.receipts,
+            member,
         )
         self.log_events = LogEvents(
             partitions, self.quorum, self.replicas, self.produces, self.fetches, self.queries, events, member

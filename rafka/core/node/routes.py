@@ -14,6 +14,7 @@ from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.partition_events import PartitionEvents
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.quorum.raft_manager import RaftManager
+from rafka.core.node.receipts.routes import RECEIPT_APIS, ReceiptRoutes
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.requests.partition_queries import PartitionQueries
@@ -43,6 +44,7 @@ class RoutedParts(Protocol):
     telemetry: TelemetryHandler
     control: ControllerRuntime
     quorum: RaftManager
+    receipts: ReceiptRoutes
     member: "ClusterMembership | None"
 
 
@@ -72,6 +74,7 @@ def add_routes(node: RoutedParts, local: LocalResources) -> None:
         (quorum.take_metadata_fetch, lambda rule: rule.family is Family.FETCH),
         (node.router.note_software, lambda rule: rule.api.name == "ApiVersions"),
         (transactions.take_init, lambda rule: rule.api.name == "InitProducerId"),
+        (node.receipts.take, lambda rule: rule.api.name in RECEIPT_APIS),
     ]
     if node.member is not None:
         from rafka.core.node.cluster.request_checks import ClusterChecks

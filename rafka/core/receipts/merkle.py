@@ -8,20 +8,11 @@ from collections.abc import Sequence
 from hashlib import sha256
 from typing import Final
 
-from rafka.core.types import Buffer
-
 HASH_BYTES: Final = 32
 EMPTY_ROOT: Final = sha256().digest()
 
 LeafSpan = tuple[int, int]
 """The index of a first leaf, and the index after the last."""
-
-
-def leaf_hash(data: Buffer) -> bytes:
-    """Return the hash of a leaf with this content."""
-    state = sha256(b"\0")
-    state.update(data)
-    return state.digest()
 
 
 def node_hash(left: bytes, right: bytes) -> bytes:

@@ -1,4 +1,4 @@
-"""The hash that names a record. It depends only on what a consumer sees, so any client can compute it.
+"""The hashes of records and batches. That of a record covers what a consumer sees, so any client can compute it:
 
     SHA-256(0x00, offset i64, timestamp i64, key, value, number of headers i32, then each header's name and value)
 
@@ -6,9 +6,12 @@ Each string of bytes follows its length as an i32, which is -1 for null. The fir
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from hashlib import sha256
 from struct import Struct
 
+from rafka.core.errors import CorruptRecord
+from rafka.core.record.batch import HEADER_BYTES, check
 from rafka.core.types import Buffer
 
 _start = Struct(">xqq").pack
@@ -32,3 +35,22 @@ def record_hash(
 
 def _field(data: Buffer | None) -> tuple[Buffer, ...]:
     return (_NULL,) if data is None else (_length(len(data)), data)
+
+
+def hash_batches(data: Buffer) -> bytes:
+    """Return the answer to `HashBatches`: each batch's header and leaf hash, up to a cut or corrupt batch."""
+    parts: list[bytes] = []
+    view, position = memoryview(data), 0
+    with suppress(CorruptRecord):
+        while True:
+            end = position + check(view, position).size_bytes
+            parts += (bytes(view[position : position + HEADER_BYTES]), leaf_hash(view[position:end]))
+            position = end
+    return b"".join(parts)
+
+
+def leaf_hash(data: Buffer) -> bytes:
+    """Return the hash of a leaf of RFC 9162 with this content."""
+    state = sha256(b"\0")
+    state.update(data)
+    return state.digest()

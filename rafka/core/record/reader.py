@@ -32,12 +32,20 @@ def rows_of(batch: Buffer, codecs: Codecs | None = None, limit: int = UNPACKED_B
     header = Header(batch)
     data = _body(batch, header, codecs, limit)
     try:
-        rows, end = _rows(data, header)
+        rows, end = _rows(data, header, header.count)
     except IndexError as error:
         raise CorruptRecord(len(data), "the data ends inside a record") from error
     if end != len(data):
         raise CorruptRecord(end, "bytes after the last record")
     return rows
+
+
+def rows_in(data: bytes, header: Header, count: int) -> list[RecordRow]:
+    """Read some consecutive records of a batch, which a `RecordStream` has found. Raises CorruptRecord."""
+    try:
+        return _rows(data, header, count)[0]
+    except IndexError as error:
+        raise CorruptRecord(len(data), "the data ends inside a record") from error
 
 
 def values_of(batch: Buffer, codecs: Codecs | None = None) -> list[bytes | None]:
@@ -76,13 +84,13 @@ def _body(batch: Buffer, header: Header, codecs: Codecs | None, limit: int = UNP
     return bytes(body)
 
 
-def _rows(data: bytes, header: Header) -> tuple[list[RecordRow], int]:
+def _rows(data: bytes, header: Header, count: int) -> tuple[list[RecordRow], int]:
     base_offset, base_time = header.base_offset, header.base_timestamp
     late = header.max_timestamp if header.attributes & LOG_APPEND_TIME else None
     rows: list[RecordRow] = []
     add = rows.append
     at = 0
-    for _ in range(header.count):
+    for _ in range(count):
         start = at
         end, at = _end(data, at) if data[at] > 0x7F else (at + 1 + (data[at] >> 1), at + 1)
         time = data[at + 1]  # behind the attributes

@@ -20,6 +20,7 @@ from rafka.core.record.batch import (
     CODEC_MASK,
     CONTROL,
     CRC_STARTS,
+    DELETE_HORIZON,
     HEADER_BYTES,
     LENGTH_OVERHEAD,
     LOG_APPEND_TIME,
@@ -91,6 +92,10 @@ def check_header(header: Header, config: LogConfig) -> BatchRejection | None:
         return _invalid(f"the base offset of a produced batch is {header.base_offset}, not 0")
     if attributes & CONTROL:
         return _invalid("clients may not write control batches")
+    if (
+        attributes & DELETE_HORIZON and config.receipts
+    ):  # its hash tree would take the batch for a changed one
+        return _invalid("only compaction may give a batch of a topic with receipts a delete horizon")
     if header.producer_id >= 0 and header.base_sequence < 0:
         return _invalid(f"producer {header.producer_id} sent the negative sequence {header.base_sequence}")
     if attributes & CODEC_MASK > ZSTD:

@@ -24,7 +24,20 @@ import time
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from rafka.core.effects import Close, Dial, Effect, Fill, Listen, Note, Pause, Resume, Send, Stop, Unread
+from rafka.core.effects import (
+    Close,
+    Dial,
+    Effect,
+    Fill,
+    HashBatches,
+    Listen,
+    Note,
+    Pause,
+    Resume,
+    Send,
+    Stop,
+    Unread,
+)
 from rafka.core.events import (
     Connected,
     Dialled,
@@ -57,6 +70,7 @@ from rafka.io.storage.files import OpenFiles
 from rafka.observe.tally import Tally
 
 if TYPE_CHECKING:
+    from rafka.io.storage.batch_hasher import BatchHasher
     from rafka.io.tls.handshakes import Handshakes
     from rafka.io.tls.listeners import TlsListeners
 
@@ -125,9 +139,11 @@ class Engine:
         self._acceptable = self._acceptor.acceptable
         self._connector = Connector(self.events, self._has_room, poller.soon, self._dialled)
         self._tls = tls
+        self._hasher: BatchHasher | None = None
         self._handshakes = None if tls is None else self._start_tls(tls)
         self._perform: dict[type[Effect], Callable[..., None]] = {
             **self.disk.perform,
+            HashBatches: self._hash_batches,
             Send: self._send,
             Fill: self._fill,
             Pause: self._pause,
@@ -503,6 +519,13 @@ class Engine:
 
     # ---- TLS handshakes -----------------------------------------------------------------------------
 
+    def _hash_batches(self, effect: HashBatches) -> None:
+        if self._hasher is None:
+            from rafka.io.storage.batch_hasher import BatchHasher
+
+            self._hasher = BatchHasher(self.disk, self.poller.soon)
+        self._hasher.perform(effect)
+
     def _start_tls(self, tls: "TlsListeners") -> "Handshakes":
         from rafka.io.tls.handshakes import Handshakes
 
@@ -567,6 +590,8 @@ class Engine:
             conn.sock.close()
         self.connections.clear()
         self._acceptor.close()
+        if self._hasher is not None:
+            self._hasher.close()
         self.files.close()
         if self._tls is not None:
             self._tls.close()

@@ -18,7 +18,7 @@ import stat
 from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
 
-from rafka.core.effects import DiskEffect
+from rafka.core.effects import SECRET_FILE, DiskEffect
 from rafka.core.events import Entry
 from rafka.core.types import Buffer
 from rafka.io.limits import is_kept_for_imports
@@ -238,7 +238,7 @@ class OpenFiles:
 
 
 def _open_descriptor(path: str, flags: int) -> int:
-    fd = os.open(path, flags, 0o644)
+    fd = os.open(path, flags, 0o600 if os.path.basename(path).startswith(SECRET_FILE) else 0o644)
     if is_kept_for_imports(fd):
         os.close(fd)
         raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))

@@ -17,6 +17,7 @@ import attrs
 from rafka.core.effects import (
     Effect,
     Fill,
+    HashBatches,
     MakeDir,
     Note,
     Read,
@@ -55,6 +56,7 @@ LANES = ("broker", "faults", "disk: writes", "disk: syncs", "disk: names", "disk
 """The lanes of a single broker. In a cluster each node has three: process, disk and syncs."""
 LANE_OF = {
     Write: WRITES, Sync: SYNCS, Read: READS, SyncDir: NAMES, Rename: NAMES, Unlink: NAMES, MakeDir: NAMES,
+    HashBatches: READS,
     Truncate: NAMES,
 }  # fmt: skip
 ANSWERS = (Written, Synced, Loaded, Done, Failed)
@@ -497,8 +499,8 @@ def _disk_words(effect: Any) -> str:
     name = type(effect).__name__
     if isinstance(effect, Write):
         return f"Write {effect.file} at {effect.position}, {sum(map(len, effect.buffers))} bytes"
-    if isinstance(effect, Read):
-        return f"Read {effect.file} at {effect.position}, {effect.length} bytes"
+    if isinstance(effect, Read | HashBatches):
+        return f"{type(effect).__name__} {effect.file} at {effect.position}, {effect.length} bytes"
     if isinstance(effect, Rename):
         return f"Rename {effect.file} to {effect.to}"
     if isinstance(effect, Truncate):

@@ -36,6 +36,7 @@ from rafka.sim.profile import DAMAGING, Profile, knobs_of, levels_of
 from rafka.sim.protocol.prober import SWEEP_MS, Prober, probers_of
 from rafka.sim.quotas.workload import QuotaWorkload
 from rafka.sim.random_streams import RandomStream
+from rafka.sim.receipts.workload import ReceiptWorkload
 from rafka.sim.share.workload import ShareWorkload
 from rafka.sim.streams.workload import StreamsWorkload
 from rafka.sim.tenants.listeners import with_tenant_listeners
@@ -64,6 +65,7 @@ OptionalWorkload = (
     | AuditWorkload
     | QuotaWorkload
     | EncryptionWorkload
+    | ReceiptWorkload
     | ShareWorkload
     | StreamsWorkload
     | TenantWorkload
@@ -136,6 +138,7 @@ class Run:
             (knobs.acl_users, AclWorkload, "acls"),
             (knobs.copiers, PipelineWorkload, "pipeline"),
             (knobs.transactors, TransactionWorkload, "transactions"),
+            (knobs.provers, ReceiptWorkload, "receipts"),
         ]
         return [kind(self.world, self.shared, self.chance.fork(name)) for knob, kind, name in kinds if knob]
 

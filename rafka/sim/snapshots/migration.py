@@ -59,6 +59,8 @@ ADDED: AddedFields = {
         "keyring": NO_KEYS,
         "has_copied_encrypted": False,
         "decryption_error": "",
+        "hashed_offset": 0,
+        "kept_offset": 0,
         "points": RecoveryPoints(),
         "start_checkpoint": StartCheckpoint(),
         "deletions": FileDeletions(),

@@ -11,6 +11,7 @@ from random import Random
 
 from rafka.core.effects import (
     DiskEffect,
+    HashBatches,
     List,
     MakeDir,
     Measure,
@@ -23,6 +24,7 @@ from rafka.core.effects import (
     Write,
 )
 from rafka.core.events import DiskEvent, Done, Entry, Failed, Listed, Loaded, Measured, Synced, Written
+from rafka.core.record.hashing import hash_batches
 
 SECTOR_BYTES = 512
 PAGE_BYTES = 4096
@@ -32,6 +34,7 @@ OPS = {
     Write: "write",
     Sync: "sync",
     Read: "read",
+    HashBatches: "read",
     Truncate: "truncate",
     Rename: "rename",
     Unlink: "unlink",
@@ -98,6 +101,7 @@ class SimDisk:
             Write: self._write,
             Sync: self._sync,
             Read: self._read,
+            HashBatches: self._hash_batches,
             Truncate: self._truncate,
             Rename: self._rename,
             Unlink: self._unlink,
@@ -244,6 +248,11 @@ class SimDisk:
             raise OSError(errno.EIO, "a bad sector")
         end = effect.position + effect.length
         return Loaded(effect.file, effect.token, bytes(memoryview(inode.data)[effect.position : end]))
+
+    def _hash_batches(self, effect: HashBatches) -> DiskEvent:
+        loaded = self._read(Read(effect.file, effect.position, effect.length))
+        assert isinstance(loaded, Loaded)
+        return Loaded(effect.file, effect.token, hash_batches(loaded.data))
 
     def _list_dir(self, effect: List) -> DiskEvent:
         return Listed(effect.file, effect.token, self._list(effect.file))

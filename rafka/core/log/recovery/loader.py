@@ -27,7 +27,16 @@ from rafka.core.errors import CorruptRecord, StorageError
 from rafka.core.events import Entry, Loaded
 from rafka.core.log import file_deletion
 from rafka.core.log.compaction.swap import finish
-from rafka.core.log.directory import belongs_to, content, discard, ensure, entries_of, owner_of, put_aside
+from rafka.core.log.directory import (
+    RECEIPTS_PREFIX,
+    belongs_to,
+    content,
+    discard,
+    ensure,
+    entries_of,
+    owner_of,
+    put_aside,
+)
 from rafka.core.log.formats.chain import (
     BEGINS_ANEW,
     CHAIN,
@@ -104,6 +113,11 @@ def recover(log: LogState, known: Container[Uuid | None] | None = None) -> Scrip
         log.out.note("error", "log offline", log=log.directory, reason=str(error))
 
 
+def _is_needless(log: LogState, name: str) -> bool:
+    """Return whether a file was being written, or belongs to a hash tree that was turned off."""
+    return name.endswith(TEMPORARY) or (name.startswith(RECEIPTS_PREFIX) and not log.config.receipts)
+
+
 class _LogLoader:
     """One recovery in progress."""
 
@@ -129,9 +143,7 @@ class _LogLoader:
         if not (yield from self._is_ours(entries)):
             yield from self._free_name(entries, known)
             return
-        yield from file_deletion.remove(
-            log, [entry.name for entry in entries if entry.name.endswith(TEMPORARY)]
-        )
+        yield from file_deletion.remove(log, [one.name for one in entries if _is_needless(log, one.name)])
         if (yield from finish(log.directory, entries)):
             entries = (yield from entries_of(log.directory)) or []
             self._proof = None

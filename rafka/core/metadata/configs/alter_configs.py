@@ -40,10 +40,11 @@ from rafka.core.message import Message
 from rafka.core.message.wire import STRING_LENGTH_MAX
 from rafka.core.metadata.configs.describe_configs import node_id_in, refusal_of_broker
 from rafka.core.metadata.configs.group_configs import group_checked
+from rafka.core.metadata.configs.receipts import accept_proposal, forgotten_starts
 from rafka.core.metadata.configs.subscription_configs import subscription_checked
 from rafka.core.metadata.configs.topic_configs import checked, refused
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
-from rafka.core.metadata.image import BROKER, CLIENT_METRICS, GROUP, TOPIC, Image
+from rafka.core.metadata.image import BROKER, CLIENT_METRICS, GROUP, RECEIPT_FACTS, TOPIC, Image
 from rafka.core.metadata.opaque_records import config_key
 from rafka.core.metadata.tenants.admin import alter_tenant
 from rafka.core.metadata.tenants.limits import reserve_group_settings
@@ -93,6 +94,8 @@ def incremental_alter_configs(
         outcome = _refusal_of_form(resource, twice, asked.configs) or (
             _tenant_altered(resource, request, context)
             if resource[0] == TENANT
+            else accept_proposal(resource[1], asked.configs, context.image)
+            if resource[0] == RECEIPT_FACTS
             else _altered(resource, asked.configs, context)
         )
         code, message = _result_of(outcome, records)
@@ -192,6 +195,8 @@ def _altered(
         return refusal
     key = _broker_key(name) if kind == BROKER else name
     records = _records(kind, key, _own(resource, context), after)
+    if kind == TOPIC:
+        records += forgotten_starts(name, after, context.image)
     # Opaque settings are deleted only by name: a legacy AlterConfigs client has never seen them.
     records += (
         ConfigRecord(resource_type=kind, resource_name=key, name=one.name, value=None)

@@ -33,7 +33,7 @@ from rafka.core.config.resolve import (
 )
 from rafka.core.config.security.listeners import override_of
 from rafka.core.config.setting import INT32_MAX, Setting
-from rafka.core.config.topic import TOPIC_SETTINGS
+from rafka.core.config.topic import RECEIPTS, TOPIC_SETTINGS
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.configs.group_configs import group_values
 from rafka.core.metadata.configs.subscription_configs import subscription_values
@@ -123,7 +123,8 @@ def _values(
     if resource.resource_type == TOPIC:
         own = context.image.own_config(resource.resource_name)
         for setting in TOPIC_SETTINGS.values():
-            yield setting, topic_value(setting, own, layers)[0], topic_origins(setting, own, layers)
+            if setting.name != RECEIPTS or RECEIPTS in own or RECEIPTS in (resource.configuration_keys or ()):
+                yield setting, topic_value(setting, own, layers)[0], topic_origins(setting, own, layers)
     elif resource.resource_type == BROKER and resource.resource_name:
         for setting in STORED_SETTINGS.values():
             origins = broker_origins(setting, layers)

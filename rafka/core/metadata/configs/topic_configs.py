@@ -6,9 +6,10 @@ from rafka.core.api.create_topics_response import CreatableTopicConfigs
 from rafka.core.config.resolve import Layers, effective, topic_value
 from rafka.core.config.security.encryption import ENCRYPTION_KEY, KEY_IDS
 from rafka.core.config.setting import Setting, nearest
-from rafka.core.config.topic import SCHEMA_VALIDATION, TOPIC_SETTINGS, check_together
+from rafka.core.config.topic import RECEIPTS, SCHEMA_VALIDATION, TOPIC_SETTINGS, check_together
 from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.metadata.configs.encryption import with_encryption
+from rafka.core.metadata.configs.receipts import refusal_of_receipts
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.security_support import security_refusal
 
@@ -24,7 +25,7 @@ def checked(topic: str, given: Mapping[str, str], context: ControllerContext) ->
         return refused(error)
     checks_schemas = any(own.get(name) == "true" for name in SCHEMA_VALIDATION)
     refusal = security_refusal(context, "checks of schema ids") if checks_schemas else None
-    return refusal or with_encryption(topic, own, context)
+    return refusal or refusal_of_receipts(topic, own, context) or with_encryption(topic, own, context)
 
 
 def parsed(
@@ -55,7 +56,7 @@ def created_configs(own: Mapping[str, str], layers: Layers) -> list[CreatableTop
     """Return every setting of a new topic with its effective value and source; a plain one has no keys."""
     configs: list[CreatableTopicConfigs] = []
     for name, setting in TOPIC_SETTINGS.items():
-        if name in (ENCRYPTION_KEY, KEY_IDS) and name not in own:
+        if name in (ENCRYPTION_KEY, KEY_IDS, RECEIPTS) and name not in own:
             continue
         text, source = topic_value(setting, own, layers)
         configs.append(CreatableTopicConfigs(name=name, value=text, config_source=source))

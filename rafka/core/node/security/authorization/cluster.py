@@ -4,7 +4,7 @@ from typing import Any, Final
 
 from rafka.core.message.base import replaced
 from rafka.core.metadata.decision import INT32_MIN, Refusal
-from rafka.core.metadata.image import GROUP, TOPIC
+from rafka.core.metadata.image import GROUP, RECEIPT_FACTS, TOPIC
 from rafka.core.node.quorum.config import is_replica_fetch
 from rafka.core.node.security.authorization import rights
 from rafka.core.node.security.authorization.access import AccessRight, RequestAccess, RequestDeniedError
@@ -40,6 +40,8 @@ def configs(operation: AclOperation, access: RequestAccess, body: Any) -> Any:
     """Withhold the resources whose settings the client may not describe or alter."""
 
     def check(resource: Any) -> Refusal | None:
+        if resource.resource_type == RECEIPT_FACTS:
+            return access.refusal(rights.CLUSTER_ACTION, CLUSTER_NAME)
         kind = _CONFIG_RESOURCES.get(resource.resource_type, ResourceType.CLUSTER)
         name = CLUSTER_NAME if kind is ResourceType.CLUSTER else resource.resource_name
         return access.refusal(AccessRight(operation, kind), name)

@@ -57,7 +57,7 @@ _TABLE: Final = {
     "ListOffsets": _rule(_each(rights.DESCRIBE_TOPIC)),
     "OffsetForLeaderEpoch": _rule(topics.leader_epochs),
     "DeleteRecords": _rule(_each(rights.DELETE_TOPIC)),
-    "DescribeProducers": _rule(_each(rights.READ_TOPIC), after=[topics.visible_history]),
+    "DescribeProducers": _rule(topics.producers_or_proof, after=[topics.visible_history]),
     # Topics and settings
     "Metadata": _rule(
         topics.metadata, after=[topics.visible_metadata, cluster.operations], needs_handler=True

@@ -9,6 +9,7 @@ from rafka.core.message.base import replaced
 from rafka.core.metadata.decision import Refusal
 from rafka.core.node.security.authorization import rights
 from rafka.core.node.security.authorization.access import RequestAccess, RequestDeniedError
+from rafka.core.receipts.documents import ProofKind
 from rafka.core.security.acl.model import ResourceType
 from rafka.core.types import ZERO_UUID
 
@@ -124,6 +125,24 @@ def leader_epochs(access: RequestAccess, body: Any) -> Any:
     def check(topic: Any) -> Refusal | None:
         is_allowed = access.may_instead(rights.CLUSTER_ACTION, rights.DESCRIBE_TOPIC, topic.topic)
         return None if is_allowed else rights.DESCRIBE_TOPIC.refusal
+
+    return access.withhold(body, check)
+
+
+def producers_or_proof(access: RequestAccess, body: Any) -> Any:
+    """Require Read on the topic. Write will do for a document without a record, and a tree is for brokers."""
+    if body.proof_kind == ProofKind.REPLICA:
+        access.require(rights.CLUSTER_ACTION)
+        return body
+
+    def check(topic: Any) -> Refusal | None:
+        is_for_writer = body.proof_kind and not body.proof_with_record
+        only_writes = (
+            is_for_writer
+            and not access.holds(rights.READ_TOPIC, topic.name)
+            and access.holds(rights.WRITE_TOPIC, topic.name)
+        )
+        return access.refusal(rights.WRITE_TOPIC if only_writes else rights.READ_TOPIC, topic)
 
     return access.withhold(body, check)
 

@@ -1,0 +1,115 @@
+"""What the metadata log holds for receipts: the brokers' public keys, and the offset at which each tree begins.
+
+Brokers propose both in an IncrementalAlterConfigs with a resource type of Rafka's own. Each becomes a ConfigRecord
+under a name that no table has, which every version of Rafka and of Kafka carries along. A key stays until it is deleted
+by its name. The first start proposed for a partition stays until the topic's receipts are turned off.
+"""
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from rafka.core.api.incremental_alter_configs_request import AlterableConfig, AlterConfigsResource
+from rafka.core.config.topic import RECEIPTS
+from rafka.core.errors import ErrorCode
+from rafka.core.message import Message
+from rafka.core.metadata.decision import ControllerContext, Refusal
+from rafka.core.metadata.image import BROKER, RECEIPT_FACTS, TOPIC, Image, TopicImage
+from rafka.core.metadata.opaque_records import config_key
+from rafka.core.metadata.security_support import security_refusal
+from rafka.core.metadata.topics.names import INTERNAL_TOPICS
+from rafka.core.stored.config_record import ConfigRecord
+from rafka.core.types import Uuid
+
+_KEY: Final = "rafka.receipts.key."
+_START: Final = "rafka.receipts.start."
+_NUMBER: Final = "0|[1-9][0-9]{0,17}"
+
+
+def has_receipts(image: Image, topic: str) -> bool:
+    """Return whether a topic's receipts are on."""
+    return image.own_config(topic).get(RECEIPTS) == "on"
+
+
+def tree_start(image: Image, topic: str, index: int) -> int | None:
+    """Return the offset at which a partition's tree begins; None until its leader has proposed one."""
+    record = image.carried.get(config_key(TOPIC, topic, f"{_START}{index}"))
+    text = record.value if isinstance(record, ConfigRecord) and has_receipts(image, topic) else None
+    return int(text) if text and re.fullmatch(_NUMBER, text) else None
+
+
+def is_published(image: Image, key: str) -> bool:
+    """Return whether the metadata has a key of this broker."""
+    return config_key(BROKER, str(image.node_id), _KEY + key) in image.carried
+
+
+def public_keys(image: Image) -> list[tuple[int, str]]:
+    """Return every key that a broker has had, with its node id."""
+    return sorted(
+        (int(one.resource_name), one.name.removeprefix(_KEY))
+        for one in image.carried.values()
+        if isinstance(one, ConfigRecord) and one.resource_type == BROKER and one.name.startswith(_KEY)
+    )
+
+
+def key_proposal(node_id: int, key: str) -> AlterConfigsResource:
+    """Return the resource that publishes a broker's key."""
+    return AlterConfigsResource(
+        resource_type=RECEIPT_FACTS, configs=[AlterableConfig(name=str(node_id), value=key)]
+    )
+
+
+def starts_proposal(topic_id: Uuid, starts: Sequence[tuple[int, int]]) -> AlterConfigsResource:
+    """Return the resource that proposes a start for each of some partitions."""
+    configs = [AlterableConfig(name=str(index), value=str(start)) for index, start in starts]
+    return AlterConfigsResource(resource_type=RECEIPT_FACTS, resource_name=topic_id.hex(), configs=configs)
+
+
+def accept_proposal(name: str, facts: Sequence[AlterableConfig], image: Image) -> list[Message] | Refusal:
+    """Return the records for those of a resource's facts that are new and still apply."""
+    pattern = _NUMBER if name else "[0-9a-f]{64}"
+    if not re.fullmatch("([0-9a-f]{32})?", name) or not all(
+        re.fullmatch(_NUMBER, one.name) and re.fullmatch(pattern, one.value or "") for one in facts
+    ):
+        return Refusal(ErrorCode.INVALID_REQUEST, f"The resource type {RECEIPT_FACTS} is for brokers.")
+    records: list[ConfigRecord] = []
+    if not name:
+        records += (
+            ConfigRecord(resource_type=BROKER, resource_name=one.name, name=f"{_KEY}{one.value}", value="")
+            for one in facts
+            if int(one.name) in image.brokers
+        )
+    elif (topic := image.topic_by_id(Uuid(bytes.fromhex(name)))) and has_receipts(image, topic.name):
+        records += (
+            _start(topic, int(one.name), one.value) for one in facts if int(one.name) < len(topic.partitions)
+        )
+    return [
+        one
+        for one in records
+        if config_key(one.resource_type, one.resource_name, one.name) not in image.carried
+    ]
+
+
+def refusal_of_receipts(topic: str, own: Mapping[str, str], context: ControllerContext) -> Refusal | None:
+    """Return why a topic with these overrides cannot have receipts, if it asks for them."""
+    if own.get(RECEIPTS) != "on":
+        return None
+    if topic in INTERNAL_TOPICS:
+        return Refusal(ErrorCode.INVALID_CONFIG, "An internal topic cannot have receipts.")
+    return security_refusal(context, RECEIPTS)
+
+
+def forgotten_starts(name: str, after: Mapping[str, str], image: Image) -> list[Message]:
+    """Return the records that end a topic's trees, if its new overrides turn receipts off."""
+    if after.get(RECEIPTS) == "on" or not has_receipts(image, name):
+        return []
+    topic = image.topics[name]
+    return [
+        _start(topic, one.index, None)
+        for one in topic.partitions
+        if tree_start(image, name, one.index) is not None
+    ]
+
+
+def _start(topic: TopicImage, index: int, text: str | None) -> ConfigRecord:
+    return ConfigRecord(resource_type=TOPIC, resource_name=topic.name, name=f"{_START}{index}", value=text)

@@ -1,0 +1,239 @@
+"""The exchange between the replicas of a tree: comparing roots, and copying the leaves that a log cannot give.
+
+A replica names a size, and another answers with its root at that size, or at its own if that is smaller. A follower
+asks its leader so every few seconds. If the roots differ, it bisects the sizes to the first differing batch, reports
+it, and takes the leader's leaf, because the leader has signed it.
+
+A blocked replica also asks for the leaves after its own, with the record hashes of their batches. It asks the leader
+first and then the others, so a leader can catch up from its followers. If the other has deleted the tiles that would
+continue this tree, the answer begins with the edge of the oldest tree that it has.
+"""
+
+from struct import Struct, error
+from typing import Final
+
+import attrs
+
+from rafka.core.api.describe_producers_request import DescribeProducersRequest, TopicRequest
+from rafka.core.api.describe_producers_response import DescribeProducersResponse
+from rafka.core.errors import CorruptRecord, ErrorCode, RafkaError
+from rafka.core.events import Answered, PeerEvent
+from rafka.core.node import channels
+from rafka.core.node.broker_client import BrokerClient
+from rafka.core.node.receipts.keeper import BROKEN, RETRY_NS, SECOND, CopiedLeaves, TreeKeeper, guarded
+from rafka.core.receipts.batches import ProofRefusal
+from rafka.core.receipts.documents import ProofKind
+from rafka.core.receipts.kept_hashes import KEPT, KeptHashReader, collect
+from rafka.core.receipts.tree import ENTRY, HashTree, edge_in
+from rafka.core.script import Script, run
+from rafka.core.shape import value
+from rafka.core.types import Now
+
+COMPARE_NS: Final = 5 * SECOND
+STALLED_NS: Final = 30 * SECOND
+LEAVES_MAX: Final = 4096
+DIFFER: Final = "replicas differ"
+_QUESTION: Final = Struct(">16siqqqq")
+"""Topic id, leader epoch, start, size; the offset up to which leaves are wanted, and from which record hashes are."""
+_ANSWER: Final = Struct(">qqqi32sii")
+"""`first`; a size, with its end offset, epoch and root; the lengths of the edge and of the leaves, which follow."""
+
+
+@value
+class _Answer:
+    first: int
+    size: int
+    end: tuple[int, int]
+    root: bytes
+    edge: bytes
+    leaves: bytes
+    hashes: bytes
+
+
+def answer_replica(keeper: TreeKeeper, question: bytes) -> Script[bytes]:
+    """Answer another replica. Raises ProofRefusal, StorageError, CorruptRecord."""
+    if len(question) != _QUESTION.size:
+        raise ProofRefusal(ErrorCode.INVALID_REQUEST, "This kind of request is for brokers.")
+    topic_id, epoch, start, asked, up_to, hashes_from = _QUESTION.unpack(question)
+    tree, partition, kept = keeper.ready_tree, keeper.partition, keeper.kept
+    is_same = (topic_id, epoch, start) == (partition.topic_id, partition.leader_epoch, keeper.start)
+    if tree is None or not is_same or not _has_leaders_history(keeper) or asked < 0:
+        raise ProofRefusal(ErrorCode.REPLICA_NOT_AVAILABLE, "This replica does not have that tree now.")
+    first, size = tree.first, max(min(asked, tree.size), tree.first)
+    end, root = (yield from tree.end_at(size)), (yield from tree.root(size))
+    edge = b"".join((yield from tree.edge_at(size))) if asked < first else b""
+    leaves = (yield from tree.leaves(size, min(tree.size, size + LEAVES_MAX))) if up_to > end[0] else []
+    leaves, hashes = [one for one in leaves if one[0] <= up_to], b""
+    if leaves:
+        reader, offset = KeptHashReader(tree.layout, kept), max(end[0], hashes_from)
+        hashes, reached = yield from collect(keeper.log, reader, keeper.codecs, offset, leaves[-1][0])
+        leaves = [one for one in leaves if one[0] <= reached]
+    if keeper.ready_tree is not tree:
+        raise ProofRefusal(ErrorCode.REPLICA_NOT_AVAILABLE, "This replica's tree has just changed.")
+    entries = b"".join([ENTRY.pack(*one) for one in leaves])
+    return _ANSWER.pack(first, size, *end, root, len(edge), len(entries)) + edge + entries + hashes
+
+
+@attrs.define(eq=False, repr=False)
+class TreeCopier:
+    """The questions of one replica, one at a time."""
+
+    keeper: TreeKeeper
+    brokers: BrokerClient
+    is_stalled: bool = False
+    """Whether no replica has had the missing leaves for a long time."""
+    _asked: tuple[HashTree, int, int] | None = None
+    """The tree, the size and the broker of the open question."""
+    _ask_at: int = 0
+    _compare_at: int = 0
+    _agreed: tuple[int, int, int] = (-1, -1, -1)
+    """The leader epoch, start and size at which the roots were last equal."""
+    _search: tuple[int, _Answer] | None = None
+    """A size with equal roots, and the answer for a larger one with different roots."""
+    _failures: int = 0
+    _blocked_at: tuple[int, int] = (-1, 0)
+    """The size at which the tree was last blocked, and since when."""
+
+    def work(self, now: Now) -> None:
+        """Ask the question that is due."""
+        keeper, following = self.keeper, self.keeper.partition.following
+        tree = keeper.ready_tree
+        if tree is None or self._blocked_at[0] != tree.size:
+            self.is_stalled = False
+        if tree is None or self._asked is not None or keeper.is_adopting or now.mono < self._ask_at:
+            return
+        if not _has_leaders_history(keeper):
+            self._search = None
+        elif self._search is not None and following is not None:
+            self._ask(tree, (self._search[0] + self._search[1].size) // 2, following.leader_id)
+        elif keeper.is_blocked:
+            self._ask_for_leaves(tree, now)
+        elif following is not None and now.mono >= self._compare_at and self._state(tree) != self._agreed:
+            self._compare_at = now.mono + COMPARE_NS
+            self._ask(tree, tree.size, following.leader_id)
+
+    def _state(self, tree: HashTree) -> tuple[int, int, int]:
+        return self.keeper.partition.leader_epoch, tree.layout.start, tree.size
+
+    def _ask_for_leaves(self, tree: HashTree, now: Now) -> None:
+        keeper, image, self._search = self.keeper, self.brokers.image, None
+        if self._blocked_at[0] != tree.size:
+            self._blocked_at, self._failures = (tree.size, now.mono), 0
+        elif now.mono - self._blocked_at[1] > STALLED_NS and not self.is_stalled:
+            self.is_stalled = True
+            advice = "start the other replicas, or turn the topic's receipts off and on to begin a new tree"
+            keeper.out.note(
+                "error", "hash tree stalled", log=keeper.log.directory, offset=tree.end, advice=advice
+            )
+        topic = image.topic_by_id(keeper.partition.topic_id)
+        replicas = () if topic is None else topic.partitions[keeper.partition.index].replicas
+        others = sorted(
+            (one for one in replicas if one != image.node_id), key=keeper.partition.leader_id.__ne__
+        )
+        if others:
+            self._ask(tree, tree.size, others[self._failures % len(others)], up_to=keeper.limit)
+        else:
+            self._give_way(now)
+
+    def _ask(self, tree: HashTree, size: int, node_id: int, up_to: int = -1) -> None:
+        partition = self.keeper.partition
+        numbers = (partition.leader_epoch, tree.layout.start, size, up_to, partition.log.log_start_offset)
+        request = DescribeProducersRequest(
+            topics=[TopicRequest(name=partition.topic, partition_indexes=[partition.index])],
+            proof_kind=ProofKind.REPLICA,
+            proof_replica=_QUESTION.pack(partition.topic_id, *numbers),
+        )
+        self._asked = tree, size, node_id
+        self.brokers.send(self, node_id, request, channels.HASH_TREES)
+
+    def answered(self, event: PeerEvent, _now: Now) -> None:
+        """Take the answer to the open question."""
+        assert self._asked is not None
+        body = event.body if isinstance(event, Answered) else None
+        data = body.proof if isinstance(body, DescribeProducersResponse) else b""
+        script = self._take(*self._asked, data)
+        run(guarded(self.keeper.log, script), self.keeper.out, self._taken)
+
+    def _taken(self, has_advanced: bool | RafkaError, now: Now) -> None:
+        self._asked = None
+        if has_advanced is not True:
+            self._search = None
+            self._give_way(now)
+        self.keeper.on_change(self.keeper.partition, now)
+
+    def _give_way(self, now: Now) -> None:
+        """Pause, and let the keeper try its own log again."""
+        self._failures += 1
+        self._ask_at, self.keeper.is_blocked = now.mono + RETRY_NS, False
+
+    def _take(self, tree: HashTree, asked: int, node_id: int, data: bytes) -> Script[bool]:
+        """Act on an answer, and return whether it was of use."""
+        keeper, answer = self.keeper, _answer_in(data)
+        if keeper.ready_tree is not tree or answer.size < tree.first:
+            return False
+        if answer.size > asked:  # the other's tiles begin later
+            return self._search is None and self._adopt(tree, asked, answer)
+        is_equal = (yield from tree.root(answer.size)) == answer.root
+        if keeper.ready_tree is not tree:
+            return False
+        if is_equal and self._search is None:
+            if answer.size == tree.size and node_id == keeper.partition.leader_id:
+                self._agreed = self._state(tree)
+            return self._adopt(tree, asked, answer) if keeper.is_blocked else True
+        if keeper.partition.following is None or node_id != keeper.partition.leader_id:
+            return False
+        floor = max(tree.first, answer.first)
+        equal, differing = self._search or (floor - 1, answer)
+        equal, differing = self._search = (answer.size, differing) if is_equal else (equal, answer)
+        if differing.size - equal <= 1:
+            self._search = None
+            yield from self._report(tree, differing, node_id, is_known=equal >= floor)
+        return True
+
+    def _adopt(self, tree: HashTree, asked: int, answer: _Answer) -> bool:
+        keeper, base = self.keeper, None
+        if answer.size > asked:
+            base = HashTree(
+                tree.layout, answer.size, edge_in(answer.edge, answer.size), answer.size, answer.end[0]
+            )
+        has_news = bool(answer.leaves) if base is None else base.end <= keeper.limit
+        if not (keeper.is_blocked and has_news):
+            return False
+        leaves = list(ENTRY.iter_unpack(answer.leaves))
+        keeper.adopt(CopiedLeaves(tree, asked, base, leaves, answer.hashes))
+        return True
+
+    def _report(self, tree: HashTree, theirs: _Answer, leader: int, *, is_known: bool) -> Script[None]:
+        """Name the first batch that differs, and drop its leaf. is_known: otherwise it may be an earlier one."""
+        keeper, index = self.keeper, theirs.size - 1 if is_known else 0
+        offset = (yield from tree.end_at(index))[0]
+        end = yield from tree.end_at(theirs.size)
+        if keeper.ready_tree is not tree:
+            return
+        fields = {"log": keeper.log.directory, "leader": leader, "from_offset": offset, "to_offset": end[0]}
+        if end == theirs.end:  # the same leader appended it, so one of the copies has changed
+            keeper.counts.differences += 1
+            keeper.out.note("error", DIFFER, **fields)
+        else:
+            keeper.counts.broken += 1
+            keeper.out.note("error", BROKEN, **fields)
+        keeper.copy_until = theirs.end[0]
+        keeper.cut(index, offset)
+
+
+def _has_leaders_history(keeper: TreeKeeper) -> bool:
+    """Return whether a replica leads, or has fetched from its leader, and so has cut any batches that it lacks."""
+    following = keeper.partition.following
+    return following is None or following.leaders_watermark >= 0
+
+
+def _answer_in(data: bytes) -> _Answer:
+    try:
+        first, size, end, epoch, root, edge_bytes, leaf_bytes = _ANSWER.unpack_from(data)
+    except error:
+        raise CorruptRecord(0, "the other replica has not answered") from None
+    rest = data[_ANSWER.size :]
+    edge, leaves, hashes = rest[:edge_bytes], rest[edge_bytes:][:leaf_bytes], rest[edge_bytes + leaf_bytes :]
+    if len(leaves) % ENTRY.size or len(hashes) % KEPT.size:
+        raise CorruptRecord(0, "the other replica's answer is cut off")
+    return _Answer(first, size, (end, epoch), root, edge, leaves, hashes)

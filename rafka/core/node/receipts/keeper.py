@@ -1,0 +1,393 @@
+"""Keeps the hash tree of one replica in step with its log.
+
+The tree is a function of its start and of the committed, synced batches from there on. So replicas agree without a
+vote, and a head needs no sync of its own: after a crash or a fail-over the same leaves are computed again. Two things
+make that true. Retention and compaction never pass the saved tree (`LogState.removable_offset`). And a replica that
+lacks a batch, or got it compacted, does not guess: it `is_blocked` until `copier.py` brings the leaves from another.
+
+Two scripts run side by side. One reads the log: it checks the tree after a truncation, and adds leaves. The other
+changes the files: it loads, cuts, extends by copied leaves, keeps record hashes for compaction, and saves.
+"""
+
+from bisect import bisect_right
+from collections.abc import Callable
+from typing import Final, cast
+
+import attrs
+
+from rafka.core.errors import CorruptRecord, ErrorCode, RafkaError, StorageError
+from rafka.core.events import DiskEvent
+from rafka.core.log.compaction.cleaner import survey
+from rafka.core.log.log import Log
+from rafka.core.log.retention import expired
+from rafka.core.machine import Outbox
+from rafka.core.receipts import checkpoint, kept_hashes
+from rafka.core.receipts.batches import (
+    ON_LOOP_BYTES,
+    HashedBatch,
+    ProofRefusal,
+    first_intact_offset,
+    is_intact,
+    read_batches,
+    read_leaves,
+)
+from rafka.core.receipts.kept_hashes import KeptHashes, KeptHashReader
+from rafka.core.receipts.tree import HashTree, TreeEntry
+from rafka.core.record.batch import Batch
+from rafka.core.record.compression import Codecs
+from rafka.core.replication.partition import Partition
+from rafka.core.script import Script, T, run
+from rafka.core.shape import value
+from rafka.core.types import Now
+
+SECOND: Final = 1_000_000_000
+SAVE_NS: Final = 30 * SECOND
+"""With SAVE_TILES, it bounds the work after a restart."""
+SAVE_TILES: Final = 1024
+UNSAVED_TILES_MAX: Final = 8 * SAVE_TILES
+RETRY_NS: Final = SECOND // 2
+BROKEN: Final = "receipts broken by an unclean election"
+
+
+@attrs.define(eq=False)
+class ReceiptCounts:
+    """The events of a node's trees, for its metrics."""
+
+    documents: int = 0
+    differences: int = 0
+    broken: int = 0
+
+
+@value
+class CopiedLeaves:
+    """Leaves from another replica that continue `onto` at `size`. base: a tree to continue instead."""
+
+    onto: HashTree
+    size: int
+    base: HashTree | None
+    leaves: list[TreeEntry]
+    hashes: bytes
+
+
+@attrs.define(eq=False, repr=False)
+class TreeKeeper:
+    """The tree of one replica. on_change: called when a script has ended."""
+
+    out: Outbox
+    partition: Partition
+    codecs: Codecs
+    counts: ReceiptCounts
+    on_change: Callable[[Partition, Now], None]
+    start: int | None = None
+    """From the metadata; None while receipts are off, or the start is not decided."""
+    proposal: int | None = None
+    """The start that this replica would propose as leader."""
+    tree: HashTree | None = None
+    kept: KeptHashes = attrs.field(factory=KeptHashes)
+    is_blocked: bool = False
+    copy_until: int = 0
+    """Leaves before this offset come from the leader, because those of this log differ."""
+    save_until: int = 0
+    """A DeleteRecords waits for the tree to be saved up to this offset."""
+    is_asked: bool = False
+    """Whether a client has lately asked for a document."""
+    trouble: str = ""
+    """The last failure, until a script of its kind succeeds."""
+    _is_loaded: bool = False
+    _checked_generation: int = -1
+    _cut_size: int | None = None
+    _copied: CopiedLeaves | None = None
+    _has_copied: bool = False
+    _recent: list[Batch] = attrs.field(factory=list)
+    _is_reading: bool = False
+    _is_writing: bool = False
+    _read_at: int = 0
+    _write_at: int = 0
+    _save_at: int = 0
+    _pruned_for: int = 0
+    """The log start offset at the last save."""
+
+    @property
+    def log(self) -> Log:
+        """The replica's log."""
+        return self.partition.log
+
+    @property
+    def limit(self) -> int:
+        """The offset before which batches are committed and synced."""
+        return min(self.partition.high_watermark, self.log.recoverable_offset())
+
+    @property
+    def ready_tree(self) -> HashTree | None:
+        """The tree, if it is loaded and known to agree with the log."""
+        log = self.log
+        is_checked = self._checked_generation == log.generation and self._cut_size is None
+        return self.tree if is_checked and not (log.is_truncating or log.is_offline) else None
+
+    @property
+    def is_cleared(self) -> bool:
+        """Whether there is no tree, and no file of one."""
+        return self.start is None and self._is_loaded and not self._is_writing
+
+    def follow(self, start: int | None) -> None:
+        """Take the start that the metadata has."""
+        if start != self.start:
+            self.start, self.tree, self.kept, self._is_loaded = start, None, KeptHashes(), False
+            self._cut_size = self._copied = None
+            self.copy_until, self.is_blocked = 0, False
+            self.log.release_to(0, 0)
+        if start is not None or not self.log.config.receipts:
+            self.proposal = None
+
+    def cut(self, size: int, end_offset: int) -> None:
+        """Drop the leaves from an index on, which begin at an offset."""
+        self._cut_size = size
+        self.log.release_to(min(self.log.hashed_offset, end_offset), min(self.log.kept_offset, end_offset))
+
+    def adopt(self, copied: CopiedLeaves) -> None:
+        """Add another replica's leaves."""
+        self._copied = copied
+
+    @property
+    def is_adopting(self) -> bool:
+        """Whether copied leaves wait to be added."""
+        return self._copied is not None
+
+    def recent_batch(self, offset: int) -> Batch | None:
+        """Return the batch with an offset, if it has just been hashed."""
+        index = bisect_right(self._recent, offset, key=lambda one: one[1].base_offset) - 1
+        is_here = index >= 0 and offset <= self._recent[index][1].last_offset
+        return self._recent[index] if is_here else None
+
+    def rest(self) -> None:
+        """Free the memory that serves clients, unless one has asked since the last call."""
+        if not self.is_asked:
+            self._recent = []
+        self.is_asked = False
+
+    def work(self, now: Now, *, may_grow: bool = True) -> None:
+        """Start the scripts that are due."""
+        log = self.log
+        if log.is_offline or log.is_truncating:
+            return
+        if not self._is_writing and now.mono >= self._write_at and (script := self._next_change(now)):
+            self._is_writing = True
+            run(guarded(log, script), self.out, self._written)
+        if log.syncing_offset < log.written_offset:
+            log.flush(now)  # these batches were written under flush=os
+        if not self._is_reading and now.mono >= self._read_at and (script := self._next_reading(may_grow)):
+            self._is_reading = True
+            run(guarded(log, script), self.out, self._read)
+
+    def _written(self, result: RafkaError | None, now: Now) -> None:
+        self._is_writing, self._write_at = False, 0 if result is None else now.mono + RETRY_NS
+        self._ended(result, now)
+
+    def _read(self, result: RafkaError | None, now: Now) -> None:
+        self._is_reading, self._read_at = False, 0 if result is None else now.mono + RETRY_NS
+        self._ended(result, now)
+
+    def _ended(self, error: RafkaError | None, now: Now) -> None:
+        if error is not None and str(error) != self.trouble and not self.log.is_offline:
+            self.out.note("error", "hash tree failed", log=self.log.directory, reason=str(error))
+        if error is not None or not (self._read_at or self._write_at):
+            self.trouble = "" if error is None else str(error)
+        self.on_change(self.partition, now)
+
+    # ---- reading the log -----------------------------------------------------------------------------
+
+    def _next_reading(self, may_grow: bool) -> Script[None] | None:
+        log, tree = self.log, self.tree
+        if self.start is None:
+            is_due = log.config.receipts and self.proposal is None and self.partition.following is None
+            is_steady = not (log.is_swapping or log.start_checkpoint.updates)
+            return self._propose() if is_due and is_steady else None
+        if tree is None or self._cut_size is not None:
+            return None
+        if self._checked_generation != log.generation:
+            return self._check(tree)
+        has_room = len(tree.unsaved) < UNSAVED_TILES_MAX
+        is_due = (may_grow or self._has_copied) and has_room and not self.is_blocked and tree.end < self.limit
+        self._has_copied = False
+        return self._grow(tree, self.limit) if is_due else None
+
+    def _propose(self) -> Script[None]:
+        log = self.log
+        before = log.generation, log.log_start_offset
+        start = yield from first_intact_offset(log)
+        if log.config.receipts and before == (log.generation, log.log_start_offset):
+            self.proposal = start
+
+    def _grow(self, tree: HashTree, target: int) -> Script[None]:
+        log = self.log
+        while tree.end < target and len(tree.unsaved) < UNSAVED_TILES_MAX:
+            size, offset = tree.size, max(tree.end, log.log_start_offset)
+            is_here = self.copy_until <= tree.end and offset < log.written_offset
+            hashed = (yield from read_leaves(log, offset, is_urgent=self.is_asked)) if is_here else []
+            if self.ready_tree is not tree or tree.size != size:
+                return
+            self._append(tree, hashed)
+            if tree.size == size:
+                self.is_blocked = True
+                return
+
+    def _append(self, tree: HashTree, hashed: list[HashedBatch]) -> None:
+        """Add the leaves of committed batches, as long as they are intact and leave no gap."""
+        end, limit, epochs = tree.end, self.limit, self.log.epochs
+        for header, leaf, batch in hashed:
+            last = header.last_offset
+            continues = header.base_offset == end or (tree.size == 0 and header.base_offset < end <= last)
+            if not continues or last >= limit or not is_intact(header):
+                break
+            if header.leader_epoch != epochs.at(last):  # no CRC covers it
+                raise CorruptRecord(0, f"the batch at offset {header.base_offset} has a wrong leader epoch")
+            tree.append(end := last + 1, header.leader_epoch, leaf)
+            if batch is not None and self.is_asked:
+                self._recent.append((batch, header))
+        size_bytes = 0
+        for index in reversed(range(len(self._recent))):
+            size_bytes += len(self._recent[index][0])
+            if size_bytes > ON_LOOP_BYTES:
+                del self._recent[:index]
+                break
+
+    def _check(self, tree: HashTree) -> Script[None]:
+        """Cut the leaves of batches that the log has lost. Only an unclean election takes committed ones."""
+        log, self._recent = self.log, []
+        generation, low, high = log.generation, tree.first - 1, tree.size
+        if not (yield from self._is_in_log(tree, high)):
+            while high - low > 1:
+                middle = (low + high) // 2
+                low, high = (middle, high) if (yield from self._is_in_log(tree, middle)) else (low, middle)
+            end_offset, _ = yield from tree.end_at(max(low, tree.first))
+            if self.tree is not tree or generation != log.generation:
+                return
+            self.counts.broken += 1
+            self.out.note("error", BROKEN, log=log.directory, from_offset=end_offset, to_offset=tree.end)
+            self.cut(low, end_offset)
+        if self.tree is tree:
+            self._checked_generation, self.is_blocked = generation, False
+
+    def _is_in_log(self, tree: HashTree, size: int) -> Script[bool]:
+        """Return whether the last batch of a tree of this size is in the log, or was deleted or compacted from it."""
+        log = self.log
+        end, epoch = yield from tree.end_at(size)
+        if size == 0 or end <= log.log_start_offset:
+            return True
+        if end > log.written_offset:
+            return False
+        header = (yield from read_batches(log, end - 1, 1))[0][1]
+        return header.base_offset >= end or (header.last_offset + 1, header.leader_epoch) == (end, epoch)
+
+    # ---- changing the files --------------------------------------------------------------------------
+
+    def _next_change(self, now: Now) -> Script[None] | None:
+        log = self.log
+        if not self._is_loaded:
+            return self._load(self.start, now)
+        if self.tree is not None and self._cut_size is not None:
+            return self._cut(self.tree, self._cut_size)
+        if (tree := self.ready_tree) is None or not log.has_directory:
+            return None
+        if self._copied is not None:
+            return self._adopt(tree, self._copied)
+        if log.config.cleanup_compact:
+            found = survey(log, min(self.partition.last_stable_offset, tree.end), now.wall)
+            if found.is_due and found.end_offset > log.kept_offset:
+                return self._keep_hashes(tree, found.end_offset)
+        if self._is_save_due(tree, now):
+            self._save_at = now.mono + SAVE_NS
+            return self._save(tree, self.kept)
+        return None
+
+    def _is_save_due(self, tree: HashTree, now: Now) -> bool:
+        log, following = self.log, self.partition.following
+        if tree.end <= log.hashed_offset:
+            return log.log_start_offset > self._pruned_for
+        if now.mono >= self._save_at or len(tree.unsaved) >= SAVE_TILES:
+            return True
+        wanted = max(self.save_until, 0 if following is None else following.log_start_offset)
+        count = expired(log.segments, tree.end, log.log_end_offset, log.config, now.wall)
+        wanted = max(wanted, log.end_of(log.segments[count - 1]) if count else 0)
+        return log.hashed_offset < wanted <= tree.end
+
+    def _load(self, start: int | None, now: Now) -> Script[None]:
+        log, found = self.log, None
+        try:
+            found = None if start is None else (yield from checkpoint.load(log, start))
+        except CorruptRecord as error:
+            self.out.note("error", "hash tree begun anew", log=log.directory, reason=error.reason)
+        yield from checkpoint.remove(log) if found is None else checkpoint.sweep(log, *found)
+        if start == self.start:
+            self._is_loaded, self._checked_generation, self._save_at = True, -1, now.mono + SAVE_NS
+            if start is not None:
+                tree, kept = found or (checkpoint.empty_tree(log, start), KeptHashes())
+                self._saved(tree, kept, tree.end)
+
+    def _save(self, tree: HashTree, kept: KeptHashes) -> Script[None]:
+        """Save the tree, or its replacement, and use it from then on."""
+        log, former, log_start = self.log, self.tree, self.log.log_start_offset
+        if kept.count and kept.end <= log_start:
+            kept = KeptHashes(kept.number + 1, 0, kept.end, kept.complete_to)
+        before = (former, tree.first, self.kept.number)
+        end = yield from checkpoint.save(log, tree, kept)
+        if self.tree is not former:
+            return
+        self._pruned_for = log_start
+        if tree is not former:
+            self._cut_size, self._checked_generation, self._recent = None, -1, []
+        self._saved(tree, kept, end)
+        if before != (tree, tree.first, kept.number):
+            yield from checkpoint.sweep(log, tree, kept)
+
+    def _saved(self, tree: HashTree, kept: KeptHashes, end: int) -> None:
+        self.tree, self.kept = tree, kept
+        if self._cut_size is None:
+            self.log.release_to(end, min(end, max(kept.complete_to, tree.layout.start)))
+        if self.partition.following is not None:
+            self.out.moved.append(self.log)  # it may follow the leader's log start now
+
+    def _cut(self, tree: HashTree, size: int) -> Script[None]:
+        shorter, kept = (yield from tree.prefix(size)), self.kept
+        end = shorter.end
+        count = yield from KeptHashReader(tree.layout, kept).index_of(end)
+        if self.tree is tree and self._cut_size == size:
+            kept = KeptHashes(kept.number, count, min(kept.end, end), min(kept.complete_to, end))
+            yield from self._save(shorter, kept)
+
+    def _adopt(self, tree: HashTree, copied: CopiedLeaves) -> Script[None]:
+        try:
+            if copied.onto is not tree or copied.size != tree.size:
+                return
+            end = copied.leaves[-1][0] if copied.leaves else 0
+            kept = yield from kept_hashes.extend(tree.layout, self.kept, copied.hashes, end)
+            if self.ready_tree is not tree or copied.size != tree.size:
+                return
+            longer = copied.base or tree
+            for entry in copied.leaves:
+                longer.append(*entry)
+            if longer is tree:
+                self.kept, self._checked_generation = kept, -1
+            yield from self._save(longer, kept)
+        finally:
+            self._copied, self._has_copied, self.is_blocked = None, True, False
+
+    def _keep_hashes(self, tree: HashTree, end: int) -> Script[None]:
+        kept = yield from kept_hashes.rewrite(self.log, tree.layout, self.kept, self.codecs, end)
+        if self.tree is tree and self._cut_size is None:
+            yield from self._save(tree, kept)
+
+
+def guarded(log: Log, script: Script[T]) -> Script[T | RafkaError]:
+    """Run a script, and return its failure as a result. It ends with its log, whose files may become another's."""
+    event: DiskEvent | None = None
+    while not log.is_offline:
+        try:
+            effect = next(script) if event is None else script.send(event)
+        except StopIteration as stop:
+            return cast("T", stop.value)
+        except (ProofRefusal, StorageError, CorruptRecord) as error:
+            return error
+        event = yield effect
+    script.close()
+    return ProofRefusal(ErrorCode.KAFKA_STORAGE_ERROR, "The log is offline.")

@@ -1,0 +1,388 @@
+"""Makes the heads, receipts and consistency proofs of one partition at its leader.
+
+A request waits until the tree covers what it asks for, and a transaction's record until the transaction has ended.
+Requests are then proved one after the other, so those for one batch share its tree, and those for one size share the
+head and its signature.
+"""
+
+from binascii import b2a_base64
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+import attrs
+
+from rafka.core.api.describe_producers_request import DescribeProducersRequest
+from rafka.core.errors import ErrorCode, RafkaError
+from rafka.core.events import Requested
+from rafka.core.log.read.cpu_budget import CpuBudget
+from rafka.core.node.receipts.keeper import TreeKeeper, guarded
+from rafka.core.node.receipts.publisher import FactPublisher
+from rafka.core.receipts.batches import (
+    ProofRefusal,
+    RecordHashes,
+    hash_records,
+    is_intact,
+    paced,
+    read_batches,
+    tree_levels,
+)
+from rafka.core.receipts.documents import VERSION, ProofDocument, ProofKind, head_statement, record_statement
+from rafka.core.receipts.kept_hashes import KeptHashReader
+from rafka.core.receipts.merkle import consistency_spans, inclusion_spans
+from rafka.core.receipts.signing import SigningKey
+from rafka.core.receipts.tree import HashTree
+from rafka.core.record.batch import Header
+from rafka.core.record.hashing import leaf_hash
+from rafka.core.record.reader import RecordRow
+from rafka.core.script import Script, run
+from rafka.core.types import Now, uuid_text
+
+WAIT_MS_MAX: Final = 60_000
+CHANGED: Final = "batch differs from its leaf"
+NOT_LEADER: Final = "This broker does not lead the partition."
+
+
+@attrs.define(eq=False)
+class ProofRequest:
+    """An open request. topic: as its client knows it. committed: no earlier head has gone beyond this offset."""
+
+    event: Requested
+    body: DescribeProducersRequest
+    topic: str
+    leader_epoch: int
+    committed: int
+    deadline: int
+    is_transactional: bool = False
+
+
+@attrs.define(eq=False)
+class _ProvedBatch:
+    """A batch with its leaf's index and hash, and the tree of the records that it was appended with."""
+
+    header: Header
+    index: int
+    leaf: bytes
+    records: RecordHashes
+    levels: list[list[bytes]]
+    generation: int
+
+
+@attrs.define(eq=False, repr=False)
+class Prover:
+    """The open requests of one partition. reply: sends a document, or the reason why there is none."""
+
+    keeper: TreeKeeper
+    publisher: FactPublisher
+    cluster_id: str
+    reply: Callable[[Requested, ProofDocument | RafkaError], None]
+    _waiting: list[ProofRequest] = attrs.field(factory=list)
+    _ready: deque[ProofRequest] = attrs.field(factory=deque)
+    _is_proving: bool = False
+    _awaits_commit: bool = False
+    _cached_for: HashTree | None = None
+    _head: ProofDocument | None = None
+    _batch: _ProvedBatch | None = None
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether a request waits for the tree."""
+        return bool(self._waiting)
+
+    def add(self, event: Requested, body: DescribeProducersRequest, topic: str, now: Now) -> None:
+        """Take a request at the leader."""
+        partition = self.keeper.partition
+        committed = max(partition.high_watermark, partition.leading.start_offset if partition.leading else 0)
+        deadline = now.mono + min(max(body.proof_wait_ms, 0), WAIT_MS_MAX) * 1_000_000
+        self.keeper.is_asked = True
+        self._sort(ProofRequest(event, body, topic, partition.leader_epoch, committed, deadline), None)
+        self._continue()
+
+    def work(self, now: Now) -> None:
+        """Go on with the requests that need not wait any longer."""
+        waiting, self._waiting = self._waiting, []
+        for request in waiting:
+            self._sort(request, now)
+        self._continue()
+
+    def rest(self) -> None:
+        """Free the memory that serves clients, unless one has lately asked."""
+        if not self.keeper.is_asked:
+            self._batch = None
+
+    def committed(self, now: Now) -> None:
+        """Go on: the high watermark has risen."""
+        self._awaits_commit = False
+        self.keeper.on_change(self.keeper.partition, now)
+
+    def lost(self, _code: ErrorCode, _now: Now) -> None:
+        """Stop waiting for a commit. The next call of `work` answers the requests."""
+        self._awaits_commit = False
+
+    # ---- waiting -------------------------------------------------------------------------------------
+
+    def _sort(self, request: ProofRequest, now: Now | None) -> None:
+        """Refuse a request, let it wait, or queue it to be proved."""
+        try:
+            awaited = self._awaited(request)
+        except ProofRefusal as refusal:
+            self.reply(request.event, refusal)
+            return
+        partition, offset = self.keeper.partition, request.body.proof_offset
+        if awaited is None:
+            self._ready.append(request)
+        elif now is not None and now.mono >= request.deadline:
+            why = f"The broker still waits for {awaited}: ask again."
+            self.reply(request.event, ProofRefusal(ErrorCode.REQUEST_TIMED_OUT, why))
+        else:
+            self._waiting.append(request)
+            if partition.high_watermark <= offset < partition.log.log_end_offset and not self._awaits_commit:
+                self._awaits_commit = True
+                partition.acks.wait_with_the_last(offset + 1, self)
+
+    def _awaited(self, request: ProofRequest) -> str | None:
+        """Return what a request has to wait for, if anything. Raises ProofRefusal."""
+        keeper, body = self.keeper, request.body
+        partition, log, tree = keeper.partition, keeper.log, keeper.ready_tree
+        if partition.following is not None or partition.leader_epoch != request.leader_epoch:
+            raise ProofRefusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, NOT_LEADER)
+        if log.is_offline:
+            raise ProofRefusal(ErrorCode.KAFKA_STORAGE_ERROR, "The log is offline, or has left this broker.")
+        if not log.config.receipts:
+            raise receipts_are_off()
+        is_receipt = body.proof_kind == ProofKind.RECEIPT
+        if is_receipt:
+            self._check_offset(body.proof_offset)
+        if self.publisher.key is None:
+            return f"its key to be in the metadata log{_because(self.publisher.trouble)}"
+        if tree is None:
+            return f"the partition's tree to be opened{_because(keeper.trouble)}"
+        size = max(body.proof_size, body.proof_from_size)
+        is_covered = tree.size >= size if body.proof_size >= 0 else is_receipt
+        needed = max(body.proof_offset + 1 if is_receipt else 0, 0 if is_covered else request.committed)
+        if tree.end >= needed:
+            is_open = request.is_transactional and body.proof_offset >= partition.last_stable_offset
+            return "the record's transaction, and all earlier ones, to end" if is_open else None
+        if keeper.limit < needed:
+            return f"offset {needed - 1} to be committed and synced"
+        return f"its tree to grow beyond offset {tree.end}{_because(keeper.trouble)}"
+
+    def _check_offset(self, offset: int) -> None:
+        log, start = self.keeper.log, self.keeper.start
+        if not 0 <= offset < log.log_end_offset:
+            why = f"There is no record at offset {offset}: the partition ends at {log.log_end_offset}."
+        elif offset < log.log_start_offset:
+            why = (
+                f"The record at offset {offset} was deleted: the partition starts at {log.log_start_offset}."
+            )
+        elif start is not None and offset < start:
+            why = (
+                f"The record at offset {offset} is older than the partition's tree, which starts at {start}."
+            )
+        else:
+            return
+        raise ProofRefusal(ErrorCode.OFFSET_OUT_OF_RANGE, why)
+
+    # ---- proving -------------------------------------------------------------------------------------
+
+    def _continue(self) -> None:
+        if self._ready and not self._is_proving:
+            self._is_proving = True
+            run(self._prove_all(), self.keeper.out, self._proved_all)
+
+    def _proved_all(self, _result: None, now: Now) -> None:
+        self._is_proving = False
+        self._continue()
+        if self._waiting:
+            self.keeper.on_change(self.keeper.partition, now)
+
+    def _prove_all(self) -> Script[None]:
+        keeper, budget = self.keeper, CpuBudget()
+        while self._ready:
+            request = self._ready.popleft()
+            tree, kept, key = keeper.ready_tree, keeper.kept, self.publisher.key
+            result: ProofDocument | RafkaError | None = None
+            if tree is not None and key is not None:
+                result = yield from guarded(keeper.log, self._prove(request, tree, key, budget))
+            is_stale = keeper.ready_tree is not tree or (
+                isinstance(result, RafkaError) and keeper.kept != kept
+            )
+            if result is None or is_stale:
+                self._waiting.append(request)
+            else:
+                self.reply(request.event, result)
+
+    def _prove(
+        self, request: ProofRequest, tree: HashTree, key: SigningKey, budget: CpuBudget
+    ) -> Script[ProofDocument | None]:
+        """Return a request's document; None: it has to wait again."""
+        if self._awaited(request) is not None:
+            return None
+        if self._cached_for is not tree:
+            self._cached_for, self._head, self._batch = tree, None, None
+        body = request.body
+        size = tree.size if body.proof_size < 0 else _checked_size(tree, body.proof_size)
+        head = yield from self._signed_head(tree, size, request.topic, key)
+        if body.proof_kind == ProofKind.HEAD:
+            return head
+        if body.proof_kind == ProofKind.RECEIPT:
+            return (yield from self._receipt(request, tree, head, key, budget))
+        earlier = body.proof_from_size and _checked_size(tree, body.proof_from_size)
+        if earlier > size:
+            raise ProofRefusal(
+                ErrorCode.INVALID_REQUEST, f"A tree of {size} does not extend one of {earlier}."
+            )
+        root, *path = yield from tree.roots([(0, earlier), *consistency_spans(earlier, size)])
+        fields = {"size": earlier, "root": root.hex(), "path": _in_hex(path), "head": head}
+        return {"type": "consistency", "version": VERSION, **fields}
+
+    def _signed_head(self, tree: HashTree, size: int, topic: str, key: SigningKey) -> Script[ProofDocument]:
+        if self._head is not None and (self._head["size"], self._head["topic"]) == (size, topic):
+            return self._head
+        partition = self.keeper.partition
+        head = {
+            "type": "head",
+            "version": VERSION,
+            "cluster": self.cluster_id,
+            "topic": topic,
+            "topic_id": uuid_text(partition.topic_id),
+            "partition": partition.index,
+            "start": tree.layout.start,
+            "end": (yield from tree.end_at(size))[0],
+            "size": size,
+            "root": (yield from tree.root(size)).hex(),
+            "broker": self.publisher.image.node_id,
+            "key": key.public,
+        }
+        self._head = head | {"signature": key.sign(head_statement(head))}
+        return self._head
+
+    def _receipt(
+        self, request: ProofRequest, tree: HashTree, head: ProofDocument, key: SigningKey, budget: CpuBudget
+    ) -> Script[ProofDocument | None]:
+        offset, with_record = request.body.proof_offset, request.body.proof_with_record
+        if offset >= head["end"]:
+            why = f"The tree of size {head['size']} ends before offset {offset}: ask for a larger one."
+            raise ProofRefusal(ErrorCode.INVALID_REQUEST, why)
+        batch = self._batch
+        is_known = batch is not None and batch.generation == self.keeper.log.generation
+        if (
+            batch is None
+            or not is_known
+            or offset not in (batch.records.rows if with_record else batch.records.hashes)
+        ):
+            batch = self._batch = yield from self._open_batch(tree, offset, budget)
+        header, levels = batch.header, batch.levels
+        request.is_transactional = header.is_transactional
+        if self._awaited(request) is not None:
+            return None
+        self._check_outcome(header, offset)
+        index = offset - header.base_offset
+        siblings = ((level, index >> height ^ 1) for height, level in enumerate(levels))
+        receipt: ProofDocument = {
+            "type": "receipt",
+            "version": VERSION,
+            "offset": offset,
+            "hash": levels[0][index].hex(),
+            "index": index,
+            "path": [level[at].hex() for level, at in siblings if at < len(level)],
+            "batch": {
+                "index": batch.index,
+                "leaf": batch.leaf.hex(),
+                "count": len(levels[0]),
+                "root": levels[-1][0].hex(),
+                "path": _in_hex((yield from tree.roots(inclusion_spans(batch.index, head["size"])))),
+            },
+            "head": head,
+        }
+        receipt["batch"]["signature"] = key.sign(record_statement(receipt))
+        return receipt | {"record": _record(batch.records.rows[offset])} if with_record else receipt
+
+    def _open_batch(self, tree: HashTree, offset: int, budget: CpuBudget) -> Script[_ProvedBatch]:
+        """Read the batch with an offset, compare it with its leaf, and build the tree of its records."""
+        keeper, log = self.keeper, self.keeper.log
+        generation = log.generation
+        batch = keeper.recent_batch(offset) or (yield from read_batches(log, offset, 1))[0]
+        header = batch[1]
+        if header.is_control and header.base_offset <= offset:
+            why = f"Offset {offset} holds the marker that ends a transaction, not a record."
+            raise ProofRefusal(ErrorCode.INVALID_RECORD, why)
+        if header.base_offset > offset or offset < tree.first_offset:
+            raise _removed(offset)
+        index, (end, epoch, leaf) = yield from tree.find(offset)
+        is_changed = is_intact(header) and leaf_hash(batch[0]) != leaf
+        if is_changed or (end, epoch) != (header.last_offset + 1, header.leader_epoch):
+            raise self._changed(header)
+        records = yield from paced(log, budget, hash_records(batch, keeper.codecs, offset))
+        hashes = list(records.hashes.values())
+        if offset in records.hashes and len(hashes) <= header.last_offset_delta:
+            reader = KeptHashReader(tree.layout, keeper.kept)
+            hashes = yield from paced(log, budget, reader.hashes_in((yield from reader.entries(header))))
+        if (
+            offset not in records.hashes or not hashes
+        ):  # without hashes: another replica has dropped the batch
+            raise _removed(offset)
+        if any(hashes[at - header.base_offset] != one for at, one in records.hashes.items()):
+            raise self._changed(header)
+        levels = yield from paced(log, budget, tree_levels(hashes))
+        return _ProvedBatch(header, index, leaf, records, levels, generation)
+
+    def _check_outcome(self, header: Header, offset: int) -> None:
+        """Refuse the record of an aborted transaction. The index forgets one only after its batches are gone."""
+        log = self.keeper.log
+        if self._batch is None or self._batch.generation != log.generation:
+            raise ProofRefusal(ErrorCode.KAFKA_STORAGE_ERROR, "The log has just changed: ask again.")
+        if header.is_transactional and log.transactions is not None:
+            aborted = log.transactions.aborted.overlapping(offset, offset + 1)
+            if any(producer_id == header.producer_id for producer_id, _, _ in aborted):
+                why = f"The record at offset {offset} belongs to an aborted transaction."
+                raise ProofRefusal(ErrorCode.INVALID_RECORD, why)
+
+    def _changed(self, header: Header) -> ProofRefusal:
+        keeper = self.keeper
+        keeper.counts.differences += 1
+        keeper.out.note("error", CHANGED, log=keeper.log.directory, offset=header.base_offset)
+        why = f"The batch at offset {header.base_offset} on this broker is not the one that was committed."
+        return ProofRefusal(ErrorCode.CORRUPT_MESSAGE, why)
+
+
+def receipts_are_off() -> ProofRefusal:
+    """Return the refusal for a topic without receipts."""
+    return ProofRefusal(ErrorCode.INVALID_CONFIG, "The topic has no receipts: set receipts=on for it.")
+
+
+def _checked_size(tree: HashTree, size: int) -> int:
+    if size > tree.size:
+        why = (
+            f"The tree has {tree.size} batches, not {size}. If a head of this tree says otherwise, "
+            "an unclean election has lost committed records."
+        )
+        raise ProofRefusal(ErrorCode.INVALID_REQUEST, why)
+    if size < tree.first:
+        why = f"The tree of size {size} was deleted with its records: the oldest has size {tree.first}."
+        raise ProofRefusal(ErrorCode.OFFSET_OUT_OF_RANGE, why)
+    return size
+
+
+def _removed(offset: int) -> ProofRefusal:
+    return ProofRefusal(
+        ErrorCode.INVALID_RECORD, f"Compaction or retention has removed the record at offset {offset}."
+    )
+
+
+def _because(trouble: str) -> str:
+    return " (its log output has the cause)" if trouble else ""
+
+
+def _in_hex(hashes: list[bytes]) -> list[str]:
+    return [one.hex() for one in hashes]
+
+
+def _record(row: RecordRow) -> ProofDocument:
+    key, value, headers, timestamp, _ = row
+    pairs = [[name, _base64(content)] for name, content in headers]
+    return {"timestamp": timestamp, "key": _base64(key), "value": _base64(value), "headers": pairs}
+
+
+def _base64(data: bytes | None) -> str | None:
+    return None if data is None else b2a_base64(data, newline=False).decode()

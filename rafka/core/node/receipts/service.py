@@ -1,0 +1,278 @@
+"""The receipts of one broker: a tree for each replica of a topic with receipts=on, and the requests for documents.
+
+An append does nothing for its tree. An alarm finds the trees that have fallen behind their logs, which then catch up in
+large steps, and a request for a document makes its tree catch up at once.
+"""
+
+import json
+from typing import Final
+
+from rafka.core.api.delete_records_request import DeleteRecordsRequest
+from rafka.core.api.describe_producers_request import DescribeProducersRequest
+from rafka.core.api.describe_producers_response import (
+    DescribeProducersResponse,
+    PartitionResponse,
+    TopicResponse,
+)
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.effects import Reply
+from rafka.core.errors import ErrorCode, RafkaError
+from rafka.core.events import Requested
+from rafka.core.machine import bind
+from rafka.core.message.base import replaced
+from rafka.core.metadata.configs.receipts import has_receipts, public_keys, tree_start
+from rafka.core.metadata.image import RECOVERING
+from rafka.core.node.receipts.copier import TreeCopier, answer_replica
+from rafka.core.node.receipts.keeper import SECOND, ReceiptCounts, TreeKeeper, guarded
+from rafka.core.node.receipts.parts import ReceiptParts
+from rafka.core.node.receipts.prover import NOT_LEADER, WAIT_MS_MAX, Prover, receipts_are_off
+from rafka.core.node.receipts.publisher import FactPublisher
+from rafka.core.node.requests.partition_queries import LATEST
+from rafka.core.receipts.batches import ProofRefusal
+from rafka.core.receipts.documents import VERSION, ProofDocument, ProofKind
+from rafka.core.replication.partition import Partition
+from rafka.core.script import run
+from rafka.core.shape import value
+from rafka.core.tenant.names import visible_name
+from rafka.core.types import MonoNs, Now
+
+IDLE_NS: Final = SECOND
+BUSY_NS: Final = SECOND // 10
+"""The interval of the rounds over all trees, while logs grow."""
+WAITING_NS: Final = SECOND // 100
+"""The interval at which waiting requests are looked at, for the events that call nobody."""
+MAY_BE_BROKEN: Final = "receipts may be broken by an unclean election"
+_KINDS: Final = frozenset(ProofKind)
+
+
+@value
+class ReplicaTree:
+    """The parts that serve one replica's tree."""
+
+    keeper: TreeKeeper
+    copier: TreeCopier
+    prover: Prover
+
+
+@value
+class _HeldDeletion:
+    """A DeleteRecords that waits until the trees are saved up to its offsets."""
+
+    event: Requested
+    client: ClientIdentity
+    offsets: list[tuple[Partition, int]]
+    deadline: int
+
+
+class ReceiptService:
+    """Built when the first topic has receipts, or the first client asks for them."""
+
+    def __init__(self, node: ReceiptParts) -> None:
+        self.counts = ReceiptCounts()
+        self.trees: dict[Partition, ReplicaTree] = {}
+        self._node = node
+        self._publisher = FactPublisher(node.out, node.image, node.brokers, node.entropy)
+        self._topics: dict[str, None] = {}
+        """The topics with receipts."""
+        self._waiting: dict[Partition, ReplicaTree] = {}
+        self._deletions: list[_HeldDeletion] = []
+        self._rest_at = 0
+
+    def configured(self, topics: list[str], now: Now) -> None:
+        """Follow a change of the metadata. topics: those with new settings."""
+        self._report_unclean_elections()
+        self._topics |= dict.fromkeys(name for name in topics if has_receipts(self._node.image, name))
+        if any(name in self._topics for name in topics):
+            self._round(now)
+
+    def _report_unclean_elections(self) -> None:
+        """Say that this broker leads without all committed records. It cannot know which of them had receipts."""
+        image = self._node.image
+        for topic, index in image.changes.unclean:
+            state, partition = topic.partitions[index], self._node.partitions.find(topic.name, index)
+            is_unclean = (state.leader, state.leader_recovery_state) == (image.node_id, RECOVERING)
+            if is_unclean and partition is not None and partition.log.config.receipts:
+                self.counts.broken += 1
+                log = partition.log
+                self._node.out.note("error", MAY_BE_BROKEN, log=log.directory, from_offset=log.log_end_offset)
+
+    # ---- requests ------------------------------------------------------------------------------------
+
+    def handle(
+        self, event: Requested, body: DescribeProducersRequest, client: ClientIdentity, now: Now
+    ) -> None:
+        """Serve a request for a document."""
+        if body.proof_kind == ProofKind.KEYS:
+            keys = [{"broker": node_id, "key": key} for node_id, key in public_keys(self._node.image)]
+            cluster = self._node.control.controller.cluster_id
+            self._reply(event, {"type": "keys", "version": VERSION, "cluster": cluster, "keys": keys})
+            return
+        try:
+            tree = self._tree_for(body, client)
+        except ProofRefusal as refusal:
+            self._reply(event, refusal)
+            return
+        keeper = tree.keeper
+        if body.proof_kind == ProofKind.REPLICA:
+            script = guarded(keeper.log, answer_replica(keeper, body.proof_replica))
+            run(script, self._node.out, bind(self._reply_to_replica, event))
+            return
+        topic = keeper.partition.topic
+        tree.prover.add(event, body, visible_name(topic) if client.tenant else topic, now)
+        if tree.prover.is_waiting:
+            keeper.work(now)
+            self._watch(tree, now)
+
+    def _tree_for(self, body: DescribeProducersRequest, client: ClientIdentity) -> ReplicaTree:
+        is_of_replica = body.proof_kind == ProofKind.REPLICA
+        if body.proof_kind not in _KINDS or (is_of_replica and client.tenant):
+            raise ProofRefusal(ErrorCode.INVALID_REQUEST, f"There is no document of kind {body.proof_kind}.")
+        if len(body.topics) != 1 or len(body.topics[0].partition_indexes) != 1:
+            raise ProofRefusal(ErrorCode.INVALID_REQUEST, "A request for a document names one partition.")
+        if body.proof_kind == ProofKind.CONSISTENCY and body.proof_from_size < 0:
+            raise ProofRefusal(ErrorCode.INVALID_REQUEST, "A consistency proof needs the earlier size.")
+        name, (index,) = body.topics[0].name, body.topics[0].partition_indexes
+        topic, partition = self._node.image.topic(name), self._node.partitions.find(name, index)
+        if topic is None or not 0 <= index < len(topic.partitions):
+            raise ProofRefusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "There is no such topic or partition.")
+        if not has_receipts(self._node.image, name):
+            raise receipts_are_off()
+        is_here = partition is not None and (is_of_replica or partition.following is None)
+        if partition is None or not is_here or (tree := self._tree_of(partition)) is None:
+            raise ProofRefusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, NOT_LEADER)
+        return tree
+
+    def _reply_to_replica(self, event: Requested, result: bytes | RafkaError, _now: Now) -> None:
+        self._reply(event, result)
+
+    def _reply(self, event: Requested, result: ProofDocument | bytes | RafkaError) -> None:
+        assert isinstance(event.body, DescribeProducersRequest)
+        code, message, proof = ErrorCode.NONE, None, b""
+        if isinstance(result, ProofRefusal):
+            code, message = result.code, str(result)
+        elif isinstance(result, RafkaError):
+            self._node.out.note("error", "hash tree unreadable", reason=str(result))
+            code, message = ErrorCode.KAFKA_STORAGE_ERROR, "The broker cannot read the partition's tree."
+        elif isinstance(result, bytes):
+            proof = result
+        else:
+            proof = json.dumps(result, separators=(",", ":")).encode()
+            self.counts.documents += 1
+        topics = [
+            TopicResponse(
+                name=topic.name,
+                partitions=[
+                    PartitionResponse(partition_index=index, error_code=code, error_message=message)
+                    for index in topic.partition_indexes[:1]
+                ],
+            )
+            for topic in event.body.topics[:1]
+        ]
+        response = DescribeProducersResponse(topics=topics, proof=proof)
+        self._node.out.effects.append(Reply(event.conn, event.correlation, response))
+
+    def hold_deletion(
+        self, event: Requested, body: DeleteRecordsRequest, client: ClientIdentity, now: Now
+    ) -> bool:
+        """Keep a DeleteRecords until the trees have saved the leaves of its records. False: they have."""
+        offsets, topics = [], []
+        for topic in body.topics:
+            topics.append(replaced(topic, partitions=list(topic.partitions)))
+            for at, asked in enumerate(topic.partitions):
+                partition = self._node.partitions.find(topic.name, asked.partition_index)
+                if partition is None or not partition.log.config.receipts or partition.following is not None:
+                    continue
+                offset = partition.high_watermark if asked.offset == LATEST else asked.offset
+                topics[-1].partitions[at] = replaced(asked, offset=offset)
+                if partition.log.removable_offset < offset <= partition.high_watermark:
+                    offsets.append((partition, offset))
+        if not offsets:
+            return False
+        header = (event.conn, event.correlation, event.api_key, event.api_version, event.client_id)
+        deadline = now.mono + min(max(body.timeout_ms, 1_000), WAIT_MS_MAX) * 1_000_000
+        held = Requested(*header, replaced(body, topics=topics))
+        self._deletions.append(_HeldDeletion(held, client, offsets, deadline))
+        self._poll(now)
+        return True
+
+    # ---- the trees -----------------------------------------------------------------------------------
+
+    def _tree_of(self, partition: Partition) -> ReplicaTree | None:
+        """Return a replica's tree, with the start that the image has; None while its log is being opened."""
+        node, tree = self._node, self.trees.get(partition)
+        if tree is None:
+            if node.replicas.is_opening(partition):
+                return None
+            keeper = TreeKeeper(node.out, partition, node.coordinators.codecs, self.counts, self._changed)
+            prover = Prover(keeper, self._publisher, node.control.controller.cluster_id, self._reply)
+            tree = self.trees[partition] = ReplicaTree(keeper, TreeCopier(keeper, node.brokers), prover)
+        topic = node.image.topic_by_id(partition.topic_id)
+        tree.keeper.follow(None if topic is None else tree_start(node.image, topic.name, partition.index))
+        return tree
+
+    def _round(self, now: Now) -> None:
+        """Let every tree catch up, and forget those that have ended."""
+        node = self._node
+        self._topics = {name: None for name in self._topics if has_receipts(node.image, name)}
+        if node.shutdown.has_begun or node.image.node_id not in node.image.brokers:
+            return
+        new = (one for name in self._topics for one in (node.partitions.by_name(name) or {}).values())
+        is_busy, is_resting = False, now.mono >= self._rest_at
+        self._rest_at = now.mono + IDLE_NS if is_resting else self._rest_at
+        for partition in dict.fromkeys((*self.trees, *new)):
+            if node.partitions.of_log(partition.log) is None:
+                self.trees.pop(partition, None)
+            elif (tree := self._tree_of(partition)) is not None:
+                keeper = tree.keeper
+                is_busy = is_busy or keeper.tree is None or keeper.tree.end < keeper.limit
+                if is_resting:
+                    tree.prover.rest()
+                    keeper.rest()
+                self._work(tree, now, may_grow=True)
+                if keeper.is_cleared and not partition.log.config.receipts:
+                    del self.trees[partition]
+        if self._topics:
+            self._publisher.work((one.keeper for one in self.trees.values()), now)
+        if self._topics or self.trees:
+            node.out.alarms.set(self._round, MonoNs(now.mono + (BUSY_NS if is_busy else IDLE_NS)))
+
+    def _changed(self, partition: Partition, now: Now) -> None:
+        """Go on after a step of a tree. It grows further only for a request: otherwise larger steps are cheaper."""
+        tree = self.trees.get(partition)
+        if tree is not None and not self._node.shutdown.has_begun:
+            self._work(tree, now, may_grow=False)
+
+    def _work(self, tree: ReplicaTree, now: Now, *, may_grow: bool) -> None:
+        tree.prover.work(now)
+        tree.keeper.work(now, may_grow=may_grow or tree.prover.is_waiting)
+        tree.copier.work(now)
+        if tree.prover.is_waiting:
+            self._watch(tree, now)
+
+    def _watch(self, tree: ReplicaTree, now: Now) -> None:
+        self._waiting[tree.keeper.partition] = tree
+        if self._poll not in self._node.out.alarms:
+            self._node.out.alarms.set(self._poll, MonoNs(now.mono + WAITING_NS))
+
+    def _poll(self, now: Now) -> None:
+        """Look at the waiting requests."""
+        node = self._node
+        if node.shutdown.has_begun:
+            return
+        waiting, self._waiting = self._waiting, {}
+        for tree in waiting.values():
+            self._work(tree, now, may_grow=False)
+        if any(one.keeper.proposal is not None for one in waiting.values()) or self._publisher.key is None:
+            self._publisher.work((one.keeper for one in self.trees.values()), now)
+        deletions, self._deletions = self._deletions, []
+        for deletion in deletions:
+            unsaved = [one for one in deletion.offsets if one[0].log.removable_offset < one[1]]
+            if not unsaved or now.mono >= deletion.deadline:
+                node.queries.handle(deletion.event, deletion.client, now)
+                continue
+            self._deletions.append(deletion)
+            for partition, offset in unsaved:
+                if (held := self.trees.get(partition)) is not None:
+                    held.keeper.save_until = max(held.keeper.save_until, offset)
+                    self._work(held, now, may_grow=True)
+            node.out.alarms.set(self._poll, MonoNs(now.mono + WAITING_NS))

@@ -1,0 +1,125 @@
+"""`receipts.checkpoint`, the file that says which part of a tree's other files is valid.
+
+    version int16, start int64, file_tiles int32, size int64, first int64, first_offset int64,
+    the four numbers of `KeptHashes` as int64, the tiles of the edge, crc uint32
+
+It is replaced atomically once all that it names is durable. Whatever lies beyond it is computed from the log again
+after a crash, and written over. Retention and compaction never pass a checkpoint, so the log still has those batches.
+"""
+
+from struct import Struct
+from typing import Final
+
+from rafka.core.effects import Sync, SyncDir, Unlink, Write
+from rafka.core.errors import CorruptRecord
+from rafka.core.grouping import grouped
+from rafka.core.log.directory import RECEIPTS_PREFIX, content, ensure, entries_of
+from rafka.core.log.formats.checkpoint import replace
+from rafka.core.log.log import Log
+from rafka.core.receipts.kept_hashes import KEPT, KeptHashes, file_of
+from rafka.core.receipts.tree import STORED_TILE_BYTES, WIDTH, HashTree, TreeLayout, edge_in, full_tiles
+from rafka.core.script import Script
+from rafka.core.types import NO_ANSWER, File
+
+CHECKPOINT: Final = f"{RECEIPTS_PREFIX}.checkpoint"
+FILE_TILES_MAX: Final = 2048
+_VERSION: Final = 1
+_HEAD: Final = Struct(">hqiqqqqqqq")
+_SEGMENT_BYTES_PER_TILE: Final = 16 << 10
+
+
+def empty_tree(log: Log, start: int) -> HashTree:
+    """Return a new tree. A log of small segments gets small files, which retention deletes as promptly."""
+    file_tiles = min(FILE_TILES_MAX, 1 + log.config.segment_bytes // _SEGMENT_BYTES_PER_TILE)
+    return HashTree(TreeLayout(log.directory, log.identity[0], start, file_tiles))
+
+
+def load(log: Log, start: int) -> Script[tuple[HashTree, KeptHashes] | None]:
+    """Read the stored tree, if it begins at `start`. Raises StorageError, CorruptRecord."""
+    sizes = {f"{log.directory}/{one.name}": one.size for one in (yield from entries_of(log.directory)) or ()}
+    file = File(f"{log.directory}/{CHECKPOINT}")
+    if file not in sizes:
+        return None
+    data = yield from content(file, sizes[file])
+    if len(data) < _HEAD.size + 4 or empty_tree(log, start).layout.crc(0, data[:-4]) != data[-4:]:
+        raise CorruptRecord(0, f"{file} does not match its CRC")
+    version, stored_start, file_tiles, size, first, first_offset, *numbers = _HEAD.unpack_from(data)
+    if version != _VERSION:
+        raise CorruptRecord(0, f"{file} has the unknown version {version}")
+    if stored_start != start:
+        return None
+    layout = TreeLayout(log.directory, log.identity[0], start, file_tiles)
+    tree = HashTree(layout, size, edge_in(data[_HEAD.size : -4], size), first, first_offset)
+    kept = KeptHashes(*numbers)
+    for needed, size_bytes in _files(tree, kept).items():
+        if sizes.get(needed, 0) < size_bytes:
+            raise CorruptRecord(0, f"{needed} is missing, or shorter than it was")
+    return tree, kept
+
+
+def save(log: Log, tree: HashTree, kept: KeptHashes) -> Script[int]:
+    """Make a tree durable as it is now, delete what retention has made needless, and return the saved end offset.
+
+    The tree may grow meanwhile. After a failure the next save writes the same tiles again. Raises StorageError.
+    """
+    layout = tree.layout
+    first, first_offset = yield from needed_from(log, tree)
+    size, end, tiles = tree.size, tree.end, dict(tree.unsaved)
+    numbers = (kept.number, kept.count, kept.end, kept.complete_to)
+    data = _HEAD.pack(_VERSION, layout.start, layout.file_tiles, size, first, first_offset, *numbers)
+    data += b"".join(tree.edge)
+    for file_number, some in grouped((number // layout.file_tiles, number) for number in tiles).items():
+        file, position = layout.file(file_number), some[0] % layout.file_tiles * STORED_TILE_BYTES
+        ensure((yield Write(file, position, [b"".join(tiles[n] + layout.crc(n, tiles[n]) for n in some)])))
+        ensure((yield Sync(file, NO_ANSWER)))
+    if tiles or kept.count:
+        ensure((yield SyncDir(log.directory)))
+    yield from replace(File(f"{log.directory}/{CHECKPOINT}"), data + layout.crc(0, data), log.attempt())
+    tree.first, tree.first_offset = first, first_offset
+    for number in tiles:
+        del tree.unsaved[number]
+    return end
+
+
+def needed_from(log: Log, tree: HashTree) -> Script[tuple[int, int]]:
+    """Return the `first` and `first_offset` for the records that remain. They rise only to free a file."""
+    if log.log_start_offset <= max(tree.first_offset, tree.layout.start):
+        return tree.first, tree.first_offset
+    try:
+        index = (
+            tree.size if log.log_start_offset >= tree.end else (yield from tree.find(log.log_start_offset))[0]
+        )
+        first = index - index % WIDTH
+        if full_tiles(first) // tree.layout.file_tiles > full_tiles(tree.first) // tree.layout.file_tiles:
+            return first, (yield from tree.end_at(first))[0]
+    except CorruptRecord:
+        pass  # retention will pass the damaged tile, unless a failed save holds it up
+    return tree.first, tree.first_offset
+
+
+def sweep(log: Log, tree: HashTree, kept: KeptHashes) -> Script[None]:
+    """Delete the files that a tree, which has just been saved or loaded, does not need. Raises StorageError."""
+    needed = _files(tree, kept)
+    for entry in (yield from entries_of(log.directory)) or ():
+        file = File(f"{log.directory}/{entry.name}")
+        if entry.name.startswith(f"{RECEIPTS_PREFIX}-") and file not in needed:
+            ensure((yield Unlink(file)))
+
+
+def remove(log: Log) -> Script[None]:
+    """Delete all files of a log's tree, the checkpoint first. Raises StorageError."""
+    names = [one.name for one in (yield from entries_of(log.directory)) or ()]
+    if CHECKPOINT in names:
+        ensure((yield Unlink(File(f"{log.directory}/{CHECKPOINT}"))))
+        ensure((yield SyncDir(log.directory)))
+    yield from sweep(log, empty_tree(log, 0), KeptHashes())
+
+
+def _files(tree: HashTree, kept: KeptHashes) -> dict[File, int]:
+    """Return the files of a tree, each with its least size."""
+    layout, start, end = tree.layout, full_tiles(tree.first), full_tiles(tree.size)
+    files = {file_of(layout, kept): kept.count * KEPT.size} if kept.count else {}
+    for number in range(start // layout.file_tiles, -(-end // layout.file_tiles)) if start < end else ():
+        count = min(layout.file_tiles, end - number * layout.file_tiles)
+        files[layout.file(number)] = count * STORED_TILE_BYTES
+    return files

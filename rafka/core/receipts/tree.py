@@ -1,0 +1,215 @@
+"""A partition's hash tree, stored in tiles. Memory holds its right edge, and the tiles that are not saved yet.
+
+A tile has 16 entries. Those of tier 0 are leaves, and each entry of the next tier stands for a full tile:
+
+    end_offset   int64     after the last batch below the entry
+    epoch        int32     that batch's leader epoch
+    hash         32 bytes
+
+The end offsets make the tiles a B-tree as well, so the tiles that find a batch also hold its path: one for each tier.
+A full tile never changes. Tiles are stored in the order in which they fill, each with a CRC, in files of a fixed number
+of tiles. A tile fills after all tiles below it, so old files can be deleted without harm to the later leaves.
+"""
+
+from struct import Struct
+from typing import Final
+from zlib import crc32
+
+import attrs
+
+from rafka.core.effects import Read
+from rafka.core.errors import CorruptRecord
+from rafka.core.events import Loaded
+from rafka.core.log.directory import ensure
+from rafka.core.receipts.merkle import LeafSpan, joined, perfect_parts, root_of
+from rafka.core.script import Script
+from rafka.core.shape import value
+from rafka.core.types import File, Uuid
+
+HEIGHT: Final = 4
+WIDTH: Final = 1 << HEIGHT
+ENTRY: Final = Struct(">qi32s")
+STORED_TILE_BYTES: Final = WIDTH * ENTRY.size + 4
+_HASH_AT: Final = 12
+_CACHED_TILES: Final = 16
+_CACHED_ROOTS: Final = 128
+NO_EPOCH: Final = -1
+
+TreeEntry = tuple[int, int, bytes]
+"""End offset, leader epoch and hash."""
+
+
+@value
+class TreeLayout:
+    """Where a tree's files are. start: its first offset. file_tiles: the number of tiles in a file."""
+
+    directory: File
+    topic_id: Uuid
+    start: int
+    file_tiles: int
+
+    def file(self, number: int, suffix: str = ".tiles") -> File:
+        """Return the path of one of the tree's numbered files."""
+        return File(f"{self.directory}/receipts-{self.start}-{number}{suffix}")
+
+    def crc(self, number: int, data: bytes) -> bytes:
+        """Return the checksum of an item, which also covers its place."""
+        return crc32(data, crc32(self.topic_id + number.to_bytes(8))).to_bytes(4)
+
+
+@attrs.define(eq=False)
+class HashTree:
+    """A tree that only grows; one that must lose leaves is replaced.
+
+    edge: the unfilled tile of each tier. first: the smallest size that can be proved, a multiple of WIDTH; the tiles of
+    earlier leaves are deleted. first_offset: the end offset at that size. unsaved: full tiles, by number.
+    """
+
+    layout: TreeLayout
+    size: int = 0
+    edge: list[bytes] = attrs.field(factory=list)
+    first: int = 0
+    first_offset: int = 0
+    unsaved: dict[int, bytes] = attrs.field(factory=dict)
+    _tiles: dict[int, bytes] = attrs.field(factory=dict)
+    _roots: dict[LeafSpan, bytes] = attrs.field(factory=dict)
+
+    @property
+    def end(self) -> int:
+        """The offset after the last batch."""
+        for tile in self.edge:
+            if tile:
+                return int(ENTRY.unpack_from(tile, len(tile) - ENTRY.size)[0])
+        return self.layout.start
+
+    def append(self, end_offset: int, epoch: int, leaf: bytes) -> None:
+        """Add the leaf of the next batch."""
+        self.size += 1
+        edge, tier = self.edge, 0
+        while True:
+            if tier == len(edge):
+                edge.append(b"")
+            tile = edge[tier] = edge[tier] + ENTRY.pack(end_offset, epoch, leaf)
+            if len(tile) < WIDTH * ENTRY.size:
+                return
+            self.unsaved[full_tiles(self.size - 1) + tier] = tile
+            edge[tier], leaf, tier = b"", _root_in(tile, 0, WIDTH), tier + 1
+
+    # ---- reading. Each script raises StorageError or CorruptRecord. ------------------------------------
+
+    def roots(self, spans: list[LeafSpan]) -> Script[list[bytes]]:
+        """Return the root of each subtree."""
+        found, known = [], self._roots
+        for span in spans:
+            if span not in known:
+                parts = []
+                for part in perfect_parts(span):
+                    parts += [known.get(part) or (yield from self._perfect_root(part))]
+                known[span] = joined(parts)
+            found.append(known[span])
+        if len(known) > _CACHED_ROOTS:
+            self._roots = {}
+        return found
+
+    def root(self, size: int) -> Script[bytes]:
+        """Return the root that the tree had at a size."""
+        return (yield from self.roots([(0, size)]))[0]
+
+    def end_at(self, size: int) -> Script[tuple[int, int]]:
+        """Return the end offset and the leader epoch that the tree had at a size."""
+        if size == 0:
+            return self.layout.start, NO_EPOCH
+        tier = ((size & -size).bit_length() - 1) // HEIGHT
+        index = (size >> HEIGHT * tier) - 1
+        tile = yield from self._tile(tier, index // WIDTH)
+        end_offset, epoch, _ = ENTRY.unpack_from(tile, index % WIDTH * ENTRY.size)
+        return end_offset, epoch
+
+    def find(self, offset: int) -> Script[tuple[int, TreeEntry]]:
+        """Return the index and the entry of the leaf with an offset, from `first_offset` to before `end`."""
+        assert self.first_offset <= offset < self.end
+        index = 0
+        for tier in reversed(range(len(self.edge))):
+            entries = list(ENTRY.iter_unpack((yield from self._tile(tier, index))))
+            slot = sum(end_offset <= offset for end_offset, _, _ in entries)
+            index = index * WIDTH + slot
+            if tier == 0:
+                return index, entries[slot]
+        raise AssertionError("a tree with an offset has a tier")
+
+    def leaves(self, start: int, end: int) -> Script[list[TreeEntry]]:
+        """Return the entries of the leaves from index `start` to before `end`."""
+        found: list[TreeEntry] = []
+        for index in range(start // WIDTH, -(-end // WIDTH)):
+            found += ENTRY.iter_unpack((yield from self._tile(0, index)))
+        return found[start % WIDTH :][: end - start]
+
+    def edge_at(self, size: int) -> Script[list[bytes]]:
+        """Return the edge that the tree had at a size."""
+        edge = []
+        for tier, count in enumerate(edge_counts(size)):
+            tile = (yield from self._tile(tier, size >> HEIGHT * (tier + 1))) if count else b""
+            edge.append(tile[: count * ENTRY.size])
+        return edge
+
+    def prefix(self, size: int) -> Script["HashTree"]:
+        """Return the tree as it was at a size; an empty one if its tiles of that time are deleted."""
+        if size < self.first:
+            return HashTree(self.layout)
+        edge = yield from self.edge_at(size)
+        unsaved = {number: tile for number, tile in self.unsaved.items() if number < full_tiles(size)}
+        return HashTree(self.layout, size, edge, self.first, self.first_offset, unsaved)
+
+    def _perfect_root(self, span: LeafSpan) -> Script[bytes]:
+        start, end = span
+        tier = ((end - start).bit_length() - 1) // HEIGHT
+        index = start >> HEIGHT * tier
+        tile = yield from self._tile(tier, index // WIDTH)
+        root = self._roots[span] = _root_in(tile, index % WIDTH, (end - start) >> HEIGHT * tier)
+        return root
+
+    def _tile(self, tier: int, index: int) -> Script[bytes]:
+        full_at = index + 1 << HEIGHT * (tier + 1)
+        if self.size < full_at:
+            return self.edge[tier]
+        number = full_tiles(full_at - 1) + tier
+        if tile := self.unsaved.get(number) or self._tiles.get(number):
+            return tile
+        file_number, slot = divmod(number, self.layout.file_tiles)
+        file, position = self.layout.file(file_number), slot * STORED_TILE_BYTES
+        loaded = yield Read(file, position, STORED_TILE_BYTES)
+        ensure(loaded)
+        assert isinstance(loaded, Loaded)
+        tile = loaded.data[:-4]
+        if len(loaded.data) != STORED_TILE_BYTES or self.layout.crc(number, tile) != loaded.data[-4:]:
+            raise CorruptRecord(position, f"a tile in {file} does not match its CRC")
+        if len(self._tiles) >= _CACHED_TILES:
+            del self._tiles[next(iter(self._tiles))]
+        self._tiles[number] = tile
+        return tile
+
+
+def full_tiles(size: int) -> int:
+    """Return the number of full tiles in a tree of a size, which is the number of the next to fill."""
+    return sum(size >> shift for shift in range(HEIGHT, size.bit_length(), HEIGHT))
+
+
+def edge_counts(size: int) -> list[int]:
+    """Return the number of entries in each tile of the edge of a tree of a size."""
+    return [(size >> shift) % WIDTH for shift in range(0, size.bit_length(), HEIGHT)]
+
+
+def edge_in(data: bytes, size: int) -> list[bytes]:
+    """Split the joined tiles of an edge. Raises CorruptRecord if they do not fit the size."""
+    edge, position = [], 0
+    for count in edge_counts(size):
+        edge.append(data[position : position + count * ENTRY.size])
+        position += count * ENTRY.size
+    if position != len(data):
+        raise CorruptRecord(position, f"not the edge of a tree of {size} leaves")
+    return edge
+
+
+def _root_in(tile: bytes, slot: int, count: int) -> bytes:
+    places = range(slot * ENTRY.size, (slot + count) * ENTRY.size, ENTRY.size)
+    return root_of([tile[at + _HASH_AT : at + ENTRY.size] for at in places])

@@ -1,0 +1,145 @@
+"""Checks every document that a client gets.
+
+RE1  A document verifies, with a key that the metadata has.
+RE2  A receipt is for the record that was acknowledged or read at its offset, and never for an aborted one.
+RE3  No two documents of one tree contradict each other, unless a broker has reported an unclean election.
+RE4  A committed record that the log keeps has a receipt, and a tree that is never turned off starts at offset 0.
+RE5  No replica reports a difference, or a broken receipt, without a cause.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from rafka.client.receipts import InvalidProof, verify_consistency, verify_head, verify_receipt
+from rafka.core.effects import SECRET_FILE
+from rafka.core.node.receipts.copier import DIFFER
+from rafka.core.node.receipts.keeper import BROKEN
+from rafka.core.node.receipts.prover import CHANGED
+from rafka.core.node.receipts.service import MAY_BE_BROKEN
+from rafka.core.receipts.documents import ProofDocument
+from rafka.core.record.builder import Record
+from rafka.core.record.hashing import record_hash
+from rafka.sim.oracles.ledger import Ledger, Violation
+from rafka.sim.world.process import MS, SimProcess
+from rafka.sim.world.world import World
+
+ABORTED: Final = b"aborted"
+"""The beginning of the values in transactions that their producer aborts."""
+_WATCH_NS: Final = 20 * MS
+
+TreeName = tuple[str, int]
+"""A partition's key, and the start of its tree."""
+
+
+class ReceiptOracle:
+    """heads: of each tree, by size."""
+
+    def __init__(self, world: World, ledger: Ledger) -> None:
+        self.heads: dict[TreeName, dict[int, ProofDocument]] = {}
+        self.keys: dict[str, None] = {}
+        self.is_watching = True
+        self._world = world
+        self._ledger = ledger
+        self._processes: dict[SimProcess, None] = {}
+        self._records: dict[tuple[str, int], str] = {}
+        self._batches: dict[tuple[TreeName, int], tuple[object, ...]] = {}
+
+    def watch(self, _subject: None = None) -> None:
+        """Remember every process, whose log output must outlive it."""
+        self._processes |= dict.fromkeys(host.process for host in self._world.hosts if host.process)
+        if self.is_watching:
+            self._world.at(self._world.time_ns + _WATCH_NS, self.watch, None)
+
+    def is_damaged(self, key: str) -> bool:
+        """Return whether a fault has corrupted a partition's files or a broker's key."""
+        files = (file for host in self._world.hosts for file in host.damaged)
+        return any(file.startswith((f"{key}/", SECRET_FILE)) for file in files)
+
+    def is_excused(self, key: str) -> bool:
+        """Return whether a partition may have lost committed records."""
+        return any(log == key for log, _ in self._reports(MAY_BE_BROKEN)) or self.is_damaged(key)
+
+    def wrong(self, rule: str, key: str, what: str) -> None:
+        """Report a violation, unless the partition may have lost committed records."""
+        if not self.is_excused(key):
+            raise Violation(rule, f"{key}: {what}")
+        self._ledger.excuse("receipts after a reported loss", 1)
+
+    def committed(self, key: str, record: Record) -> None:
+        """Take a record that was acknowledged or read."""
+        assert record.timestamp is not None
+        fields = (record.timestamp, record.key, record.value, record.headers)
+        self._is_at(key, record.offset, record_hash(record.offset, *fields).hex())
+
+    def head(self, head: ProofDocument) -> None:
+        """Check a head."""
+        with self._verifying():
+            verify_head(head, [head["key"]])
+        self.keys[head["key"]] = None
+        first = self.heads.setdefault(tree_of(head), {}).setdefault(head["size"], head)
+        if (first["root"], first["end"]) != (head["root"], head["end"]):
+            self.wrong("RE3", tree_of(head)[0], f"two heads of size {head['size']} differ")
+        self._ledger.count("RE3")
+
+    def receipt(self, receipt: ProofDocument, record: Record) -> None:
+        """Check the receipt that was given for a record."""
+        head, batch = receipt["head"], receipt["batch"]
+        with self._verifying():
+            verify_receipt(receipt, [head["key"]])
+        self.head(head)
+        key = tree_of(head)[0]
+        if receipt["offset"] != record.offset:
+            raise Violation("RE2", f"{key}: offset {record.offset} gets the receipt of {receipt['offset']}")
+        self._is_at(key, record.offset, receipt["hash"])
+        if receipt["hash"] in self._aborted(record):
+            self.wrong("RE2", key, f"the aborted record at offset {record.offset} has a receipt")
+        facts = (batch["index"], batch["leaf"], batch["count"], batch["root"])
+        if self._batches.setdefault((tree_of(head), record.offset), facts) != facts:
+            self.wrong("RE3", key, f"two receipts of offset {record.offset} name different batches")
+
+    def consistency(self, proof: ProofDocument, earlier: ProofDocument) -> None:
+        """Check a proof that was asked for from an earlier head."""
+        self.head(head := proof["head"])
+        if tree_of(head) != tree_of(earlier):
+            return
+        if proof["root"] != earlier["root"]:
+            self.wrong("RE3", tree_of(head)[0], f"size {head['size']} does not extend size {earlier['size']}")
+            return
+        with self._verifying():
+            verify_consistency(proof, earlier, self.keys)
+        self._ledger.count("consistency proofs")
+
+    def finish(self) -> None:
+        """Check what the brokers have reported."""
+        for name in (BROKEN, DIFFER, CHANGED):
+            for key, fields in self._reports(name):
+                self.wrong("RE5", key, f"a broker reports `{name}`: {fields}")
+        self._ledger.count("RE5")
+
+    def _aborted(self, record: Record) -> list[str]:
+        fields = (record.offset, record.timestamp or 0, record.key, record.value, record.headers)
+        return [record_hash(*fields).hex()] if (record.value or b"").startswith(ABORTED) else []
+
+    def _is_at(self, key: str, offset: int, hashed: str) -> None:
+        if self._records.setdefault((key, offset), hashed) != hashed:
+            self.wrong("RE2", key, f"offset {offset} has two different records")
+        self._ledger.count("RE2")
+
+    def _reports(self, name: str) -> list[tuple[str, dict[str, object]]]:
+        self._processes |= dict.fromkeys(host.process for host in self._world.hosts if host.process)
+        notes = (note for process in self._processes for note in process.notes)
+        return [(str(note.fields["log"]), note.fields) for note in notes if note.name == name]
+
+    @contextmanager
+    def _verifying(self) -> Iterator[None]:
+        try:
+            yield
+        except InvalidProof as error:
+            raise Violation("RE1", str(error)) from error
+        self._ledger.count("RE1")
+
+
+def tree_of(head: ProofDocument) -> TreeName:
+    """Name the tree of a head."""
+    return f"{head['topic']}-{head['partition']}", head["start"]

@@ -1,0 +1,322 @@
+"""Producers that ask for receipts, an auditor, and an operator who trims, moves and reconfigures their topics."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from rafka.client.consumer.completed_fetch import records_from
+from rafka.client.receipts import parse_document, trusted_keys
+from rafka.client.receipts.requests import proof_request
+from rafka.core.api.alter_partition_reassignments_request import (
+    AlterPartitionReassignmentsRequest,
+    ReassignablePartition,
+    ReassignableTopic,
+)
+from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from rafka.core.api.delete_records_request import (
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsTopic,
+)
+from rafka.core.api.elect_leaders_request import ElectLeadersRequest, TopicPartitions
+from rafka.core.api.end_txn_request import EndTxnRequest
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.incremental_alter_configs_request import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+)
+from rafka.core.api.init_producer_id_request import InitProducerIdRequest
+from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.errors import CorruptRecord, ErrorCode
+from rafka.core.message import Message
+from rafka.core.metadata.image import TOPIC
+from rafka.core.receipts.documents import ProofKind
+from rafka.core.record.builder import Record, build_batch
+from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
+from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript, WorkloadSubscript
+from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.oracles.ledger import Violation
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.receipts.oracle import ABORTED, ReceiptOracle
+from rafka.sim.world.process import MS
+from rafka.sim.world.world import World
+
+TRIMMED, COMPACTED, SWITCHED, UNCLEAN = "re-trimmed", "re-compacted", "re-switched", "re-unclean"
+_KEPT: Final = {"receipts": "on", "retention.ms": "-1", "retention.bytes": "-1"}
+_COMPACTS: Final = {
+    "cleanup.policy": "compact",
+    "min.cleanable.dirty.ratio": "0",
+    "delete.retention.ms": "300",
+}
+_TOPICS: Final = {
+    TRIMMED: _KEPT | {"retention.bytes": "6000"},
+    COMPACTED: _KEPT | _COMPACTS,
+    SWITCHED: _KEPT | _COMPACTS | {"receipts": "off"},
+    UNCLEAN: _KEPT | {"unclean.leader.election.enable": "true", "min.insync.replicas": "1"},
+}
+_LASTING: Final = b"lasting"
+"""The beginning of the keys that occur once, so that compaction keeps their records."""
+_WAIT_MS: Final = 500
+_PATIENCE_NS: Final = 90_000 * MS
+_SAMPLES: Final = 25
+
+
+class ReceiptWorkload:
+    """The clients of four topics with one partition each."""
+
+    def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
+        self._world = world
+        self._shared = shared
+        self._oracle = ReceiptOracle(world, shared.ledger)
+        self._clients = RoutedClients(world, chance)
+        self._known: dict[str, list[Record]] = {name: [] for name in _TOPICS}
+        """The acknowledged records of each topic."""
+
+    def set_up(self) -> None:
+        """Start the client that creates the topics."""
+        self._oracle.watch()
+        self._clients.start("re-set-up", self._set_up, timeout_ms=0)
+
+    def factories(self) -> dict[str, Callable[[], SimClient]]:
+        """Return the function that starts the next incarnation of each client."""
+        scripts: dict[str, RoutedScript] = {
+            **{f"re-producer-{number}": self._produce for number in range(self._shared.knobs.provers)},
+            **{"re-transactor": self._transact, "re-auditor": self._audit, "re-operator": self._operate},
+        }
+        return {name: partial(self._clients.start, name, script, 900) for name, script in scripts.items()}
+
+    def drain(self) -> None:
+        """Start the client that asks for the receipts of the records that remain."""
+        self._clients.start("re-final", self._audit_all, timeout_ms=5_000)
+
+    def _set_up(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        # A follower that is away for longer than delete.retention.ms would miss markers.
+        horizon = {} if self._shared.knobs.nodes == 1 else {"delete.retention.ms": str(1 << 50)}
+        topics = [
+            CreatableTopic(
+                name=name,
+                num_partitions=1,
+                replication_factor=-1,
+                configs=[
+                    CreatableTopicConfig(name=key, value=text) for key, text in (configs | horizon).items()
+                ],
+            )
+            for name, configs in _TOPICS.items()
+        ]
+        while not (yield from route.to_leader(UNCLEAN, 0)):
+            yield from route.ask(CreateTopicsRequest(topics=topics, timeout_ms=1000))
+        while not (yield from route.to_coordinator(COMPACTED, 1)):
+            yield Wait(RETRY_MS)
+
+    # ---- producers -----------------------------------------------------------------------------------
+
+    def _produce(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        while not self._shared.is_over:
+            topic = chance.one_of(*_TOPICS)
+            if not (yield from route.to_leader(topic, 0)):
+                continue
+            for _ in range(chance.one_of(1, 3, 12)):
+                acks = chance.one_of(-1, -1, 1)
+                records = yield from self._append(route, topic, self._records(name, b"", chance), acks=acks)
+                if not records:
+                    break
+                if chance.happens(0.3):
+                    yield from self._prove(route, topic, chance.one_of(*records), chance)
+            yield Wait(chance.below(60) + self._shared.rest_ms)
+
+    def _transact(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        while not self._shared.is_over:
+            request = InitProducerIdRequest(transactional_id=COMPACTED, transaction_timeout_ms=1200)
+            begun = (yield from route.to_coordinator(COMPACTED, 1)) and (yield from route.ask(request, 5))
+            topic, commits = chance.one_of(TRIMMED, COMPACTED), chance.happens(0.5)
+            if begun and not begun.error_code and (yield from route.to_leader(topic, 0)):
+                producer = {"producer_id": begun.producer_id, "producer_epoch": begun.producer_epoch}
+                sent = self._records(name, b"doubtful" if commits else ABORTED, chance)
+                records = yield from self._append(route, topic, sent, acks=-1, producer=producer)
+                if records and chance.happens(0.3):
+                    yield from self._prove(route, topic, records[0], chance)
+                if (yield from route.to_coordinator(COMPACTED, 1)):
+                    yield from route.ask(
+                        EndTxnRequest(transactional_id=COMPACTED, committed=commits, **producer), 5
+                    )
+                if records and (yield from route.to_leader(topic, 0)):
+                    yield from self._prove(route, topic, records[-1], chance)
+            yield Wait(50 + chance.below(300) + self._shared.rest_ms)
+
+    def _records(self, name: str, mark: bytes, chance: RandomStream) -> list[Record]:
+        records = []
+        for _ in range(chance.one_of(1, 2, 5)):
+            content = mark + self._shared.value(name).encode()
+            is_lasting = not mark and chance.happens(0.25)
+            key = _LASTING + content if is_lasting else b"%d" % chance.below(6)
+            is_tombstone = not (mark or is_lasting) and chance.happens(0.1)
+            headers = (("by", chance.one_of(None, b"", content)),) if chance.happens(0.2) else ()
+            records.append(Record(key, None if is_tombstone else content, headers, 1 + chance.below(1000)))
+        return records
+
+    def _append(
+        self, route: BrokerRoute, topic: str, records: list[Record], acks: int, producer: Any = None
+    ) -> WorkloadSubscript:
+        """Produce one batch, and return its records with their offsets; none after a failure."""
+        shared = self._shared
+        fields = producer | {"base_sequence": 0, "transactional": True} if producer else {}
+        batch = build_batch(records, timestamp=1, codec=shared.knobs.codec, codecs=shared.codecs, **fields)
+        data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(records=batch)])
+        owner = COMPACTED if producer else None
+        request = ProduceRequest(transactional_id=owner, acks=acks, timeout_ms=600, topic_data=[data])
+        response = yield from route.ask(request, 12)
+        if not response or (result := response.responses[0].partition_responses[0]).error_code:
+            return []
+        placed = [
+            Record(one.key, one.value, one.headers, one.timestamp, result.base_offset + at)
+            for at, one in enumerate(records)
+        ]
+        if acks == -1 and not (topic == SWITCHED and shared.knobs.flush_os):
+            self._known[topic] += placed
+            for record in placed:
+                self._oracle.committed(f"{topic}-0", record)
+        return placed
+
+    # ---- auditors ------------------------------------------------------------------------------------
+
+    def _ask(self, route: BrokerRoute, topic: str, kind: ProofKind, **fields: Any) -> WorkloadSubscript:
+        """Return a document, or the code of the refusal."""
+        response = yield from route.ask(proof_request(kind, (topic, 0), wait_ms=_WAIT_MS, **fields))
+        if not response:
+            return ErrorCode.NETWORK_EXCEPTION
+        if response.proof:
+            return parse_document(response.proof)
+        self._shared.ledger.count(
+            f"refused with {ErrorCode(response.topics[0].partitions[0].error_code).name}"
+        )
+        return ErrorCode(response.topics[0].partitions[0].error_code)
+
+    def _prove(
+        self, route: BrokerRoute, topic: str, record: Record, chance: RandomStream
+    ) -> WorkloadSubscript:
+        """Ask for a record's receipt, and return it or the code of the refusal."""
+        result = yield from self._ask(
+            route, topic, ProofKind.RECEIPT, offset=record.offset, with_record=chance.happens(0.5)
+        )
+        key, lasts = f"{topic}-0", (record.key or b"").startswith(_LASTING) and record in self._known[topic]
+        if isinstance(result, dict):
+            self._oracle.receipt(result, record)
+            if topic != SWITCHED and result["head"]["start"]:
+                self._oracle.wrong("RE4", key, f"the tree starts at offset {result['head']['start']}")
+        elif lasts and topic != TRIMMED and result in (ErrorCode.INVALID_RECORD, ErrorCode.CORRUPT_MESSAGE):
+            self._oracle.wrong(
+                "RE4", key, f"the record at offset {record.offset} is refused with {result.name}"
+            )
+        return result
+
+    def _extend(self, route: BrokerRoute, topic: str, chance: RandomStream) -> WorkloadSubscript:
+        """Ask for the proof that the tree extends one of its earlier heads, or for that head again."""
+        trees = [heads for (key, _), heads in self._oracle.heads.items() if key == f"{topic}-0"]
+        earlier = chance.one_of(*trees[-1].values()) if trees else None
+        if earlier is None or chance.happens(0.2):
+            result = yield from self._ask(
+                route, topic, ProofKind.HEAD, size=earlier["size"] if earlier else -1
+            )
+        else:
+            result = yield from self._ask(route, topic, ProofKind.CONSISTENCY, from_size=earlier["size"])
+        if isinstance(result, dict) and result["type"] == "head":
+            self._oracle.head(result)
+        elif isinstance(result, dict) and earlier is not None:
+            self._oracle.consistency(result, earlier)
+        return result
+
+    def _audit(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        while not self._shared.is_over:
+            topic = chance.one_of(*_TOPICS)
+            if (yield from route.to_leader(topic, 0)):
+                yield from self._extend(route, topic, chance)
+                if known := self._known[topic]:
+                    yield from self._prove(route, topic, chance.one_of(*known), chance)
+            yield Wait(chance.below(150))
+
+    def _audit_all(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        oracle, until = self._oracle, self._world.time_ns + _PATIENCE_NS
+        while (yield from self._switch(route, "on")) is None:
+            yield Wait(RETRY_MS)
+        for topic in _TOPICS:
+            while not oracle.is_damaged(key := f"{topic}-0") and (
+                why := (yield from self._unproved(route, topic, chance))
+            ):
+                if self._world.time_ns > until:
+                    oracle.wrong("RE4", key, why)
+                    break
+                yield Wait(500)
+        while not isinstance(keys := (yield from self._ask(route, "", ProofKind.KEYS)), dict):
+            yield Wait(RETRY_MS)
+        if unknown := oracle.keys.keys() - trusted_keys(keys):
+            raise Violation("RE1", f"the key {min(unknown)} has signed, and is not in the metadata")
+        oracle.is_watching = False
+        oracle.finish()
+
+    def _unproved(self, route: BrokerRoute, topic: str, chance: RandomStream) -> WorkloadSubscript:
+        """Ask for the receipts of some records that must have one. Return what is missing, if anything."""
+        head = (yield from route.to_leader(topic, 0)) and (yield from self._ask(route, topic, ProofKind.HEAD))
+        if not isinstance(head, dict):
+            return f"there is no head: {head!r}"
+        self._oracle.head(head)
+        for earlier in list(self._oracle.heads[f"{topic}-0", head["start"]].values())[-_SAMPLES:]:
+            proof = yield from self._ask(route, topic, ProofKind.CONSISTENCY, from_size=earlier["size"])
+            if isinstance(proof, dict):
+                self._oracle.consistency(proof, earlier)
+            elif proof is ErrorCode.INVALID_REQUEST:
+                self._oracle.wrong("RE3", f"{topic}-0", f"the tree no longer has {earlier['size']} batches")
+        lasting = [one for one in self._known[topic] if (one.key or b"").startswith(_LASTING)]
+        for record in [one for one in lasting if one.offset >= head["start"]][
+            :: 1 + len(lasting) // _SAMPLES
+        ]:
+            result = yield from self._prove(route, topic, record, chance)
+            if not isinstance(result, dict) and (yield from self._is_served(route, topic, record)):
+                return f"the record at offset {record.offset} is refused with {result.name}"
+            self._shared.ledger.count("RE4")
+        return None
+
+    def _is_served(self, route: BrokerRoute, topic: str, record: Record) -> WorkloadSubscript:
+        """Return whether a consumer may still get a record."""
+        wanted = FetchPartition(fetch_offset=record.offset, partition_max_bytes=1)
+        response = yield from route.ask(
+            FetchRequest(topics=[FetchTopic(topic=topic, partitions=[wanted])]), 12
+        )
+        if not response or (found := response.responses[0].partitions[0]).error_code:
+            return not response or found.error_code != ErrorCode.OFFSET_OUT_OF_RANGE
+        try:
+            return record in records_from(memoryview(found.records), record.offset, self._shared.codecs)[0]
+        except CorruptRecord:
+            return False
+
+    # ---- the operator --------------------------------------------------------------------------------
+
+    def _operate(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        knobs = self._shared.knobs
+        while not self._shared.is_over:
+            yield Wait(100 + chance.below(700))
+            if chance.happens(0.3):
+                yield from self._switch(route, chance.one_of("on", "on", "off"))
+            elif chance.happens(0.3) and self._known[TRIMMED] and (yield from route.to_leader(TRIMMED, 0)):
+                offset = chance.one_of(-1, chance.one_of(*self._known[TRIMMED]).offset)
+                wanted = DeleteRecordsTopic(name=TRIMMED, partitions=[DeleteRecordsPartition(offset=offset)])
+                yield from route.ask(DeleteRecordsRequest(topics=[wanted], timeout_ms=500))
+            elif knobs.nodes > 1 and not self._shared.rest_ms:
+                nodes = sorted(range(1, knobs.nodes + 1), key=lambda _: chance.draw())[: knobs.replicas]
+                for request in _moves(chance.one_of(*_TOPICS), nodes):
+                    yield from route.ask(request)
+
+    def _switch(self, route: BrokerRoute, state: str) -> WorkloadSubscript:
+        """Set `receipts` for one topic; None if that has failed."""
+        change = AlterableConfig(name="receipts", value=state)
+        resource = AlterConfigsResource(resource_type=TOPIC, resource_name=SWITCHED, configs=[change])
+        response = yield from route.ask(IncrementalAlterConfigsRequest(resources=[resource]))
+        return response if response and not response.responses[0].error_code else None
+
+
+def _moves(topic: str, replicas: list[int]) -> list[Message]:
+    moved = ReassignableTopic(name=topic, partitions=[ReassignablePartition(replicas=replicas)])
+    return [
+        AlterPartitionReassignmentsRequest(timeout_ms=500, topics=[moved]),
+        ElectLeadersRequest(topic_partitions=[TopicPartitions(topic=topic, partitions=[0])], timeout_ms=500),
+    ]

@@ -1,0 +1,67 @@
+"""Bugs of receipts."""
+
+from typing import Any
+
+from rafka.core.log.state import NEVER, LogState
+from rafka.core.node.receipts import keeper
+from rafka.core.node.receipts.keeper import TreeKeeper
+from rafka.core.node.receipts.prover import Prover
+from rafka.sim.zoo.registry import Plant, family
+
+BUGS, bug = family("receipts", "receipts")
+
+
+def _instead(plant: Plant, right: Any, wrong: Any) -> Any:
+    if wrong != right:
+        plant.hit()
+    return wrong
+
+
+@bug("RE01", "RFC 9162", "a tree takes batches that are not committed", "RE2", "RE3", "RE5", nodes=3)
+def _hashes_uncommitted(plant: Plant) -> None:
+    def limit(original: Any, one: TreeKeeper) -> Any:
+        return _instead(plant, original(one), one.log.recoverable_offset())
+
+    plant.patch_property(TreeKeeper, "limit", limit)
+
+
+@bug(
+    "RE02",
+    "KIP-58",
+    "compaction does not wait until the hashes of records are saved",
+    "RE4",
+    cleaner_backoff_ms=100,
+)
+def _compacts_early(plant: Plant) -> None:
+    plant.patch_property(
+        LogState, "compactable_offset", lambda right, log: _instead(plant, right(log), NEVER)
+    )
+
+
+@bug("RE03", "KIP-107", "records are deleted before their leaves are saved", "RE4", faults=("proc.kill",))
+def _deletes_early(plant: Plant) -> None:
+    plant.patch_property(LogState, "removable_offset", lambda right, log: _instead(plant, right(log), NEVER))
+
+
+@bug("RE04", "KIP-98", "a record has a receipt before its transaction has ended", "RE2")
+def _proves_open_transactions(plant: Plant) -> None:
+    def awaited(original: Any, prover: Prover, request: Any) -> Any:
+        right = original(prover, request)
+        return _instead(plant, right, None if right and "transaction" in right else right)
+
+    plant.patch(Prover, "_awaited", awaited)
+
+
+@bug(
+    "RE05",
+    "RFC 9162",
+    "a new replica hashes batches that it has copied after their compaction",
+    "RE3",
+    "RE4",
+    "RE5",
+    nodes=3,
+    factor=2,
+    cleaner_backoff_ms=100,
+)
+def _hashes_compacted(plant: Plant) -> None:
+    plant.patch(keeper, "is_intact", lambda original, header: _instead(plant, original(header), True))
