@@ -47,6 +47,8 @@ GROUPS = (
     {
         "health": "rafka.cli.health:health",
         "why": "rafka.cli.records.why:why",
+        "receipt": "rafka.cli.receipts.receipt:receipt",
+        "verify": "rafka.cli.receipts.verify:verify",
         "bundle": "rafka.cli.bundle.command:bundle",
         "metrics": "rafka.cli.broker.metrics:metrics",
         "bench": "rafka.cli.bench.command:bench",

@@ -278,6 +278,23 @@ AUDIT_EVENTS = Metric(
 )
 AUDIT_QUEUE = Metric("rafka_audit_queued_entries", GAUGE, "Audit entries that are not committed yet.")
 
+RECEIPT_DOCUMENTS = Metric(
+    "rafka_receipt_documents_total", COUNTER, "Heads, receipts and other documents given."
+)
+TREE_DIFFERENCES = Metric(
+    "rafka_receipt_differences_total",
+    COUNTER,
+    "Batches that differed from the leader's, or from their leaves.",
+)
+BROKEN_TREES = Metric(
+    "rafka_receipt_breaks_total", COUNTER, "Reports that an unclean election has or may have broken receipts."
+)
+STALLED_TREES = Metric(
+    "rafka_receipt_stalled_partitions",
+    GAUGE,
+    "Replicas whose hash tree cannot go on, which holds up retention.",
+)
+
 CPU = Metric("process_cpu_seconds_total", COUNTER, "User and system CPU time.")
 MEMORY = Metric("process_resident_memory_bytes", GAUGE, "Resident memory.")
 VIRTUAL = Metric("process_virtual_memory_bytes", GAUGE, "Virtual memory.")

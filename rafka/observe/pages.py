@@ -27,6 +27,7 @@ from rafka.observe.node import (
 from rafka.observe.page import Page, wants_openmetrics
 from rafka.observe.quotas import put_quotas
 from rafka.observe.readiness import unready
+from rafka.observe.receipts import put_receipts
 from rafka.observe.share_groups import put_share_groups
 from rafka.observe.tally import CodecCounters, Tally
 from rafka.observe.tenants import put_tenants
@@ -101,6 +102,7 @@ class Pages:
         put_tenants(page, self._node)
         put_quotas(page, self._node)
         put_audit(page, self._node)
+        put_receipts(page, self._node)
         for metric, number in process:
             page.one(metric, number)
         return page

@@ -112,9 +112,14 @@ def trusted_keys(document: Mapping[str, Any]) -> set[str]:
     return {entry["key"] for entry in document["keys"]}
 
 
+def check_head(head: object) -> None:
+    """Check only that a head has its fields. Raises MalformedProof."""
+    _check_document(head, "head")
+
+
 def verify_head(head: Mapping[str, Any], keys: Collection[str]) -> None:
     """Check that one of the keys, given in hex, has signed a head. Raises InvalidProof."""
-    _check_document(head, "head")
+    check_head(head)
     if head["key"] not in keys:
         raise UntrustedKey(f"the head is signed with the key {head['key']}, which is not trusted")
     if not _is_signed(head_statement(head), head["signature"], head["key"]):
@@ -159,7 +164,8 @@ def verify_consistency(proof: Mapping[str, Any], earlier: Mapping[str, Any], key
             f"the proof starts at size {proof['size']}, but the earlier head has {earlier['size']}"
         )
     if proof["root"] != earlier["root"]:
-        raise InvalidProof(f"the first {proof['size']} batches are not those of the earlier head")
+        cause = "an unclean election has lost records, or the log was rewritten"
+        raise InvalidProof(f"the first {proof['size']} batches are not those of the earlier head: {cause}")
     path = list(map(bytes.fromhex, proof["path"]))
     if not is_consistent(
         proof["size"], bytes.fromhex(proof["root"]), head["size"], bytes.fromhex(head["root"]), path

@@ -1,7 +1,7 @@
 """Checks every document that a client gets.
 
 RE1  A document verifies, with a key that the metadata has.
-RE2  A receipt is for the record that was acknowledged or read at its offset, and never for an aborted one.
+RE2  A receipt is for the record that was acknowledged at its offset, and never for an aborted one.
 RE3  No two documents of one tree contradict each other, unless a broker has reported an unclean election.
 RE4  A committed record that the log keeps has a receipt, and a tree that is never turned off starts at offset 0.
 RE5  No replica reports a difference, or a broken receipt, without a cause.
@@ -67,10 +67,8 @@ class ReceiptOracle:
         self._ledger.excuse("receipts after a reported loss", 1)
 
     def committed(self, key: str, record: Record) -> None:
-        """Take a record that was acknowledged or read."""
-        assert record.timestamp is not None
-        fields = (record.timestamp, record.key, record.value, record.headers)
-        self._is_at(key, record.offset, record_hash(record.offset, *fields).hex())
+        """Take a record that was acknowledged."""
+        self._is_at(key, record.offset, _hash_of(record))
 
     def head(self, head: ProofDocument) -> None:
         """Check a head."""
@@ -92,7 +90,7 @@ class ReceiptOracle:
         if receipt["offset"] != record.offset:
             raise Violation("RE2", f"{key}: offset {record.offset} gets the receipt of {receipt['offset']}")
         self._is_at(key, record.offset, receipt["hash"])
-        if receipt["hash"] in self._aborted(record):
+        if (record.value or b"").startswith(ABORTED) and receipt["hash"] == _hash_of(record):
             self.wrong("RE2", key, f"the aborted record at offset {record.offset} has a receipt")
         facts = (batch["index"], batch["leaf"], batch["count"], batch["root"])
         if self._batches.setdefault((tree_of(head), record.offset), facts) != facts:
@@ -117,10 +115,6 @@ class ReceiptOracle:
                 self.wrong("RE5", key, f"a broker reports `{name}`: {fields}")
         self._ledger.count("RE5")
 
-    def _aborted(self, record: Record) -> list[str]:
-        fields = (record.offset, record.timestamp or 0, record.key, record.value, record.headers)
-        return [record_hash(*fields).hex()] if (record.value or b"").startswith(ABORTED) else []
-
     def _is_at(self, key: str, offset: int, hashed: str) -> None:
         if self._records.setdefault((key, offset), hashed) != hashed:
             self.wrong("RE2", key, f"offset {offset} has two different records")
@@ -143,3 +137,8 @@ class ReceiptOracle:
 def tree_of(head: ProofDocument) -> TreeName:
     """Name the tree of a head."""
     return f"{head['topic']}-{head['partition']}", head["start"]
+
+
+def _hash_of(record: Record) -> str:
+    assert record.timestamp is not None
+    return record_hash(record.offset, record.timestamp, record.key, record.value, record.headers).hex()

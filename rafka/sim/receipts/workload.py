@@ -80,10 +80,11 @@ class ReceiptWorkload:
 
     def factories(self) -> dict[str, Callable[[], SimClient]]:
         """Return the function that starts the next incarnation of each client."""
-        scripts: dict[str, RoutedScript] = {
-            **{f"re-producer-{number}": self._produce for number in range(self._shared.knobs.provers)},
-            **{"re-transactor": self._transact, "re-auditor": self._audit, "re-operator": self._operate},
-        }
+        knobs = self._shared.knobs
+        scripts: dict[str, RoutedScript] = {"re-auditor": self._audit, "re-operator": self._operate}
+        scripts |= {f"re-producer-{number}": self._produce for number in range(knobs.provers)}
+        if not knobs.flush_os:  # otherwise a coordinator may grant an epoch twice
+            scripts["re-transactor"] = self._transact
         return {name: partial(self._clients.start, name, script, 900) for name, script in scripts.items()}
 
     def drain(self) -> None:

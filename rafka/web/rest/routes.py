@@ -8,9 +8,18 @@ import attrs
 from starlette.types import ASGIApp
 
 from rafka.web.json_api import JsonObject
-from rafka.web.rest import acls, cluster, configs, consume, cursor, produce, topics
+from rafka.web.rest import acls, cluster, configs, consume, cursor, produce, receipts, topics
 from rafka.web.rest.call import ANY_CLUSTER, RestCall
-from rafka.web.rest.shapes import ACL_FIELDS, QUERY, SHAPES, STREAM_QUERY, shape
+from rafka.web.rest.shapes import (
+    ACL_FIELDS,
+    CONSISTENCY_QUERY,
+    HEAD_QUERY,
+    QUERY,
+    RECEIPT_QUERY,
+    SHAPES,
+    STREAM_QUERY,
+    shape,
+)
 
 
 @attrs.frozen
@@ -95,6 +104,12 @@ ROUTES = (
     RestRoute("GET", _TOPIC + "/partitions", topics.list_partitions, "PartitionList"),
     RestRoute("GET", _PARTITION, topics.get_partition, "Partition"),
     RestRoute("GET", _PARTITION + "/offset", topics.get_offsets, "PartitionWithOffsets"),
+    RestRoute("GET", _PARTITION + "/receipts/{offset}", receipts.get_receipt, "Receipt", query=RECEIPT_QUERY),
+    RestRoute("GET", _PARTITION + "/head", receipts.get_head, "Head", query=HEAD_QUERY),
+    RestRoute(
+        "GET", _PARTITION + "/consistency", receipts.get_consistency, "Consistency", query=CONSISTENCY_QUERY
+    ),
+    RestRoute("GET", _CLUSTER + "/receipt-keys", receipts.get_receipt_keys, "ReceiptKeys"),
     RestRoute("GET", _PARTITION + "/replicas", topics.list_replicas, "ReplicaList"),
     RestRoute("GET", _PARTITION + "/replicas/{broker_id}", topics.get_replica, "Replica"),
     RestRoute("GET", _CLUSTER + "/consumer-groups", cluster.list_groups, "ConsumerGroupList"),

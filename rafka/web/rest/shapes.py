@@ -57,6 +57,13 @@ def _resource(kind: str, /, **fields: JsonObject) -> dict[str, JsonObject]:
     return {kind: _object(*own, **own, **fields), f"{kind}List": _object(*listed, **listed)}
 
 
+def _document(kind: str, /, **fields: JsonObject) -> JsonObject:
+    required = [name for name in fields if name != "record"]
+    return _object("type", "version", *required, type=_enum(kind), version=_INT, **fields)
+
+
+_HEX = {**_TEXT, "pattern": "^[0-9a-f]+$"}
+_PATH, _BYTES = _array(_HEX), _nullable({**_TEXT, "contentEncoding": "base64"})
 _PLACE = {"topic_name": _TEXT, "partition_id": _INT}
 _SETTING = {"name": _TEXT, "value": _nullable(_TEXT)}
 _SCHEMA = {
@@ -183,6 +190,34 @@ SHAPES: dict[str, JsonObject] = {
         "cursor", "data", cursor=_TEXT, offline_partitions=_array(_INT), data=_array(shape("Record"))
     ),
     "Cursor": _object("cursor", cursor=_TEXT),
+    "Head": _document(
+        "head",
+        **dict.fromkeys(("cluster", "topic", "topic_id"), _TEXT),
+        **dict.fromkeys(("partition", "broker"), _INT),
+        **dict.fromkeys(("start", "end", "size"), _LONG),
+        **dict.fromkeys(("root", "key", "signature"), _HEX),
+    ),
+    "Receipt": _document(
+        "receipt",
+        offset=_LONG,
+        hash=_HEX,
+        index=_INT,
+        path=_PATH,
+        batch=_object(index=_LONG, leaf=_HEX, count=_INT, root=_HEX, path=_PATH, signature=_HEX),
+        head=shape("Head"),
+        record=_object(timestamp=_LONG, key=_BYTES, value=_BYTES, headers=_array(_array(_nullable(_TEXT)))),
+    ),
+    "Consistency": _document("consistency", size=_LONG, root=_HEX, path=_PATH, head=shape("Head")),
+    "ReceiptKeys": _document("keys", cluster=_TEXT, keys=_array(_object(broker=_INT, key=_HEX))),
+}
+
+HEAD_QUERY: dict[str, JsonObject] = {
+    "size": {**_LONG, "description": "Of the head; by default the current one."}
+}
+RECEIPT_QUERY: dict[str, JsonObject] = {**HEAD_QUERY, "with_record": {**_FLAG, "default": False}}
+CONSISTENCY_QUERY: dict[str, JsonObject] = {
+    **HEAD_QUERY,
+    "from_size": {**_LONG, "description": "The size in the earlier head. It is required."},
 }
 
 _READ_TYPE = {**_enum("AUTO", "BINARY", "STRING", "JSON"), "default": "AUTO"}

@@ -34,7 +34,7 @@ from rafka.core.replication.partition import Partition
 from rafka.core.script import run
 from rafka.core.shape import value
 from rafka.core.tenant.names import visible_name
-from rafka.core.types import MonoNs, Now
+from rafka.core.types import MonoNs, Now, TopicIdPartition
 
 IDLE_NS: Final = SECOND
 BUSY_NS: Final = SECOND // 10
@@ -76,6 +76,8 @@ class ReceiptService:
         """The topics with receipts."""
         self._waiting: dict[Partition, ReplicaTree] = {}
         self._deletions: list[_HeldDeletion] = []
+        self._unclean: dict[TopicIdPartition, int] = {}
+        """The leader epoch of each partition's last report of an unclean election."""
         self._rest_at = 0
 
     def configured(self, topics: list[str], now: Now) -> None:
@@ -88,10 +90,13 @@ class ReceiptService:
     def _report_unclean_elections(self) -> None:
         """Say that this broker leads without all committed records. It cannot know which of them had receipts."""
         image = self._node.image
-        for topic, index in image.changes.unclean:
+        for topic, index in image.changes.led:
             state, partition = topic.partitions[index], self._node.partitions.find(topic.name, index)
             is_unclean = (state.leader, state.leader_recovery_state) == (image.node_id, RECOVERING)
-            if is_unclean and partition is not None and partition.log.config.receipts:
+            if not is_unclean or partition is None or not partition.log.config.receipts:
+                continue
+            if self._unclean.get((topic.topic_id, index)) != state.leader_epoch:
+                self._unclean[topic.topic_id, index] = state.leader_epoch
                 self.counts.broken += 1
                 log = partition.log
                 self._node.out.note("error", MAY_BE_BROKEN, log=log.directory, from_offset=log.log_end_offset)

@@ -1,0 +1,93 @@
+"""`rafka verify`: check a receipt, a head or a consistency proof without a broker."""
+
+import re
+from typing import Final
+
+import click
+
+from rafka.cli.command import Command
+from rafka.cli.options import with_json
+from rafka.cli.receipts.files import DOCUMENT_FILE, head_in, read_document
+from rafka.cli.terminal.output import show_json
+from rafka.client.receipts import InvalidProof, trusted_keys, verify_consistency, verify_head, verify_receipt
+from rafka.core.receipts.documents import ProofDocument
+
+UNTRUSTED: Final = 3
+
+
+def _read_keys(_ctx: click.Context, _param: click.Parameter, keys: tuple[str, ...]) -> set[str]:
+    if not all(re.fullmatch("[0-9a-fA-F]{64}", one) for one in keys):
+        raise click.BadParameter("a key is 64 hexadecimal digits; a file of keys goes with --keys")
+    return {one.lower() for one in keys}
+
+
+@click.command(cls=Command, short_help="Check a receipt without a broker.", examples=["rafka verify -"])
+@click.argument("file", type=DOCUMENT_FILE)
+@click.option(
+    "--keys",
+    "key_file",
+    type=DOCUMENT_FILE,
+    metavar="FILE",
+    envvar="RAFKA_RECEIPT_KEYS",
+    show_envvar=True,
+    help="Trust the keys that `rafka receipt --keys` has printed.",
+)
+@click.option(
+    "--key", "keys", multiple=True, metavar="HEX", callback=_read_keys, help="Trust this key. Repeatable."
+)
+@click.option(
+    "--earlier",
+    type=DOCUMENT_FILE,
+    metavar="FILE",
+    help="The document whose head a consistency proof extends.",
+)
+@with_json
+def verify(*, file: str, key_file: str | None, keys: set[str], earlier: str | None, as_json: bool) -> None:
+    """Check a receipt, a head or a consistency proof, as `rafka receipt` prints them. FILE may be -.
+
+    Exit codes: 0 it is valid, 1 it is not, 2 usage error, 3 it is sound but its key is not trusted.
+    """
+    document = read_document(file)
+    heads = [head_in(document, file)]
+    if (document["type"] == "consistency") != (earlier is not None):
+        raise click.UsageError("a consistency proof needs --earlier, and no other document takes it")
+    if earlier is not None:
+        heads.append(head_in(read_document(earlier), earlier))
+    if key_file is not None:
+        listed = read_document(key_file)
+        found = trusted_keys(listed)
+        keys = keys | found if listed["cluster"] == heads[0]["cluster"] else keys
+    signers = [one["key"] for one in heads]
+    try:
+        statement = _checked(document, heads, signers)
+    except InvalidProof as error:
+        raise InvalidProof(f"{file} is not valid: {error}") from None
+    untrusted = sorted(set(signers) - keys)
+    if as_json:
+        show_json({"valid": not untrusted, "statement": statement, "untrusted_keys": untrusted})
+    elif untrusted:
+        advice = "give --keys, from `rafka receipt --keys` on a cluster that you trust"
+        click.echo(f"not trusted: anyone could have made the key {untrusted[0]}; {advice}", err=True)
+    else:
+        click.echo(f"valid: {statement}")
+    if untrusted:
+        raise click.exceptions.Exit(UNTRUSTED)
+
+
+def _checked(document: ProofDocument, heads: list[ProofDocument], keys: list[str]) -> str:
+    """Verify a document, and return what it states."""
+    head = heads[0]
+    place = f"{head['topic']}-{head['partition']}"
+    if document["type"] == "receipt":
+        verify_receipt(document, keys)
+        what = (
+            "the enclosed record"
+            if document.get("record")
+            else f"the record with the hash {document['hash']}"
+        )
+        return f"{place} has {what} at offset {document['offset']}"
+    if document["type"] == "consistency":
+        verify_consistency(document, heads[1], keys)
+        return f"{place} before offset {head['end']} extends what it was before offset {heads[1]['end']}"
+    verify_head(head, keys)
+    return f"{place} has the root {head['root']} from offset {head['start']} to before {head['end']}"

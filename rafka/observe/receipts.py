@@ -1,0 +1,15 @@
+"""The numbers of a node's hash trees. They are 0 while no topic has receipts."""
+
+from rafka.core.node.node import Node
+from rafka.observe import catalogue as of
+from rafka.observe.page import Page
+
+
+def put_receipts(page: Page, node: Node) -> None:
+    """Add the metrics of receipts."""
+    service = node.receipts.service
+    trees = list(service.trees.values()) if service else []
+    page.one(of.RECEIPT_DOCUMENTS, service.counts.documents if service else 0)
+    page.one(of.TREE_DIFFERENCES, service.counts.differences if service else 0)
+    page.one(of.BROKEN_TREES, service.counts.broken if service else 0)
+    page.one(of.STALLED_TREES, sum(one.copier.is_stalled or bool(one.keeper.trouble) for one in trees))
