@@ -14,6 +14,7 @@ from rafka.core.node.config.dynamic import DynamicConfig
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.partition_events import PartitionEvents
 from rafka.core.node.partitions import Partitions
+from rafka.core.node.receipts.routes import ReceiptRoutes
 from rafka.core.node.replicas.manager import ReplicaManager
 from rafka.core.script import run
 from rafka.core.types import Now
@@ -33,6 +34,7 @@ class MetadataPublisher:
     coordinators: Coordinators
     events: PartitionEvents
     dynamic: DynamicConfig
+    receipts: ReceiptRoutes
     member: "ClusterMembership | None"
     observers: list[Callable[[Image], None]] = attrs.field(factory=list)
     """Called when the image is first applied, and with each later `image.changes`."""
@@ -43,6 +45,7 @@ class MetadataPublisher:
         self.events.leadership_changed(self.replicas.begin(now), now)
         for observer in self.observers:
             observer(self.image)
+        self.receipts.configured(list(self.image.topic_configs), now)
 
     def publish(self, now: Now) -> None:
         """Apply the image's changes, and clear them."""
@@ -71,6 +74,7 @@ class MetadataPublisher:
         self.coordinators.metadata_changed(now)
         for observer in self.observers:
             observer(image)
+        self.receipts.configured(names, now)
         changes.clear()
 
     def _delete(self, topic: str, now: Now) -> None:
