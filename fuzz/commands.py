@@ -23,7 +23,7 @@ FORMS = (
         "DONE <tag>",
     ),
     *(
-        "CREATE <name> PARTITIONS 2",
+        "CREATE <name> PARTITIONS 2 RECEIPTS",
         "LIST <name> SINCE <n> FOLLOW",
         "LIST",
         "SELECT <p>",
@@ -105,8 +105,8 @@ class Guest:
 
 def attack(seed: int) -> None:
     """Run one case."""
-    rng, world = Random(seed), NativeWorld(connections_max_idle_ms="600000")
-    world.create("t", 2)
+    rng, world = Random(seed), NativeWorld()
+    world.create("t", 2, receipts=rng.choice(("on", "off")))
     honest, guests = world.dial(), [Guest(world, rng) for _ in range(3)]
     for _ in range(40):
         guest = rng.choice(guests)

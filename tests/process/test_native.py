@@ -15,7 +15,10 @@ from tests.net.native.world import records, responses
 
 def session(address, *lines):
     host, _, port = address.rpartition(":")
-    with socket.create_connection((host, int(port)), PATIENCE_S) as connection, connection.makefile("rb") as stream:
+    with (
+        socket.create_connection((host, int(port)), PATIENCE_S) as connection,
+        connection.makefile("rb") as stream,
+    ):
         connection.sendall("".join(f"{line}\n" for line in (*lines, "z LOGOUT")).encode())
         connection.shutdown(socket.SHUT_WR)  # as `nc -N` does
         return responses(stream.read())[1:-2]
@@ -25,13 +28,25 @@ def session(address, *lines):
 def test_openssl_is_a_client_of_a_secure_broker(tmp_path):
     (port,) = steady_ports(1)
     jaas = 'listener.name.native.plain.sasl.jaas.config=PlainLoginModule required user_admin="pw";'
-    words = ["--secure", "--native", port, "--set", jaas, "--set", "listener.name.native.sasl.enabled.mechanisms=PLAIN"]
+    words = [
+        "--secure",
+        "--native",
+        port,
+        "--set",
+        jaas,
+        "--set",
+        "listener.name.native.sasl.enabled.mechanisms=PLAIN",
+    ]
     broker = Running(tmp_path / "data", *words)
     try:
         login = b64encode(b"\0admin\0pw").decode()
-        typed = f'a AUTHENTICATE PLAIN {login}\nb CREATE t\nc SELECT t/0\nd APPEND "hi"\ne FETCH 0:*\nf LOGOUT\n'
+        typed = (
+            f'a AUTHENTICATE PLAIN {login}\nb CREATE t\nc SELECT t/0\nd APPEND "hi"\ne FETCH 0:*\nf LOGOUT\n'
+        )
         command = ["openssl", "s_client", "-quiet", "-connect", f"127.0.0.1:{port}"]
-        done = subprocess.run(command, input=typed.encode(), capture_output=True, timeout=PATIENCE_S, check=False)
+        done = subprocess.run(
+            command, input=typed.encode(), capture_output=True, timeout=PATIENCE_S, check=False
+        )
         assert records(responses(done.stdout)) == [0]
         assert broker.stop() == 0
     finally:
@@ -50,7 +65,9 @@ def test_a_referral_follows_the_leader():
             other = next(node for node in nodes.nodes if node is not leader and node.is_running)
             (refusal,) = session(other.native, 'a APPEND t/0 "x"')
             assert refusal.startswith(f"a NO [REFERRAL {leader.id} {leader.native.replace(':', ' ')}]")
-            assert records(session(leader.native, 'a APPEND t/0 "x"', "b FETCH t/0 0:*")) == list(range(count))
+            assert records(session(leader.native, 'a APPEND t/0 "x"', "b FETCH t/0 0:*")) == list(
+                range(count)
+            )
             if count == 1:
                 leader.stop()
         assert nodes.records("t") == [(None, b"x")] * 2

@@ -5,6 +5,7 @@ from typing import Any
 
 import click
 
+from rafka.core.config.security.listeners import override_name
 from rafka.formats.address import split_address
 from rafka.io.broker import settings_of
 from rafka.io.native_setup import NATIVE, WEBSOCKET, with_native
@@ -14,8 +15,11 @@ def native_settings(settings: Mapping[str, str], options: Mapping[str, Any]) -> 
     """Return the settings with all listeners, in place of the options. Raises ConfigError."""
     names = [name for name in (NATIVE, WEBSOCKET) if options[name.lower()] is not None]
     addresses = {name: _address(f"--{name.lower()}", options[name.lower()]) for name in names}
-    base = settings_of(settings, *(options[name] for name in ("data_dir", "listen", "advertise", "node_id")))
-    return with_native(base, addresses)
+    prefixes = tuple(override_name("", name) for name in names)
+    own = {key: text for key, text in settings.items() if key.lower().startswith(prefixes)}
+    others = {key: text for key, text in settings.items() if key not in own}
+    base = settings_of(others, *(options[name] for name in ("data_dir", "listen", "advertise", "node_id")))
+    return with_native(base, addresses) | own
 
 
 def _address(option: str, text: str) -> tuple[str | None, int]:

@@ -14,7 +14,6 @@ from typing import Any, cast
 from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.group_protocols import check_group_protocols
 from rafka.core.config.log import LogConfig
-from rafka.core.config.security.native import check_native_listeners
 from rafka.core.config.quorum import (
     BROKER,
     CONTROLLER,
@@ -49,6 +48,7 @@ from rafka.core.config.security.listeners import (
     override_name,
     override_of,
 )
+from rafka.core.config.security.native import check_native_listeners
 from rafka.core.config.security.sasl import (
     ENABLED_MECHANISMS,
     INITIAL_USERS,

@@ -20,8 +20,6 @@ def replayed(page, cut):
         return "".join(f"S: {line}\n" for line in data.decode().split("\r\n")[:-1])
 
     def replay(block):
-        if block[2] == "receipts":
-            world.create("ledger", receipts="on")
         client = world.dial("SECURE" if block[2] == "sasl" else "NATIVE", is_greeted=False)
         lines = [shown(client.write())]
         for line in re.findall(r"^C: (.*)$", block[3], re.MULTILINE):

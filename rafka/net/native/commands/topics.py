@@ -3,7 +3,7 @@
 from fnmatch import fnmatchcase
 from typing import Final
 
-from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
+from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.create_topics_response import CreateTopicsResponse
 from rafka.core.api.list_offsets_response import ListOffsetsResponse
 from rafka.core.api.metadata_response import MetadataResponse
@@ -30,13 +30,16 @@ STATUS_MAX: Final = 1000
 
 
 class CreateCommand(NativeCommand):
-    usage = "CREATE topic [PARTITIONS n]"
+    usage = "CREATE topic [PARTITIONS n] [RECEIPTS]"
 
     def start(self, arguments: Arguments) -> None:
-        name = arguments.name("a topic")
-        count = arguments.number("a number of partitions", 1) if arguments.has("PARTITIONS") else -1
+        topic = CreatableTopic(name=arguments.name("a topic"), num_partitions=-1, replication_factor=-1)
+        for option in arguments.options("PARTITIONS", "RECEIPTS"):
+            if option == "PARTITIONS":
+                topic.num_partitions = arguments.number("a number of partitions", 1)
+            else:
+                topic.configs = [CreatableTopicConfig(name="receipts", value="on")]
         arguments.end()
-        topic = CreatableTopic(name=name, num_partitions=count, replication_factor=-1)
         self.ask(CreateTopicsRequest(topics=[topic], timeout_ms=TIMEOUT_MS), self._answered)
 
     def _answered(self, response: CreateTopicsResponse) -> None:
