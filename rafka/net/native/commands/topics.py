@@ -3,7 +3,7 @@
 from fnmatch import fnmatchcase
 from typing import Final
 
-from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
+from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.create_topics_response import CreateTopicsResponse
 from rafka.core.api.list_offsets_response import ListOffsetsResponse
 from rafka.core.api.metadata_response import MetadataResponse
@@ -15,11 +15,11 @@ from rafka.net.native.arguments import INT64_MAX, Arguments, PartitionName, numb
 from rafka.net.native.commands.command import (
     EARLIEST,
     LATEST,
-    TIMEOUT_MS,
     NativeCommand,
     list_offsets,
     metadata_of,
 )
+from rafka.net.native.connection import TIMEOUT_MS
 from rafka.net.native.refusals import Refused, check, only
 from rafka.net.native.syntax import BadCommand
 
@@ -30,13 +30,16 @@ STATUS_MAX: Final = 1000
 
 
 class CreateCommand(NativeCommand):
-    usage = "CREATE topic [PARTITIONS n]"
+    usage = "CREATE topic [PARTITIONS n] [RECEIPTS]"
 
     def start(self, arguments: Arguments) -> None:
-        name = arguments.name("a topic")
-        count = arguments.number("a number of partitions", 1) if arguments.has("PARTITIONS") else -1
+        topic = CreatableTopic(name=arguments.name("a topic"), num_partitions=-1, replication_factor=-1)
+        for option in arguments.options("PARTITIONS", "RECEIPTS"):
+            if option == "PARTITIONS":
+                topic.num_partitions = arguments.number("a number of partitions", 1)
+            else:
+                topic.configs = [CreatableTopicConfig(name="receipts", value="on")]
         arguments.end()
-        topic = CreatableTopic(name=name, num_partitions=count, replication_factor=-1)
         self.ask(CreateTopicsRequest(topics=[topic], timeout_ms=TIMEOUT_MS), self._answered)
 
     def _answered(self, response: CreateTopicsResponse) -> None:
@@ -81,13 +84,14 @@ class ListCommand(NativeCommand):
 
     def _begin(self, _: None) -> None:
         self.context.journal.followers.pop(self, None)
-        self.ask(metadata_of([]), bind(self._brokers_known, self.context.journal.version))
+        self.ask(metadata_of([]), self._brokers_known)
 
-    def _brokers_known(self, version: int, response: MetadataResponse) -> None:
+    def _brokers_known(self, response: MetadataResponse) -> None:
         check(response.error_code)
         image = self.connection.node.image
-        names = None if image.acls.changed_at > self._since else self.context.journal.since(self._since)
-        self._is_whole, self._since = names is None, version
+        is_known = image.acls.changed_at <= self._since <= image.offset
+        names = self.context.journal.since(self._since) if is_known else None
+        self._is_whole, self._since = names is None, image.offset
         if names is None:
             self.data(b"RESET")
         self._names = sorted(image.topics if names is None else names, reverse=True)
