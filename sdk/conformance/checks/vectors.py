@@ -147,4 +147,5 @@ def _changed(value: object) -> list[object]:
             return [[_changed(first)[0], *rest], [first, *rest][:-1], [first, *rest, first]]
         case []:
             return [[["name", None]]]
-    return ["AA=="]
+        case _:
+            return ["AA=="]
