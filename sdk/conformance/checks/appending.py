@@ -88,7 +88,8 @@ def check_an_append_after_a_timeout_is_no_repeat(kit: Kit) -> None:
         with refused("an APPEND without an answer", "UNAVAILABLE"):
             client.append_one([Record(b"unanswered")])
         result = client.append_one([Record(b"next")])
-        require_equal(result["hash"], partition.records[-1].hash, "the hash of the next record")
+        hashes = [record.hash for record in partition.records if record.value == b"next"]
+        require_equal(hashes, [result["hash"]], "the hashes of the next record")
 
     with_short_timeout(attempt)
 
