@@ -12,4 +12,4 @@ def put_receipts(page: Page, node: Node) -> None:
     page.one(of.RECEIPT_DOCUMENTS, service.counts.documents if service else 0)
     page.one(of.TREE_DIFFERENCES, service.counts.differences if service else 0)
     page.one(of.BROKEN_TREES, service.counts.broken if service else 0)
-    page.one(of.STALLED_TREES, sum(one.copier.is_stalled or bool(one.keeper.trouble) for one in trees))
+    page.one(of.STALLED_TREES, sum(one.copier.is_stalled for one in trees))

@@ -100,6 +100,8 @@ def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now) -> Non
         segment = roll.segment_for(log, header, offset, now.wall)
         if header.attributes & CODEC_MASK == ENCRYPTED:
             log.has_copied_encrypted = True
+        if log.config.receipts and (offset > end or not header.is_intact):
+            log.mark_altered(max(log.altered_offset, offset if header.is_intact else header.last_offset + 1))
         if offset > end:
             log.tail.truncate(0)
             segment.dense = None  # both assume that a batch begins at the offset after the previous one

@@ -201,6 +201,7 @@ class LogState:
         # ---- receipts --------------------------------------------------------------------------------
         "hashed_offset": "The hash tree is saved up to here.",
         "kept_offset": "The hashes of single records are saved up to here.",
+        "altered_offset": "Batches before it may have arrived compacted, or not at all; NEVER: unknown.",
         # ---- encryption ------------------------------------------------------------------------------
         "keyring": "Shared by the logs of a node.",
         "has_copied_encrypted": "Whether the leader has sent an encrypted batch, perhaps ahead of the metadata.",
@@ -267,6 +268,7 @@ class LogState:
         self.replays = 0
         self.hashed_offset = 0
         self.kept_offset = 0
+        self.altered_offset = 0
         self.keyring = NO_KEYS
         self.has_copied_encrypted = False
         self.decryption_error = ""
@@ -319,6 +321,11 @@ class LogState:
     def compactable_offset(self) -> int:
         """The offset up to which compaction may change batches."""
         return self.kept_offset if self.config.receipts else NEVER
+
+    @property
+    def lacks_leaves(self) -> bool:
+        """Whether the hash tree needs leaves that only another replica can give."""
+        return self.config.receipts and self.hashed_offset < self.altered_offset
 
     @property
     def lacks_key(self) -> bool:
@@ -413,6 +420,10 @@ class LogState:
         """Record how far the hash tree lets retention and compaction go."""
         self.hashed_offset, self.kept_offset = hashed_offset, kept_offset
 
+    def mark_altered(self, offset: int) -> None:
+        """Record from which offset on every batch is as its leader appended it; NEVER if that is unknown."""
+        self.altered_offset = offset
+
     def mark_directory_created(self) -> None:
         """Record that the directory and its `partition.metadata` were created and synced."""
         self.has_directory = True
@@ -446,6 +457,8 @@ class LogState:
         # A Sync may complete before a Write that it was to cover fails.
         self.synced_offset = min(self.synced_offset, end)
         self.syncing_offset = min(self.syncing_offset, end)
+        if self.altered_offset != NEVER:
+            self.altered_offset = min(self.altered_offset, end)
         self.tail.truncate(end)
         self.epochs.truncate(end)
         if self.transactions is not None:
@@ -460,7 +473,7 @@ class LogState:
         self.producers.load(states)
         self.producers.is_changed = True
         self.epochs.truncate(0)
-        self.log_start_offset = self.log_end_offset = offset
+        self.log_start_offset = self.log_end_offset = self.altered_offset = offset
 
     def mark_synced(self, offset: int) -> None:
         """Record that no batch below `offset` needs a sync."""

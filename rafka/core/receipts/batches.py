@@ -15,11 +15,11 @@ from rafka.core.errors import CorruptRecord, ErrorCode, RafkaError
 from rafka.core.events import Loaded
 from rafka.core.log.directory import IDENTITY, ensure
 from rafka.core.log.log import Log
-from rafka.core.log.read import offsets, search, segment_reader
+from rafka.core.log.read import index_loader, offsets, search, segment_reader
 from rafka.core.log.read.cpu_budget import CpuBudget
 from rafka.core.log.read.segment_reader import Moved
 from rafka.core.receipts.merkle import HASH_BYTES, parents
-from rafka.core.record.batch import DELETE_HORIZON, ENCRYPTED, HEADER_BYTES, Batch, Header, check, size_at
+from rafka.core.record.batch import ENCRYPTED, HEADER_BYTES, Batch, Header, check, size_at
 from rafka.core.record.compression import Codecs
 from rafka.core.record.hashing import leaf_hash, record_hash
 from rafka.core.record.reader import RecordRow, rows_in
@@ -54,11 +54,6 @@ class RecordHashes:
     rows: dict[int, RecordRow] = attrs.field(factory=dict)
 
 
-def is_intact(header: Header) -> bool:
-    """Return whether compaction has left a batch as it was appended."""
-    return header.count == header.last_offset_delta + 1 and not header.attributes & DELETE_HORIZON
-
-
 def read_batches(log: Log, offset: int, size_bytes: int = ON_LOOP_BYTES) -> Script[list[Batch]]:
     """Return decrypted batches, from the first that ends after `offset`. Raises ProofRefusal."""
 
@@ -86,14 +81,14 @@ def read_leaves(log: Log, offset: int, *, is_urgent: bool) -> Script[list[Hashed
     return _unless_failed((yield from search.with_retries(log, attempt)))
 
 
-def first_intact_offset(log: Log) -> Script[int]:
+def first_intact_offset(log: Log, at_least: int = 0) -> Script[int]:
     """Return the smallest offset from which the log has every batch intact. Raises ProofRefusal."""
-    start = expected = log.log_start_offset
+    start = expected = max(at_least, log.log_start_offset)
 
     def take(header: Header) -> bool:
         nonlocal start, expected
         if header.last_offset >= expected:
-            if not is_intact(header):
+            if not header.is_intact:
                 start = header.last_offset + 1
             elif header.base_offset > expected:
                 start = header.base_offset
@@ -101,8 +96,13 @@ def first_intact_offset(log: Log) -> Script[int]:
         return False
 
     def attempt() -> Script[int]:
-        for segment in list(log.segments):
-            yield from search.find_header(log, segment, 0, take)
+        for segment in log.segments[max(log.segment_index(expected), 0) :]:
+            if segment not in log.segments:
+                raise Moved
+            if (offset := max(expected, segment.base_offset)) < min(log.end_of(segment), log.written_offset):
+                if not segment.knows(offset):
+                    yield from index_loader.load(log, segment)
+                yield from search.find_header(log, segment, segment.near(offset), take)
         return start
 
     return _unless_failed((yield from search.with_retries(log, attempt)))

@@ -22,7 +22,7 @@ from rafka.core.events import Loaded
 from rafka.core.log.directory import ensure
 from rafka.core.log.log import Log
 from rafka.core.log.read.cpu_budget import CpuBudget
-from rafka.core.receipts.batches import ProofRefusal, hash_records, is_intact, paced, read_batches
+from rafka.core.receipts.batches import ProofRefusal, hash_records, paced, read_batches
 from rafka.core.receipts.tree import TreeLayout
 from rafka.core.record.batch import Batch, Header
 from rafka.core.record.compression import Codecs
@@ -173,7 +173,7 @@ def extend(layout: TreeLayout, kept: KeptHashes, entries: bytes, end: int) -> Sc
 
 def _computed(layout: TreeLayout, batch: Batch, codecs: Codecs) -> CpuSteps[bytes]:
     """Return the entries of an intact batch; none for any other, and for one whose records have no receipts."""
-    if not is_intact(batch[1]):
+    if not batch[1].is_intact:
         return b""
     try:
         hashes = list((yield from hash_records(batch, codecs)).hashes.items())

@@ -126,6 +126,11 @@ class Header:
         return self.max_timestamp < 0 <= self.base_timestamp
 
     @property
+    def is_intact(self) -> bool:
+        """Whether compaction has left it as it was appended."""
+        return self.count == self.last_offset_delta + 1 and self.attributes & DELETE_HORIZON == 0
+
+    @property
     def is_transactional(self) -> bool:
         """Whether it belongs to a transaction."""
         return self.attributes & TRANSACTIONAL != 0

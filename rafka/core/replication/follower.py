@@ -89,13 +89,18 @@ class FollowerState:
 
     @property
     def is_ready(self) -> bool:
-        """Whether a fetch may be sent: the whole log is durable, and no truncation is running."""
+        """Whether a fetch may be sent: the whole log is durable, and no truncation is running.
+
+        A fetch at the high watermark leads into the ISR, after which the other replicas may be removed. So it waits
+        until the hash tree has what it needs from them.
+        """
         log = self.log
         return (
             log.durable_offset == log.log_end_offset
             and not log.is_truncating
             and not log.is_offline
             and self.refused is None
+            and not (log.lacks_leaves and log.log_end_offset >= self.leaders_watermark)
         )
 
     def position(self) -> tuple[int, int]:

@@ -61,6 +61,7 @@ ADDED: AddedFields = {
         "decryption_error": "",
         "hashed_offset": 0,
         "kept_offset": 0,
+        "altered_offset": 0,
         "points": RecoveryPoints(),
         "start_checkpoint": StartCheckpoint(),
         "deletions": FileDeletions(),

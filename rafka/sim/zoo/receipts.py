@@ -3,9 +3,9 @@
 from typing import Any
 
 from rafka.core.log.state import NEVER, LogState
-from rafka.core.node.receipts import keeper
 from rafka.core.node.receipts.keeper import TreeKeeper
 from rafka.core.node.receipts.prover import Prover
+from rafka.core.record.batch import Header
 from rafka.sim.zoo.registry import Plant, family
 
 BUGS, bug = family("receipts", "receipts")
@@ -64,4 +64,6 @@ def _proves_open_transactions(plant: Plant) -> None:
     cleaner_backoff_ms=100,
 )
 def _hashes_compacted(plant: Plant) -> None:
-    plant.patch(keeper, "is_intact", lambda original, header: _instead(plant, original(header), True))
+    plant.patch_property(
+        Header, "is_intact", lambda original, header: _instead(plant, original(header), True)
+    )

@@ -18,6 +18,7 @@ from openapi_spec_validator import validate
 import rafka.testing
 from rafka.client import Consumer, Producer
 from rafka.client.network.topology import Topology
+from rafka.client.receipts import trusted_keys, verify_consistency, verify_receipt
 from rafka.core.api.metadata_response import MetadataResponsePartition
 from rafka.core.errors import ErrorCode
 from rafka.web import clients
@@ -384,3 +385,23 @@ def test_producing_follows_a_topic_that_grows_or_is_created_again(http, broker, 
 def test_refusals(http, line, expected):
     method, path, *body = line.split()
     assert code(http.request(method, path, content="".join(body))) == expected
+
+
+def test_receipts_come_as_the_broker_has_signed_them(broker, http):
+    broker.create_topic("proved", receipts="on")
+    broker.produce("proved", "a")
+    path = "/topics/proved/partitions/0"
+    earlier = ok(http.get(f"{path}/head"))
+    broker.produce("proved", "b")
+    keys = trusted_keys(ok(http.get("/receipt-keys")))
+    receipt = ok(http.get(f"{path}/receipts/1?with_record=true"))
+    verify_receipt(receipt, keys)
+    assert receipt["record"]["value"] == "Yg=="
+    verify_consistency(ok(http.get(f"{path}/consistency?from_size=1")), earlier, keys)
+    refused = (
+        f"{path}/receipts/2",
+        f"{path}/consistency",
+        f"{path}/head?size=x",
+        "/topics/empty/partitions/0/head",
+    )
+    assert [http.get(one).status_code for one in refused] == [404, 400, 400, 400]

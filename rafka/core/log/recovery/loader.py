@@ -69,7 +69,7 @@ from rafka.core.log.read import index_loader
 from rafka.core.log.recovery import recovery_point, transaction_files
 from rafka.core.log.recovery.segment_scan import make_durable, scan
 from rafka.core.log.segment import DERIVED_SUFFIXES, SUFFIX, Segment, base_offset_of, file_name
-from rafka.core.log.state import LogState
+from rafka.core.log.state import NEVER, LogState
 from rafka.core.record.batch import Header
 from rafka.core.script import Script
 from rafka.core.types import File, Uuid
@@ -169,6 +169,7 @@ class _LogLoader:
         log.mark_durable()
         log.start_checkpoint.offset = log.log_start_offset
         log.epochs.advance(log.log_start_offset)
+        log.mark_altered(NEVER if log.config.receipts else 0)
 
     def _free_name(self, entries: Sequence[Entry], known: Container[Uuid | None] | None) -> Script[None]:
         """Free the directory's name, which another topic had."""

@@ -25,6 +25,7 @@ from rafka.core.receipts.batches import ProofRefusal
 from rafka.core.receipts.documents import ProofKind
 from rafka.core.receipts.kept_hashes import KEPT, KeptHashReader, collect
 from rafka.core.receipts.tree import ENTRY, HashTree, edge_in
+from rafka.core.replication.partition import NO_NODE
 from rafka.core.script import Script, run
 from rafka.core.shape import value
 from rafka.core.types import Now
@@ -32,16 +33,18 @@ from rafka.core.types import Now
 COMPARE_NS: Final = 5 * SECOND
 STALLED_NS: Final = 30 * SECOND
 LEAVES_MAX: Final = 4096
+_ADVICE: Final = "start the other replicas, or turn the topic's receipts off and on to begin a new tree"
 DIFFER: Final = "replicas differ"
 _QUESTION: Final = Struct(">16siqqqq")
 """Topic id, leader epoch, start, size; the offset up to which leaves are wanted, and from which record hashes are."""
-_ANSWER: Final = Struct(">qqqi32sii")
-"""`first`; a size, with its end offset, epoch and root; the lengths of the edge and of the leaves, which follow."""
+_ANSWER: Final = Struct(">qqqqi32sii")
+"""`first` and `end`; a size, with its end offset, epoch and root; the lengths of the edge and of the leaves, which follow."""
 
 
 @value
 class _Answer:
     first: int
+    tree_end: int
     size: int
     end: tuple[int, int]
     root: bytes
@@ -59,7 +62,7 @@ def answer_replica(keeper: TreeKeeper, question: bytes) -> Script[bytes]:
     is_same = (topic_id, epoch, start) == (partition.topic_id, partition.leader_epoch, keeper.start)
     if tree is None or not is_same or not _has_leaders_history(keeper) or asked < 0:
         raise ProofRefusal(ErrorCode.REPLICA_NOT_AVAILABLE, "This replica does not have that tree now.")
-    first, size = tree.first, max(min(asked, tree.size), tree.first)
+    first, tree_end, size = tree.first, tree.end, max(min(asked, tree.size), tree.first)
     end, root = (yield from tree.end_at(size)), (yield from tree.root(size))
     edge = b"".join((yield from tree.edge_at(size))) if asked < first else b""
     leaves = (yield from tree.leaves(size, min(tree.size, size + LEAVES_MAX))) if up_to > end[0] else []
@@ -71,7 +74,7 @@ def answer_replica(keeper: TreeKeeper, question: bytes) -> Script[bytes]:
     if keeper.ready_tree is not tree:
         raise ProofRefusal(ErrorCode.REPLICA_NOT_AVAILABLE, "This replica's tree has just changed.")
     entries = b"".join([ENTRY.pack(*one) for one in leaves])
-    return _ANSWER.pack(first, size, *end, root, len(edge), len(entries)) + edge + entries + hashes
+    return _ANSWER.pack(first, tree_end, size, *end, root, len(edge), len(entries)) + edge + entries + hashes
 
 
 @attrs.define(eq=False, repr=False)
@@ -81,7 +84,7 @@ class TreeCopier:
     keeper: TreeKeeper
     brokers: BrokerClient
     is_stalled: bool = False
-    """Whether no replica has had the missing leaves for a long time."""
+    """Whether the tree has been stuck for a long time."""
     _asked: tuple[HashTree, int, int] | None = None
     """The tree, the size and the broker of the open question."""
     _ask_at: int = 0
@@ -91,20 +94,19 @@ class TreeCopier:
     _search: tuple[int, _Answer] | None = None
     """A size with equal roots, and the answer for a larger one with different roots."""
     _failures: int = 0
-    _blocked_at: tuple[int, int] = (-1, 0)
-    """The size at which the tree was last blocked, and since when."""
+    _progress: tuple[int, int] = (-2, 0)
+    """The tree's end, and when it last had no reason to go beyond."""
 
     def work(self, now: Now) -> None:
         """Ask the question that is due."""
         keeper, following = self.keeper, self.keeper.partition.following
         tree = keeper.ready_tree
-        if tree is None or self._blocked_at[0] != tree.size:
-            self.is_stalled = False
+        self._watch_progress(now)
         if tree is None or self._asked is not None or keeper.is_adopting or now.mono < self._ask_at:
             return
         if not _has_leaders_history(keeper):
-            self._search = None
-        elif self._search is not None and following is not None:
+            self._search, following = None, None
+        if self._search is not None and following is not None:
             self._ask(tree, (self._search[0] + self._search[1].size) // 2, following.leader_id)
         elif keeper.is_blocked:
             self._ask_for_leaves(tree, now)
@@ -112,19 +114,27 @@ class TreeCopier:
             self._compare_at = now.mono + COMPARE_NS
             self._ask(tree, tree.size, following.leader_id)
 
+    def _watch_progress(self, now: Now) -> None:
+        """Report a tree that is stuck although its partition has a leader. Replication then goes on without it."""
+        keeper, partition = self.keeper, self.keeper.partition
+        tree, has_leader = keeper.tree, partition.following is None or partition.leader_id != NO_NODE
+        end = -1 if tree is None else tree.end
+        is_behind = keeper.log.lacks_leaves or (keeper.start is not None and end < keeper.limit)
+        if self._progress[0] != end or not is_behind or not has_leader:
+            self._progress, self.is_stalled = (end, now.mono), False
+        elif now.mono - self._progress[1] > STALLED_NS:
+            keeper.need_no_leaves()
+            if not self.is_stalled:
+                self.is_stalled = True
+                keeper.out.note(
+                    "error", "hash tree stalled", log=keeper.log.directory, offset=end, advice=_ADVICE
+                )
+
     def _state(self, tree: HashTree) -> tuple[int, int, int]:
         return self.keeper.partition.leader_epoch, tree.layout.start, tree.size
 
     def _ask_for_leaves(self, tree: HashTree, now: Now) -> None:
         keeper, image, self._search = self.keeper, self.brokers.image, None
-        if self._blocked_at[0] != tree.size:
-            self._blocked_at, self._failures = (tree.size, now.mono), 0
-        elif now.mono - self._blocked_at[1] > STALLED_NS and not self.is_stalled:
-            self.is_stalled = True
-            advice = "start the other replicas, or turn the topic's receipts off and on to begin a new tree"
-            keeper.out.note(
-                "error", "hash tree stalled", log=keeper.log.directory, offset=tree.end, advice=advice
-            )
         topic = image.topic_by_id(keeper.partition.topic_id)
         replicas = () if topic is None else topic.partitions[keeper.partition.index].replicas
         others = sorted(
@@ -180,7 +190,7 @@ class TreeCopier:
             if answer.size == tree.size and node_id == keeper.partition.leader_id:
                 self._agreed = self._state(tree)
             return self._adopt(tree, asked, answer) if keeper.is_blocked else True
-        if keeper.partition.following is None or node_id != keeper.partition.leader_id:
+        if node_id != keeper.partition.leader_id or not _has_leaders_history(keeper):
             return False
         floor = max(tree.first, answer.first)
         equal, differing = self._search or (floor - 1, answer)
@@ -197,6 +207,14 @@ class TreeCopier:
                 tree.layout, answer.size, edge_in(answer.edge, answer.size), answer.size, answer.end[0]
             )
         has_news = bool(answer.leaves) if base is None else base.end <= keeper.limit
+        if (
+            base is None
+            and not has_news
+            and answer.tree_end >= keeper.log.log_start_offset == keeper.log.log_end_offset
+        ):
+            keeper.need_no_leaves(
+                tree.end
+            )  # the log starts inside the next batch, which the leader will send whole
         if not (keeper.is_blocked and has_news):
             return False
         leaves = list(ENTRY.iter_unpack(answer.leaves))
@@ -229,11 +247,11 @@ def _has_leaders_history(keeper: TreeKeeper) -> bool:
 
 def _answer_in(data: bytes) -> _Answer:
     try:
-        first, size, end, epoch, root, edge_bytes, leaf_bytes = _ANSWER.unpack_from(data)
+        first, tree_end, size, end, epoch, root, edge_bytes, leaf_bytes = _ANSWER.unpack_from(data)
     except error:
         raise CorruptRecord(0, "the other replica has not answered") from None
     rest = data[_ANSWER.size :]
     edge, leaves, hashes = rest[:edge_bytes], rest[edge_bytes:][:leaf_bytes], rest[edge_bytes + leaf_bytes :]
     if len(leaves) % ENTRY.size or len(hashes) % KEPT.size:
         raise CorruptRecord(0, "the other replica's answer is cut off")
-    return _Answer(first, size, (end, epoch), root, edge, leaves, hashes)
+    return _Answer(first, tree_end, size, (end, epoch), root, edge, leaves, hashes)

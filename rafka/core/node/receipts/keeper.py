@@ -3,7 +3,8 @@
 The tree is a function of its start and of the committed, synced batches from there on. So replicas agree without a
 vote, and a head needs no sync of its own: after a crash or a fail-over the same leaves are computed again. Two things
 make that true. Retention and compaction never pass the saved tree (`LogState.removable_offset`). And a replica that
-lacks a batch, or got it compacted, does not guess: it `is_blocked` until `copier.py` brings the leaves from another.
+lacks a batch, or got it compacted, does not guess: it `is_blocked` until `copier.py` brings the leaves from another,
+and stays out of the ISR for that long (`LogState.lacks_leaves`).
 
 Two scripts run side by side. One reads the log: it checks the tree after a truncation, and adds leaves. The other
 changes the files: it loads, cuts, extends by copied leaves, keeps record hashes for compaction, and saves.
@@ -20,6 +21,7 @@ from rafka.core.events import DiskEvent
 from rafka.core.log.compaction.cleaner import survey
 from rafka.core.log.log import Log
 from rafka.core.log.retention import expired
+from rafka.core.log.state import NEVER
 from rafka.core.machine import Outbox
 from rafka.core.receipts import checkpoint, kept_hashes
 from rafka.core.receipts.batches import (
@@ -27,7 +29,6 @@ from rafka.core.receipts.batches import (
     HashedBatch,
     ProofRefusal,
     first_intact_offset,
-    is_intact,
     read_batches,
     read_leaves,
 )
@@ -114,8 +115,12 @@ class TreeKeeper:
 
     @property
     def limit(self) -> int:
-        """The offset before which batches are committed and synced."""
-        return min(self.partition.high_watermark, self.log.recoverable_offset())
+        """The offset before which batches are committed and synced. Only committed ones are compacted or deleted."""
+        log = self.log
+        committed = max(
+            self.partition.high_watermark, 0 if log.altered_offset == NEVER else log.altered_offset
+        )
+        return min(committed, log.recoverable_offset())
 
     @property
     def ready_tree(self) -> HashTree | None:
@@ -136,8 +141,16 @@ class TreeKeeper:
             self._cut_size = self._copied = None
             self.copy_until, self.is_blocked = 0, False
             self.log.release_to(0, 0)
+        if start is None:
+            self.need_no_leaves()
         if start is not None or not self.log.config.receipts:
             self.proposal = None
+
+    def need_no_leaves(self, beyond: int = 0) -> None:
+        """Let the replica join the ISR once its tree is saved up to an offset."""
+        if self.log.altered_offset > beyond:
+            self.log.mark_altered(beyond)
+            self.out.moved.append(self.log)
 
     def cut(self, size: int, end_offset: int) -> None:
         """Drop the leaves from an index on, which begin at an offset."""
@@ -206,6 +219,8 @@ class TreeKeeper:
             return None
         if self._checked_generation != log.generation:
             return self._check(tree)
+        if log.altered_offset == NEVER:
+            return self._find_altered(tree)
         has_room = len(tree.unsaved) < UNSAVED_TILES_MAX
         is_due = (may_grow or self._has_copied) and has_room and not self.is_blocked and tree.end < self.limit
         self._has_copied = False
@@ -217,6 +232,13 @@ class TreeKeeper:
         start = yield from first_intact_offset(log)
         if log.config.receipts and before == (log.generation, log.log_start_offset):
             self.proposal = start
+
+    def _find_altered(self, tree: HashTree) -> Script[None]:
+        """Find what the tree needs from others after a restart. Until then, the replica fetches nothing."""
+        start = tree.end
+        offset = yield from first_intact_offset(self.log, start)
+        if self.tree is tree:
+            self.need_no_leaves(offset if offset > start else 0)
 
     def _grow(self, tree: HashTree, target: int) -> Script[None]:
         log = self.log
@@ -237,7 +259,7 @@ class TreeKeeper:
         for header, leaf, batch in hashed:
             last = header.last_offset
             continues = header.base_offset == end or (tree.size == 0 and header.base_offset < end <= last)
-            if not continues or last >= limit or not is_intact(header):
+            if not continues or last >= limit or not header.is_intact:
                 break
             if header.leader_epoch != epochs.at(last):  # no CRC covers it
                 raise CorruptRecord(0, f"the batch at offset {header.base_offset} has a wrong leader epoch")
@@ -305,6 +327,8 @@ class TreeKeeper:
         if tree.end <= log.hashed_offset:
             return log.log_start_offset > self._pruned_for
         if now.mono >= self._save_at or len(tree.unsaved) >= SAVE_TILES:
+            return True
+        if log.hashed_offset < log.altered_offset <= tree.end:
             return True
         wanted = max(self.save_until, 0 if following is None else following.log_start_offset)
         count = expired(log.segments, tree.end, log.log_end_offset, log.config, now.wall)

@@ -22,7 +22,6 @@ from rafka.core.receipts.batches import (
     ProofRefusal,
     RecordHashes,
     hash_records,
-    is_intact,
     paced,
     read_batches,
     tree_levels,
@@ -310,7 +309,7 @@ class Prover:
         if header.base_offset > offset or offset < tree.first_offset:
             raise _removed(offset)
         index, (end, epoch, leaf) = yield from tree.find(offset)
-        is_changed = is_intact(header) and leaf_hash(batch[0]) != leaf
+        is_changed = header.is_intact and leaf_hash(batch[0]) != leaf
         if is_changed or (end, epoch) != (header.last_offset + 1, header.leader_epoch):
             raise self._changed(header)
         records = yield from paced(log, budget, hash_records(batch, keeper.codecs, offset))

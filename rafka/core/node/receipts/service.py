@@ -229,7 +229,12 @@ class ReceiptService:
                 self.trees.pop(partition, None)
             elif (tree := self._tree_of(partition)) is not None:
                 keeper = tree.keeper
-                is_busy = is_busy or keeper.tree is None or keeper.tree.end < keeper.limit
+                is_busy = (
+                    is_busy
+                    or keeper.tree is None
+                    or keeper.tree.end < keeper.limit
+                    or keeper.log.lacks_leaves
+                )
                 if is_resting:
                     tree.prover.rest()
                     keeper.rest()

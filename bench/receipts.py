@@ -1,0 +1,144 @@
+"""What receipts cost: producing with and without them, the time of a proof, and the memory of a tree.
+
+    python bench/receipts.py [--records 10000000] [--rounds 4] [--leaves 1000000]
+
+One broker takes batches of 16 KiB for a topic with receipts and for one without, in turns. A turn with receipts ends
+when a head covers its last batch. The broker's CPU time is split into its loop and its other threads. Then receipts are
+asked for at random offsets. At last a tree of --leaves batches is built on disk, without a broker.
+"""
+
+import argparse
+import random
+import socket
+import statistics
+import sys
+import tempfile
+import time
+from contextlib import closing
+from pathlib import Path
+
+from peers import ROOT, Rafka
+
+from rafka.client.receipts.requests import proof_request
+from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.config import LogConfig
+from rafka.core.log.log import Log
+from rafka.core.machine import Outbox
+from rafka.core.receipts import checkpoint
+from rafka.core.receipts.documents import ProofKind
+from rafka.core.receipts.kept_hashes import KeptHashes
+from rafka.core.receipts.merkle import inclusion_spans
+from rafka.core.record.builder import build_batch
+from rafka.io.storage.script_runner import ReadWriteRunner
+from rafka.net.kafka.session import request_bytes
+
+sys.path.insert(0, str(ROOT))
+from tests.jvm.differential.harness import Wire
+
+RECORDS = 148
+BATCH = bytes(build_batch([bytes(100)] * RECORDS, timestamp=time.time_ns() // 1_000_000))
+IN_FLIGHT = 64
+PROOFS = 500
+
+
+def cpu_us(pid):
+    """Return the CPU time of the main thread, and of the others."""
+    tasks = {task.name: task / "schedstat" for task in Path(f"/proc/{pid}/task").iterdir()}
+    times = {name: int(file.read_text().split()[0]) / 1000 for name, file in tasks.items()}
+    return times.pop(pid), sum(times.values())
+
+
+def produce(address, topic, batches):
+    data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(records=BATCH)])
+    request = ProduceRequest(acks=-1, timeout_ms=60_000, topic_data=[data])
+    frame = bytes(request_bytes(request, api_key=0, version=9, correlation_id=1, client_id="bench"))
+    host, port = address.rsplit(":", 1)
+    with socket.create_connection((host, int(port))) as connection, connection.makefile("rb") as answers:
+        for number in range(batches + IN_FLIGHT):
+            if number < batches:
+                connection.sendall(frame)
+            if number >= IN_FLIGHT:
+                answers.read(int.from_bytes(answers.read(4)))
+
+
+def compare(broker, wire, batches, rounds):
+    rows = {"off": [], "on": []}
+    for turn in range(1, rounds + 1):
+        for topic, found in rows.items():
+            before, began = cpu_us(broker.pids), time.perf_counter()
+            produce(broker.bootstrap, topic, batches)
+            if topic == "on":
+                head = wire.ask(proof_request(ProofKind.HEAD, (topic, 0), wait_ms=60_000)).proof
+                assert b'"size":%d,' % (turn * batches) in head
+            rate = batches / (time.perf_counter() - began)
+            found.append(
+                [rate, *((b - a) / batches for a, b in zip(before, cpu_us(broker.pids), strict=True))]
+            )
+    print(f"batches of {len(BATCH)} bytes, median of {rounds} rounds of {batches}")
+    for topic, found in rows.items():
+        rate, loop, others = map(statistics.median, zip(*found, strict=True))
+        print(
+            f"  receipts={topic:<4}{rate:8.0f} a second, CPU a batch: loop {loop:.1f} us, others {others:.1f} us"
+        )
+
+
+def prove(broker, wire, records):
+    start = records - PROOFS
+    cases = {"anywhere": random.sample(range(records), PROOFS), "in one batch": [start] * PROOFS}
+    for name, offsets in cases.items():
+        before, times = sum(cpu_us(broker.pids)), []
+        for offset in offsets:
+            began = time.perf_counter()
+            assert wire.ask(proof_request(ProofKind.RECEIPT, ("on", 0), offset=offset)).proof
+            times.append((time.perf_counter() - began) * 1e6)
+        used = (sum(cpu_us(broker.pids)) - before) / PROOFS
+        print(
+            f"receipts among {records} records, {name}: round trip {statistics.median(times):.0f} us, CPU {used:.0f} us"
+        )
+
+
+def tree_alone(directory, leaves):
+    (directory / "t-0").mkdir()
+    runner, log = ReadWriteRunner(str(directory)), Log("t-0", Outbox(), LogConfig(), (bytes(16), 0))
+    tree = checkpoint.empty_tree(log, 0)
+    for index in range(1, leaves + 1):
+        tree.append(index, 0, index.to_bytes(32))
+        if index % (1 << 18) == 0 or index == leaves:
+            runner.run(checkpoint.save(log, tree, KeptHashes()))
+    began = time.process_time()
+    for offset in random.sample(range(leaves), PROOFS):
+        index, _ = runner.run(tree.find(offset))
+        runner.run(tree.roots(inclusion_spans(index, leaves)))
+    used = (time.process_time() - began) / PROOFS * 1e6
+    stored = sum(file.stat().st_size for file in (directory / "t-0").iterdir()) / leaves
+    held = sum(map(len, tree.edge))
+    print(
+        f"a tree of {leaves} batches: CPU {used:.0f} us a path, {held} bytes of edge, {stored:.1f} a batch on disk"
+    )
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--records", type=int, default=10_000_000)
+    parser.add_argument("--rounds", type=int, default=4)
+    parser.add_argument("--leaves", type=int, default=1_000_000)
+    options = parser.parse_args()
+    batches = -(-options.records // (RECORDS * options.rounds))
+    with tempfile.TemporaryDirectory() as scratch:
+        broker = Rafka(Path(scratch), "fsync", "auto")
+        try:
+            with closing(Wire(broker.bootstrap)) as wire:
+                for name in ("off", "on"):
+                    configs = [CreatableTopicConfig(name="receipts", value=name)]
+                    topic = CreatableTopic(name=name, num_partitions=1, replication_factor=1, configs=configs)
+                    assert not wire.ask(CreateTopicsRequest(topics=[topic])).topics[0].error_code
+                compare(broker, wire, batches, options.rounds)
+                prove(broker, wire, batches * options.rounds * RECORDS)
+        finally:
+            broker.stop()
+        tree_alone(Path(scratch), options.leaves)
+
+
+if __name__ == "__main__":
+    main()

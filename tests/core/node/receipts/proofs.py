@@ -1,0 +1,35 @@
+"""What the tests of receipts ask of a broker in memory."""
+
+from rafka.client.receipts import parse_document, trusted_keys, verify_receipt
+from rafka.client.receipts.requests import proof_request
+from rafka.core.errors import ErrorCode
+from rafka.core.receipts.documents import ProofKind
+
+
+def ask(client, kind, topic="t", **fields):
+    """Return a document, or the code and the message of the refusal."""
+    correlation = client.send(proof_request(kind, (topic, 0), **fields))
+    for _ in range(400):
+        client.world.run()
+        if response := client.answers().get(correlation):
+            if response.proof:
+                return parse_document(response.proof)
+            result = response.topics[0].partitions[0]
+            return ErrorCode(result.error_code), result.error_message
+        getattr(client.world, "cluster", client.world).wait(10)
+    raise AssertionError("no answer")
+
+
+def keys(world):
+    return trusted_keys(ask(world.connect(), ProofKind.KEYS))
+
+
+def head(world, **fields):
+    return ask(world.connect(), ProofKind.HEAD, **fields)
+
+
+def receipt(world, offset, **fields):
+    found = ask(world.connect(), ProofKind.RECEIPT, offset=offset, **fields)
+    if isinstance(found, dict):
+        verify_receipt(found, keys(world))
+    return found
