@@ -5,7 +5,9 @@ leaves a trace in every batch that it changes. So a replica can tell from its ow
 all replicas that have it intact compute the same leaf.
 """
 
+from collections.abc import Iterator
 from functools import partial
+from operator import lt
 from typing import Final
 
 import attrs
@@ -20,9 +22,9 @@ from rafka.core.log.read.cpu_budget import CpuBudget
 from rafka.core.log.read.segment_reader import Moved
 from rafka.core.receipts.merkle import HASH_BYTES, parents
 from rafka.core.record.batch import ENCRYPTED, HEADER_BYTES, Batch, Header, check, size_at
-from rafka.core.record.compression import Codecs
+from rafka.core.record.compression import NONE, Codecs
 from rafka.core.record.hashing import leaf_hash, record_hash
-from rafka.core.record.reader import RecordRow, rows_in
+from rafka.core.record.reader import RecordRow, rows_in, rows_of
 from rafka.core.record.stream import ITEM_NS, RUN_ITEMS, CpuSteps, RecordStream
 from rafka.core.script import Script, T
 from rafka.core.types import File, FileSlice
@@ -32,6 +34,7 @@ ON_LOOP_BYTES: Final = 256 << 10
 OFF_LOOP_BYTES: Final = 4 << 20
 RECORDS_MAX: Final = 1 << 18
 """The records of a larger batch have no receipts: the batch's tree is built in memory."""
+_ONE_RUN_BYTES: Final = 20 << 10
 _KEPT_ROWS_BYTES: Final = 1 << 20
 
 HashedBatch = tuple[Header, bytes, memoryview | None]
@@ -114,23 +117,38 @@ def hash_records(batch: Batch, codecs: Codecs, wanted: int = -1) -> CpuSteps[Rec
     if header.last_offset_delta >= RECORDS_MAX:
         why = f"The records of a batch of more than {RECORDS_MAX} have no receipts: send smaller batches."
         raise ProofRefusal(ErrorCode.INVALID_RECORD, why)
-    previous = header.base_offset - 1
+    offsets: list[int] = []
     try:
-        for data, records, cost in RecordStream(*batch, codecs):
-            run = data[records[0][0] : records[-1][2]] if records else b""
-            size_bytes += len(run)
-            for row in rows_in(run, header, len(records)):
-                key, value, headers, timestamp, offset = row
-                if not previous < offset <= header.last_offset:
-                    raise CorruptRecord(0, "its offsets are out of order")  # noqa: TRY301
-                found.hashes[previous := offset] = record_hash(offset, timestamp, key, value, headers)
-                if size_bytes <= _KEPT_ROWS_BYTES or offset == wanted:
-                    found.rows[offset] = row
-            yield 3 * cost + len(run)
+        for rows, run_bytes, cost in _runs(batch, codecs):
+            size_bytes += run_bytes
+            offsets += [row[4] for row in rows]
+            found.hashes |= {
+                at: record_hash(at, time, key, value, more) for key, value, more, time, at in rows
+            }
+            found.rows |= {row[4]: row for row in rows if size_bytes <= _KEPT_ROWS_BYTES or row[4] == wanted}
+            yield 3 * cost + run_bytes
     except CorruptRecord as error:
-        why = f"The producer sent a batch whose records cannot be read: {error.reason}."
-        raise ProofRefusal(ErrorCode.INVALID_RECORD, why) from None
+        raise _unreadable(error.reason) from None
+    if not all(map(lt, [header.base_offset - 1, *offsets], [*offsets, header.last_offset + 1])):
+        raise _unreadable("their offsets are out of order")
     return found
+
+
+def _runs(batch: Batch, codecs: Codecs) -> Iterator[tuple[list[RecordRow], int, int]]:
+    """Yield a batch's records in runs, each with its size and the cost of finding it. Raises CorruptRecord."""
+    data, header = batch
+    if header.codec == NONE and len(data) <= _ONE_RUN_BYTES:  # half the work of a stream
+        yield rows_of(data), len(data), header.count * ITEM_NS
+        return
+    for piece, records, cost in RecordStream(data, header, codecs):
+        run = piece[records[0][0] : records[-1][2]] if records else b""
+        yield rows_in(run, header, len(records)), len(run), cost
+
+
+def _unreadable(reason: str) -> ProofRefusal:
+    return ProofRefusal(
+        ErrorCode.INVALID_RECORD, f"The producer sent a batch with unreadable records: {reason}."
+    )
 
 
 def tree_levels(hashes: list[bytes]) -> CpuSteps[list[list[bytes]]]:

@@ -14,9 +14,8 @@ from rafka.core.errors import CorruptRecord
 from rafka.core.record.batch import HEADER_BYTES, check
 from rafka.core.types import Buffer
 
-_start = Struct(">xqq").pack
+_start = Struct(">xqqi").pack
 _length = Struct(">i").pack
-_NULL = _length(-1)
 
 
 def record_hash(
@@ -27,14 +26,22 @@ def record_hash(
     headers: Sequence[tuple[str, Buffer | None]],
 ) -> bytes:
     """Return the 32 bytes that name a record. timestamp: the one that a consumer sees."""
-    parts = [_start(offset, timestamp), *_field(key), *_field(value), _length(len(headers))]
+    parts = [
+        _start(offset, timestamp, -1 if key is None else len(key)),
+        key or b"",
+        _length(-1 if value is None else len(value)),
+        value or b"",
+        _length(len(headers)),
+    ]
     for name, content in headers:
-        parts += (*_field(name.encode()), *_field(content))
+        encoded = name.encode()
+        parts += (
+            _length(len(encoded)),
+            encoded,
+            _length(-1 if content is None else len(content)),
+            content or b"",
+        )
     return sha256(b"".join(parts)).digest()
-
-
-def _field(data: Buffer | None) -> tuple[Buffer, ...]:
-    return (_NULL,) if data is None else (_length(len(data)), data)
 
 
 def hash_batches(data: Buffer) -> bytes:

@@ -1,6 +1,6 @@
 """Bulk decoding of a batch into tuples or plain values; an object per record would double the cost.
 
-Most length fields take one byte, so that case is inline and `read_varint` does the rest. `builder.py` has the layout.
+Most length fields take one or two bytes, so these cases are inline and `read_varint` does the rest. `builder.py` has the layout.
 """
 
 import re
@@ -92,7 +92,12 @@ def _rows(data: bytes, header: Header, count: int) -> tuple[list[RecordRow], int
     at = 0
     for _ in range(count):
         start = at
-        end, at = _end(data, at) if data[at] > 0x7F else (at + 1 + (data[at] >> 1), at + 1)
+        if (size := data[at]) < 0x80:
+            end = (at := at + 1) + (size >> 1)
+        elif (more := data[at + 1]) < 0x80 and not size & 1:
+            end = (at := at + 2) + ((size & 0x7F | more << 7) >> 1)
+        else:
+            end, at = _end(data, at)
         time = data[at + 1]  # behind the attributes
         if time > 0x7F or time & 1:
             time, at = read_varint(data, at + 1)
@@ -113,10 +118,12 @@ def _rows(data: bytes, header: Header, count: int) -> tuple[list[RecordRow], int
             key, at = _bytes(data, at, end)
         else:
             key = data[at + 1 : (at := at + 1 + (size >> 1))]
-        if (size := data[at]) > 0x7F or size & 1:
-            value, at = _bytes(data, at, end)
+        if not (size := data[at]) & 0x81:
+            value: bytes | None = data[at + 1 : (at := at + 1 + (size >> 1))]
+        elif not size & 1 and (more := data[at + 1]) < 0x80:
+            value = data[at + 2 : (at := at + 2 + ((size & 0x7F | more << 7) >> 1))]
         else:
-            value = data[at + 1 : (at := at + 1 + (size >> 1))]
+            value, at = _bytes(data, at, end)
         headers, at = _headers(data, at, end) if data[at] else ((), at + 1)
         if at != end:
             raise CorruptRecord(start, "a record whose length is not its content's")

@@ -321,7 +321,9 @@ class Prover:
             offset not in records.hashes or not hashes
         ):  # without hashes: another replica has dropped the batch
             raise _removed(offset)
-        if any(hashes[at - header.base_offset] != one for at, one in records.hashes.items()):
+        if not header.is_intact and any(
+            hashes[at - header.base_offset] != one for at, one in records.hashes.items()
+        ):
             raise self._changed(header)
         levels = yield from paced(log, budget, tree_levels(hashes))
         return _ProvedBatch(header, index, leaf, records, levels, generation)
