@@ -249,8 +249,7 @@ class LogState:
         self.writes = 0
         self.written_position = 0
         self.written_chain = self.seed
-        self.synced_offset = 0
-        self.syncing_offset = 0
+        self.synced_offset = self.syncing_offset = 0
         self.sync_token = NO_ANSWER
         self.unnamed: Segment | None = None
         self.name_token = NO_ANSWER
@@ -266,9 +265,7 @@ class LogState:
         self.is_swapping = False
         self.is_truncating = False
         self.replays = 0
-        self.hashed_offset = 0
-        self.kept_offset = 0
-        self.altered_offset = 0
+        self.hashed_offset = self.kept_offset = self.altered_offset = 0
         self.keyring = NO_KEYS
         self.has_copied_encrypted = False
         self.decryption_error = ""

@@ -1,6 +1,6 @@
 """Bulk decoding of a batch into tuples or plain values; an object per record would double the cost.
 
-Most length fields take one or two bytes, so these cases are inline and `read_varint` does the rest. `builder.py` has the layout.
+Most length fields take one or two bytes, which is inline; `read_varint` does the rest. `builder.py` has the layout.
 """
 
 import re

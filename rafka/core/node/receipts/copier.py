@@ -38,7 +38,7 @@ DIFFER: Final = "replicas differ"
 _QUESTION: Final = Struct(">16siqqqq")
 """Topic id, leader epoch, start, size; the offset up to which leaves are wanted, and from which record hashes are."""
 _ANSWER: Final = Struct(">qqqqi32sii")
-"""`first` and `end`; a size, with its end offset, epoch and root; the lengths of the edge and of the leaves, which follow."""
+"""`first`, `end`; a size, with its end offset, epoch and root; the lengths of the edge and the leaves after it."""
 
 
 @value

@@ -47,6 +47,8 @@ SAVE_NS: Final = 30 * SECOND
 SAVE_TILES: Final = 1024
 UNSAVED_TILES_MAX: Final = 8 * SAVE_TILES
 RETRY_NS: Final = SECOND // 2
+SURVEY_NS: Final = SECOND // 20
+"""The least time between two looks at all segments, however many requests there are."""
 BROKEN: Final = "receipts broken by an unclean election"
 
 
@@ -105,6 +107,7 @@ class TreeKeeper:
     _read_at: int = 0
     _write_at: int = 0
     _save_at: int = 0
+    _survey_at: int = 0
     _pruned_for: int = 0
     """The log start offset at the last save."""
 
@@ -313,6 +316,11 @@ class TreeKeeper:
             return None
         if self._copied is not None:
             return self._adopt(tree, self._copied)
+        if log.hashed_offset < log.altered_offset <= tree.end:
+            return self._save(tree, self.kept)
+        if now.mono < self._survey_at:
+            return None
+        self._survey_at = now.mono + SURVEY_NS
         if log.config.cleanup_compact:
             found = survey(log, min(self.partition.last_stable_offset, tree.end), now.wall)
             if found.is_due and found.end_offset > log.kept_offset:
@@ -327,8 +335,6 @@ class TreeKeeper:
         if tree.end <= log.hashed_offset:
             return log.log_start_offset > self._pruned_for
         if now.mono >= self._save_at or len(tree.unsaved) >= SAVE_TILES:
-            return True
-        if log.hashed_offset < log.altered_offset <= tree.end:
             return True
         wanted = max(self.save_until, 0 if following is None else following.log_start_offset)
         count = expired(log.segments, tree.end, log.log_end_offset, log.config, now.wall)

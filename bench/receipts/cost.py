@@ -1,6 +1,6 @@
 """What receipts cost: producing with and without them, the time of a proof, and the memory of a tree.
 
-    python bench/receipts.py [--records 10000000] [--rounds 4] [--leaves 1000000]
+    python bench/receipts/cost.py [--records 10000000] [--rounds 4] [--leaves 1000000]
 
 One broker takes batches of 16 KiB for a topic with receipts and for one without, in turns. A turn with receipts ends
 when a head covers its last batch. The broker's CPU time is split into its loop and its other threads. Then receipts are
@@ -17,8 +17,6 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from peers import ROOT, Rafka
-
 from rafka.client.receipts.requests import proof_request
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -33,7 +31,8 @@ from rafka.core.record.builder import build_batch
 from rafka.io.storage.script_runner import ReadWriteRunner
 from rafka.net.kafka.session import request_bytes
 
-sys.path.insert(0, str(ROOT))
+sys.path.insert(0, str(Path(__file__).parents[2]))
+from bench.peers import Rafka
 from tests.jvm.differential.harness import Wire
 
 RECORDS = 148
