@@ -12,7 +12,7 @@ import uvicorn
 
 from tools.source_tree import ROOT, import_graph, parse
 
-PURE = ("rafka/core", "rafka/net", "rafka/observe", "rafka/client", "rafka/balance")
+PURE = ("rafka/core", "rafka/net", "rafka/observe", "rafka/client", "rafka/balance", "rafka/native/machine")
 CLIENT_DRIVERS = {
     f"rafka/client/{name}.py"
     for name in (
@@ -234,6 +234,7 @@ def test_a_method_without_a_caller_is_found():
 PUBLIC_MODULES = {
     "rafka.testing.nodes",
     *(f"rafka.client.{name}" for name in ("aio", "blocking", "on_trio", "errors", "outputs")),
+    *(f"rafka.native.{name}" for name in ("aio", "asynchronous", "blocking", "on_trio", "errors", "values")),
 }
 
 

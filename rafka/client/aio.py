@@ -18,7 +18,7 @@ from rafka.client.consumer.callbacks import Callback, callbacks_of
 from rafka.client.drivers.base import NEVER, ClientDriver
 from rafka.client.drivers.factory import make_admin, make_consumer, make_producer, make_share_consumer
 from rafka.client.drivers.system import now
-from rafka.client.machine import ClientMachine
+from rafka.client.machine import DrivenMachine
 from rafka.client.outputs import Pending
 from rafka.client.settings import ClientOptions, ConsumerOptions, ProducerOptions, ShareConsumerOptions
 from rafka.core.types import Buffer
@@ -79,7 +79,7 @@ class Admin(asynchronous.Admin):
 class AsyncioDriver(ClientDriver):
     """Drives a machine from transport callbacks and one timer. It has tasks only while it connects."""
 
-    def __init__(self, machine: ClientMachine) -> None:
+    def __init__(self, machine: DrivenMachine) -> None:
         super().__init__(machine)
         self._dials: dict[int, asyncio.Task[None]] = {}
         self._links: dict[int, asyncio.Transport] = {}

@@ -5,7 +5,7 @@ performs the drained outputs, and starts the next turn at an event or at `deadli
 """
 
 from collections.abc import Callable
-from typing import TypeVar
+from typing import Protocol, TypeVar
 
 from rafka.client.errors import ClientError, Closed
 from rafka.client.network.network_client import NetworkClient
@@ -17,6 +17,24 @@ from rafka.core.machine import Entropy
 from rafka.core.types import MonoNs, Now
 
 T = TypeVar("T")
+
+
+class DrivenMachine(Protocol):
+    """What a driver needs of a machine. ClientMachine describes each member."""
+
+    settings: ClientSettings
+    is_closed: bool
+    unsent_bytes: Callable[[], int]
+
+    def connected(self, link: int, now: Now) -> None: ...
+    def received(self, link: int, data: memoryview, now: Now) -> None: ...
+    def lost(self, link: int, now: Now, reason: str = ...) -> None: ...
+    def token_fetched(self, link: int, token: str, now: Now) -> None: ...
+    def failed(self, link: int, error: ClientError, now: Now) -> None: ...
+    def tick(self, now: Now) -> None: ...
+    def drain(self) -> list[Output]: ...
+    def deadline(self) -> MonoNs | None: ...
+    def abandon(self) -> None: ...
 
 
 class ClientMachine:

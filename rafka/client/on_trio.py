@@ -23,7 +23,7 @@ from rafka.client.consumer.callbacks import Callback, callbacks_of
 from rafka.client.drivers.base import NEVER, ClientDriver
 from rafka.client.drivers.factory import make_admin, make_consumer, make_producer, make_share_consumer
 from rafka.client.drivers.system import now
-from rafka.client.machine import ClientMachine
+from rafka.client.machine import DrivenMachine
 from rafka.client.outputs import Pending
 from rafka.client.settings import ClientOptions, ConsumerOptions, ProducerOptions, ShareConsumerOptions
 from rafka.core.types import Buffer
@@ -103,7 +103,7 @@ class TrioLink:
 class TrioDriver(ClientDriver):
     """Drives a machine with the tasks of a nursery. A task's exception is raised when the client closes."""
 
-    def __init__(self, machine: ClientMachine) -> None:
+    def __init__(self, machine: DrivenMachine) -> None:
         super().__init__(machine)
         self._links: dict[int, TrioLink] = {}
         self._moved = trio.Event()

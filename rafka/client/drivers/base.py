@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from rafka.client.drivers.security import providers_of
 from rafka.client.drivers.system import now
 from rafka.client.errors import ClientError
-from rafka.client.machine import ClientMachine
+from rafka.client.machine import DrivenMachine
 from rafka.client.outputs import Dial, FetchToken, HangUp, Output, Settled, Transmit
 from rafka.core.types import Buffer, MonoNs, Now
 
@@ -22,7 +22,7 @@ NEVER = MonoNs(1 << 62)
 class ClientDriver(ABC):
     """Drives one machine. A subclass connects, sends, disconnects, wakes callers and sets the timer."""
 
-    def __init__(self, machine: ClientMachine) -> None:
+    def __init__(self, machine: DrivenMachine) -> None:
         self.machine = machine
         machine.unsent_bytes = self.unsent_bytes
         self._armed = NEVER
@@ -74,6 +74,7 @@ class ClientDriver(ABC):
         host = self._hosts.pop(link, None)
         if self._providers.tls is not None and host is not None:
             self._channels[link] = self._providers.tls.open(host)
+            self._send(link, b"")  # the handshake begins even if the machine waits for a greeting
         self.machine.connected(link, now())
         self.turn()
 

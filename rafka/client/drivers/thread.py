@@ -18,7 +18,7 @@ import attrs
 
 from rafka.client.drivers.base import NEVER, ClientDriver
 from rafka.client.drivers.system import now
-from rafka.client.machine import ClientMachine
+from rafka.client.machine import DrivenMachine
 from rafka.client.network.network_client import MS
 from rafka.client.outputs import Pending
 from rafka.core.types import Buffer, MonoNs
@@ -54,7 +54,7 @@ class SocketLink:
 class ThreadDriver(ClientDriver):
     """Drives a machine in a thread of its own, from now until `stop`."""
 
-    def __init__(self, machine: ClientMachine) -> None:
+    def __init__(self, machine: DrivenMachine) -> None:
         super().__init__(machine)
         self.lock = threading.RLock()
         self._selector = selectors.DefaultSelector()

@@ -66,8 +66,12 @@ class ClientSecurity:
 
     def login(self, token: str, entropy: Entropy, now: MonoNs) -> SaslLogin:
         """Begin a login. token: the bearer token, if the mechanism needs one."""
+        return SaslLogin(self.credentials(token), entropy, now)
+
+    def credentials(self, token: str) -> SaslCredentials:
+        """Return the input of a login. token: the bearer token, if the mechanism needs one."""
         user, secret = self.properties.get(names.USERNAME, ""), self.properties.get(names.PASSWORD, token)
-        return SaslLogin(SaslCredentials(self.mechanism, user, secret, self._extensions), entropy, now)
+        return SaslCredentials(self.mechanism, user, secret, self._extensions)
 
     @property
     def advice(self) -> str:

@@ -14,7 +14,7 @@ cut off and disconnect it, like a ScriptedClient.
 from collections.abc import Callable, Generator
 from typing import Any, Protocol, TypeAlias
 
-from rafka.client.machine import ClientMachine
+from rafka.client.machine import DrivenMachine
 from rafka.client.outputs import Dial, FetchToken, HangUp, Pending, Settled, Transmit
 from rafka.core.machine import Address
 from rafka.core.shape import value
@@ -56,7 +56,7 @@ class LibraryClient:
     def __init__(
         self,
         name: str,
-        machine: ClientMachine,
+        machine: DrivenMachine,
         user: Callable[[], User],
         world: LibraryEnvironment,
         chance: RandomStream,

@@ -129,6 +129,13 @@ class OAuthBearerClient:
         return b"\1" if challenge else None
 
 
+def mechanism_of(credentials: SaslCredentials, entropy: Entropy) -> ClientMechanism:
+    """Begin the exchange that the credentials name."""
+    if credentials.mechanism in SCRAM_MECHANISMS:
+        return ScramClient(credentials, entropy.bytes(18).hex())
+    return (PlainClient if credentials.mechanism == "PLAIN" else OAuthBearerClient)(credentials)
+
+
 class SaslLogin:
     """One login, begun at `now`. request: the next one to send, or None once the login is complete.
 
@@ -140,11 +147,7 @@ class SaslLogin:
         self.renew_at: MonoNs | None = None
         self._name = credentials.mechanism
         self._began = now
-        self._mechanism: ClientMechanism
-        if self._name in SCRAM_MECHANISMS:
-            self._mechanism = ScramClient(credentials, entropy.bytes(18).hex())
-        else:
-            self._mechanism = (PlainClient if self._name == "PLAIN" else OAuthBearerClient)(credentials)
+        self._mechanism = mechanism_of(credentials, entropy)
 
     def answered(self, response: Message, *, is_renewal: bool) -> None:
         """Handle the response to `request`. Raises LoginRefused, or RemoteProtocolError if a retry may succeed."""

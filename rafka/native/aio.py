@@ -1,0 +1,17 @@
+"""The native client for asyncio."""
+
+from collections.abc import Sequence
+from typing import Unpack
+
+from rafka.client.aio import AsyncioDriver
+from rafka.native.asynchronous import AsyncNativeClient
+from rafka.native.factory import make_native
+from rafka.native.settings import NativeClientOptions
+
+
+class Client(AsyncNativeClient):
+    """A client of the native protocol. servers: host:port, or several; options: see `rafka.native.settings`."""
+
+    def __init__(self, servers: str | Sequence[str], **options: Unpack[NativeClientOptions]) -> None:
+        machine = make_native(servers, options)
+        super().__init__(machine, AsyncioDriver(machine))

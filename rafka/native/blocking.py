@@ -1,0 +1,322 @@
+"""The client without an event loop: its methods block, and may be called from any thread.
+
+One thread, `rafka.client.drivers.thread`, owns the connections, and a lock guards the machine.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from types import TracebackType
+from typing import Generic, Self, TypeVar, Unpack
+
+from rafka.client.drivers.system import now, seconds_left
+from rafka.client.drivers.thread import ThreadDriver
+from rafka.client.errors import ClientError, Closed
+from rafka.client.offsets import TopicPartition
+from rafka.client.outputs import Pending
+from rafka.core.receipts.documents import ProofDocument
+from rafka.native.factory import make_native
+from rafka.native.machine.client import NativeMachine
+from rafka.native.machine.consumer import GroupConsumer
+from rafka.native.machine.inbox import ReaderSignal
+from rafka.native.machine.sharing import ShareGroupConsumer
+from rafka.native.machine.subscriber import TopicSubscriber
+from rafka.native.settings import CREDIT, POLL_RECORDS, SHARE_CREDIT, NativeClientOptions
+from rafka.native.values import (
+    Appendable,
+    Appended,
+    PartitionMap,
+    Position,
+    ReadingStart,
+    Record,
+    Settlement,
+    Where,
+)
+
+T = TypeVar("T")
+R = TypeVar("R", TopicSubscriber, GroupConsumer, ShareGroupConsumer)
+
+
+class _Calls:
+    """Calls a machine from the application's threads."""
+
+    def __init__(self, machine: NativeMachine) -> None:
+        self.machine = machine
+        self.driver = ThreadDriver(machine)
+
+    def do(self, call: Callable[[NativeMachine], T]) -> T:
+        with self.driver.lock:
+            try:
+                return call(self.machine.at(now()))
+            finally:
+                self.driver.schedule_turn()
+
+    def result(self, pending: Pending[T]) -> T:
+        self.driver.wait(pending)
+        return pending.result()
+
+    def wait(self, call: Callable[[NativeMachine], Pending[T]]) -> T:
+        return self.result(self.do(call))
+
+    def take(self, take: Callable[[], T], signal: ReaderSignal, timeout_s: float | None) -> T:
+        """Repeat `take` until it has something, or the time is up."""
+        began = now()
+        while True:
+            taken, news = self.do(lambda _: (take(), signal.news()))
+            left_s = seconds_left(timeout_s, began)
+            if taken or left_s == 0:
+                return taken
+            self.driver.wait(news, left_s)
+
+
+class Client:
+    """A client of the native protocol. servers: host:port, or several. It connects when it is first used.
+
+    Calls raise ClientError, at the latest after `operation_timeout_ms`. `with` waits for open appends at its end.
+    """
+
+    def __init__(self, servers: str | Sequence[str], **options: Unpack[NativeClientOptions]) -> None:
+        self._calls = _Calls(make_native(servers, options))
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        if error is None or isinstance(error, Exception):
+            self.close()
+        self._calls.driver.stop()
+
+    def close(self) -> None:
+        """Wait for open appends, and end all connections and readers. A second call does nothing."""
+        try:
+            with suppress(Closed):
+                self.flush()
+        finally:
+            self._calls.driver.stop()
+
+    def ping(self) -> None:
+        """Reach a broker, and log in."""
+        self._calls.wait(lambda machine: machine.ping())
+
+    def create(self, topic: str, partitions: int | None = None) -> None:
+        """Create a topic. Raises AlreadyExists."""
+        self._calls.wait(lambda machine: machine.create(topic, partitions))
+
+    # ---- writing -------------------------------------------------------------------------------------
+
+    def append(
+        self,
+        topic: str,
+        *records: Appendable,
+        partition: int | None = None,
+        at: Where | None = None,
+        receipt: bool = False,
+    ) -> Appended:
+        """Store records, all or none, and wait until they are committed.
+
+        partition: by default that of their key, or the next in turn; at: only if the log ends there, or else raise
+        Conflict; receipt: get and verify the receipt of the last record. Only MaybeStored leaves the outcome open.
+        """
+        return self.confirmed(self.enqueue(topic, *records, partition=partition, at=at, receipt=receipt))
+
+    def enqueue(
+        self,
+        topic: str,
+        *records: Appendable,
+        partition: int | None = None,
+        at: Where | None = None,
+        receipt: bool = False,
+    ) -> Pending[Appended]:
+        """Begin an `append`, after all earlier ones to its partition. Waits only while `buffer_memory` is used up."""
+        while (room := self._calls.do(lambda machine: machine.writer.room())) is not None:
+            self._calls.result(room)
+        return self._calls.do(
+            lambda machine: machine.writer.append(topic, records, partition, at, receipt=receipt)
+        )
+
+    def confirmed(self, enqueued: Pending[Appended]) -> Appended:
+        """Wait for the result of `enqueue`."""
+        return self._calls.result(enqueued)
+
+    def flush(self) -> None:
+        """Wait until each append so far has its result. Their errors are raised by `confirmed`."""
+        self._calls.wait(lambda machine: machine.writer.flush())
+
+    # ---- reading -------------------------------------------------------------------------------------
+
+    def offsets(self, topic: str, partition: int) -> range:
+        """Return the offsets from a partition's start to its end."""
+        return self._calls.wait(lambda machine: machine.offsets(TopicPartition(topic, partition)))
+
+    def fetch(self, topic: str, partition: int, start: Where = 0, *, limit: int = 1000) -> list[Record]:
+        """Return `limit` records from a position on, or all up to the end. Raises Diverged."""
+        return self._calls.wait(lambda machine: machine.fetch(TopicPartition(topic, partition), start, limit))
+
+    def search(
+        self,
+        topic: str,
+        partition: int,
+        *,
+        key: bytes | str | None = None,
+        since: int | None = None,
+        before: int | None = None,
+        start: int = 0,
+        limit: int = 1000,
+    ) -> list[int]:
+        """Return the offsets from `start` on whose records have the key, and `since` ≤ time < `before`."""
+        place = TopicPartition(topic, partition)
+        return self._calls.wait(lambda machine: machine.search(place, key, since, before, start, limit))
+
+    def subscribe(
+        self, topic: str, partition: int | None = None, *, start: ReadingStart = 0, credit: int = CREDIT
+    ) -> "Subscription":
+        """Read one partition, or all that the topic has now. Returns once the brokers push."""
+        reader = self._calls.do(lambda machine: machine.subscribe(topic, partition, start, credit))
+        subscription = Subscription(self._calls, reader)
+        try:
+            self._calls.result(reader.inbox.signal.started)
+        except BaseException:
+            subscription.close()
+            raise
+        return subscription
+
+    def join(
+        self, group: str, *topics: str, start: Where = 0, auto_store: bool = True, credit: int = CREDIT
+    ) -> "Member":
+        """Read topics as a member of a consumer group. start: where it begins without a stored position."""
+        reader = self._calls.do(
+            lambda machine: machine.join(group, topics, start, credit, auto_store=auto_store)
+        )
+        return Member(self._calls, reader)
+
+    def share(self, group: str, *topics: str, credit: int = SHARE_CREDIT) -> "ShareMember":
+        """Read topics as a member of a share group."""
+        return ShareMember(self._calls, self._calls.do(lambda machine: machine.share(group, topics, credit)))
+
+    def position(self, group: str, topic: str, partition: int) -> Position | None:
+        """Return a group's stored position, if it has one."""
+        return self._calls.wait(lambda machine: machine.position(group, TopicPartition(topic, partition)))
+
+    def store(self, group: str, topic: str, partition: int, position: Where) -> None:
+        """Set a position of a group that has no members."""
+        self._calls.wait(lambda machine: machine.store(group, TopicPartition(topic, partition), position))
+
+    # ---- the map -------------------------------------------------------------------------------------
+
+    def partition_map(self, pattern: str = "*") -> PartitionMap:
+        """Return the brokers, and the leaders of the topics that match a pattern."""
+        return self._calls.wait(lambda machine: machine.partition_map(pattern))
+
+    def follow_map(self, pattern: str = "*") -> Iterator[PartitionMap]:
+        """Yield the map, and the same object again after each change."""
+        follower, current = self._calls.do(lambda machine: machine.follow_map(pattern)), PartitionMap()
+        try:
+            while (change := self._calls.take(follower.take, follower.signal, None)) is not None:
+                current.apply(change)
+                yield current
+        finally:
+            with suppress(Closed):
+                self._calls.do(lambda _: follower.close())
+
+    # ---- proofs --------------------------------------------------------------------------------------
+
+    def keys(self) -> set[str]:
+        """Return the brokers' public keys, as the cluster lists them."""
+        return self._calls.wait(lambda machine: machine.keys())
+
+    def head(self, topic: str, partition: int) -> ProofDocument:
+        """Return the verified head of a partition's tree."""
+        return self._calls.wait(lambda machine: machine.head(TopicPartition(topic, partition)))
+
+    def prove(
+        self, topic: str, partition: int, offset: int, *, size: int | None = None, with_record: bool = False
+    ) -> ProofDocument:
+        """Return the verified receipt of a record. size: that of an earlier tree to prove it in."""
+        place = TopicPartition(topic, partition)
+        return self._calls.wait(lambda machine: machine.prove(place, offset, size, with_record=with_record))
+
+    def consist(self, earlier: ProofDocument) -> ProofDocument:
+        """Return the verified proof that a partition's tree extends an earlier head. Raises InvalidProof."""
+        return self._calls.wait(lambda machine: machine.consist(earlier))
+
+
+class Reader(Generic[R]):
+    """Records that brokers push. Iteration waits for each, and ends when the reader or its client is closed."""
+
+    def __init__(self, calls: _Calls, reader: R) -> None:
+        self._calls = calls
+        self._reader: R = reader
+        self._is_closed = False
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        with suppress(*([] if error is None else [ClientError])):
+            self._close(is_clean=error is None)
+
+    def __iter__(self) -> Iterator[Record]:
+        with suppress(Closed):
+            while True:
+                yield from self.poll(limit=1)
+
+    @property
+    def missed(self) -> int:
+        """The number of offsets that were deleted before this reader came to them."""
+        return self._reader.inbox.missed
+
+    def poll(self, timeout_s: float | None = None, *, limit: int = POLL_RECORDS) -> list[Record]:
+        """Return up to `limit` records as soon as there are any; none if the time runs out."""
+        if limit < 1:
+            raise ValueError(f"limit is {limit}, but must be at least 1")
+        return self._calls.take(lambda: self._reader.take(limit), self._reader.inbox.signal, timeout_s)
+
+    def close(self) -> None:
+        """Stop reading, like leaving the `with` block. A second call does nothing."""
+        self._close(is_clean=True)
+
+    def _close(self, *, is_clean: bool) -> None:
+        was_closed, self._is_closed = self._is_closed, True
+        if not was_closed:
+            with suppress(Closed):
+                self._calls.wait(lambda _: self._reader.close(is_clean=is_clean))
+
+
+class Subscription(Reader[TopicSubscriber]):
+    """Gives each committed record once and in its partition's order, across cuts and changes of leader."""
+
+    @property
+    def positions(self) -> dict[int, Position]:
+        """For each partition the position after the records taken: the `start` of a later subscription."""
+        with self._calls.driver.lock:
+            return {place.partition: position for place, position in self._reader.positions.items()}
+
+
+class Member(Reader[GroupConsumer]):
+    """A member of a consumer group. A record counts as processed at the next `poll`, `store` or clean close."""
+
+    def store(self) -> None:
+        """Store the positions after all records taken. Raises PartitionsLost if some will be delivered again."""
+        self._calls.wait(lambda _: self._reader.store())
+
+
+class ShareMember(Reader[ShareGroupConsumer]):
+    """A member of a share group. Each method raises NotHeld if a record's lock has ended."""
+
+    def ack(self, *records: Record) -> None:
+        """Accept records, so that the group does not deliver them again."""
+        self._settle("ack", records)
+
+    def nack(self, *records: Record, reject: bool = False) -> None:
+        """Release records for another delivery; with `reject`, give them up."""
+        self._settle("reject" if reject else "nack", records)
+
+    def extend(self, *records: Record) -> None:
+        """Renew the locks of records."""
+        self._settle("extend", records)
+
+    def _settle(self, action: Settlement, records: Sequence[Record]) -> None:
+        self._calls.wait(lambda _: self._reader.settle(action, records))

@@ -1,0 +1,360 @@
+"""One connection to a broker: its greeting, login and compression, its open commands, and its credit."""
+
+import binascii
+import zlib
+from base64 import b64decode, b64encode
+from typing import Final
+
+from rafka.client.errors import ClientError, Unanswered
+from rafka.client.outputs import Dial, FetchToken, HangUp, Transmit
+from rafka.client.settings import ClientSettings
+from rafka.core.errors import LoginRefused
+from rafka.core.machine import Address, Entropy
+from rafka.core.security.sasl.client import RENEW_MS_MIN, RENEW_PERCENT, ClientMechanism, mechanism_of
+from rafka.core.shape import value
+from rafka.core.types import Buffer, MonoNs
+from rafka.native.errors import BrokenProtocol, LoginFailed, refusal
+from rafka.native.machine.encoding import string_of
+from rafka.native.machine.responses import BrokerResponse, ResponseParser, leading, number_in, text_in
+from rafka.native.machine.scheduler import MS, ClientAlarm, NativeCall, Procedure, ProcedureScheduler
+from rafka.native.settings import CREDIT_MAX, NativeClientSettings
+
+KEEPALIVE_MS: Final = 3_000
+INFLATED_BYTES: Final = 256 << 10
+"""The most that is inflated before the parser has checked its limits."""
+COSTLY: Final = ("RECORD", "VANISHED")
+"""The data lines of an IDLE that use up credit."""
+
+
+@value
+class NativeContext:
+    """What the parts of one machine share."""
+
+    settings: ClientSettings
+    native: NativeClientSettings
+    scheduler: ProcedureScheduler
+    entropy: Entropy
+
+
+def cost_of(response: BrokerResponse) -> int:
+    """Return the credit that a pushed response has used."""
+    return 1 + response.size // 1024
+
+
+class NativeConnection:
+    """A connection from before its dial to its end. error: why it has ended; has_served: its set-up succeeded.
+
+    It dials at `not_before`. Commands can be sent at any time.
+    They are held back during the set-up and during each later login.
+    """
+
+    def __init__(
+        self,
+        number: int,
+        address: Address,
+        context: NativeContext,
+        not_before: MonoNs,
+    ) -> None:
+        scheduler = context.scheduler
+        self.number = number
+        self.address = address
+        self.error: ClientError | None = None
+        self.has_served = False
+        self._context = context
+        self._settings = context.settings
+        self._scheduler = scheduler
+        self._parser = ResponseParser()
+        self._tags = 0
+        self._calls: dict[str, NativeCall] = {}
+        self._held: list[NativeCall] | None = []
+        self._unsent: list[bytes] = []
+        self._is_dialled = False
+        self._capabilities: list[str] | None = None
+        self._token: str | None = None
+        self._mechanism: ClientMechanism | None = None
+        self._deflater: zlib._Compress | None = None
+        self._inflater: zlib._Decompress | None = None
+        self._compressing: NativeCall | None = None
+        self._awaited = 0
+        """The number of sent commands that should complete soon."""
+        self._heard_at = self._sent_at = scheduler.now.mono
+        self._watch: ClientAlarm | None = None
+        self._credit = self._owed = 0
+        self._keeper = scheduler.start(self._keep(not_before))
+        self._keeper.on_end = lambda: self.close(self._keeper.pending.error or self._ended("it was idle"))
+
+    # ---- commands ------------------------------------------------------------------------------------
+
+    def send(self, call: NativeCall) -> NativeCall:
+        """Send a command, after all earlier ones."""
+        self._tag(call)
+        if self.error is not None:
+            call.error = self.error
+        elif self._held is None:
+            self._write(call)
+        else:
+            self._held.append(call)
+        return call
+
+    def cancel(self, call: NativeCall) -> None:
+        """Ignore a command's responses. One that is held back is not sent, and a standing one is ended."""
+        if not call.is_done and not call.is_cancelled:
+            call.is_cancelled = True
+            if call.was_sent and call.is_standing:
+                self.send(NativeCall(b"DONE " + call.tag.encode()))
+
+    def grant(self, credit: int) -> None:
+        """Give the broker its credit for this connection, unless it has it."""
+        if not self._credit:
+            self._credit = credit
+            self.send(NativeCall(b"CREDIT %d" % credit))
+
+    def repay(self, cost: int) -> None:
+        """Give credit back, a quarter of it at a time."""
+        self._owed += cost
+        while self._owed * 4 >= self._credit > 0:
+            part = min(self._owed, CREDIT_MAX)  # a large record may have cost more
+            self._owed -= part
+            self.send(NativeCall(b"CREDIT %d" % part))
+
+    def close(self, error: ClientError, *, is_lost: bool = False) -> None:
+        """End the connection. Its open commands fail with the error."""
+        if self.error is not None:
+            return
+        self._flush()
+        self.error = error
+        self._keeper.stop(error)
+        self._scheduler.cancel(self._watch)
+        if self._is_dialled and not is_lost:
+            self._scheduler.out.outputs.append(HangUp(self.number))
+        calls = [*self._calls.values(), *(self._held or ())]
+        self._calls, self._held = {}, None
+        for call in calls:
+            call.error = error
+            if call.on_done is not None and not call.is_cancelled:
+                call.on_done()
+
+    # ---- events --------------------------------------------------------------------------------------
+
+    def lost(self, reason: str) -> None:
+        """Handle the end of the connection."""
+        self.close(self._ended(reason), is_lost=True)
+
+    def token_fetched(self, token: str) -> None:
+        """Handle the bearer token for the next login."""
+        self._token = token
+        self._keeper.wake()
+
+    def received(self, data: Buffer) -> None:
+        """Handle bytes from the broker."""
+        self._heard_at = self._scheduler.now.mono
+        try:
+            if self._inflater is None:
+                data = self._parse(data)
+            while self._inflater is not None and self.error is None:
+                plain = self._inflater.decompress(data, INFLATED_BYTES)
+                if not plain:
+                    break
+                self._parse(plain)
+                data = self._inflater.unconsumed_tail
+        except zlib.error as error:
+            self.close(BrokenProtocol(f"the broker's compressed stream is damaged: {error}"))
+        except LoginRefused as error:
+            self.close(_login_failed(str(error)))
+        except ClientError as error:
+            self.close(error)
+
+    def _parse(self, data: Buffer) -> bytes:
+        """Handle the responses in plain bytes; return the bytes that follow the start of compression."""
+        for response in self._parser.feed(data):
+            call = self._calls.get(response.tag)
+            if call is None:
+                self._on_untagged(response)
+            elif not response.is_data:
+                self._complete(call, response)
+                if call is self._compressing and call.error is None:
+                    self._deflater, self._inflater = zlib.compressobj(1, wbits=-15), zlib.decompressobj(-15)
+                    return self._parser.take_rest()
+            elif call.is_cancelled:
+                self.repay(cost_of(response) if call.is_standing and response.name in COSTLY else 0)
+            else:
+                (call.on_data or call.data.append)(response)
+            if self.error is not None:
+                break
+        return b""
+
+    def _on_untagged(self, response: BrokerResponse) -> None:
+        if response.tag == "+" and self._mechanism is not None:
+            self._queue(b64encode(self._mechanism.respond(_decoded(response.text)) or b"") + b"\r\n")
+        elif response.tag == "*" and response.name == "BYE":
+            raise self._ended(f"the broker said: {response.text}")
+        elif response.tag == "*" and response.name == "BAD":
+            raise BrokenProtocol(f"the broker did not understand a command: {response.text}")
+        elif response.tag == "*" and self._capabilities is None:
+            self._capabilities = [text_in(one).upper() for one in response.items]
+            self._keeper.wake()
+        elif not response.is_data and response.tag != "*":
+            raise BrokenProtocol(f"the broker answered a command that is not open: {response.tag}")
+
+    def _complete(self, call: NativeCall, response: BrokerResponse) -> None:
+        if response.name == "NO":
+            code, *details = map(text_in, response.items or ["CANNOT"])
+            if code.upper() == "CONFLICT":
+                number_in(leading(response, 2)[1])
+            call.error = refusal(code.upper(), response.text, tuple(details))
+        elif response.name == "BAD":
+            call.error = BrokenProtocol(f"the broker did not understand a command: {response.text}")
+        call.completion = response
+        del self._calls[call.tag]
+        self._awaited -= not call.is_standing
+        if call.on_done is not None and not call.is_cancelled:
+            call.on_done()
+
+    def _ended(self, reason: str) -> Unanswered:
+        return Unanswered(f"{self.address[0]}:{self.address[1]}: {reason}")
+
+    # ---- sending -------------------------------------------------------------------------------------
+
+    def _tag(self, call: NativeCall) -> NativeCall:
+        self._tags += 1
+        call.tag = f"c{self._tags}"
+        return call
+
+    def _write(self, call: NativeCall) -> NativeCall:
+        call.was_sent = True
+        self._calls[call.tag] = call
+        if not call.is_standing:
+            if not self._awaited:
+                self._heard_at = self._scheduler.now.mono
+            self._awaited += 1
+        self._queue(b"%b %b\r\n" % (call.tag.encode(), call.text))
+        if self._watch is None and self.has_served:
+            self._check_silence()
+        return call
+
+    def _queue(self, data: bytes) -> None:
+        if not self._unsent:
+            self._scheduler.soon(self._flush)
+        self._unsent.append(data)
+        self._sent_at = self._scheduler.now.mono
+
+    def _flush(self) -> None:
+        if self._unsent and self.error is None:
+            data = b"".join(self._unsent)
+            if self._deflater is not None:
+                data = self._deflater.compress(data) + self._deflater.flush(zlib.Z_SYNC_FLUSH)
+            self._scheduler.out.outputs.append(Transmit(self.number, data))
+        self._unsent.clear()
+
+    def _check_silence(self) -> None:
+        """While commands are open, end the connection if the broker is silent, and say NOOP if the client is."""
+        now, limit_ms = self._scheduler.now.mono, self._settings.request_timeout_ms
+        pause_ns = min(KEEPALIVE_MS, limit_ms) * MS
+        if not self._calls:
+            self._watch = None
+        elif self._awaited and now >= self._heard_at + limit_ms * MS:
+            self.close(self._ended(f"no answer within {limit_ms} ms"))
+        else:
+            self._watch = self._scheduler.at(MonoNs(now + pause_ns // 4 + 1), self._check_silence)
+            if now >= self._sent_at + pause_ns and len(self._calls) > self._awaited and self._held is None:
+                self.send(NativeCall(b"NOOP"))
+
+    # ---- the set-up ----------------------------------------------------------------------------------
+
+    def _keep(self, not_before: MonoNs) -> Procedure[None]:
+        """Set the connection up, then log in again whenever that is due. Returns if no command needs it then."""
+        scheduler = self._scheduler
+        while scheduler.now.mono < not_before:
+            yield not_before
+        self._is_dialled = True
+        scheduler.out.outputs.append(Dial(self.number, *self.address))
+        self._limit(self._settings.connect_timeout_ms)
+        while self._capabilities is None:
+            yield None
+        if "RAFKA1" not in self._capabilities:
+            raise BrokenProtocol(f"the server at {self.address[0]}:{self.address[1]} does not speak RAFKA1")
+        self._limit(self._settings.request_timeout_ms)
+        renew_at = yield from self._log_in()
+        self._write(self._tag(NativeCall(b"ID " + string_of(self._settings.client_id))))
+        if self._context.native.compress and "COMPRESS=DEFLATE" in self._capabilities:
+            self._compressing = self._write(self._tag(NativeCall(b"COMPRESS DEFLATE")))
+            yield self._compressing
+        while True:
+            self._release()
+            while renew_at is None or scheduler.now.mono < renew_at:
+                yield renew_at
+            if not self._calls:
+                return
+            self._held = []
+            renew_at = yield from self._log_in()
+
+    def _limit(self, timeout_ms: int) -> None:
+        """Bound the next part of the set-up."""
+        why = "no answer" if self._capabilities else "no greeting from a listener for the native protocol"
+        error = self._ended(f"{why} within {timeout_ms} ms")
+        self._scheduler.cancel(self._watch)
+        self._watch = self._scheduler.at(self._scheduler.after(timeout_ms), lambda: self.close(error))
+
+    def _release(self) -> None:
+        """Send the commands that were held back."""
+        self._scheduler.cancel(self._watch)
+        held, self._held, self.has_served = self._held or [], None, True
+        self._check_silence()
+        for call in held:
+            if not call.is_cancelled:
+                self._write(call)
+
+    def _log_in(self) -> Procedure[MonoNs | None]:
+        """Log in, if the settings ask for it; return the time of the next login."""
+        security, began = self._settings.security, self._scheduler.now.mono
+        offered = [one[5:] for one in self._capabilities or () if one.startswith("AUTH=")]
+        wanted = "" if security is None else security.mechanism
+        if wanted not in (offered or [""]):
+            advice = f"set sasl_mechanism to {' or '.join(offered)}" if offered else "it has no SASL"
+            raise _login_failed(f"the listener does not take {wanted or 'clients without a login'}: {advice}")
+        if security is None or not wanted:
+            return None
+        self._token = None
+        if security.needs_token:
+            self._scheduler.out.outputs.append(FetchToken(self.number))
+            while self._token is None:
+                yield None
+        mechanism = self._mechanism = mechanism_of(
+            security.credentials(self._token or ""), self._context.entropy
+        )
+        text = b"AUTHENTICATE %b %b" % (wanted.encode(), b64encode(mechanism.first()))
+        call = self._write(self._tag(NativeCall(text)))
+        yield call
+        self._mechanism = None
+        if isinstance(call.error, LoginFailed):
+            raise _login_failed(f"{call.error.sentence}; {security.advice}")
+        if call.error is not None:
+            raise call.error
+        _check_last_message(mechanism, call)
+        assert call.completion is not None
+        code = call.completion.items
+        lifetime_ms = number_in(code[1]) if len(code) > 1 and text_in(code[0]).upper() == "LIFETIME" else 0
+        renew_ms = max(lifetime_ms * RENEW_PERCENT // 100, min(RENEW_MS_MIN, lifetime_ms // 2), 1)
+        return MonoNs(began + renew_ms * MS) if lifetime_ms > 0 else None
+
+
+def _check_last_message(mechanism: ClientMechanism, call: NativeCall) -> None:
+    """Let the mechanism check the broker's last message. A broker that skips SCRAM's proof fails here."""
+    messages = [text_in(leading(one, 1)[0]) for one in call.data if one.name == "SASL"]
+    try:
+        more = mechanism.respond(_decoded(messages[-1] if messages else ""))
+    except LoginRefused as error:
+        raise _login_failed(str(error)) from None
+    if more is not None:
+        raise _login_failed("the broker has accepted the login before its end")
+
+
+def _decoded(text: str) -> bytes:
+    try:
+        return b"" if text == "=" else b64decode(text, validate=True)
+    except (binascii.Error, ValueError):
+        raise LoginRefused("the broker's challenge is not base64") from None
+
+
+def _login_failed(why: str) -> LoginFailed:
+    return LoginFailed("AUTHENTICATIONFAILED", why)

@@ -1,0 +1,215 @@
+"""A member of a consumer group.
+
+A record is *taken*, then *processed* once the application asks for more, then *stored*. Only processed records are
+stored, and a partition is given up only after its taken records are, so the group skips none and repeats few.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from rafka.client.errors import Closed
+from rafka.client.offsets import TopicPartition
+from rafka.client.outputs import Pending
+from rafka.native.errors import PartitionsLost, code_in
+from rafka.native.machine.encoding import partition_atom, position_atom, string_of
+from rafka.native.machine.inbox import RecordInbox
+from rafka.native.machine.membership import GroupJoin, join_command
+from rafka.native.machine.queries import stored_position
+from rafka.native.machine.routing import NativeRouter, is_passing
+from rafka.native.machine.scheduler import Procedure, ProcedureTask
+from rafka.native.values import END, Position, Record, Where
+
+STORE_MS: Final = 1_000
+"""The pause between two automatic stores."""
+RETRY_MS: Final = 100
+
+
+class GroupConsumer:
+    """start: where the group begins in a partition without a position; auto_store: store without being asked."""
+
+    def __init__(
+        self,
+        router: NativeRouter,
+        group: str,
+        topics: Sequence[str],
+        start: Where,
+        credit: int,
+        *,
+        auto_store: bool,
+    ) -> None:
+        text = join_command(group, topics, is_shared=False)
+        self._start = None if start == END else Position.of(start)
+        self.inbox = RecordInbox(router, credit)
+        self._router = router
+        self._scheduler = router.scheduler
+        self._group = group
+        self._auto_store = auto_store
+        self._taken: dict[TopicPartition, Position] = {}
+        self._processed: dict[TopicPartition, Position] = {}
+        self._due: dict[TopicPartition, Position] = {}
+        """The positions that are to be stored at once."""
+        self._revoked: set[TopicPartition] = set()
+        self._assignment: tuple[int, list[TopicPartition]] | None = None
+        """The newest generation and its partitions, until it is confirmed."""
+        self._has_lost = False
+        """Whether a partition has gone with positions that are not stored, since the last `store`."""
+        self._waiting: list[ProcedureTask[None]] = []
+        """The tasks that wait until no position is due."""
+        self._join = GroupJoin(router, group, text, self.inbox.signal, self._on_assigned, self._on_lost)
+        self._keeper = self.inbox.signal.watch(self._keep())
+
+    def take(self, limit: int) -> list[Record]:
+        """Count the records taken so far as processed, and return up to `limit` more."""
+        self._process_taken()
+        records = self.inbox.take(limit, self._taken)
+        if not records:
+            self._process_taken()  # only vanished offsets
+        return records
+
+    def store(self) -> Pending[None]:
+        """Store the positions after all records taken. Fails with PartitionsLost if some will come again."""
+        self._process_taken()
+        self._make_due()
+        task = self._scheduler.start(self._store_now(), self._router.context.settings.operation_timeout_ms)
+        return self._enlist(task)
+
+    def close(self, *, is_clean: bool) -> Pending[None]:
+        """Store the processed positions, and leave. is_clean: the records taken last are processed, too."""
+        if is_clean:
+            self._process_taken()
+        self._taken.clear()
+        if self._auto_store:
+            self._make_due()
+        self.inbox.close()
+        task = self._scheduler.start(self._leave(), self._router.context.settings.request_timeout_ms)
+        task.on_end = self._end
+        return self._enlist(task)
+
+    def _enlist(self, task: ProcedureTask[None]) -> Pending[None]:
+        self._waiting.append(task)
+        self._keeper.wake()
+        return task.pending
+
+    def _process_taken(self) -> None:
+        if self._taken:
+            self._processed |= self._taken
+            self._taken.clear()
+            if self._assignment is not None:
+                self._keeper.wake()
+
+    # ---- the membership ------------------------------------------------------------------------------
+
+    def _on_assigned(self, generation: int, places: list[TopicPartition]) -> None:
+        for place in sorted(self.inbox.feeds.keys() - set(places)):
+            self.inbox.remove(place)
+            self._revoked.add(place)
+        self._assignment = generation, places
+        self._keeper.wake()
+
+    def _on_lost(self) -> None:
+        for place in list(self.inbox.feeds):
+            self.inbox.remove(place)
+        self._has_lost |= bool(self._taken or self._processed or self._due)
+        for forgotten in (self._taken, self._processed, self._due, self._revoked):
+            forgotten.clear()
+        self._assignment = None
+        self._keeper.wake()
+
+    def _keep(self) -> Procedure[None]:
+        """Store positions and confirm assignments, one after the other."""
+        try:
+            yield from self._store_and_confirm()
+        finally:
+            self._wake_waiting()
+
+    def _store_and_confirm(self) -> Procedure[None]:
+        store_at = self._scheduler.after(STORE_MS)
+        while True:
+            may_confirm = self._assignment is not None and self._revoked.isdisjoint(self._taken)
+            if self._auto_store and (self._scheduler.now.mono >= store_at or (may_confirm and self._revoked)):
+                self._make_due()
+                store_at = self._scheduler.after(STORE_MS)
+            if self._due:
+                yield from self._send_due()
+                continue
+            self._wake_waiting()
+            if may_confirm:
+                self._confirm()
+            yield store_at if self._auto_store else None
+
+    def _make_due(self) -> None:
+        self._due |= self._processed
+        self._processed.clear()
+
+    def _send_due(self) -> Procedure[None]:
+        join, group = self._join.call, string_of(self._group)
+        if join is None:
+            self._on_lost()
+            return
+        calls = [
+            (
+                place,
+                at,
+                self._join.send(b"STORE %b %b %b" % (partition_atom(place), group, position_atom(at))),
+            )
+            for place, at in self._due.items()
+        ]
+        for place, position, call in calls:
+            yield call
+            if self._join.call is not join:
+                return
+            if code_in(call.error) == "REFERRAL":
+                assert call.error is not None
+                self._join.restart(call.error)
+            elif isinstance(call.error, PartitionsLost):
+                self._has_lost = True
+            elif call.error is not None and not is_passing(call.error):
+                raise call.error
+            if not is_passing(call.error) and self._due.get(place) == position:
+                del self._due[place]
+        if any(is_passing(call.error) for *_, call in calls):
+            yield self._scheduler.after(RETRY_MS)
+
+    def _confirm(self) -> None:
+        assert self._assignment is not None
+        assert self._join.call is not None
+        (generation, places), self._assignment = self._assignment, None
+        for place in self._revoked:
+            self._has_lost |= self._processed.pop(place, None) is not None
+        self._revoked.clear()
+        self._join.send(b"CONFIRM %b %d" % (self._join.call.tag.encode(), generation))
+        for place in places:
+            if place not in self.inbox.feeds and self.inbox.signal.error is None:
+                self.inbox.add(place, self._start_of(place))
+
+    def _start_of(self, place: TopicPartition) -> Procedure[Position | None]:
+        arguments = b"%b %b" % (partition_atom(place), string_of(self._group))
+        return (yield from stored_position(self._router, self._group, arguments)) or self._start
+
+    # ---- the application's requests ------------------------------------------------------------------
+
+    def _wake_waiting(self) -> None:
+        self._waiting = [task for task in self._waiting if not task.pending.is_done]
+        for task in self._waiting:
+            task.wake()
+
+    def _await_stored(self) -> Procedure[None]:
+        while self._due:
+            if self._keeper.pending.error is not None:
+                raise self._keeper.pending.error
+            yield None
+
+    def _store_now(self) -> Procedure[None]:
+        yield from self._await_stored()
+        has_lost, self._has_lost = self._has_lost, False
+        if has_lost:
+            raise PartitionsLost("FENCED", "the member has lost a partition before its position was stored")
+
+    def _leave(self) -> Procedure[None]:
+        yield from self._await_stored()
+        self._keeper.stop(Closed("the member has left"))
+        yield from self._join.leave()
+
+    def _end(self) -> None:
+        self._keeper.stop(Closed("the member is closed"))
+        self._join.close()

@@ -1,0 +1,226 @@
+"""What brokers have pushed and the application has not yet taken, and how the application learns of it."""
+
+from collections import deque
+from collections.abc import Callable
+from typing import Any
+
+import attrs
+
+from rafka.client.errors import ClientError, Closed, TimedOut
+from rafka.client.offsets import TopicPartition
+from rafka.client.outputs import Pending
+from rafka.native.errors import BrokenProtocol, WrongHash
+from rafka.native.machine.connection import COSTLY, cost_of
+from rafka.native.machine.encoding import (
+    advance,
+    decode_record,
+    partition_atom,
+    position_atom,
+    string_of,
+)
+from rafka.native.machine.responses import BrokerResponse, leading, number_in, text_in
+from rafka.native.machine.routing import CommandAttempts, NativeRouter
+from rafka.native.machine.scheduler import NativeCall, Procedure, ProcedureScheduler, ProcedureTask
+from rafka.native.settings import CREDIT_MAX
+from rafka.native.values import END, Position, Record
+
+
+class ReaderSignal:
+    """Wakes the application of a reader. started: done once a broker has served it; error: what has ended it.
+
+    A reader that has not started within the timeout fails. One that has started tries again without end.
+    """
+
+    def __init__(self, scheduler: ProcedureScheduler, timeout_ms: int) -> None:
+        self.started: Pending[None] = Pending()
+        self.error: ClientError | None = None
+        self._scheduler = scheduler
+        self._news: Pending[None] = Pending()
+        self._attempts: CommandAttempts | None = None
+        self._timeout = scheduler.at(scheduler.after(timeout_ms), lambda: self._time_out(timeout_ms))
+
+    def watch(self, procedure: Procedure[Any], attempts: CommandAttempts | None = None) -> ProcedureTask[Any]:
+        """Run a procedure whose failure ends the reader. attempts: explain a timeout."""
+        self._attempts = attempts or self._attempts
+        task = self._scheduler.start(procedure)
+        task.on_end = lambda: None if task.pending.error is None else self.fail(task.pending.error)
+        return task
+
+    def news(self) -> Pending[None]:
+        """Return what is done once there may be something to take."""
+        return self._news
+
+    def notify(self) -> None:
+        """Wake the application."""
+        self._scheduler.out.settle(self._news, None)
+
+    def clear(self) -> None:
+        """Note that the application has found nothing to take. Raises the error that has ended the reader."""
+        if self.error is not None:
+            raise self.error
+        if self._news.is_done:
+            self._news = Pending()
+
+    def start(self) -> None:
+        """Note that a broker serves the reader."""
+        self._scheduler.cancel(self._timeout)
+        self._scheduler.out.settle(self.started, None)
+
+    def fail(self, error: ClientError) -> None:
+        """End the reader. The application gets the first error, after the records that came before it."""
+        self.error = self.error or error
+        self._scheduler.cancel(self._timeout)
+        self._scheduler.out.fail(self.started, error)
+        self.notify()
+
+    def _time_out(self, timeout_ms: int) -> None:
+        error = TimedOut(f"the reader has not started within {timeout_ms} ms")
+        self.fail(error if self._attempts is None else self._attempts.explained(error))
+
+
+@attrs.define(eq=False)
+class PartitionFeed:
+    """The IDLE of one partition, repeated after each failure.
+
+    position: after the last pushed line; None at the end of the log before READY, and in a share group.
+    pushed: each record, or None for vanished ones, with the position after it and its cost.
+    """
+
+    place: TopicPartition
+    attempts: CommandAttempts
+    share_group: str | None = None
+    position: Position | None = None
+    pushed: deque[tuple[Record | None, Position, int]] = attrs.field(factory=deque)
+    call: NativeCall | None = None
+    task: ProcedureTask[None] | None = None
+    is_ready: bool = False
+
+
+class RecordInbox:
+    """The feeds of one reader, on a lane of its own. Credit goes back as records are taken, which bounds them.
+
+    missed: the offsets that were deleted before they could be read.
+    """
+
+    def __init__(self, router: NativeRouter, credit: int) -> None:
+        if type(credit) is not int or not 0 < credit <= CREDIT_MAX:
+            raise ValueError(f"credit is {credit!r}, but must be from 1 to {CREDIT_MAX}")
+        self.signal = ReaderSignal(router.scheduler, router.context.settings.operation_timeout_ms)
+        self.feeds: dict[TopicPartition, PartitionFeed] = {}
+        self.missed = 0
+        self.on_ready: Callable[[PartitionFeed], None] = lambda _: None
+        """Called when a broker first serves a feed."""
+        self._router = router
+        self._credit = credit
+        self._filled: dict[PartitionFeed, None] = {}
+        """The feeds that have something, in the order of their turns."""
+
+    def add(
+        self, place: TopicPartition, start: Procedure[Position | None], share_group: str | None = None
+    ) -> None:
+        """Read a partition from the position that a procedure returns; None for its end."""
+        feed = self.feeds[place] = PartitionFeed(
+            place, CommandAttempts(self._router, place, self), share_group
+        )
+        feed.task = self.signal.watch(self._read(feed, start), feed.attempts)
+
+    def remove(self, place: TopicPartition) -> None:
+        """Stop reading a partition, and drop its records."""
+        feed = self.feeds.pop(place)
+        assert feed.task is not None
+        feed.task.stop(Closed("the partition is no longer read"))
+        self.discard(feed)
+
+    def discard(self, feed: PartitionFeed) -> None:
+        """Drop the records of a feed."""
+        if feed.pushed:
+            feed.attempts.connection.repay(sum(cost for *_, cost in feed.pushed))
+            feed.pushed.clear()
+            del self._filled[feed]
+
+    def take(self, limit: int, positions: dict[TopicPartition, Position]) -> list[Record]:
+        """Return up to `limit` records, and advance their partitions' positions. Raises the reader's error."""
+        records: list[Record] = []
+        while self._filled and len(records) < limit:
+            feed = next(iter(self._filled))
+            del self._filled[feed]
+            pushed, cost = feed.pushed, 0
+            while pushed and len(records) < limit:
+                record, positions[feed.place], more = pushed.popleft()
+                cost += more
+                if record is not None:
+                    records.append(record)
+            feed.attempts.connection.repay(cost)
+            if pushed:
+                self._filled[feed] = None
+            elif feed.task is not None and feed.call is not None and feed.call.is_done:
+                feed.task.wake()
+        if not records:
+            self.signal.clear()
+        return records
+
+    def close(self) -> None:
+        """Stop reading, and end the lane's connections."""
+        error = Closed("the reader is closed")
+        self.signal.fail(error)
+        for place in list(self.feeds):
+            self.remove(place)
+        self._router.close_lane(self, error)
+
+    def _read(self, feed: PartitionFeed, start: Procedure[Position | None]) -> Procedure[None]:
+        feed.position = yield from start
+        while True:
+            if feed.share_group is not None:
+                where = b"SHARE " + string_of(feed.share_group)
+            else:
+                where = END.encode() if feed.position is None else position_atom(feed.position)
+            text = b"IDLE %b %b" % (partition_atom(feed.place), where)
+            call = feed.call = feed.attempts.send(text, lambda response: self._on_data(feed, response))
+            feed.attempts.connection.grant(self._credit)
+            yield from feed.attempts.outcome(call)
+            if feed.share_group is not None:
+                self.discard(feed)  # the broker has released them
+            yield from feed.attempts.recover(call.error)
+            while feed.pushed:  # their credit is owed to the old connection
+                yield None
+
+    def _on_data(self, feed: PartitionFeed, response: BrokerResponse) -> None:
+        try:
+            if response.name in COSTLY:
+                self._on_pushed(feed, response)
+            elif response.name == "READY":
+                self._on_ready(feed, response)
+        except (BrokenProtocol, WrongHash) as error:
+            assert feed.task is not None
+            feed.task.stop(error)
+            self.signal.fail(error)
+
+    def _on_ready(self, feed: PartitionFeed, response: BrokerResponse) -> None:
+        feed.attempts.succeeded()
+        if feed.position is None and feed.share_group is None:
+            feed.position = Position(number_in(leading(response, 1)[0]))
+        if not feed.is_ready:
+            feed.is_ready = True
+            self.on_ready(feed)
+
+    def _on_pushed(self, feed: PartitionFeed, response: BrokerResponse) -> None:
+        record: Record | None
+        if feed.share_group is not None:
+            record = decode_record(response, feed.place, is_shared=True)
+            position = record.next
+        elif feed.position is None:
+            raise BrokenProtocol(f"{feed.place}: the broker sent a record before READY")
+        else:
+            position, record = advance(feed.position, response, feed.place)
+            if record is None and text_in(leading(response, 3)[2]).upper() == "DELETED":
+                self.missed += position.offset - feed.position.offset
+            feed.position = position
+        feed.pushed.append((record, position, cost_of(response)))
+        self._filled[feed] = None
+        self.signal.notify()
+
+
+def given(position: Position | None) -> Procedure[Position | None]:
+    """Return a start that is known already."""
+    yield from ()
+    return position

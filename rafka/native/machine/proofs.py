@@ -1,0 +1,81 @@
+"""Asks for heads, receipts and consistency proofs, and verifies each before the application sees it."""
+
+from rafka.client.offsets import TopicPartition
+from rafka.client.receipts import (
+    InvalidProof,
+    parse_document,
+    trusted_keys,
+    verify_consistency,
+    verify_head,
+    verify_receipt,
+)
+from rafka.core.receipts.documents import ProofDocument
+from rafka.native.errors import BrokenProtocol
+from rafka.native.machine.responses import BrokerResponse, leading, text_in
+from rafka.native.machine.routing import NativeRouter
+from rafka.native.machine.scheduler import Procedure
+
+
+class ProofChecker:
+    """The keys that a client trusts: those of its settings, or else those that the cluster lists."""
+
+    def __init__(self, router: NativeRouter) -> None:
+        self._router = router
+        self._given = router.context.native.trusted_keys
+        self._keys = set(self._given or ())
+
+    def cluster_keys(self) -> Procedure[set[str]]:
+        """Return the public keys that the cluster lists."""
+        call = yield from self._router.ask(None, b"KEYS")
+        return trusted_keys(_document(call.data, "KEYS"))
+
+    def head(self, place: TopicPartition, atom: bytes) -> Procedure[ProofDocument]:
+        """Return the signed head of a partition's tree."""
+        call = yield from self._router.ask(place, b"HEAD " + atom)
+        head = _document(call.data, "HEAD")
+        verify_head(head, (yield from self._keys_for(head)))
+        _check_place(head, place)
+        return head
+
+    def prove(self, place: TopicPartition, text: bytes, offset: int) -> Procedure[ProofDocument]:
+        """Return the receipt of the record at an offset."""
+        call = yield from self._router.ask(place, text)
+        return (yield from self.receipt(call.data, place, offset, None))
+
+    def receipt(
+        self, data: list[BrokerResponse], place: TopicPartition, offset: int, record_hash: str | None
+    ) -> Procedure[ProofDocument]:
+        """Return the receipt among data lines, which must be that of a record. Raises InvalidProof."""
+        receipt = _document(data, "RECEIPT")
+        verify_receipt(receipt, (yield from self._keys_for(receipt["head"])))
+        _check_place(receipt["head"], place)
+        if receipt["offset"] != offset or record_hash not in (None, receipt["hash"]):
+            raise InvalidProof(f"{place}: the broker's receipt is not that of the record at offset {offset}")
+        return receipt
+
+    def consist(self, place: TopicPartition, text: bytes, earlier: ProofDocument) -> Procedure[ProofDocument]:
+        """Return the proof that the partition's tree extends an earlier head."""
+        call = yield from self._router.ask(place, text)
+        proof = _document(call.data, "CONSISTENCY")
+        verify_consistency(proof, earlier, (yield from self._keys_for(earlier, proof["head"])))
+        return proof
+
+    def _keys_for(self, *heads: ProofDocument) -> Procedure[set[str]]:
+        if self._given is None and any(str(head.get("key")) not in self._keys for head in heads):
+            self._keys |= yield from self.cluster_keys()
+        return self._keys
+
+
+def _document(data: list[BrokerResponse], name: str) -> ProofDocument:
+    for response in data:
+        if response.name == name:
+            document = parse_document(text_in(leading(response, 1)[0]))
+            if document["type"] != name.lower():
+                raise InvalidProof(f"the broker sent a {document['type']} as {name}")
+            return document
+    raise BrokenProtocol(f"the broker's answer lacks {name}")
+
+
+def _check_place(head: ProofDocument, place: TopicPartition) -> None:
+    if (head["topic"], head["partition"]) != place:
+        raise InvalidProof(f"{place}: the broker's proof is about {head['topic']}-{head['partition']}")

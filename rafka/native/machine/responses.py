@@ -1,0 +1,170 @@
+"""Cuts the broker's byte stream into responses, and reads their items.
+
+An atom becomes a `str`, a string `bytes`, NIL None, and a list a `list`.
+"""
+
+import re
+from collections.abc import Iterator
+from typing import Any, Final
+
+import attrs
+
+from rafka.core.types import Buffer
+from rafka.native.errors import BrokenProtocol
+
+LINE_BYTES_MAX: Final = 4 << 20
+RESPONSE_BYTES_MAX: Final = 256 << 20
+DEPTH_MAX: Final = 32
+_ATOM: Final = rb"[!#-'*-Z^-z|~]++"
+_TOKEN: Final = re.compile(
+    rb' ?(?:(%s(?: %s)*+)|"((?:[^"\\]++|\\["\\])*+)"|\{([0-9]{1,19})\}\Z|([()\]]))' % (_ATOM, _ATOM)
+)
+_ESCAPE: Final = re.compile(rb"\\(.)")
+_START: Final = re.compile(
+    rb"\* ((?i:OK|BAD|BYE))(?: |\Z)|\* ([\w.-]+) ([A-Za-z]+)|([\w.-]+) ((?i:OK|NO|BAD))(?: |\Z)|\+ ?"
+)
+_ATOMS, _QUOTED, _LITERAL, _BRACKET = 1, 2, 3, 4
+
+
+@attrs.define(eq=False)
+class BrokerResponse:
+    """One response.
+
+    tag: the command's; "*" for the greeting or a notice, "+" for a continuation. name: OK, NO, BAD, BYE, or that of
+    the data. items: of the data, or of the code in brackets. size: its bytes on the wire, with its literals.
+    """
+
+    tag: str
+    name: str
+    is_data: bool = False
+    items: list[Any] = attrs.field(factory=list)
+    text: str = ""
+    size: int = 0
+
+
+class ResponseParser:
+    """The parser of one connection. Its work is linear in the bytes, however they are cut."""
+
+    def __init__(self) -> None:
+        self._buffer = bytearray()
+        self._searched = 0
+        """The bytes at the buffer's start that are known to hold no line feed."""
+        self._open: BrokerResponse | None = None
+        """The response that goes on after a literal."""
+        self._lists: list[list[Any]] = []
+        self._literal = -1
+        """The length of the literal that comes next; -1 if a line does."""
+
+    def feed(self, data: Buffer) -> Iterator[BrokerResponse]:
+        """Yield the responses that these bytes complete. Raises BrokenProtocol."""
+        buffer = self._buffer
+        buffer += data
+        while True:
+            if self._literal >= 0:
+                if len(buffer) < self._literal:
+                    return
+                self._lists[-1].append(bytes(buffer[: self._literal]))
+                del buffer[: self._literal]
+                self._literal = -1
+            end = buffer.find(b"\n", self._searched)
+            if (len(buffer) if end < 0 else end) > LINE_BYTES_MAX:
+                raise BrokenProtocol(f"the broker sent a line of more than {LINE_BYTES_MAX >> 20} MiB")
+            if end < 0:
+                self._searched = len(buffer)
+                return
+            line = bytes(buffer[:end]).removesuffix(b"\r")
+            del buffer[: end + 1]
+            self._searched = 0
+            if (response := self._read(line, end + 1)) is not None:
+                yield response
+
+    def take_rest(self) -> bytes:
+        """Remove and return the bytes after the last response."""
+        rest = bytes(self._buffer)
+        self._buffer.clear()
+        return rest
+
+    def _read(self, line: bytes, size: int) -> BrokerResponse | None:
+        """Read one line; return the response unless a literal follows."""
+        response, at, has_items = self._open, 0, True
+        if response is None:
+            response, at = _begin(line)
+            has_items = response.is_data or (response.name in ("OK", "NO") and line.startswith(b"[", at))
+            at += has_items and not response.is_data
+            self._lists = [response.items]
+        if has_items:
+            at = self._read_items(line, at, in_brackets=not response.is_data)
+        response.size += size + max(self._literal, 0)
+        if response.size > RESPONSE_BYTES_MAX:
+            raise BrokenProtocol(f"the broker announced a response of over {RESPONSE_BYTES_MAX >> 20} MiB")
+        if self._literal >= 0:
+            self._open = response
+            return None
+        self._open = None
+        response.text = line[at:].decode(errors="replace").strip()
+        return response
+
+    def _read_items(self, line: bytes, at: int, *, in_brackets: bool) -> int:
+        """Read up to a literal, the closing bracket or the end of the line; return where that is."""
+        lists = self._lists
+        while (token := _TOKEN.match(line, at)) is not None:
+            at, kind = token.end(), token.lastindex
+            if kind == _ATOMS:
+                lists[-1] += [None if atom in ("NIL", "nil") else atom for atom in token[1].decode().split()]
+            elif kind == _QUOTED:
+                lists[-1].append(_ESCAPE.sub(rb"\1", token[2]) if b"\\" in token[2] else token[2])
+            elif kind == _LITERAL:
+                self._literal = int(token[3])
+                return at
+            elif token[_BRACKET] == b"(" and len(lists) <= DEPTH_MAX:
+                lists.append([])
+                lists[-2].append(lists[-1])
+            elif token[_BRACKET] == b")" and len(lists) > 1:
+                lists.pop()
+            elif token[_BRACKET] == b"]" and in_brackets and len(lists) == 1:
+                return at
+            else:
+                raise _unreadable(line)
+        if in_brackets or len(lists) > 1 or at < len(line):
+            raise _unreadable(line)
+        return at
+
+
+def number_in(item: object) -> int:
+    """Return an atom as an integer of 64 bits. Raises BrokenProtocol."""
+    if type(item) is str and len(item) <= 20 and item.removeprefix("-").isdecimal():
+        number = int(item)
+        if -1 << 63 <= number < 1 << 63:
+            return number
+    raise BrokenProtocol(f"the broker sent {item!r:.80} in place of a number")
+
+
+def text_in(item: object) -> str:
+    """Return an atom or a string as text. Raises BrokenProtocol."""
+    if isinstance(item, list):
+        raise BrokenProtocol("the broker sent a list in place of a name")
+    return item.decode(errors="replace") if isinstance(item, bytes) else str(item or "NIL")
+
+
+def leading(response: BrokerResponse, count: int) -> list[Any]:
+    """Return the first items of a response. Raises BrokenProtocol if it has fewer."""
+    if len(response.items) < count:
+        raise BrokenProtocol(f"the broker's {response.name} has {len(response.items)} items, not {count}")
+    return response.items[:count]
+
+
+def _begin(line: bytes) -> tuple[BrokerResponse, int]:
+    """Return the response that a line begins, and where its items or its text start."""
+    found = _START.match(line)
+    if found is None:
+        raise _unreadable(line)
+    notice, data_tag, data_name, tag, status = found.groups()
+    if data_tag:
+        return BrokerResponse(data_tag.decode(), data_name.decode().upper(), is_data=True), found.end()
+    if tag:
+        return BrokerResponse(tag.decode(), status.decode().upper()), found.end()
+    return (BrokerResponse("*", notice.decode().upper()) if notice else BrokerResponse("+", "")), found.end()
+
+
+def _unreadable(line: bytes) -> BrokenProtocol:
+    return BrokenProtocol(f"the broker sent a line that is not of the native protocol: {line[:80]!r}")

@@ -1,0 +1,95 @@
+"""A member of a share group: it holds each record that it has taken until it settles it, or the lock ends."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from rafka.client.offsets import TopicPartition
+from rafka.client.outputs import Pending
+from rafka.native.errors import NotFound, NotHeld
+from rafka.native.machine.inbox import RecordInbox, given
+from rafka.native.machine.membership import GroupJoin, join_command
+from rafka.native.machine.routing import NativeRouter
+from rafka.native.machine.scheduler import NativeCall, Procedure
+from rafka.native.values import Position, Record, Settlement
+
+HASHES_MAX: Final = 500
+"""The hashes in one command, whose line has a limit."""
+_COMMANDS: Final = {"ack": b"ACK %b", "nack": b"NACK %b", "reject": b"NACK %b REJECT", "extend": b"EXTEND %b"}
+
+
+class ShareGroupConsumer:
+    """The end of an IDLE releases its records. So a revoked partition is read until the application asks for more."""
+
+    def __init__(self, router: NativeRouter, group: str, topics: Sequence[str], credit: int) -> None:
+        text = join_command(group, topics, is_shared=True)
+        self.inbox = RecordInbox(router, credit)
+        self._router = router
+        self._group = group
+        self._assigned: list[TopicPartition] = []
+        self._taken: dict[TopicPartition, Position] = {}
+        """The partitions of the records that the application took last."""
+        self._has_revoked = False
+        self._join = GroupJoin(
+            router, group, text, self.inbox.signal, self._on_assigned, lambda: self._on_assigned(0, [])
+        )
+
+    def take(self, limit: int) -> list[Record]:
+        """Return up to `limit` records. Raises the error that has ended the reading."""
+        self._taken.clear()
+        if self._has_revoked:
+            self._drop_revoked()
+        return self.inbox.take(limit, self._taken)
+
+    def settle(self, action: Settlement, records: Sequence[Record]) -> Pending[None]:
+        """Accept, release or reject records, or renew their locks. Fails with NotHeld, or if a connection ends."""
+        hashes: dict[TopicPartition, dict[bytes, None]] = {}
+        for record in records:
+            checked = bytes.fromhex(record.hash).hex().encode()
+            hashes.setdefault(TopicPartition(record.topic, record.partition), {})[checked] = None
+        calls = [call for place, some in hashes.items() for call in self._send(action, place, list(some))]
+        timeout_ms = self._router.context.settings.operation_timeout_ms
+        return self._router.scheduler.start(_all_done(calls), timeout_ms).pending
+
+    def close(self, *, is_clean: bool) -> Pending[None]:
+        """Release the records that are not settled, and leave."""
+        del is_clean
+        self.inbox.close()
+        task = self._router.scheduler.start(
+            self._join.leave(), self._router.context.settings.request_timeout_ms
+        )
+        task.on_end = self._join.close
+        return task.pending
+
+    def _send(self, action: Settlement, place: TopicPartition, hashes: list[bytes]) -> list[NativeCall]:
+        feed = self.inbox.feeds.get(place)
+        if feed is None or feed.call is None or feed.call.is_done:
+            return [NativeCall(b"", error=_released(place))]
+        head = _COMMANDS[action] % feed.call.tag.encode()
+        parts = (hashes[first : first + HASHES_MAX] for first in range(0, len(hashes), HASHES_MAX))
+        return [feed.attempts.connection.send(NativeCall(b" ".join([head, *part]))) for part in parts]
+
+    def _on_assigned(self, _generation: int, places: list[TopicPartition]) -> None:
+        self._assigned = places
+        self._drop_revoked()
+        for place in places:
+            if place not in self.inbox.feeds and self.inbox.signal.error is None:
+                self.inbox.add(place, given(None), self._group)
+
+    def _drop_revoked(self) -> None:
+        revoked = self.inbox.feeds.keys() - set(self._assigned)
+        self._has_revoked = not revoked.isdisjoint(self._taken)
+        for place in sorted(revoked - self._taken.keys()):
+            self.inbox.remove(place)
+
+
+def _all_done(calls: list[NativeCall]) -> Procedure[None]:
+    yield from calls
+    for call in calls:
+        if isinstance(call.error, NotFound):  # the IDLE had just ended
+            raise NotHeld("NOTHELD", call.error.sentence)
+        if call.error is not None:
+            raise call.error
+
+
+def _released(place: TopicPartition) -> NotHeld:
+    return NotHeld("NOTHELD", f"the member no longer reads {place}, whose records are released")

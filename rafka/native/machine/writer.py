@@ -1,0 +1,181 @@
+"""All appends of one machine: the choice of their partitions, their memory, and their receipts."""
+
+from collections import deque
+from collections.abc import Sequence
+
+import attrs
+
+from rafka.client.errors import ClientError
+from rafka.client.offsets import TopicPartition
+from rafka.client.outputs import Pending
+from rafka.client.partitioner import partition_of
+from rafka.client.receipts import InvalidProof
+from rafka.core.types import MonoNs
+from rafka.native.errors import Unproven
+from rafka.native.machine.appends import RECORDS_MAX, AppendOrder, PartitionAppends, ProducerSupply
+from rafka.native.machine.encoding import encode_record, position_atom, topic_of, whole
+from rafka.native.machine.maps import partition_count
+from rafka.native.machine.proofs import ProofChecker
+from rafka.native.machine.responses import BrokerResponse, text_in
+from rafka.native.machine.routing import NativeRouter
+from rafka.native.machine.scheduler import MS, Procedure, ProcedureTask
+from rafka.native.values import Appendable, Appended, Position, Where
+
+
+@attrs.define(eq=False)
+class _Topic:
+    """unplaced: the orders that wait for the number of partitions, with the partition that each names."""
+
+    partitions: int = 0
+    counted_until: MonoNs = MonoNs(0)
+    counting: ProcedureTask[int] | None = None
+    unplaced: deque[tuple[AppendOrder, int | None]] = attrs.field(factory=deque)
+    turn: int = 0
+
+
+class NativeWriter:
+    """Takes the application's appends, and settles their results."""
+
+    def __init__(self, router: NativeRouter, proofs: ProofChecker) -> None:
+        self._router = router
+        self._scheduler = router.scheduler
+        self._settings = router.context.settings
+        self._proofs = proofs
+        self._producers = ProducerSupply(router)
+        self._topics: dict[str, _Topic] = {}
+        self._partitions: dict[TopicPartition, PartitionAppends] = {}
+        self._open: dict[AppendOrder, None] = {}
+        self._bytes = 0
+        self._room: Pending[None] | None = None
+        self._flushes: list[tuple[set[AppendOrder], Pending[None]]] = []
+
+    def append(
+        self,
+        topic: str,
+        records: Sequence[Appendable],
+        partition: int | None = None,
+        at: Where | None = None,
+        *,
+        receipt: bool = False,
+    ) -> Pending[Appended]:
+        """Begin to append records, all or none. Raises TypeError or ValueError."""
+        if not 0 < len(records) <= RECORDS_MAX:
+            raise ValueError(f"an append takes 1 to {RECORDS_MAX} records, not {len(records)}")
+        if partition is not None:
+            whole(partition, "partition")
+        elif at is not None:
+            raise ValueError("a conditional append needs its partition")
+        encoded = [encode_record(one, self._scheduler.now.wall) for one in records]
+        if partition is None and any(one.key != encoded[0].key for one in encoded):
+            raise ValueError("the records of one append go to one partition: name it, or give them one key")
+        options = b"" if at is None else b" AT " + position_atom(Position.of(at))
+        options += b" RECEIPT" if receipt else b""
+        if topic not in self._topics:
+            topic_of(topic)
+            self._topics[topic] = _Topic(turn=self._router.context.entropy.below(1 << 16))
+        deadline = self._scheduler.after(self._settings.operation_timeout_ms)
+        order = AppendOrder(
+            encoded, sum([len(one.text) for one in encoded]), options, bool(options), deadline
+        )
+        self._open[order] = None
+        self._bytes += order.size
+        self._place(topic, order, partition)
+        return order.pending
+
+    def room(self) -> Pending[None] | None:
+        """Return what to wait for before the next append; None unless `buffer_memory` is used up."""
+        if self._open and self._bytes >= self._router.context.native.buffer_memory:
+            self._room = self._room or Pending()
+        return self._room
+
+    def flush(self) -> Pending[None]:
+        """Return what is done once each append so far has its result."""
+        done: Pending[None] = Pending()
+        if self._open:
+            self._flushes.append((set(self._open), done))
+        else:
+            self._scheduler.out.settle(done, None)
+        return done
+
+    def abandon(self, error: ClientError) -> None:
+        """Fail all appends."""
+        for partition in self._partitions.values():
+            partition.abandon(error)
+        for order in list(self._open):
+            self._settle(order, error)
+
+    # ---- partitions ----------------------------------------------------------------------------------
+
+    def _place(self, name: str, order: AppendOrder, partition: int | None) -> None:
+        topic = self._topics[name]
+        if partition is None and topic.counting is None and topic.counted_until <= self._scheduler.now.mono:
+            counting = partition_count(self._router, name)
+            topic.counting = self._scheduler.start(counting, self._settings.operation_timeout_ms)
+            topic.counting.on_end = lambda: self._on_counted(name)
+        if topic.unplaced or (partition is None and not topic.partitions):
+            topic.unplaced.append((order, partition))
+            return
+        if partition is None and order.records[0].key is not None:
+            partition = partition_of(order.records[0].key, topic.partitions)
+        elif partition is None:
+            topic.turn += 1
+            partition = topic.turn % topic.partitions
+        place = TopicPartition(name, partition)
+        if place not in self._partitions:
+            self._partitions[place] = PartitionAppends(self._router, place, self._producers, self._on_end)
+        self._partitions[place].add(order)
+
+    def _on_counted(self, name: str) -> None:
+        topic = self._topics[name]
+        assert topic.counting is not None
+        counted, topic.counting = topic.counting.pending, None
+        if counted.error is None:
+            topic.partitions = counted.result()
+            topic.counted_until = self._scheduler.after(max(self._settings.metadata_max_age_ms, 1))
+        unplaced, topic.unplaced = topic.unplaced, deque()
+        for order, partition in unplaced:
+            if counted.error is not None and partition is None:
+                self._settle(order, counted.error)
+            else:
+                self._place(name, order, partition)
+
+    # ---- results -------------------------------------------------------------------------------------
+
+    def _on_end(self, order: AppendOrder, result: Appended | ClientError, data: list[BrokerResponse]) -> None:
+        if isinstance(result, Appended) and order.options.endswith(b" RECEIPT"):
+            left_ms = max(order.deadline - self._scheduler.now.mono, 0) // MS + 1
+            task = self._scheduler.start(self._with_receipt(result, data), left_ms)
+            task.on_end = lambda: self._settle(order, task.pending.error or task.pending.result())
+        else:
+            self._settle(order, result)
+
+    def _with_receipt(self, stored: Appended, data: list[BrokerResponse]) -> Procedure[Appended]:
+        if not any(one.name == "RECEIPT" for one in data):
+            reasons = [text_in(one.items[0]) for one in data if one.name == "UNPROVEN" and one.items]
+            raise Unproven(reasons[0] if reasons else "the broker sent none", stored.first, stored.last)
+        place = TopicPartition(stored.topic, stored.partition)
+        try:
+            receipt = yield from self._proofs.receipt(data, place, stored.last, stored.hash)
+        except InvalidProof:
+            raise
+        except ClientError as error:
+            raise Unproven(f"it cannot be checked: {error}", stored.first, stored.last) from None
+        return Appended(*place, stored.first, stored.last, stored.time, stored.hash, receipt)
+
+    def _settle(self, order: AppendOrder, result: Appended | ClientError) -> None:
+        out = self._scheduler.out
+        if isinstance(result, Appended):
+            out.settle(order.pending, result)
+        else:
+            out.fail(order.pending, result)
+        del self._open[order]
+        self._bytes -= order.size
+        if self._room is not None and self._bytes * 2 <= self._router.context.native.buffer_memory:
+            out.settle(self._room, None)
+            self._room = None
+        if self._flushes:
+            for orders, done in self._flushes:
+                orders.discard(order)
+                if not orders:
+                    out.settle(done, None)
+            self._flushes = [flush for flush in self._flushes if flush[0]]

@@ -1,0 +1,40 @@
+"""The settings that the native client has beside those of every client (`rafka.client.settings`)."""
+
+from collections.abc import Collection
+from typing import Final
+
+from rafka.client.settings import ClientOptions
+from rafka.core.shape import value
+
+CREDIT: Final = 1_024
+"""What a broker may push to a reader ahead of its application: so many records, or so many KiB."""
+SHARE_CREDIT: Final = 32
+"""The same in a share group, where a record's lock runs from the push on."""
+CREDIT_MAX: Final = 16_384
+POLL_RECORDS: Final = 500
+
+
+@value
+class NativeClientSettings:
+    """Times in ms."""
+
+    compress: bool = False
+    """Deflate both directions of each connection."""
+    trusted_keys: Collection[str] | None = None
+    """The brokers' public keys, in hex, with which proofs must be signed; None to ask the cluster."""
+    batch_size: int = 64 << 10
+    """The bytes up to which appends that wait for one partition share a command."""
+    buffer_memory: int = 32 << 20
+    """The bytes of unacknowledged records at which further appends wait."""
+    topic_timeout_ms: int = 2_000
+    """How long a call waits for a topic that is not there; a broker may learn of a new one a moment late."""
+
+
+class NativeClientOptions(ClientOptions, total=False):
+    """The fields of NativeClientSettings and ClientSettings, as keywords."""
+
+    compress: bool
+    trusted_keys: Collection[str] | None
+    batch_size: int
+    buffer_memory: int
+    topic_timeout_ms: int
