@@ -22,6 +22,7 @@ RANGES: Mapping[str, tuple[int, int]] = {
     "group_consumers": (0, 20),
     "logins": (0, 20),
     "tenant_clients": (0, 20),
+    "native_clients": (0, 20),
     "acl_users": (0, 20),
     "stream_threads": (0, 20),
     "share_consumers": (0, 20),

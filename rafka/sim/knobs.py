@@ -196,6 +196,8 @@ class Knobs:
     """The clients of a SASL listener, which the nodes also use among themselves; never drawn."""
     tenant_clients: int = 0
     """The clients of each of two tenants, which have listeners of their own; never drawn."""
+    native_clients: int = 0
+    """The clients of each role that speak the native protocol, on a listener of their own; never drawn."""
     acl_users: int = 0
     """The users whose rights keep changing, with topics of their own; never drawn."""
     probes: bool = False
@@ -227,7 +229,7 @@ class Knobs:
             "log.cleaner.backoff.ms": str(self.cleaner_backoff_ms),
             "offsets.retention.minutes": str(self.offsets_retention_minutes),
             "offsets.retention.check.interval.ms": str(self.offsets_check_ms),
-            **(_SHARE_SETTINGS | _PIPELINE_SETTINGS if self.copiers else {}),
+            **(_SHARE_SETTINGS | _PIPELINE_SETTINGS if self.copiers or self.native_clients else {}),
             **(_TRANSACTION_SETTINGS if self.transactors else {}),
             **(_CONSUMER_SETTINGS if self.group_consumers or self.tenant_clients else {}),
             **(_STREAMS_SETTINGS if self.stream_threads else {}),

@@ -9,6 +9,7 @@
     authentication default, with SASL between nodes and clients that log in: see authentication/client.py
     streams        default, with a streams group in place of most other clients: see streams/oracle.py
     tenants        default, with two tenants that are deleted and created again: see tenants/oracle.py
+    native         default, with clients of the native protocol on the same topics: see native/oracle.py
     acls           default, with users whose rights change while they work: see acls/oracle.py
     transactions   default, with transactional producers in place of most other clients: see transactions/oracle.py
     beyond-budget  everything, and disks that lie about syncs
@@ -115,6 +116,22 @@ PROFILES: Mapping[str, Profile] = {
         _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
         flush_os=0.0,
         knobs={"tenant_clients": 2, "producers": 1, "readers": 0, "groups": 0, "has_admin": False},
+    ),
+    "native": Profile(
+        "native",
+        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        flush_os=0.0,
+        knobs={
+            "native_clients": 2,
+            "producers": 1,
+            "readers": 1,
+            "groups": 0,
+            "topics": 1,
+            "compacts": False,
+            "retention_ms": -1,
+            "retention_bytes": -1,
+            "offsets_retention_minutes": 1_000_000,
+        },
     ),
     "acls": Profile(
         "acls",

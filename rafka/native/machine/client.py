@@ -30,6 +30,7 @@ from rafka.native.settings import NativeClientSettings
 from rafka.native.values import PartitionMap, Position, ReadingStart, Record, Where
 
 T = TypeVar("T")
+NativeReader = TopicSubscriber | GroupConsumer | ShareGroupConsumer
 
 
 class NativeMachine:

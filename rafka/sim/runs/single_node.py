@@ -28,6 +28,8 @@ from rafka.sim.consumer_groups.workload import ConsumerGroupWorkload
 from rafka.sim.encryption.oracle import EncryptionOracle
 from rafka.sim.encryption.workload import EncryptionWorkload
 from rafka.sim.knobs import SOON_MINUTES, Knobs, as_dict
+from rafka.sim.native.listener import with_native_listener
+from rafka.sim.native.workload import NativeWorkload
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.oracles.memory_audit import audit_start
 from rafka.sim.outcome import Outcome
@@ -60,6 +62,7 @@ OptionalWorkload = (
     AuthenticationWorkload
     | AclWorkload
     | ConsumerGroupWorkload
+    | NativeWorkload
     | PipelineWorkload
     | AuditWorkload
     | QuotaWorkload
@@ -133,6 +136,7 @@ class Run:
             (knobs.stream_threads, StreamsWorkload, "streams"),
             (knobs.logins, AuthenticationWorkload, "logins"),
             (knobs.tenant_clients, TenantWorkload, "tenants"),
+            (knobs.native_clients, NativeWorkload, "native"),
             (knobs.acl_users, AclWorkload, "acls"),
             (knobs.copiers, PipelineWorkload, "pipeline"),
             (knobs.transactors, TransactionWorkload, "transactions"),
@@ -150,6 +154,8 @@ class Run:
         pairs = self.knobs.settings()
         if self.knobs.tenant_clients:
             pairs = with_tenant_listeners(pairs, "127.0.0.1")
+        if self.knobs.native_clients:
+            pairs = with_native_listener(pairs, "127.0.0.1")
         return [broker(pairs, self.knobs.beyond(), self.knobs.requests_max)]
 
     def _build_world(self, boots: list[Boot], *, keep_trace: bool, only: Iterable[str] | None) -> World:

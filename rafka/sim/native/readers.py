@@ -1,0 +1,133 @@
+"""The native clients that read: subscribers, the members of both kinds of group, and a follower of the map."""
+
+from contextlib import suppress
+from typing import Final
+
+from rafka.client.errors import ClientError
+from rafka.client.offsets import TopicPartition
+from rafka.native.errors import NotHeld, PartitionsLost
+from rafka.native.machine.routing import is_passing
+from rafka.native.values import PartitionMap, Position, Settlement
+from rafka.sim.clients.library_driver import TimedWait, User
+from rafka.sim.clients.scripted_client import Wait
+from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.native.actor import NativeActor
+from rafka.sim.native.oracle import key_in
+
+NATIVE_GROUP: Final = "native-members"
+NATIVE_SHARE_GROUP: Final = "native-workers"
+CREDITS: Final = (1, 4, 1024)
+_SETTLEMENTS: Final[tuple[Settlement, ...]] = ("ack", "ack", "ack", "ack", "nack", "extend")
+
+
+def places_of(shared: SharedState) -> list[TopicPartition]:
+    """Return the partitions that the groups must finish: those that their topic had at first."""
+    return [TopicPartition(next(iter(shared.topics)), index) for index in range(shared.knobs.partitions)]
+
+
+def subscribe(actor: NativeActor) -> User:
+    """Follow a topic to its end. Now and then close the subscription, and begin another at its positions."""
+    shared, chance = actor.shared, actor.chance
+    topic = chance.one_of(*shared.topics)
+    books = {index: shared.ledger.book(f"{topic}-{index}") for index in range(shared.knobs.partitions)}
+    due: dict[int, int] = {}
+    starts: dict[int, Position] = {}
+    reader = actor.machine.subscribe(topic, None, starts, chance.one_of(*CREDITS))
+    while not shared.is_over or any(
+        max(due.get(index, 0), book.may_delete) < book.acked_end for index, book in books.items()
+    ):
+        for record in (yield from actor.poll(reader)):
+            actor.oracle.followed(record, due.get(record.partition, 0))
+            due[record.partition] = record.offset + 1
+        yield actor.rest(0.2)
+        if not shared.is_over and chance.happens(0.01):
+            starts |= {place.partition: position for place, position in reader.positions.items()}
+            yield reader.close(is_clean=True)
+            reader = actor.machine.subscribe(topic, None, starts, chance.one_of(*CREDITS))
+
+
+def consume(actor: NativeActor) -> User:
+    """Process records as a member. Now and then leave, perhaps in the middle of them, and join again."""
+    shared, chance, oracle = actor.shared, actor.chance, actor.oracle
+    places = places_of(shared)
+
+    def has_work() -> bool:
+        return oracle.lacks(oracle.processed, list(map(str, places))) if actor.is_last else not shared.is_over
+
+    while has_work():
+        is_automatic, is_clean = chance.happens(0.7), True
+        credit = CREDITS[-1] if actor.is_last else chance.one_of(*CREDITS)
+        member = actor.machine.join(NATIVE_GROUP, [places[0].topic], 0, credit, auto_store=is_automatic)
+        while has_work() and (actor.is_last or not chance.happens(0.01)):
+            records = yield from actor.poll(member)
+            yield actor.rest(0.5 if records else 0)
+            if records and not actor.is_last and chance.happens(0.03):
+                is_clean = False
+                break
+            for record in records:
+                oracle.seen(record)
+                oracle.processed[key_in(record)].add(record.offset)
+            if records and not is_automatic:
+                actor.wake()
+                with suppress(PartitionsLost):
+                    yield from actor.result(member.store())
+        actor.wake()
+        yield member.close(is_clean=is_clean)
+
+
+def audit_positions(actor: NativeActor) -> User:
+    """Read the consumer group's positions, again and again."""
+    while True:
+        is_final = actor.shared.is_over
+        for place in places_of(actor.shared):
+            position = yield from actor.result(actor.machine.position(NATIVE_GROUP, place))
+            if position is not None:
+                actor.oracle.stored(str(place), position)
+        if is_final:
+            return
+        yield Wait(200)
+
+
+def work(actor: NativeActor) -> User:
+    """Accept, release and extend the records of a share group, or let their locks run out."""
+    shared, chance, oracle = actor.shared, actor.chance, actor.oracle
+    places = places_of(shared)
+    credit = 100 if actor.is_last else chance.one_of(1, 4, 32)
+    member = actor.machine.share(NATIVE_SHARE_GROUP, [places[0].topic], credit)
+    while oracle.lacks(oracle.answered, list(map(str, places))) if actor.is_last else not shared.is_over:
+        records = yield from actor.poll(member)
+        for record in records:
+            oracle.delivered(record, is_calm=actor.is_last)
+        yield actor.rest(0.2 if records else 0)
+        for key in sorted(set(map(key_in, records))):
+            some = list({one.offset: one for one in records if key_in(one) == key}.values())
+            action: Settlement = "ack" if actor.is_last else chance.one_of(*_SETTLEMENTS)
+            if action == "ack":
+                oracle.answered[key].update(one.offset for one in some)
+            actor.wake()
+            try:
+                yield from actor.result(member.settle(action, some))
+            except ClientError as error:
+                if not (isinstance(error, NotHeld) or is_passing(error)):
+                    raise
+                shared.ledger.count("native: not settled")
+            else:
+                for record in some if action == "ack" else ():
+                    oracle.accepted(record)
+    actor.wake()
+    yield member.close(is_clean=True)
+
+
+def follow_map(actor: NativeActor) -> User:
+    """Apply the map's changes. In the end the result must become what a broker lists."""
+    follower, followed = actor.machine.follow_map(), PartitionMap()
+    while True:
+        if (change := follower.take()) is not None:
+            followed.apply(change)
+            continue
+        if actor.shared.is_over:
+            listed = yield from actor.result(actor.machine.partition_map())
+            if (listed.brokers, listed.topics) == (followed.brokers, followed.topics):
+                actor.shared.ledger.count("native: maps compared")
+                return
+        yield TimedWait(follower.signal.news(), 500)

@@ -1,0 +1,122 @@
+"""The native clients that append: to the run's topics, and in a race for the end of one partition."""
+
+from typing import Final
+
+import attrs
+
+from rafka.client.errors import ClientError, TimedOut
+from rafka.client.offsets import TopicPartition
+from rafka.client.outputs import Pending
+from rafka.native.errors import Conflict, MaybeStored
+from rafka.native.values import Appended, NewRecord, Position
+from rafka.sim.clients.library_driver import User
+from rafka.sim.clients.scripted_client import Wait
+from rafka.sim.native.actor import NativeActor
+from rafka.sim.native.oracle import name_in
+from rafka.sim.oracles.ledger import Violation
+
+RACE: Final = TopicPartition("native-race", 0)
+AWKWARD: Final = (b"", b'"\\', b"\r\n{3+}\r\n", b"NIL", b"\xff(", None)
+"""Keys and headers that a careless encoder would turn into syntax."""
+
+
+@attrs.define(eq=False)
+class _OpenAppend:
+    key: str
+    values: list[str]
+    process: int
+    pending: Pending[Appended]
+
+
+class NativeAppender:
+    """Appends without waiting, and checks each result as it comes. Only an impatient client may fail."""
+
+    def __init__(self, actor: NativeActor) -> None:
+        self._actor = actor
+        self._open: list[_OpenAppend] = []
+        self._calls = 0
+        actor.client.on_turn = self._check
+
+    def run(self) -> User:
+        """Append until the run is over."""
+        actor, shared = self._actor, self._actor.shared
+        while not shared.is_over:
+            topic = actor.chance.one_of(*shared.topics.values())
+            place = TopicPartition(topic.name, actor.chance.below(shared.knobs.partitions))
+            for _ in range(actor.chance.one_of(1, 1, 3, 12)):
+                if (room := actor.machine.writer.room()) is not None:
+                    yield room
+                self._append(place)
+            yield actor.machine.writer.flush() if actor.chance.happens(0.1) else actor.rest(2)
+            yield Wait(shared.rest_ms)
+        yield actor.machine.writer.flush()
+
+    def _append(self, place: TopicPartition) -> None:
+        actor, shared, chance = self._actor, self._actor.shared, self._actor.chance
+        values = [shared.value(actor.name) for _ in range(chance.one_of(1, 1, 2))]
+        padding = bytes(1 + chance.below(shared.knobs.value_bytes))
+        records = [
+            NewRecord(value.encode() + padding, chance.one_of(*AWKWARD), [("h", chance.one_of(*AWKWARD))])
+            for value in values
+        ]
+        self._calls += 1
+        process = shared.process(f"{actor.name}.{self._calls}")
+        shared.ledger.sends(str(place), values)
+        shared.note(process, "invoke", "send", [["send", str(place), value] for value in values])
+        pending = actor.machine.writer.append(place.topic, records, place.partition)
+        self._open.append(_OpenAppend(str(place), values, process, pending))
+
+    def _check(self) -> None:
+        done = [one for one in self._open if one.pending.is_done]
+        self._open = [one for one in self._open if not one.pending.is_done]
+        for one in done:
+            self._settled(one)
+
+    def _settled(self, sent: _OpenAppend) -> None:
+        actor, shared, error = self._actor, self._actor.shared, sent.pending.error
+        if error is None:
+            stored = sent.pending.result()
+            content = [["send", sent.key, list(pair)] for pair in enumerate(sent.values, stored.first)]
+            shared.note(sent.process, "ok", "send", content)
+            actor.oracle.acknowledged(stored, sent.values, actor.name)
+            return
+        shared.note(sent.process, "info", "send")
+        _check_failure(actor, error)
+        if not isinstance(error, MaybeStored):
+            actor.oracle.refused(sent.key, sent.values)
+
+
+def race(actor: NativeActor) -> User:
+    """Append at the end that this client knows, and catch up after each loss."""
+    position, oracle = Position(0), actor.oracle
+    while not actor.shared.is_over:
+        yield actor.rest(0.5)
+        value = f"{actor.shared.value(actor.name)}@{position.offset}"
+        at = position if actor.chance.happens(0.5) else position.offset
+        try:
+            stored = yield from actor.result(actor.machine.writer.append(RACE.topic, [value], 0, at))
+        except ClientError as error:
+            if not isinstance(error, Conflict):
+                _check_failure(actor, error)
+            if not isinstance(error, MaybeStored):
+                oracle.lost(value)
+        else:
+            oracle.won(value, stored.first)
+            position = stored.next
+            continue
+        yield (fetched := actor.machine.fetch(RACE, position, 1000))
+        if fetched.error is not None:
+            _check_failure(actor, fetched.error)
+            continue
+        for record in fetched.result():
+            oracle.won(name_in(record), record.offset)
+            position = record.next
+
+
+def _check_failure(actor: NativeActor, error: ClientError) -> None:
+    cause = error.cause if isinstance(error, MaybeStored) else error
+    actor.shared.ledger.count(f"native: {type(error).__name__}")
+    if isinstance(error, MaybeStored) and isinstance(cause, Conflict):
+        return
+    if actor.is_patient or not isinstance(cause, TimedOut):
+        raise Violation("LB1", f"{actor.name}: {error}")
