@@ -1,6 +1,5 @@
 """`rafka run`: collect options and settings, and pass them to the broker, which validates them."""
 
-import gc
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
@@ -75,6 +74,7 @@ def with_add_scram(purpose: str) -> Callable[[Callable[..., None]], Callable[...
     examples=[
         "rafka run",
         "rafka run --secure",
+        "rafka run --native 7993",
         "rafka run --data-dir /var/lib/rafka --set num.partitions=3",
         "rafka run --listen :9092 --advertise broker.example.com:9092",
         "rafka run --config server.properties",
@@ -105,6 +105,12 @@ def with_add_scram(purpose: str) -> Callable[[Callable[..., None]], Callable[...
     metavar="HOST:PORT",
     help="The address that clients are told to use, if it differs from --listen.",
 )
+@click.option(
+    "--native",
+    metavar="[HOST:]PORT",
+    help="Also speak the native protocol here, with the security of --listen.",
+)
+@click.option("--websocket", metavar="[HOST:]PORT", help="The same, inside a WebSocket for browsers.")
 @click.option(
     "--secure",
     is_flag=True,
@@ -183,7 +189,7 @@ def run(  # noqa: PLR0913 – one parameter for each option
     add_scram: tuple[str, ...],
     secure: bool,
     secure_dir: str | None,
-    **_console_options: object,
+    **_other_options: object,
 ) -> None:
     """Run a broker until SIGTERM or Ctrl-C."""
     if record is None:
@@ -202,6 +208,12 @@ def run(  # noqa: PLR0913 – one parameter for each option
     else:
         refuse_idle(ctx, ("secure_dir",), "--secure")
         _refuse_downgrade(settings, _data_dir(settings, data_dir))
+    if ctx.params["native"] or ctx.params["websocket"]:
+        settings, listen, advertise = (
+            _with_native(settings, listen, advertise, ctx.params),
+            DEFAULT_BOOTSTRAP,
+            None,
+        )
     given = ctx.params | {"listen": listen, "advertise": advertise}
     with _format_advised(settings, given):
         code = _launcher(workers).run(
@@ -236,6 +248,24 @@ def _add_options(settings: dict[str, str], metrics_listen: str | None, add_scram
         settings[INITIAL_USERS] = " ".join((settings.get(INITIAL_USERS, ""), *add_scram))
 
 
+def _with_native(
+    settings: Mapping[str, str], listen: str, advertise: str | None, options: Mapping[str, Any]
+) -> dict[str, str]:
+    """Return the settings with all listeners, in place of the options."""
+    from rafka.io.broker import settings_of
+    from rafka.io.native_setup import NATIVE, WEBSOCKET, with_native
+
+    addresses: dict[str, tuple[str | None, int]] = {}
+    for name in (NATIVE, WEBSOCKET):
+        if text := options[name.lower()]:
+            host, colon, port = text.rpartition(":")
+            check_address(f"--{name.lower()}", text if colon else f":{text}", needs_host=False)
+            addresses[name] = host.strip("[]") if colon else None, int(port)
+    return with_native(
+        settings_of(settings, options["data_dir"], listen, advertise, options["node_id"]), addresses
+    )
+
+
 def _data_dir(settings: Mapping[str, str], option: str) -> str:
     return (settings.get("log.dirs") or settings.get("log.dir") or option).strip()
 
@@ -264,11 +294,7 @@ def load_broker() -> BrokerLauncher:
     """Import the broker on demand, so that other commands start without it."""
     if find_spec("rafka.io.broker") is None:
         raise RafkaError("this version of rafka has no broker to run")
-    gc.disable()  # the imports would start 75 collections, which find almost nothing
-    try:
-        return cast("BrokerLauncher", load("rafka.io.broker"))
-    finally:
-        gc.enable()
+    return cast("BrokerLauncher", load("rafka.io.broker"))
 
 
 def check_address(option: str, text: str, *, needs_host: bool = True) -> None:
