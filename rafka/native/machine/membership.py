@@ -41,7 +41,8 @@ class GroupJoin:
         self._on_assigned = on_assigned
         self._on_lost = on_lost
         self._attempts = CommandAttempts(router, group, self)
-        self._task = signal.watch(self._stay(text), self._attempts)
+        member = router.context.entropy.bytes(16).hex()  # so that a new JOIN need not outwait the old one
+        self._task = signal.watch(self._stay(b"%b MEMBER %b" % (text, member.encode())), self._attempts)
 
     def send(self, text: bytes) -> NativeCall:
         """Send a command as this member."""
