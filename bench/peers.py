@@ -24,9 +24,9 @@ class Rafka:
             "run",
             "--data-dir",
             str(temp / "data"),
-            "--listen",
-            "127.0.0.1:0",
         ]
+        if not any(one.startswith("listeners=") for one in settings):
+            command += ["--listen", "127.0.0.1:0"]
         command += [
             "--ready-file",
             str(ready),

@@ -1,7 +1,7 @@
 """What brokers have pushed and the application has not yet taken, and how the application learns of it."""
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import Any
 
 import attrs
@@ -131,12 +131,14 @@ class RecordInbox:
         feed.task.stop(Closed("the partition is no longer read"))
         self.discard(feed)
 
-    def discard(self, feed: PartitionFeed) -> None:
-        """Drop the records of a feed."""
-        if feed.pushed:
-            feed.attempts.connection.repay(sum(cost for *_, cost in feed.pushed))
-            feed.pushed.clear()
-            del self._filled[feed]
+    def discard(self, feed: PartitionFeed, hashes: Container[str | None] | None = None) -> None:
+        """Drop the records of a feed: all, or those with some hashes."""
+        kept = deque(one for one in feed.pushed if hashes is not None and one[1].hash not in hashes)
+        if len(kept) < len(feed.pushed):
+            feed.attempts.connection.repay(sum(one[2] for one in feed.pushed) - sum(one[2] for one in kept))
+            feed.pushed = kept
+            if not kept:
+                del self._filled[feed]
 
     def take(self, limit: int, positions: dict[TopicPartition, Position]) -> list[Record]:
         """Return up to `limit` records, and advance their partitions' positions. Raises the reader's error."""

@@ -1,11 +1,11 @@
 """A member of a share group: it holds each record that it has taken until it settles it, or the lock ends."""
 
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
 
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
-from rafka.native.errors import NotFound, NotHeld
+from rafka.native.errors import NotHeld
 from rafka.native.machine.inbox import RecordInbox, given
 from rafka.native.machine.membership import GroupJoin, join_command
 from rafka.native.machine.routing import NativeRouter
@@ -14,7 +14,13 @@ from rafka.native.values import Position, Record, Settlement
 
 HASHES_MAX: Final = 500
 """The hashes in one command, whose line has a limit."""
-_COMMANDS: Final = {"ack": b"ACK %b", "nack": b"NACK %b", "reject": b"NACK %b REJECT", "extend": b"EXTEND %b"}
+_COMMANDS: Final = {"ack": "ACK {}", "nack": "NACK {}", "reject": "NACK {} REJECT", "extend": "EXTEND {}"}
+
+
+class _Settling(NamedTuple):
+    place: TopicPartition
+    hashes: list[str]
+    call: NativeCall
 
 
 class ShareGroupConsumer:
@@ -42,13 +48,13 @@ class ShareGroupConsumer:
 
     def settle(self, action: Settlement, records: Sequence[Record]) -> Pending[None]:
         """Accept, release or reject records, or renew their locks. Fails with NotHeld, or if a connection ends."""
-        hashes: dict[TopicPartition, dict[bytes, None]] = {}
+        hashes: dict[TopicPartition, dict[str, None]] = {}
         for record in records:
-            checked = bytes.fromhex(record.hash).hex().encode()
+            checked = bytes.fromhex(record.hash).hex()
             hashes.setdefault(TopicPartition(record.topic, record.partition), {})[checked] = None
-        calls = [call for place, some in hashes.items() for call in self._send(action, place, list(some))]
+        commands = [one for place, some in hashes.items() for one in self._send(action, place, list(some))]
         timeout_ms = self._router.context.settings.operation_timeout_ms
-        return self._router.scheduler.start(_all_done(calls), timeout_ms).pending
+        return self._router.scheduler.start(self._settled(action, commands), timeout_ms).pending
 
     def close(self, *, is_clean: bool) -> Pending[None]:
         """Release the records that are not settled, and leave."""
@@ -60,13 +66,26 @@ class ShareGroupConsumer:
         task.on_end = self._join.close
         return task.pending
 
-    def _send(self, action: Settlement, place: TopicPartition, hashes: list[bytes]) -> list[NativeCall]:
+    def _send(self, action: Settlement, place: TopicPartition, hashes: list[str]) -> Iterator[_Settling]:
         feed = self.inbox.feeds.get(place)
         if feed is None or feed.call is None or feed.call.is_done:
-            return [NativeCall(b"", error=_released(place))]
-        head = _COMMANDS[action] % feed.call.tag.encode()
-        parts = (hashes[first : first + HASHES_MAX] for first in range(0, len(hashes), HASHES_MAX))
-        return [feed.attempts.connection.send(NativeCall(b" ".join([head, *part]))) for part in parts]
+            error = NotHeld("NOTHELD", f"the member no longer reads {place}, whose records are released")
+            yield _Settling(place, hashes, NativeCall(b"", error=error))
+            return
+        for first in range(0, len(hashes), HASHES_MAX):
+            part = hashes[first : first + HASHES_MAX]
+            text = " ".join([_COMMANDS[action].format(feed.call.tag), *part])
+            yield _Settling(place, part, feed.attempts.connection.send(NativeCall(text.encode())))
+
+    def _settled(self, action: Settlement, commands: list[_Settling]) -> Procedure[None]:
+        for place, hashes, call in commands:
+            yield call
+            if call.error is None and action in ("ack", "reject") and place in self.inbox.feeds:
+                # If a lock had expired, the record has come to this member again.
+                self.inbox.discard(self.inbox.feeds[place], set(hashes))
+        for *_, call in commands:
+            if call.error is not None:
+                raise call.error
 
     def _on_assigned(self, _generation: int, places: list[TopicPartition]) -> None:
         self._assigned = places
@@ -80,16 +99,3 @@ class ShareGroupConsumer:
         self._has_revoked = not revoked.isdisjoint(self._taken)
         for place in sorted(revoked - self._taken.keys()):
             self.inbox.remove(place)
-
-
-def _all_done(calls: list[NativeCall]) -> Procedure[None]:
-    yield from calls
-    for call in calls:
-        if isinstance(call.error, NotFound):  # the IDLE had just ended
-            raise NotHeld("NOTHELD", call.error.sentence)
-        if call.error is not None:
-            raise call.error
-
-
-def _released(place: TopicPartition) -> NotHeld:
-    return NotHeld("NOTHELD", f"the member no longer reads {place}, whose records are released")

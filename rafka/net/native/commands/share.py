@@ -21,7 +21,7 @@ from rafka.core.config.setting import INT32_MAX
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import bind
 from rafka.core.node.share.handler import RECORD_LIMIT
-from rafka.core.share.acknowledgements import GAP, RENEW
+from rafka.core.share.acknowledgements import ACCEPT, GAP, REJECT, RENEW
 from rafka.core.share.session import CLOSING_EPOCH, OPENING_EPOCH
 from rafka.core.types import ZERO_UUID, Uuid, uuid_text
 from rafka.net.native.arguments import HashedPosition, PartitionName
@@ -53,6 +53,8 @@ class ShareSubscription:
         """The locked offsets that turned out to have no record."""
         self._held: dict[bytes, int] = {}
         """The offsets of the records that were pushed last. The share partition knows which are still locked."""
+        self._finished: set[int] = set()
+        """The offsets accepted or rejected since the last fetch, which may have locked them for the client again."""
         command.ask(metadata_of([partition.topic]), self._described)
 
     @property
@@ -80,7 +82,9 @@ class ShareSubscription:
             command.resume(self._step, None)
         while cursor.entries and self._acquired and cost < credit and not command.is_done:
             entry = cursor.entries.popleft()
-            if not isinstance(entry, Vanished) and (deliveries := self._pass(entry[4])):
+            if isinstance(entry, Vanished):
+                continue
+            if (deliveries := self._pass(entry[4])) and entry[4] not in self._finished:
                 self._hold(hash_of(entry), entry[4])
                 command.connection.output.append(
                     line := entry_line(command.tag.encode(), entry, b" %d" % deliveries)
@@ -107,7 +111,8 @@ class ShareSubscription:
             [AcknowledgeTopic(topic_id=self._topic_id, partitions=[part])],
             kind == RENEW,
         )
-        command.ask(request, bind(self._acknowledged, command))
+        finished = tuple(one.first_offset for one in batches if kind in (ACCEPT, REJECT))
+        command.ask(request, bind(self._acknowledged, (command, finished)))
 
     def close(self) -> None:
         """End the share session, which releases its records."""
@@ -125,7 +130,7 @@ class ShareSubscription:
 
     def _fetch(self, records_max: int) -> None:
         part = FetchPartition(partition_index=self._partition.number, acknowledgement_batches=self._gaps)
-        self._gaps = []
+        self._gaps, self._finished = [], set()
         request = ShareFetchRequest(
             group_id=self._group,
             member_id=self._member,
@@ -192,10 +197,14 @@ class ShareSubscription:
             group_id=self._group, member_id=self._member, share_session_epoch=epoch
         )
 
-    def _acknowledged(self, command: NativeCommand, response: ShareAcknowledgeResponse) -> None:
+    def _acknowledged(
+        self, asked: tuple[NativeCommand, tuple[int, ...]], response: ShareAcknowledgeResponse
+    ) -> None:
+        command, finished = asked
         check(response.error_code, response.error_message)
         result = only(only(response.responses).partitions)
         if command.is_served(self._partition, result.error_code):
+            self._finished.update(finished)
             command.complete()
 
     def _next_epoch(self) -> int:

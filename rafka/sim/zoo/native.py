@@ -1,0 +1,96 @@
+"""Bugs of the native protocol: in the broker's session, and in `rafka.native`."""
+
+from typing import Any
+
+from rafka.core.share.acknowledgements import ACCEPT, RELEASE
+from rafka.native.machine.appends import PartitionAppends
+from rafka.native.machine.consumer import GroupConsumer
+from rafka.native.machine.inbox import RecordInbox
+from rafka.net.native.commands.append import AppendCommand
+from rafka.net.native.commands.command import NativeCommand
+from rafka.net.native.commands.share import ShareSubscription
+from rafka.sim.zoo.registry import Plant, family
+
+BUGS, bug = family("native protocol", "native")
+
+
+@bug("N01", "RFC 9051", "a standing command that is stopped is completed twice", "NP1")
+def _completes_twice(plant: Plant) -> None:
+    def stop(original: Any, command: NativeCommand) -> None:
+        plant.hit()
+        command.connection.output.append(b"%b OK\r\n" % command.tag.encode())
+        original(command)
+
+    plant.patch(NativeCommand, "stop", stop)
+
+
+@bug("N02", "KIP-27", "a position's hash is checked, but not that the log still ends there", "NP3")
+def _checks_only_the_hash(plant: Plant) -> None:
+    def produce(original: Any, command: AppendCommand) -> None:
+        if command._at is not None and command._at.previous:
+            plant.hit()
+            command._at = None
+        original(command)
+
+    plant.patch(AppendCommand, "_produce", produce)
+
+
+@bug("N03", "KIP-932", "ACK releases its records", "NP6")
+def _ack_releases(plant: Plant) -> None:
+    def acknowledge(original: Any, share: ShareSubscription, command: Any, hashes: Any, kind: int) -> None:
+        if kind == ACCEPT:
+            plant.hit()
+        original(share, command, hashes, RELEASE if kind == ACCEPT else kind)
+
+    plant.patch(ShareSubscription, "acknowledge", acknowledge)
+
+
+@bug(
+    "N04",
+    "KIP-98",
+    "the SDK repeats an unanswered append under a new producer",
+    "LO2",
+    "NP3",
+    faults=("net.reset",),
+)
+def _repeats_as_another(plant: Plant) -> None:
+    def recall(original: Any, appends: PartitionAppends) -> None:
+        original(appends)
+        if appends._retry_at is not None and any(batch.may_be_stored for batch in appends._window):
+            plant.hit()
+            appends._waiting.extendleft(reversed([one for batch in appends._window for one in batch.orders]))
+            appends._window.clear()
+            appends._is_spent = True
+
+    plant.patch(PartitionAppends, "_recall", recall)
+
+
+@bug(
+    "N05",
+    "RFC 7162",
+    "after a cut the SDK drops its unread records, but resumes behind them",
+    "NP4",
+    "NP5",
+    faults=("net.reset",),
+)
+def _resumes_too_late(plant: Plant) -> None:
+    def take(original: Any, inbox: RecordInbox, *arguments: Any) -> Any:
+        for feed in inbox.feeds.values():
+            if feed.pushed and feed.call is not None and feed.call.is_done and feed.task is not None:
+                plant.hit()
+                inbox.discard(feed)
+                feed.task.wake()
+        return original(inbox, *arguments)
+
+    plant.patch(RecordInbox, "take", take)
+
+
+@bug("N06", "KIP-848", "the SDK counts a record as processed as soon as it hands it out", "NP5")
+def _stores_too_soon(plant: Plant) -> None:
+    def take(original: Any, member: GroupConsumer, limit: int) -> Any:
+        if records := original(member, limit):
+            plant.hit()
+            member._process_taken()
+        return records
+
+    plant.patch(GroupConsumer, "take", take)

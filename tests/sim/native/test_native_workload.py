@@ -1,0 +1,20 @@
+"""The native profile passes, checks each of its promises, and repeats. The zoo has its planted bugs."""
+
+import pytest
+
+from rafka.sim.profile import profile_of, with_nodes
+from rafka.sim.run import run
+
+
+@pytest.mark.parametrize(("nodes", "seeds"), [(1, 6), (3, 2)])
+def test_native_clients_keep_their_promises_under_faults(nodes, seeds):
+    profile = with_nodes(profile_of("native"), nodes)
+    outcomes = [run(seed, profile, time_ms=2000) for seed in range(1, seeds + 1)]
+    assert [one.violation for one in outcomes] == [""] * seeds
+    checked = {name for one in outcomes for name, count in one.checked.items() if count}
+    assert checked >= {"NP1", "NP2", "NP3", "NP4", "NP5", "NP6", "races lost", "native: maps compared"}
+
+
+def test_a_seed_repeats():
+    first, second = (run(1, profile_of("native"), time_ms=1000) for _ in range(2))
+    assert first.trace_hash == second.trace_hash
