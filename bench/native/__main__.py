@@ -39,6 +39,7 @@ class Broker:
             "listeners": ",".join(f"{name}://{host}:{port}" for name, (host, port) in ports.items()),
             "listener.security.protocol.map": ",".join(f"{name}:PLAINTEXT" for name in ports),
             "native.listeners": "NATIVE",
+            "node.id": "1",
             "process.roles": "broker,controller",
             "controller.listener.names": "CONTROLLER",
             "controller.quorum.voters": f"1@{HOST}:{self.controller[1]}",

@@ -24,6 +24,7 @@ RANGES: Mapping[str, tuple[int, int]] = {
     "tenant_clients": (0, 20),
     "native_clients": (0, 20),
     "acl_users": (0, 20),
+    "provers": (0, 20),
     "stream_threads": (0, 20),
     "share_consumers": (0, 20),
     "in_flight": (1, 5),

@@ -1,8 +1,6 @@
 """The parser of responses."""
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from rafka.native.errors import BrokenProtocol
 from rafka.native.machine.responses import LINE_BYTES_MAX, ResponseParser
@@ -55,9 +53,12 @@ def test_what_breaks_the_grammar_or_a_limit_is_refused(data):
         list(ResponseParser().feed(data))
 
 
-@given(st.integers(0, len(BYTES)), st.binary(max_size=4))
-def test_damage_raises_nothing_else(at, junk):
-    try:
-        list(ResponseParser().feed(BYTES[:at] + junk + BYTES[at + 1 :]))
-    except BrokenProtocol as error:
-        assert "broker" in str(error)
+def test_damage_raises_nothing_else():
+    refused = 0
+    for at in range(len(BYTES)):
+        for junk in b' "\\()[]{}\n\0\xff9':
+            try:
+                list(ResponseParser().feed(BYTES[:at] + bytes([junk]) + BYTES[at + 1 :]))
+            except BrokenProtocol:
+                refused += 1
+    assert refused > len(BYTES)

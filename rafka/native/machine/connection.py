@@ -201,6 +201,8 @@ class NativeConnection:
             code, *details = map(text_in, response.items or ["CANNOT"])
             if code.upper() == "CONFLICT":
                 number_in(leading(response, 2)[1])
+            if code.upper() == "AUTHENTICATIONFAILED" and self._settings.security is not None:
+                raise _login_failed(f"{response.text}; {self._settings.security.advice}")  # before the BYE
             call.error = refusal(code.upper(), response.text, tuple(details))
         elif response.name == "BAD":
             call.error = BrokenProtocol(f"the broker did not understand a command: {response.text}")
@@ -326,10 +328,8 @@ class NativeConnection:
         call = self._write(self._tag(NativeCall(text)))
         yield call
         self._mechanism = None
-        if isinstance(call.error, LoginFailed):
-            raise _login_failed(f"{call.error.sentence}; {security.advice}")
         if call.error is not None:
-            raise call.error
+            raise self._ended(f"the login was not possible: {call.error}")
         _check_last_message(mechanism, call)
         assert call.completion is not None
         code = call.completion.items

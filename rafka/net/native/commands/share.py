@@ -21,7 +21,7 @@ from rafka.core.config.setting import INT32_MAX
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import bind
 from rafka.core.node.share.handler import RECORD_LIMIT
-from rafka.core.share.acknowledgements import ACCEPT, GAP, REJECT, RENEW
+from rafka.core.share.acknowledgements import GAP, RENEW
 from rafka.core.share.session import CLOSING_EPOCH, OPENING_EPOCH
 from rafka.core.types import ZERO_UUID, Uuid, uuid_text
 from rafka.net.native.arguments import HashedPosition, PartitionName
@@ -52,9 +52,7 @@ class ShareSubscription:
         self._gaps: list[share_fetch_request.AcknowledgementBatch] = []
         """The locked offsets that turned out to have no record."""
         self._held: dict[bytes, int] = {}
-        """The offsets of the records that were pushed last. The share partition knows which are still locked."""
-        self._finished: set[int] = set()
-        """The offsets accepted or rejected since the last fetch, which may have locked them for the client again."""
+        """The offsets of the unacknowledged records. The share partition knows which are still locked."""
         command.ask(metadata_of([partition.topic]), self._described)
 
     @property
@@ -71,7 +69,7 @@ class ShareSubscription:
         """See `FeedSubscriber`."""
         self._fetch(min(credit, ACQUIRED_MAX))
 
-    def fetched(self, data: PartitionData) -> None:
+    def fetched(self, _data: PartitionData) -> None:
         """See `FeedSubscriber`."""
         raise AssertionError("a share group has no part in the shared Fetch")
 
@@ -82,9 +80,7 @@ class ShareSubscription:
             command.resume(self._step, None)
         while cursor.entries and self._acquired and cost < credit and not command.is_done:
             entry = cursor.entries.popleft()
-            if isinstance(entry, Vanished):
-                continue
-            if (deliveries := self._pass(entry[4])) and entry[4] not in self._finished:
+            if not isinstance(entry, Vanished) and (deliveries := self._pass(entry[4])):
                 self._hold(hash_of(entry), entry[4])
                 command.connection.output.append(
                     line := entry_line(command.tag.encode(), entry, b" %d" % deliveries)
@@ -111,8 +107,9 @@ class ShareSubscription:
             [AcknowledgeTopic(topic_id=self._topic_id, partitions=[part])],
             kind == RENEW,
         )
-        finished = tuple(one.first_offset for one in batches if kind in (ACCEPT, REJECT))
-        command.ask(request, bind(self._acknowledged, (command, finished)))
+        # A released record may be pushed again before the response, so it is forgotten now.
+        given_up = () if kind == RENEW else tuple((one, self._held.pop(one)) for one in dict.fromkeys(hashes))
+        command.ask(request, bind(self._acknowledged, (command, given_up)))
 
     def close(self) -> None:
         """End the share session, which releases its records."""
@@ -130,7 +127,7 @@ class ShareSubscription:
 
     def _fetch(self, records_max: int) -> None:
         part = FetchPartition(partition_index=self._partition.number, acknowledgement_batches=self._gaps)
-        self._gaps, self._finished = [], set()
+        self._gaps = []
         request = ShareFetchRequest(
             group_id=self._group,
             member_id=self._member,
@@ -149,6 +146,10 @@ class ShareSubscription:
         command = self._command
         check(response.error_code, response.error_message)
         for data in (one for topic in response.responses for one in topic.partitions):
+            if data.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                raise Refused(
+                    "UNAVAILABLE", f"the group has not assigned {self._partition} to anybody yet: JOIN it"
+                )
             if not command.is_served(self._partition, data.error_code, data.error_message):
                 return
             if data.acquired_records:
@@ -198,13 +199,14 @@ class ShareSubscription:
         )
 
     def _acknowledged(
-        self, asked: tuple[NativeCommand, tuple[int, ...]], response: ShareAcknowledgeResponse
+        self, asked: tuple[NativeCommand, tuple[tuple[bytes, int], ...]], response: ShareAcknowledgeResponse
     ) -> None:
-        command, finished = asked
+        command, given_up = asked
         check(response.error_code, response.error_message)
         result = only(only(response.responses).partitions)
+        for digest, offset in given_up if result.error_code else ():
+            self._hold(digest, offset)
         if command.is_served(self._partition, result.error_code):
-            self._finished.update(finished)
             command.complete()
 
     def _next_epoch(self) -> int:
