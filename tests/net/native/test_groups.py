@@ -81,6 +81,26 @@ def test_records_are_accepted_released_and_rejected_by_their_hashes(world, worke
     assert deliveries(worker.say(wait_ms=15_000)) == [(2, 3)]
 
 
+def test_a_record_that_another_member_has_accepted_is_not_held(world, worker):
+    world.produce("t", [b"x"] * 100)  # uses up the credit
+    digest = hash_in(worker.say(wait_ms=100)[0])
+    other = world.dial()
+    for _ in range(2):
+        worker.say("n NOOP", wait_ms=16_000)
+    lines = other.say("i IDLE t/0 SHARE q CREDIT 1", wait_ms=100)
+    assert (deliveries(lines), other.code(f"ACK i {digest}", 100)) == ([(0, 2)], "OK")
+    assert worker.code(f"ACK i {digest}", 100) == "NO NOTHELD"
+
+
+def test_a_record_that_is_accepted_while_it_waits_for_credit_is_not_pushed_again(world, worker):
+    world.produce("t", [b"x" * 100_000, b"y"])
+    small = hash_in(worker.say(wait_ms=100)[1])  # leaves a credit of 1
+    worker.say("c CREDIT 1", wait_ms=16_000)
+    assert deliveries(worker.say("n NOOP", wait_ms=16_000)) == [(0, 2)]
+    assert worker.code(f"ACK i {small}", 100) == "OK"
+    assert deliveries(worker.say("c CREDIT 500", wait_ms=100)) == []
+
+
 def test_the_end_of_an_idle_releases_its_records(world, worker):
     world.produce("t", [b"a"])
     assert records(worker.say(wait_ms=100)) == [0]

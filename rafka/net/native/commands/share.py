@@ -21,8 +21,10 @@ from rafka.core.config.setting import INT32_MAX
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import bind
 from rafka.core.node.share.handler import RECORD_LIMIT
+from rafka.core.node.share.leader import SharePartitionLeader
 from rafka.core.share.acknowledgements import GAP, RENEW
 from rafka.core.share.session import CLOSING_EPOCH, OPENING_EPOCH
+from rafka.core.share.state import ACQUIRED
 from rafka.core.types import ZERO_UUID, Uuid, uuid_text
 from rafka.net.native.arguments import HashedPosition, PartitionName
 from rafka.net.native.commands.command import NativeCommand, metadata_of
@@ -80,7 +82,9 @@ class ShareSubscription:
             command.resume(self._step, None)
         while cursor.entries and self._acquired and cost < credit and not command.is_done:
             entry = cursor.entries.popleft()
-            if not isinstance(entry, Vanished) and (deliveries := self._pass(entry[4])):
+            if isinstance(entry, Vanished):
+                continue
+            if (deliveries := self._pass(entry[4])) and not self._has_lost(entry[4]):
                 self._hold(hash_of(entry), entry[4])
                 command.connection.output.append(
                     line := entry_line(command.tag.encode(), entry, b" %d" % deliveries)
@@ -93,7 +97,7 @@ class ShareSubscription:
     def acknowledge(self, command: NativeCommand, hashes: list[bytes], kind: int) -> None:
         """Send an acknowledgement, and complete its command. Raises Refused."""
         for one in hashes:
-            if one not in self._held:
+            if one not in self._held or self._has_lost(self._held[one]):
                 raise Refused("NOTHELD", f"this IDLE holds no record with the hash {one.hex()}")
         batches = [
             share_acknowledge_request.AcknowledgementBatch(
@@ -186,6 +190,16 @@ class ShareSubscription:
             if offset <= last:
                 return deliveries
         return 0
+
+    def _has_lost(self, offset: int) -> bool:
+        """Return whether a lock has ended. Kafka's protocol lets anyone acknowledge what the group has finished."""
+        connection = self._command.connection
+        shares, key = connection.node.events.shares, (self._topic_id, self._partition.number)
+        leader = None if shares is None else shares.manager.find(connection.client.tenant + self._group, key)
+        if not isinstance(leader, SharePartitionLeader) or leader.share is None:
+            return False
+        ranges = leader.share.in_flight.overlapping(offset, offset)
+        return not any(one.state == ACQUIRED and one.member_id == self._member for one in ranges)
 
     def _hold(self, digest: bytes, offset: int) -> None:
         self._held.pop(digest, None)
