@@ -45,9 +45,7 @@ class Broker:
             "controller.quorum.voters": f"1@{HOST}:{self.controller[1]}",
             "broker.session.timeout.ms": "600000",
         }
-        self.process = Rafka(
-            temp, args.flush, args.driver, [f"{key}={text}" for key, text in settings.items()]
-        )
+        self.rafka = Rafka(temp, args.flush, args.driver, [f"{key}={text}" for key, text in settings.items()])
         self.client = Client(f"{HOST}:{self.native[1]}")
         self._topics = 0
 
@@ -58,7 +56,7 @@ class Broker:
         return name
 
     def cpu_seconds(self) -> float:
-        return cpu_seconds(int(self.process.pids))
+        return cpu_seconds(int(self.rafka.pids))
 
 
 def appends(broker: Broker, args: argparse.Namespace) -> None:
@@ -123,7 +121,8 @@ def main() -> None:
                     part(broker, args)
         finally:
             broker.client.close()
-            broker.process.stop()
+            broker.rafka.process.kill()  # a controlled shutdown would wait for the further brokers
+            broker.rafka.process.wait()
 
 
 if __name__ == "__main__":

@@ -1,3 +1,4 @@
+# ruff: noqa: INP001
 """The driver with which the conformance kit steers `rafka.native`: see sdk/conformance/README.md."""
 
 import json

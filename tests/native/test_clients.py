@@ -119,7 +119,7 @@ def test_a_subscription_begins_at_the_end_and_another_at_its_positions(client, t
 
 def test_a_member_stores_what_it_has_processed_but_not_what_has_failed(broker, client, topic):
     client.append(topic, "a", "b", "c", partition=0)
-    with pytest.raises(KeyError), client.join("billing", topic) as member:  # noqa: PT012
+    with pytest.raises(KeyError), client.join("billing", topic) as member:
         for record in member:
             {b"a": 1}[record.value]
     assert client.position("billing", topic, 0) == client.fetch(topic, 0)[0].next
@@ -152,6 +152,21 @@ def test_the_map_follows_a_new_topic(broker, client):
     found = next(one for one in maps if one.topics)
     assert (found.topics["mapped-1"].leaders, "{}:{}".format(*found.brokers[1])) == ((1, 1, 1), broker.native)
     maps.close()
+
+
+def test_receipts_heads_and_consistency_are_verified(broker, client, topic):
+    broker.create_topic("proven", receipts="on")
+    stored = client.append("proven", "a", "b", receipt=True)
+    keys, earlier = client.keys(), client.head("proven", 0)
+    native.verify_receipt(stored.receipt, keys)
+    client.append("proven", "c", receipt=True)
+    assert client.consist(earlier)["head"]["end"] == 3
+    old = client.prove("proven", 0, 0, size=earlier["size"], with_record=True)
+    assert (old["head"]["root"], old["record"]["value"]) == (earlier["root"], "YQ==")
+    with pytest.raises(native.Unproven, match="offsets 0 to 0 are stored"):
+        client.append(topic, "x", partition=0, receipt=True)
+    with Client(broker.native, trusted_keys=["0" * 64]) as wary, pytest.raises(native.InvalidProof):
+        wary.head("proven", 0)
 
 
 async def round_trip(module, address, topic):
@@ -190,6 +205,6 @@ def test_tls_and_a_login_on_each_driver():
         del security["bootstrap.servers"]
         asyncio.run(ping(aio, {"security": security}))
         trio.run(ping, on_trio, {"security": security})
-        with Client(broker.native, security=security, sasl_password="wrong") as client:
-            with pytest.raises(native.LoginFailed, match="check that the user 'admin' has this password"):
-                client.append("orders", "x", partition=0)
+        refusal = pytest.raises(native.LoginFailed, match="check that the user 'admin' has this password")
+        with Client(broker.native, security=security, sasl_password="wrong") as client, refusal:
+            client.append("orders", "x", partition=0)

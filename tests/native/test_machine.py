@@ -258,6 +258,7 @@ def test_closing_ends_every_call_and_reader():
         lambda machine: machine.writer.append("t", [], 0),
         lambda machine: machine.writer.append("t", ["x"] * 1001, 0),
         lambda machine: machine.writer.append("t", ["x"], None, 0),
+        lambda machine: machine.writer.append("t", [NewRecord("x", None, [("h", "v")] * 5)] * 1000, 0),
         lambda machine: machine.writer.append("t", [NewRecord("x", "a"), NewRecord("x", "b")]),
         lambda machine: machine.join("g", [], 0, 8, auto_store=True),
     ],

@@ -25,6 +25,9 @@ WINDOW: Final = 5
 """The broker remembers so many batches of a producer."""
 SEQUENCES: Final = 1 << 31
 RECORDS_MAX: Final = 1_000
+ITEMS_MAX: Final = 9_980
+LINE_BYTES_MAX: Final = 63 << 10
+"""What the limits of a command leave for its records."""
 SHARED_ITEMS_MAX: Final = 4_000
 """Keeps a batch of several calls well within the items of a command, and the 64 KiB of its line."""
 APPENDS: Final = "appends"

@@ -15,7 +15,7 @@ _QUOTABLE: Final = re.compile(rb"[ !#-\[\]-~]{0,1024}")
 
 
 class EncodedRecord(NamedTuple):
-    """A record to append, and its text in the command. items: an upper bound of the items in that text."""
+    """A record to append, and its text in the command. items: the number in that text."""
 
     time: int
     key: bytes | None
@@ -23,6 +23,16 @@ class EncodedRecord(NamedTuple):
     headers: list[tuple[str, bytes | None]]
     text: bytes
     items: int
+
+    @property
+    def line_bytes(self) -> int:
+        """The size of the text without its literals."""
+        strings = [
+            self.key,
+            self.value,
+            *(one for name, data in self.headers for one in (name.encode(), data)),
+        ]
+        return len(self.text) - sum([len(one) for one in strings if one])
 
     def hash_at(self, offset: int, time: int) -> str:
         """Return the hash that the record has at an offset and a time."""
@@ -74,7 +84,8 @@ def encode_record(given: Appendable, wall_ms: int) -> EncodedRecord:
             raise TypeError("a header's name must be a str")
         listed = b" ".join([b"%b %b" % (_literal(name.encode()), _literal(one)) for name, one in headers])
         parts.append(b" HEADERS (%b)" % listed)
-    return EncodedRecord(time, key, content, headers, b"".join([*parts, b")"]), 9 + 2 * len(headers))
+    items = 1 + 2 * (len(parts) + 1 + len(headers))
+    return EncodedRecord(time, key, content, headers, b"".join([*parts, b")"]), items)
 
 
 def bytes_of(given: object) -> bytes | None:

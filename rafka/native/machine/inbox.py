@@ -1,8 +1,9 @@
 """What brokers have pushed and the application has not yet taken, and how the application learns of it."""
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Container
-from typing import Any
+from itertools import count
+from typing import Any, Final
 
 import attrs
 
@@ -23,6 +24,10 @@ from rafka.native.machine.routing import CommandAttempts, NativeRouter
 from rafka.native.machine.scheduler import NativeCall, Procedure, ProcedureScheduler, ProcedureTask
 from rafka.native.settings import CREDIT_MAX
 from rafka.native.values import END, Position, Record
+
+FEEDS_MAX: Final = 1_024
+SHARE_FEEDS_MAX: Final = 16
+"""The IDLEs that a broker takes on one connection."""
 
 
 class ReaderSignal:
@@ -87,6 +92,7 @@ class PartitionFeed:
     """
 
     place: TopicPartition
+    lane: int
     attempts: CommandAttempts
     share_group: str | None = None
     position: Position | None = None
@@ -97,7 +103,7 @@ class PartitionFeed:
 
 
 class RecordInbox:
-    """The feeds of one reader, on a lane of its own. Credit goes back as records are taken, which bounds them.
+    """The feeds of one reader, on lanes of its own. Credit goes back as records are taken, which bounds them.
 
     missed: the offsets that were deleted before they could be read.
     """
@@ -112,6 +118,8 @@ class RecordInbox:
         """Called when a broker first serves a feed."""
         self._router = router
         self._credit = credit
+        self._lanes: Counter[int] = Counter()
+        """The number of feeds on each lane."""
         self._filled: dict[PartitionFeed, None] = {}
         """The feeds that have something, in the order of their turns."""
 
@@ -119,14 +127,17 @@ class RecordInbox:
         self, place: TopicPartition, start: Procedure[Position | None], share_group: str | None = None
     ) -> None:
         """Read a partition from the position that a procedure returns; None for its end."""
-        feed = self.feeds[place] = PartitionFeed(
-            place, CommandAttempts(self._router, place, self), share_group
-        )
+        most = FEEDS_MAX if share_group is None else SHARE_FEEDS_MAX
+        lane = next(number for number in count() if self._lanes[number] < most)
+        self._lanes[lane] += 1
+        attempts = CommandAttempts(self._router, place, (self, lane))
+        feed = self.feeds[place] = PartitionFeed(place, lane, attempts, share_group)
         feed.task = self.signal.watch(self._read(feed, start), feed.attempts)
 
     def remove(self, place: TopicPartition) -> None:
         """Stop reading a partition, and drop its records."""
         feed = self.feeds.pop(place)
+        self._lanes[feed.lane] -= 1
         assert feed.task is not None
         feed.task.stop(Closed("the partition is no longer read"))
         self.discard(feed)
@@ -162,12 +173,13 @@ class RecordInbox:
         return records
 
     def close(self) -> None:
-        """Stop reading, and end the lane's connections."""
+        """Stop reading, and end the reader's connections."""
         error = Closed("the reader is closed")
         self.signal.fail(error)
         for place in list(self.feeds):
             self.remove(place)
-        self._router.close_lane(self, error)
+        for lane in self._lanes:
+            self._router.close_lane((self, lane), error)
 
     def _read(self, feed: PartitionFeed, start: Procedure[Position | None]) -> Procedure[None]:
         feed.position = yield from start

@@ -2,6 +2,7 @@
 
 from collections import deque
 from collections.abc import Sequence
+from typing import Final
 
 import attrs
 
@@ -12,7 +13,14 @@ from rafka.client.partitioner import partition_of
 from rafka.client.receipts import InvalidProof
 from rafka.core.types import MonoNs
 from rafka.native.errors import Unproven
-from rafka.native.machine.appends import RECORDS_MAX, AppendOrder, PartitionAppends, ProducerSupply
+from rafka.native.machine.appends import (
+    ITEMS_MAX,
+    LINE_BYTES_MAX,
+    RECORDS_MAX,
+    AppendOrder,
+    PartitionAppends,
+    ProducerSupply,
+)
 from rafka.native.machine.encoding import encode_record, position_atom, topic_of, whole
 from rafka.native.machine.maps import partition_count
 from rafka.native.machine.proofs import ProofChecker
@@ -20,6 +28,9 @@ from rafka.native.machine.responses import BrokerResponse, text_in
 from rafka.native.machine.routing import NativeRouter
 from rafka.native.machine.scheduler import MS, Procedure, ProcedureTask
 from rafka.native.values import Appendable, Appended, Position, Where
+
+SHORT_ITEMS: Final = 1_000
+"""So many items cannot fill a line."""
 
 
 @attrs.define(eq=False)
@@ -68,6 +79,11 @@ class NativeWriter:
         encoded = [encode_record(one, self._scheduler.now.wall) for one in records]
         if partition is None and any(one.key != encoded[0].key for one in encoded):
             raise ValueError("the records of one append go to one partition: name it, or give them one key")
+        items = sum([one.items for one in encoded])
+        if items > ITEMS_MAX or (
+            items > SHORT_ITEMS and sum([one.line_bytes + 1 for one in encoded]) > LINE_BYTES_MAX
+        ):
+            raise ValueError("the records have too many headers for one command: append fewer at a time")
         options = b"" if at is None else b" AT " + position_atom(Position.of(at))
         options += b" RECEIPT" if receipt else b""
         if topic not in self._topics:
