@@ -15,6 +15,8 @@ from tests.core.metadata.cluster import directory_of
 from tests.core.node.brokers import MS, Cluster
 from tests.core.node.replicas.test_manager import Producer
 
+pytestmark = pytest.mark.pure  # `Sick` replaces a method of the node's `LogEvents`
+
 
 class Sick:
     """A broker whose disk can be made full, with its `OfflineReplicas`."""
@@ -31,7 +33,7 @@ class Sick:
         self.offline_replicas = OfflineReplicas(
             node.out, node.image, node.partitions, broker, directory_of(broker.node_id), broker.epoch
         )
-        self.log_moved, node._log_moved = node._log_moved, self.moved
+        self.log_moved, node.log_events.moved = node.log_events.moved, self.moved
 
     def moved(self, log, now):
         self.log_moved(log, now)
