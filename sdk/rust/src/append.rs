@@ -273,8 +273,9 @@ impl Appender {
         if error.code().is_none() {
             // The call may yet be stored, and then so may those sent behind it: a new producer could double them.
             self.open.clear();
-            while self.calls.front().is_some_and(|behind| behind.sequence.is_some()) {
-                _ = self.calls.pop_front().map(|behind| behind.outcome.send(Err(error.clone())));
+            let sent = self.calls.iter().take_while(|behind| behind.sequence.is_some()).count();
+            for behind in self.calls.drain(..sent) {
+                _ = behind.outcome.send(Err(error.clone()));
             }
         }
         _ = call.outcome.send(Err(error));

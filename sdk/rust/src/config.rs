@@ -101,6 +101,7 @@ impl Tls {
         if roots.is_empty() {
             return Err(Error::Tls("no certificate of an authority was found".into()));
         }
+        #[allow(deprecated, reason = "ring has no post-quantum key exchange; a caller's own ClientConfig may")]
         let builder = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()));
         let builder = builder.with_safe_default_protocol_versions().map_err(|error| Error::Tls(error.to_string()))?;
         Ok(builder.with_root_certificates(roots).with_no_client_auth().into())

@@ -1,7 +1,6 @@
 //! Finds the broker that serves a command, and tries again until a deadline.
 
 use std::collections::HashMap;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -9,8 +8,8 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::command::Command;
 use super::connection::{Connection, Reply};
-use super::lock;
 use super::tasks::Tasks;
+use super::{lock, random};
 use crate::{Code, Config, Error, Partition, Result};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
@@ -91,8 +90,19 @@ impl Pool {
         Arc::new(Pool { cluster: cluster.clone(), window, slots: Mutex::default() })
     }
 
+    pub fn sibling(&self) -> Arc<Pool> {
+        Pool::new(&self.cluster, self.window)
+    }
+
     pub fn attempts(&self, target: Target, deadline: Instant) -> Attempts<'_> {
-        Attempts { pool: self, target, deadline, began: Instant::now(), failures: 0, last: String::new() }
+        Attempts {
+            pool: self,
+            target,
+            deadline,
+            began: deadline - self.cluster.config.timeout,
+            failures: 0,
+            last: String::new(),
+        }
     }
 
     /// Runs a command that is safe to repeat.
@@ -205,7 +215,7 @@ impl Attempts<'_> {
         }
         let longest = LONGEST_PAUSE.min(self.pool.cluster.config.timeout / 8);
         let pause = (FIRST_PAUSE * (1 << (self.failures - 1).min(8))).min(longest);
-        let share = 50 + RandomState::new().hash_one(()) % 51;
+        let share = 50 + random() % 51;
         self.bounded(async {
             sleep(pause * share as u32 / 100).await;
             Ok(())

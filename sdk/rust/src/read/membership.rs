@@ -10,15 +10,20 @@ use super::feed::{Feed, Follower, News, Pushed, Sink, Source, report};
 use crate::net::cluster::{Cluster, Pool, Target};
 use crate::net::command::Command;
 use crate::net::connection::{Connection, Request};
-use crate::net::lock;
 use crate::net::tasks::Task;
+use crate::net::{lock, random};
 use crate::{Code, Partition, Position, Result};
+
+/// Half the `IDLE`s that a connection may have, because those of lost partitions may still be ending.
+const IDLES: usize = 500;
+const SHARE_IDLES: usize = 8;
 
 /// A partition, from its assignment until it is lost.
 pub struct Claim {
     pub partition: Partition,
     /// The position after the last record taken, until it is stored.
     pub unstored: Option<Position>,
+    lane: usize,
     follower: Task,
 }
 
@@ -27,6 +32,8 @@ pub struct Assignment {
     /// The connection of the `JOIN`, by which the coordinator knows the member.
     pub coordinator: Option<Arc<Connection>>,
     pub claims: BTreeMap<u64, Claim>,
+    /// The pools of the claims. A connection takes only so many `IDLE`s, so a member may need several.
+    lanes: Vec<Arc<Pool>>,
 }
 
 pub struct Membership {
@@ -45,6 +52,8 @@ impl Membership {
         if matches!(source, Source::Share(_)) {
             join = join.word("SHARE");
         }
+        // Under the same id, a member takes its own place after a coordinator's failure.
+        join = join.word("MEMBER").word(format_args!("{:016x}{:016x}", random(), random()));
         let assignment = Arc::<Mutex<Assignment>>::default();
         let target = Target::Coordinator(group.into());
         let joiner =
@@ -69,11 +78,13 @@ impl Membership {
 
     pub async fn close(self) {
         self.joiner.stop().await;
-        let claims = std::mem::take(&mut lock(&self.assignment).claims);
+        let Assignment { claims, lanes, .. } = std::mem::take(&mut *lock(&self.assignment));
         for claim in claims.into_values() {
             claim.follower.stop().await;
         }
-        self.pool.close().await;
+        for pool in lanes.into_iter().chain([self.pool]) {
+            pool.close().await;
+        }
     }
 }
 
@@ -136,12 +147,21 @@ impl Joiner {
         let mut assignment = lock(&self.assignment);
         assignment.coordinator = Some(coordinator.clone());
         assignment.claims.retain(|_, claim| partitions.remove(&claim.partition));
+        let room = if matches!(self.source, Source::Share(_)) { SHARE_IDLES } else { IDLES };
+        let mut loads = vec![0; assignment.lanes.len()];
+        assignment.claims.values().for_each(|claim| loads[claim.lane] += 1);
         for partition in partitions {
+            let lane = loads.iter().position(|&load| load < room).unwrap_or_else(|| {
+                assignment.lanes.push(if loads.is_empty() { self.pool.clone() } else { self.pool.sibling() });
+                loads.push(0);
+                loads.len() - 1
+            });
+            loads[lane] += 1;
             self.claims += 1;
-            let (pool, source, sink) = (self.pool.clone(), self.source.clone(), self.sink.clone());
+            let (pool, source, sink) = (assignment.lanes[lane].clone(), self.source.clone(), self.sink.clone());
             let follower = Follower { pool, partition: partition.clone(), source, sink, claim: self.claims };
             let follower = self.pool.cluster.tasks.spawn(follower.run());
-            assignment.claims.insert(self.claims, Claim { partition, unstored: None, follower });
+            assignment.claims.insert(self.claims, Claim { partition, unstored: None, lane, follower });
         }
     }
 }

@@ -1,0 +1,2 @@
+/** Appends and reads records. Begin with {@link rafka.Client}. */
+package rafka;
