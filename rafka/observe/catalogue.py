@@ -74,6 +74,10 @@ ERRORS = Metric(
     "rafka_request_errors_total", COUNTER, "Error codes in responses, one for each topic, partition or group.",
     ("api", "error"),
 )  # fmt: skip
+NATIVE_COMMANDS = Metric(
+    "rafka_native_commands_total", COUNTER, "Completed commands of the native protocol: OK, BAD or the code of NO.",
+    ("listener", "command", "outcome"),
+)  # fmt: skip
 
 SYNCS = Metric("rafka_sync_duration_seconds", HISTOGRAM, "Duration of fsync and fdatasync calls.", ("kind",))
 SYNC_FAILURES = Metric("rafka_sync_failures_total", COUNTER, "Failed fsync and fdatasync calls.", ("kind",))
@@ -277,6 +281,23 @@ AUDIT_EVENTS = Metric(
     ("type",),
 )
 AUDIT_QUEUE = Metric("rafka_audit_queued_entries", GAUGE, "Audit entries that are not committed yet.")
+
+RECEIPT_DOCUMENTS = Metric(
+    "rafka_receipt_documents_total", COUNTER, "Heads, receipts and other documents given."
+)
+TREE_DIFFERENCES = Metric(
+    "rafka_receipt_differences_total",
+    COUNTER,
+    "Batches that differed from the leader's, or from their leaves.",
+)
+BROKEN_TREES = Metric(
+    "rafka_receipt_breaks_total", COUNTER, "Reports that an unclean election has or may have broken receipts."
+)
+STALLED_TREES = Metric(
+    "rafka_receipt_stalled_partitions",
+    GAUGE,
+    "Replicas whose hash tree cannot go on, which holds up retention.",
+)
 
 CPU = Metric("process_cpu_seconds_total", COUNTER, "User and system CPU time.")
 MEMORY = Metric("process_resident_memory_bytes", GAUGE, "Resident memory.")

@@ -41,8 +41,11 @@ def rows_of(batch: Buffer, codecs: Codecs | None = None, limit: int = UNPACKED_B
 
 
 def rows_in(data: bytes, header: Header, count: int) -> list[RecordRow]:
-    """Read some consecutive records of a batch, which a `RecordStream` has found and checked."""
-    return _rows(data, header, count)[0]
+    """Read some consecutive records of a batch, which a `RecordStream` has found. Raises CorruptRecord."""
+    try:
+        return _rows(data, header, count)[0]
+    except IndexError as error:
+        raise CorruptRecord(len(data), "the data ends inside a record") from error
 
 
 def values_of(batch: Buffer, codecs: Codecs | None = None) -> list[bytes | None]:
