@@ -14,7 +14,6 @@
   <properties>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <rafka.target>${project.basedir}/target</rafka.target>
   </properties>
 
   <dependencies>
@@ -27,7 +26,6 @@
   </dependencies>
 
   <build>
-    <directory>${rafka.target}</directory>
     <plugins>
       <plugin>
         <artifactId>maven-resources-plugin</artifactId>

@@ -56,7 +56,7 @@ impl Config {
         Config { client_id: Some(name.into()), ..self }
     }
 
-    /// Accepts only proofs that are signed with these keys. Without them, the client trusts those that the cluster names.
+    /// Accepts only proofs that are signed with these keys. Without them, those that the cluster names are trusted.
     pub fn trusted_keys(self, keys: Keys) -> Config {
         Config { keys: Some(keys), ..self }
     }

@@ -1,4 +1,20 @@
-#![doc = include_str!("../README.md")]
+//! A client of Rafka's native protocol, on tokio.
+//!
+//! A [`Client`] appends records exactly once, and reads them with [`fetch`](Client::fetch), in a [`Subscription`], as
+//! the [`Member`] of a consumer group, or as a [`ShareMember`]. It checks the hash of everything that it writes or
+//! reads. [`Config`] adds TLS and a login, and [`proof`] verifies receipts without a broker.
+//!
+//! ```no_run
+//! use rafka::{Client, NewRecord, Partition};
+//!
+//! # async fn example() -> rafka::Result<()> {
+//! let client = Client::connect("127.0.0.1:7993").await?;
+//! let orders = Partition::new("orders", 0);
+//! let appended = client.append(&orders, NewRecord::new("two teas")).await?;
+//! let record = client.subscribe(&orders, appended.first).await?.next().await?;
+//! client.close().await;
+//! # Ok(()) }
+//! ```
 
 mod append;
 mod client;

@@ -97,7 +97,8 @@ impl FromStr for Partition {
 
 /// A place between two records, written as `42` or `42@hash`.
 ///
-/// With a hash, the broker refuses with [`Code::Diverged`](crate::Code::Diverged) if its log is not the one that was read.
+/// With a hash, the broker refuses with [`Code::Diverged`](crate::Code::Diverged) if its log is not the one that was
+/// read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Position {
     /// The offset of the next record.

@@ -235,6 +235,10 @@ impl Session {
         }
     }
 
+    pub fn hear(&self) {
+        lock(&self.state).heard = Instant::now();
+    }
+
     /// Returns for how long the broker has owed an answer and sent nothing.
     pub fn silence(&self) -> Duration {
         let state = lock(&self.state);

@@ -1,6 +1,8 @@
 //! Reads responses, in memory that is bounded whatever the broker sends.
 
 use std::str::FromStr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
 
@@ -102,6 +104,8 @@ pub enum Response {
 
 pub struct Reader<R> {
     input: R,
+    /// Set whenever a part of a literal arrives, so a long one on a slow link is not taken for silence.
+    pub pulse: Arc<AtomicBool>,
     /// The present line without its end, and the place in it.
     line: Vec<u8>,
     at: usize,
@@ -112,7 +116,7 @@ pub struct Reader<R> {
 
 impl<R: AsyncBufRead + Unpin> Reader<R> {
     pub fn new(input: R) -> Reader<R> {
-        Reader { input, line: Vec::new(), at: 0, size: 0, count: 0 }
+        Reader { input, pulse: Arc::default(), line: Vec::new(), at: 0, size: 0, count: 0 }
     }
 
     pub async fn next(&mut self) -> Result<Response> {
@@ -243,8 +247,12 @@ impl<R: AsyncBufRead + Unpin> Reader<R> {
         self.grow(length)?;
         // Memory follows the bytes that arrive, not those that are announced.
         let mut bytes = Vec::with_capacity(length.min(1 << 16));
-        if (&mut self.input).take(length as u64).read_to_end(&mut bytes).await? < length {
-            return Err(cut());
+        let mut literal = (&mut self.input).take(length as u64);
+        while bytes.len() < length {
+            if literal.read_buf(&mut bytes).await? == 0 {
+                return Err(cut());
+            }
+            self.pulse.store(true, Ordering::Relaxed);
         }
         self.read_line().await?;
         Ok(bytes)

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -66,6 +67,7 @@ impl Socket {
         ready: oneshot::Sender<()>,
     ) {
         let Socket { mut reader, writer, patience } = self;
+        let pulse = reader.pulse.clone();
         let reading = async {
             loop {
                 session.receive(reader.next().await?)?;
@@ -77,7 +79,7 @@ impl Socket {
         let Err(error): Result<Infallible> = tokio::select! {
             failed = reading => failed,
             failed = writer.run(&session, lines, &mut ready) => failed,
-            failed = watch(&session, patience) => failed,
+            failed = watch(&session, &pulse, patience) => failed,
         };
         session.fail(error);
     }
@@ -96,11 +98,14 @@ async fn dial(address: &str, config: &Config) -> Result<Box<dyn Stream>> {
     }
 }
 
-async fn watch(session: &Session, patience: Duration) -> Result<Infallible> {
+async fn watch(session: &Session, pulse: &AtomicBool, patience: Duration) -> Result<Infallible> {
     let interval = KEEP_ALIVE.min(patience);
     let mut probed = Instant::now();
     loop {
         sleep(interval / 4).await;
+        if pulse.swap(false, Ordering::Relaxed) {
+            session.hear();
+        }
         if session.silence() > patience {
             return Err(Error::Disconnected(format!("the broker has not answered for {patience:?}")));
         }

@@ -82,7 +82,8 @@ public final class Client implements AutoCloseable {
 
     /** Creates a topic, or fails with {@code ALREADYEXISTS}, also if an attempt that was cut off has created it. */
     public void createTopic(String name, int partitions) {
-        loop.await(() -> pool.call(Target.ANY, new Command("CREATE").string(name).words("PARTITIONS", partitions)));
+        loop.await(
+                () -> pool.call(Target.ANY, new Command("CREATE").string(name).words("PARTITIONS", partitions)));
     }
 
     /** Looks up a topic, to append to it by key. */
@@ -116,7 +117,9 @@ public final class Client implements AutoCloseable {
      * thread, so their callbacks may call the client, but must not wait for another append.
      */
     public CompletableFuture<Appended> append(Partition partition, Append append) {
-        return appenders.computeIfAbsent(partition, absent -> new Appender(pool, proofs, partition)).append(append);
+        return appenders
+                .computeIfAbsent(partition, absent -> new Appender(pool, proofs, partition))
+                .append(append);
     }
 
     /** Reads {@code limit} records, or all up to the partition's end, without waiting for new ones. */
@@ -174,7 +177,8 @@ public final class Client implements AutoCloseable {
             return;
         }
         try {
-            loop.finish(() -> Loop.settled(appenders.values().stream().map(Appender::drain).toList())
+            loop.finish(() -> Loop.settled(
+                            appenders.values().stream().map(Appender::drain).toList())
                     .thenCompose(drained -> pool.close()));
         } finally {
             cluster.close();

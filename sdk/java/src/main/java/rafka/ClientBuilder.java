@@ -54,7 +54,8 @@ public final class ClientBuilder {
         try {
             KeyStore store = KeyStore.getInstance(KeyStore.getDefaultType());
             store.load(null, null);
-            InputStream text = new ByteArrayInputStream(pem.replace("\uFEFF", "").getBytes(UTF_8));
+            InputStream text =
+                    new ByteArrayInputStream(pem.replace("\uFEFF", "").getBytes(UTF_8));
             for (Certificate authority : CertificateFactory.getInstance("X.509").generateCertificates(text)) {
                 store.setCertificateEntry("authority " + store.size(), authority);
             }

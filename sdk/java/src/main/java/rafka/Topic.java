@@ -27,7 +27,8 @@ public final class Topic {
 
     /** {@return the partition to which Kafka's Java client sends a key; for null, partitions take turns} */
     public Partition partitionFor(byte[] key) {
-        int index = key == null ? Math.floorMod(turn.getAndIncrement(), partitions) : Partition.indexOf(key, partitions);
+        int index =
+                key == null ? Math.floorMod(turn.getAndIncrement(), partitions) : Partition.indexOf(key, partitions);
         return new Partition(name, index);
     }
 

@@ -25,7 +25,7 @@ import rafka.internal.Cluster.Target;
 import rafka.internal.Connection.Reply;
 import rafka.proof.Receipt;
 
-/** Appends to one partition: once each, in order, five at a time. The oldest call decides what happens to the others. */
+/** Appends to one partition: once each, in order, five at a time. The oldest call decides for the others. */
 public final class Appender {
     private record Sequence(long producer, long epoch, int number) {}
 
@@ -46,6 +46,7 @@ public final class Appender {
 
     /** A broker recognises a repeat of the last five appends. */
     private static final int OPEN_MAX = 5;
+
     private static final int RECORDS_MAX = 1000;
     /** The 10,000 items of a command, less those before the records. */
     private static final int ITEMS_MAX = 9990;
@@ -70,13 +71,16 @@ public final class Appender {
     /** Queues a call, from any thread. */
     public CompletableFuture<Appended> append(Append append) {
         List<NewRecord> records = append.records();
-        if (records.size() > RECORDS_MAX || records.stream().mapToInt(Command::itemsOf).sum() > ITEMS_MAX) {
+        if (records.size() > RECORDS_MAX
+                || records.stream().mapToInt(Command::itemsOf).sum() > ITEMS_MAX) {
             String message = "too many records or headers for one append: split it";
             return CompletableFuture.failedFuture(new RafkaException(Code.LIMIT, message));
         }
         long now = System.currentTimeMillis();
         records = records.stream().map(record -> snapshot(record, now)).toList();
-        Call call = new Call(new Append(records, append.condition(), append.needsReceipt()), pool.cluster().deadline());
+        Call call = new Call(
+                new Append(records, append.condition(), append.needsReceipt()),
+                pool.cluster().deadline());
         return pool.cluster().loop().submit(() -> {
             results.add(call.result);
             calls.add(call);
@@ -96,7 +100,9 @@ public final class Appender {
 
     private static NewRecord snapshot(NewRecord record, long now) {
         UnaryOperator<byte[]> copy = bytes -> bytes == null ? null : bytes.clone();
-        List<Header> headers = record.headers().stream().map(one -> new Header(one.name(), copy.apply(one.value()))).toList();
+        List<Header> headers = record.headers().stream()
+                .map(one -> new Header(one.name(), copy.apply(one.value())))
+                .toList();
         OptionalLong time = OptionalLong.of(record.timestamp().orElse(now));
         return new NewRecord(copy.apply(record.key()), copy.apply(record.value()), headers, time);
     }
@@ -105,17 +111,20 @@ public final class Appender {
         Call oldest = calls.getFirst();
         Attempts attempts = new Attempts(pool, Target.leader(partition), oldest.deadline).repeating(Code.SEQUENCE);
         connection = oldest.answer == null ? null : connection;
-        attempts.run(connection, chosen -> attempt(oldest, chosen, attempts)).whenCompleteAsync((reply, error) -> {
-            calls.removeFirst();
-            if (error == null) {
-                acknowledge(oldest, reply);
-            } else {
-                fail(oldest, Loop.errorOf(error));
-            }
-            if (!calls.isEmpty()) {
-                decideOldest();
-            }
-        }, pool.cluster().loop()::execute);
+        attempts.run(connection, chosen -> attempt(oldest, chosen, attempts))
+                .whenCompleteAsync(
+                        (reply, error) -> {
+                            calls.removeFirst();
+                            if (error == null) {
+                                acknowledge(oldest, reply);
+                            } else {
+                                fail(oldest, Loop.errorOf(error));
+                            }
+                            if (!calls.isEmpty()) {
+                                decideOldest();
+                            }
+                        },
+                        pool.cluster().loop()::execute);
     }
 
     private CompletableFuture<Reply> attempt(Call oldest, Connection chosen, Attempts attempts) {
@@ -124,7 +133,8 @@ public final class Appender {
                 if (calls.peekFirst() != oldest) {
                     return CompletableFuture.completedFuture(reply); // Its time has run out meanwhile.
                 }
-                next = new Sequence(reply.code().after("PRODUCER").offset(), reply.code().offset(), 0);
+                next = new Sequence(
+                        reply.code().after("PRODUCER").offset(), reply.code().offset(), 0);
                 return attempt(oldest, chosen, attempts);
             });
         }
@@ -136,7 +146,10 @@ public final class Appender {
                 throw error;
             }
             connection = null;
-            List<Call> open = calls.stream().limit(OPEN_MAX).filter(call -> call.answer != null).toList();
+            List<Call> open = calls.stream()
+                    .limit(OPEN_MAX)
+                    .filter(call -> call.answer != null)
+                    .toList();
             return Loop.settled(open.stream().map(call -> call.answer).toList()).thenApply(all -> {
                 if (calls.peekFirst() == oldest) {
                     prepareRepeat(open, error.code() == Code.SEQUENCE);
@@ -153,7 +166,10 @@ public final class Appender {
             Call call = oldestFirst.next();
             if (call.sequence == null && next != null) {
                 call.sequence = next;
-                next = new Sequence(next.producer, next.epoch, next.number + call.append.records().size() & 0x7fffffff);
+                next = new Sequence(
+                        next.producer,
+                        next.epoch,
+                        next.number + call.append.records().size() & 0x7fffffff);
             }
             if (call.sequence == null) {
                 return;
@@ -191,7 +207,7 @@ public final class Appender {
             next = null;
         }
         call.result.completeExceptionally(error);
-        // Unless it was refused, the call may yet be stored, and so may those behind it: a new producer could double them.
+        // A call that was not refused may yet be stored, and so may those behind it: a new producer could double them.
         while (error.code().compareTo(Code.BAD) > 0 && !calls.isEmpty() && calls.getFirst().sequence != null) {
             calls.removeFirst().result.completeExceptionally(error);
         }
@@ -211,7 +227,10 @@ public final class Appender {
         long time = code.parse(Long::valueOf);
         Hash hash = code.parse(Hash::new);
         boolean isPlaced = last - first == records.size() - 1
-                && call.append.condition().map(position -> position.offset() == first).orElse(true);
+                && call.append
+                        .condition()
+                        .map(position -> position.offset() == first)
+                        .orElse(true);
         Proofs.require(
                 isPlaced && records.get(records.size() - 1).hash(last, time).equals(hash),
                 "the broker's hash at offset " + last + " is not the record's");
@@ -219,8 +238,9 @@ public final class Appender {
         if (!call.append.needsReceipt()) {
             return CompletableFuture.completedFuture(stored);
         }
-        Receipt receipt = Receipt.parse(reply.find("RECEIPT").orElseThrow(() ->
-                new RafkaException.Unproven(reply.find("UNPROVEN").orElse("the broker gave no reason"), stored)));
+        Receipt receipt = Receipt.parse(reply.find("RECEIPT")
+                .orElseThrow(() -> new RafkaException.Unproven(
+                        reply.find("UNPROVEN").orElse("the broker gave no reason"), stored)));
         return proofs.keysFor(call.deadline, receipt.head()).handle((keys, error) -> {
             if (error != null) {
                 throw new RafkaException.Unproven(Loop.errorOf(error).getMessage(), stored);
@@ -232,8 +252,8 @@ public final class Appender {
     }
 
     private static boolean isOf(Receipt receipt, List<NewRecord> records, Appended stored) {
-        Predicate<Function<NewRecord, Long>> covers = timeOf -> receipt.batchRoot().equals(Merkle.root(
-                IntStream.range(0, records.size())
+        Predicate<Function<NewRecord, Long>> covers = timeOf -> receipt.batchRoot()
+                .equals(Merkle.root(IntStream.range(0, records.size())
                         .mapToObj(at -> records.get(at).hash(stored.first() + at, timeOf.apply(records.get(at))))
                         .toList()));
         // A topic with LogAppendTime gives all records the acknowledged time.

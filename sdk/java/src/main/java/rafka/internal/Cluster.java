@@ -29,10 +29,12 @@ public final class Cluster {
     private final Loop loop = new Loop();
     /** The configured servers and all that brokers have named. The current one gets what has no known place. */
     private final List<String> brokers;
+
     private int current;
     private final Map<Target, String> places = new HashMap<>();
     /** The connections and feeds, and how each is ended. */
     private final Map<Object, Runnable> owned = new ConcurrentHashMap<>();
+
     private volatile boolean isClosed;
 
     public Cluster(Settings settings) {

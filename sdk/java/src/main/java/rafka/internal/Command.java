@@ -64,13 +64,16 @@ public final class Command {
             }
             words("VALUE").string(record.value());
             if (!record.headers().isEmpty()) {
-                words("HEADERS").list(() -> record.headers().forEach(one -> string(one.name()).string(one.value())));
+                words("HEADERS").list(() -> record.headers()
+                        .forEach(one -> string(one.name()).string(one.value())));
             }
         });
     }
 
     static int itemsOf(NewRecord record) {
-        return 5 + (record.key() == null ? 0 : 2) + (record.headers().isEmpty() ? 0 : 2 + 2 * record.headers().size());
+        return 5
+                + (record.key() == null ? 0 : 2)
+                + (record.headers().isEmpty() ? 0 : 2 + 2 * record.headers().size());
     }
 
     void writeTo(OutputStream output, String tag) throws IOException {

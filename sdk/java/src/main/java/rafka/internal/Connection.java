@@ -25,7 +25,8 @@ public final class Connection {
 
         /** Takes the string of the first data line of this name. */
         Optional<String> find(String name) {
-            return data.stream().filter(line -> line.isData(name)).findFirst().map(line -> line.items().text());
+            return data.stream().filter(line -> line.isData(name)).findFirst().map(line -> line.items()
+                    .text());
         }
 
         String text(String name) {
@@ -73,12 +74,14 @@ public final class Connection {
 
     /** The memory that a broker may fill with responses that nobody has taken yet. */
     private static final long HELD_BYTES = 128 << 20;
+
     private static final int CREDIT_MAX = 16_384;
     /** A group's coordinator wants to hear from a member every 10 seconds. */
     private static final long KEEP_ALIVE = TimeUnit.SECONDS.toNanos(5);
 
     /** Completes after the first login. */
     final CompletableFuture<Connection> opened = new CompletableFuture<>();
+
     private final Cluster cluster;
     private final String address;
     private final int window;
@@ -88,10 +91,12 @@ public final class Connection {
     private long tags;
     /** The number of open commands that are not standing, and the time since which they wait in vain. */
     private int awaited;
+
     private long heard;
     private long probed = System.nanoTime();
     /** The weight of the responses that are not released, and the credit that has not been granted again. */
     private long held;
+
     private long owed;
     private RafkaException failure;
 
@@ -106,7 +111,8 @@ public final class Connection {
     Connection start() {
         cluster.adopt(this, () -> fail(Loop.closed()));
         // Each of the servers gets its turn before a call's deadline, even if those before it are silent.
-        long patience = cluster.timeout() / Math.min(8, Math.max(2, cluster.settings().servers().size()));
+        long patience = cluster.timeout()
+                / Math.min(8, Math.max(2, cluster.settings().servers().size()));
         String silent = "no greeting: is this a native listener, and does it agree about TLS?";
         Future<?> timer = cluster.loop().later(patience, () -> fail(new RafkaException(Code.DISCONNECTED, silent)));
         opened.whenComplete((self, error) -> timer.cancel(false));
@@ -177,7 +183,8 @@ public final class Connection {
         long patience = cluster.timeout() / 2;
         long interval = Math.min(KEEP_ALIVE, patience);
         if (awaited > 0 && now - heard > patience) {
-            fail(new RafkaException(Code.DISCONNECTED, "the broker has not answered for " + patience / 1_000_000 + " ms"));
+            fail(new RafkaException(
+                    Code.DISCONNECTED, "the broker has not answered for " + patience / 1_000_000 + " ms"));
         }
         if (failure == null) {
             if (now - probed >= interval) {
@@ -188,15 +195,18 @@ public final class Connection {
         }
     }
 
+    synchronized void hear() {
+        heard = System.nanoTime();
+    }
+
     /** Hands a response to its command. An exception ends the connection. */
     synchronized void receive(Response response) {
         if (failure != null) {
             throw failure;
         }
-        heard = System.nanoTime();
         Request request = response.kind() == Response.Kind.CONTINUATION ? login : open.get(response.tag());
         switch (response.kind()) {
-            case GREETING -> { }
+            case GREETING -> {}
             case BYE -> throw new RafkaException(Code.DISCONNECTED, "the broker said goodbye: " + response.text());
             case DATA -> {
                 if (request != null) {
@@ -241,7 +251,9 @@ public final class Connection {
         if (request != login) {
             request.reply.code = completion.items();
             boolean hasEnded = error == null && request.listener != null;
-            end(request, hasEnded ? new RafkaException(Code.UNAVAILABLE, "the broker ended a standing command") : error);
+            end(
+                    request,
+                    hasEnded ? new RafkaException(Code.UNAVAILABLE, "the broker ended a standing command") : error);
         } else if (error == null) {
             login = null;
             transport.passToLogin(completion);

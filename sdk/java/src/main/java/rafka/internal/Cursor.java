@@ -65,7 +65,8 @@ public final class Cursor {
             long first = record == null ? data.items().offset() : record.offset();
             long last = record == null ? data.items().offset() : first;
             if (first != position.offset() || last < first || last == Long.MAX_VALUE) {
-                throw Items.broken("it sent offset %d of %s where %d is due".formatted(first, partition, position.offset()));
+                throw Items.broken(
+                        "it sent offset %d of %s where %d is due".formatted(first, partition, position.offset()));
             }
             position = record == null ? Position.of(last + 1) : record.nextPosition();
         }
@@ -78,25 +79,31 @@ public final class Cursor {
         return result;
     }
 
-    private void fetchPage(Pool pool, int limit, long deadline, List<StoredRecord> records, CompletableFuture<Fetched> result) {
+    private void fetchPage(
+            Pool pool, int limit, long deadline, List<StoredRecord> records, CompletableFuture<Fetched> result) {
         long before = position.offset();
         int wanted = Math.min(limit - records.size(), PAGE_RECORDS);
         Command fetch = new Command("FETCH").partition(partition).words(position + ":*", "LIMIT", wanted);
-        pool.call(Target.leader(partition), fetch, deadline).thenAccept(reply -> {
-            reply.data.stream().map(this::advance).filter(Objects::nonNull).forEachOrdered(records::add);
-            long next = reply.code().after("NEXT").offset();
-            long end = reply.code().after("END").offset();
-            if (next != position.offset() || records.size() > limit) {
-                throw Items.broken("a FETCH does not end where its records do, or exceeds its limit");
-            }
-            if (records.size() == limit || next >= end || next == before) {
-                result.complete(new Fetched(List.copyOf(records), position, end));
-            } else {
-                fetchPage(pool, limit, deadline, records, result);
-            }
-        }).exceptionally(error -> {
-            result.completeExceptionally(Loop.errorOf(error));
-            return null;
-        });
+        pool.call(Target.leader(partition), fetch, deadline)
+                .thenAccept(reply -> {
+                    reply.data.stream()
+                            .map(this::advance)
+                            .filter(Objects::nonNull)
+                            .forEachOrdered(records::add);
+                    long next = reply.code().after("NEXT").offset();
+                    long end = reply.code().after("END").offset();
+                    if (next != position.offset() || records.size() > limit) {
+                        throw Items.broken("a FETCH does not end where its records do, or exceeds its limit");
+                    }
+                    if (records.size() == limit || next >= end || next == before) {
+                        result.complete(new Fetched(List.copyOf(records), position, end));
+                    } else {
+                        fetchPage(pool, limit, deadline, records, result);
+                    }
+                })
+                .exceptionally(error -> {
+                    result.completeExceptionally(Loop.errorOf(error));
+                    return null;
+                });
     }
 }

@@ -39,6 +39,7 @@ public final class Feed {
     private final Cluster cluster;
     /** Each entry runs on the polling thread when its turn comes, and gives a record or null. */
     private final BlockingQueue<Supplier<Pushed>> entries = new LinkedBlockingQueue<>();
+
     private volatile RafkaException failure;
 
     public Feed(Cluster cluster) {

@@ -17,6 +17,7 @@ public final class Follower {
     private String shareGroup;
     /** Null in a share group, and until READY has told where the end is. */
     private Cursor cursor;
+
     private Connection.Request idle;
     private CompletableFuture<?> opening;
     private volatile boolean isStopped;
@@ -53,14 +54,18 @@ public final class Follower {
         if (isStopped) {
             return;
         }
-        CompletableFuture<Reply> asking =
-                pool.call(Target.coordinator(group), new Command("POSITION").partition(partition).string(group));
+        CompletableFuture<Reply> asking = pool.call(
+                Target.coordinator(group),
+                new Command("POSITION").partition(partition).string(group));
         opening = asking;
         asking.thenAccept(reply -> {
-            stored = reply.code().after("POSITION").parse(text -> text.equals("NIL") ? Position.START : Position.parse(text));
-            begin(stored);
-            reopen();
-        }).exceptionally(error -> report(error, () -> followGroup(group)));
+                    stored = reply.code()
+                            .after("POSITION")
+                            .parse(text -> text.equals("NIL") ? Position.START : Position.parse(text));
+                    begin(stored);
+                    reopen();
+                })
+                .exceptionally(error -> report(error, () -> followGroup(group)));
     }
 
     public void stop() {

@@ -12,6 +12,7 @@ import rafka.RafkaException.Code;
 public final class Items {
     /** Each is a byte array, null for NIL, or {@code Items}. */
     private final List<Object> items = new ArrayList<>();
+
     private int taken;
 
     static RafkaException broken(String how) {

@@ -15,7 +15,8 @@ import java.util.stream.Stream;
 /** JSON as maps, lists, strings, longs, doubles, booleans and null. The JDK has no parser of its own. */
 public final class Json {
     private static final int DEPTH_MAX = 32;
-    private static final Pattern WORD = Pattern.compile("true|false|null|-?(?:0|[1-9]\\d*+)(?:\\.\\d++)?(?:[eE][+-]?\\d++)?");
+    private static final Pattern WORD =
+            Pattern.compile("true|false|null|-?(?:0|[1-9]\\d*+)(?:\\.\\d++)?(?:[eE][+-]?\\d++)?");
 
     private final String text;
     private int at;
@@ -36,7 +37,8 @@ public final class Json {
 
     public static String write(Object value) {
         if (value instanceof Map<?, ?> map) {
-            Stream<String> fields = map.entrySet().stream().map(one -> write(one.getKey()) + ":" + write(one.getValue()));
+            Stream<String> fields =
+                    map.entrySet().stream().map(one -> write(one.getKey()) + ":" + write(one.getValue()));
             return fields.collect(Collectors.joining(",", "{", "}"));
         }
         if (value instanceof List<?> list) {

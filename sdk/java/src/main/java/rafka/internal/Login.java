@@ -85,7 +85,9 @@ public interface Login {
             }
             byte[] salt = Base64.getDecoder().decode(attribute(challenge, "s="));
             PBEKeySpec secret = new PBEKeySpec(password.toCharArray(), salt, iterations, bits);
-            byte[] salted = SecretKeyFactory.getInstance("PBKDF2WithHmacSHA" + bits).generateSecret(secret).getEncoded();
+            byte[] salted = SecretKeyFactory.getInstance("PBKDF2WithHmacSHA" + bits)
+                    .generateSecret(secret)
+                    .getEncoded();
 
             String transcript = bare + "," + challenge + ",c=biws,r=" + extended;
             serverSignature = Base64.getEncoder().encodeToString(hmac(hmac(salted, "Server Key"), transcript));
@@ -113,7 +115,9 @@ public interface Login {
 
         private static String attribute(String message, String prefix) {
             Stream<String> found = Stream.of(message.split(",")).filter(part -> part.startsWith(prefix));
-            return found.findFirst().map(part -> part.substring(prefix.length())).orElse("");
+            return found.findFirst()
+                    .map(part -> part.substring(prefix.length()))
+                    .orElse("");
         }
     }
 }

@@ -61,7 +61,8 @@ public final class Loop {
 
     /** Returns a future that succeeds once all of these have ended, in any way. */
     public static CompletableFuture<Void> settled(Collection<? extends CompletableFuture<?>> futures) {
-        return CompletableFuture.allOf(futures.toArray(CompletableFuture<?>[]::new)).exceptionally(ignored -> null);
+        return CompletableFuture.allOf(futures.toArray(CompletableFuture<?>[]::new))
+                .exceptionally(ignored -> null);
     }
 
     /** Runs work on the loop, in the order of these calls; not at all once the client is closed. */
@@ -96,10 +97,12 @@ public final class Loop {
             pending.remove(result);
             return CompletableFuture.failedFuture(closed());
         }
-        execute(() -> CompletableFuture.completedFuture(work).thenCompose(Supplier::get).whenComplete((value, error) -> {
-            pending.remove(result);
-            complete(result, value, error);
-        }));
+        execute(() -> CompletableFuture.completedFuture(work)
+                .thenCompose(Supplier::get)
+                .whenComplete((value, error) -> {
+                    pending.remove(result);
+                    complete(result, value, error);
+                }));
         return result;
     }
 

@@ -30,6 +30,7 @@ public final class Membership {
     private static final int SHARE_WINDOW = 64;
     /** Half the IDLEs that a connection may have, because those of lost partitions may still be ending. */
     private static final int IDLES = 500;
+
     private static final int SHARE_IDLES = 8;
     /** So many hashes fit a line. */
     private static final int HASHES_MAX = 500;
@@ -41,10 +42,12 @@ public final class Membership {
     private final Feed feed;
     /** The first pool has the JOIN; further ones are for members with many partitions. */
     private final List<Pool> pools = new ArrayList<>();
+
     private final Attempts attempts;
     private final Map<Partition, Follower> followers = new ConcurrentHashMap<>();
     /** The JOIN, by whose connection the coordinator knows the member. */
     private Connection.Request standing;
+
     private boolean isClosed;
 
     private Membership(Cluster cluster, String group, List<String> topics, boolean isShare) {
@@ -131,7 +134,8 @@ public final class Membership {
         for (Partition partition : assigned) {
             if (!followers.containsKey(partition) && !isClosed) {
                 Predicate<Pool> hasRoom = pool -> loads.getOrDefault(pool, 0) < (isShare ? SHARE_IDLES : IDLES);
-                Follower follower = new Follower(pools.stream().filter(hasRoom).findFirst().orElseGet(this::newPool), feed, partition);
+                Follower follower = new Follower(
+                        pools.stream().filter(hasRoom).findFirst().orElseGet(this::newPool), feed, partition);
                 loads.merge(follower.pool, 1, Integer::sum);
                 followers.put(partition, follower);
                 if (isShare) {
@@ -151,21 +155,24 @@ public final class Membership {
             }
             Attempts stores = pools.get(0).attempts(Target.coordinator(group));
             CompletableFuture<Void> result = stores.bounded(new CompletableFuture<>());
-            Stream<Follower> moved = followers.values().stream().filter(one -> !Objects.equals(one.taken(), one.stored));
-            CompletableFuture.allOf(moved.map(one -> store(one, one.taken(), stores, result)).toArray(CompletableFuture<?>[]::new))
+            Stream<Follower> moved =
+                    followers.values().stream().filter(one -> !Objects.equals(one.taken(), one.stored));
+            CompletableFuture.allOf(moved.map(one -> store(one, one.taken(), stores, result))
+                            .toArray(CompletableFuture<?>[]::new))
                     .whenComplete((none, error) -> Loop.complete(result, none, error));
             return result;
         });
     }
 
     private CompletableFuture<Void> store(Follower follower, Position position, Attempts stores, Future<?> call) {
-        Supplier<RafkaException> lost =
-                () -> new RafkaException(Code.FENCED, "the member lost " + follower.partition + " while it stored the position");
+        Supplier<RafkaException> lost = () -> new RafkaException(
+                Code.FENCED, "the member lost " + follower.partition + " while it stored the position");
         if (followers.get(follower.partition) != follower || call.isDone()) {
             throw lost.get();
         }
         Connection coordinator = standing.connection();
-        Command store = new Command("STORE").partition(follower.partition).string(group).words(position);
+        Command store =
+                new Command("STORE").partition(follower.partition).string(group).words(position);
         return coordinator.send(store).thenRun(() -> follower.stored = position).exceptionallyCompose(thrown -> {
             RafkaException error = Loop.errorOf(thrown);
             if (error.code() != Code.UNAVAILABLE) {
@@ -180,16 +187,20 @@ public final class Membership {
     /** Sends a command with the records' hashes to each IDLE that holds some, and waits for all. */
     public void settle(List<Feed.Pushed> records, Function<String, Command> commandForTag) {
         Map<Connection.Request, List<Hash>> hashes = new LinkedHashMap<>();
-        records.forEach(one -> hashes.computeIfAbsent(one.idle, absent -> new ArrayList<>()).add(one.record().hash()));
+        records.forEach(one -> hashes.computeIfAbsent(one.idle, absent -> new ArrayList<>())
+                .add(one.record().hash()));
         cluster.loop().await(() -> {
             List<CompletableFuture<Reply>> answers = new ArrayList<>();
             hashes.forEach((idle, all) -> {
                 for (int from = 0; from < all.size(); from += HASHES_MAX) {
-                    Object[] some = all.subList(from, Math.min(from + HASHES_MAX, all.size())).toArray();
+                    Object[] some = all.subList(from, Math.min(from + HASHES_MAX, all.size()))
+                            .toArray();
                     answers.add(settle(idle, commandForTag.apply(idle.tag).words(some)));
                 }
             });
-            return pools.get(0).attempts(Target.ANY).bounded(CompletableFuture.allOf(answers.toArray(CompletableFuture<?>[]::new)));
+            return pools.get(0)
+                    .attempts(Target.ANY)
+                    .bounded(CompletableFuture.allOf(answers.toArray(CompletableFuture<?>[]::new)));
         });
     }
 

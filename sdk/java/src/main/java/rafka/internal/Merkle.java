@@ -15,7 +15,11 @@ public final class Merkle {
     /** {@code headers} has each header's name, then its value. */
     public static Hash recordHash(long offset, long time, byte[] key, byte[] value, List<byte[]> headers) {
         MessageDigest state = sha256();
-        state.update(ByteBuffer.allocate(17).put((byte) 0).putLong(offset).putLong(time).array());
+        state.update(ByteBuffer.allocate(17)
+                .put((byte) 0)
+                .putLong(offset)
+                .putLong(time)
+                .array());
         put(state, key);
         put(state, value);
         state.update(ByteBuffer.allocate(4).putInt(headers.size() / 2).array());
@@ -24,7 +28,8 @@ public final class Merkle {
     }
 
     private static void put(MessageDigest state, byte[] bytes) {
-        state.update(ByteBuffer.allocate(4).putInt(bytes == null ? -1 : bytes.length).array());
+        state.update(
+                ByteBuffer.allocate(4).putInt(bytes == null ? -1 : bytes.length).array());
         if (bytes != null) {
             state.update(bytes);
         }
@@ -91,7 +96,11 @@ public final class Merkle {
         if (left == null || right == null) {
             return null;
         }
-        return Hash.of(sha256().digest(ByteBuffer.allocate(65).put((byte) 1).put(left.bytes()).put(right.bytes()).array()));
+        return Hash.of(sha256().digest(ByteBuffer.allocate(65)
+                .put((byte) 1)
+                .put(left.bytes())
+                .put(right.bytes())
+                .array()));
     }
 
     private static MessageDigest sha256() {

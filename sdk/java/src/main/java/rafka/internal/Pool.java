@@ -59,6 +59,8 @@ public final class Pool {
         Runnable end = () -> all.forEach(connection -> connection.fail(Loop.closed()));
         cluster.loop().later(Math.min(FAREWELL, cluster.timeout()), end);
         Stream<Connection> greeted = all.stream().filter(connection -> connection.opened.isDone());
-        return Loop.settled(greeted.map(connection -> connection.send(new Command("LOGOUT"))).toList()).thenRun(end);
+        return Loop.settled(greeted.map(connection -> connection.send(new Command("LOGOUT")))
+                        .toList())
+                .thenRun(end);
     }
 }

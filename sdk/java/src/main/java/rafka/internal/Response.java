@@ -10,7 +10,15 @@ import rafka.RafkaException.Code;
  * sentence. {@code size} counts the bytes on the wire, and {@code weight} estimates those in memory.
  */
 record Response(Kind kind, String tag, Items items, String text, long size, long weight) {
-    enum Kind { GREETING, DATA, OK, NO, BAD, CONTINUATION, BYE }
+    enum Kind {
+        GREETING,
+        DATA,
+        OK,
+        NO,
+        BAD,
+        CONTINUATION,
+        BYE
+    }
 
     /** A refusal that names the broker to ask instead. */
     static final class Referral extends RafkaException {
@@ -36,6 +44,8 @@ record Response(Kind kind, String tag, Items items, String text, long size, long
             items.text();
             return new Referral(text, items.address());
         }
-        return code == Code.CONFLICT ? new RafkaException.Conflict(text, items.offset()) : new RafkaException(code, text);
+        return code == Code.CONFLICT
+                ? new RafkaException.Conflict(text, items.offset())
+                : new RafkaException(code, text);
     }
 }

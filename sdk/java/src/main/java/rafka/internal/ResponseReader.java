@@ -19,16 +19,21 @@ final class ResponseReader {
     private static final int DEPTH = 16;
 
     private final InputStream input;
+    private final Runnable pulse;
     private final ByteBuffer unread = ByteBuffer.allocate(1 << 16).limit(0);
     /** The present line without its end, and the place in it. */
     private byte[] line;
+
     private int at;
     /** The bytes and items of the present response so far. */
     private long size;
+
     private int count;
 
-    ResponseReader(InputStream input) {
+    /** {@code pulse} runs whenever bytes arrive, so a long response on a slow link is not taken for silence. */
+    ResponseReader(InputStream input, Runnable pulse) {
         this.input = input;
+        this.pulse = pulse;
     }
 
     Response next() throws IOException {
@@ -69,6 +74,7 @@ final class ResponseReader {
                 throw new EOFException("the broker closed the connection");
             }
             unread.clear().limit(length);
+            pulse.run();
         }
     }
 

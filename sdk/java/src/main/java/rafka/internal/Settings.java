@@ -7,4 +7,9 @@ import rafka.proof.TrustedKeys;
 
 /** What a builder has collected. {@code tls}, {@code sasl}, {@code clientId} and {@code keys} may be null. */
 public record Settings(
-        List<String> servers, SSLContext tls, Login.Mechanism sasl, String clientId, TrustedKeys keys, Duration timeout) {}
+        List<String> servers,
+        SSLContext tls,
+        Login.Mechanism sasl,
+        String clientId,
+        TrustedKeys keys,
+        Duration timeout) {}

@@ -36,6 +36,7 @@ final class Transport {
     private final BlockingQueue<Line> lines = new LinkedBlockingQueue<>();
     /** The responses to a login; a BYE once the connection has ended. */
     private final BlockingQueue<Response> loginResponses = new LinkedBlockingQueue<>(16);
+
     private OutputStream output;
 
     Transport(Connection connection, Settings settings, Loop loop) {
@@ -79,7 +80,8 @@ final class Transport {
                 connection.fail(error);
             } catch (Exception | OutOfMemoryError error) {
                 boolean isUntrusted = error instanceof SSLException && error.getCause() instanceof CertificateException;
-                connection.fail(new RafkaException(isUntrusted ? Code.TLS : Code.DISCONNECTED, error.toString(), error));
+                connection.fail(
+                        new RafkaException(isUntrusted ? Code.TLS : Code.DISCONNECTED, error.toString(), error));
             }
         });
     }
@@ -87,7 +89,7 @@ final class Transport {
     private Void read() throws IOException {
         Socket socket = dial();
         output = new BufferedOutputStream(socket.getOutputStream(), 1 << 16);
-        ResponseReader reader = new ResponseReader(socket.getInputStream());
+        ResponseReader reader = new ResponseReader(socket.getInputStream(), connection::hear);
         checkGreeting(reader.next());
         run(this::write);
         while (true) {
@@ -120,12 +122,16 @@ final class Transport {
         if (greeting.kind() != Response.Kind.GREETING || !offered.contains("RAFKA1")) {
             throw Items.broken("it does not greet with RAFKA1");
         }
-        List<String> mechanisms = offered.stream().filter(capability -> capability.startsWith("AUTH=")).toList();
+        List<String> mechanisms = offered.stream()
+                .filter(capability -> capability.startsWith("AUTH="))
+                .toList();
         if (settings.sasl() == null && !mechanisms.isEmpty()) {
             throw new RafkaException(Code.LOGIN, connection.address() + " needs a login by one of " + mechanisms);
         }
-        if (settings.sasl() != null && !mechanisms.contains("AUTH=" + settings.sasl().name())) {
-            throw refused(connection.address() + " does not offer " + settings.sasl().name() + ", but " + mechanisms);
+        if (settings.sasl() != null
+                && !mechanisms.contains("AUTH=" + settings.sasl().name())) {
+            throw refused(
+                    connection.address() + " does not offer " + settings.sasl().name() + ", but " + mechanisms);
         }
     }
 
@@ -180,7 +186,8 @@ final class Transport {
             output.flush();
             Response response = loginResponses.take();
             switch (response.kind()) {
-                case CONTINUATION -> output.write((encode(login.answer(decode(response.text()))) + "\r\n").getBytes(UTF_8));
+                case CONTINUATION -> output.write(
+                        (encode(login.answer(decode(response.text()))) + "\r\n").getBytes(UTF_8));
                 case DATA -> last = decode(response.items().text());
                 case OK -> {
                     login.finish(last);

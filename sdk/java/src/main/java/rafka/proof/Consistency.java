@@ -27,7 +27,7 @@ public final class Consistency {
         return new Consistency(Fields.parse(json));
     }
 
-    /** Throws {@link RafkaException} with {@code INTEGRITY} unless both heads are trusted, and this extends the other. */
+    /** Throws {@link RafkaException} with {@code INTEGRITY} unless this trusted head extends the other. */
     public void verify(Head earlier, TrustedKeys keys) {
         earlier.verify(keys);
         head.verify(keys);

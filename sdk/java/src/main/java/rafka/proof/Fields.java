@@ -63,7 +63,8 @@ record Fields(Map<?, ?> map) {
     }
 
     int smallNumber(String name) {
-        return as(Long.class, map.get(name), number -> number >>> 31 == 0, name, "a number of 31 bits").intValue();
+        return as(Long.class, map.get(name), number -> number >>> 31 == 0, name, "a number of 31 bits")
+                .intValue();
     }
 
     /** Reads text without line ends, which would let one signed statement pass for another. */
@@ -86,7 +87,9 @@ record Fields(Map<?, ?> map) {
     }
 
     List<Hash> path() {
-        return list("path").stream().map(hash -> new Hash(hex(hash, "each hash of a path", 64))).toList();
+        return list("path").stream()
+                .map(hash -> new Hash(hex(hash, "each hash of a path", 64)))
+                .toList();
     }
 
     NewRecord asRecord() {
@@ -107,7 +110,8 @@ record Fields(Map<?, ?> map) {
             return null;
         }
         try {
-            return Base64.getDecoder().decode(as(String.class, value, text -> text.length() % 4 == 0, "bytes", "base64"));
+            return Base64.getDecoder()
+                    .decode(as(String.class, value, text -> text.length() % 4 == 0, "bytes", "base64"));
         } catch (IllegalArgumentException error) {
             throw malformed("bytes must be base64");
         }

@@ -44,7 +44,8 @@ public final class Head {
         boolean isSigned = keys.signed(key, signature, "rafka head 1", tree(), end, size, root);
         Fields.require(isSigned, "the head's signature does not match its fields");
         Fields.require(size <= end - start, "the head has more batches than offsets");
-        Fields.require(size > 0 || root.equals(Merkle.root(List.of())), "the head has no batches, but the root of some");
+        Fields.require(
+                size > 0 || root.equals(Merkle.root(List.of())), "the head has no batches, but the root of some");
     }
 
     /** Returns the lines that name the tree in a signed statement. */

@@ -12,7 +12,12 @@ import rafka.internal.Merkle;
 public final class Receipt {
     private record Batch(long index, Hash leaf, long count, Hash root, List<Hash> path, String signature) {
         Batch(Fields of) {
-            this(of.number("index"), of.hash("leaf"), of.number("count"), of.hash("root"), of.path(),
+            this(
+                    of.number("index"),
+                    of.hash("leaf"),
+                    of.number("count"),
+                    of.hash("root"),
+                    of.path(),
                     of.hex("signature", 128));
         }
     }
@@ -34,10 +39,11 @@ public final class Receipt {
         path = fields.path();
         batch = new Batch(Fields.object(fields.map().get("batch"), "batch"));
         head = new Head(fields.map().get("head"));
-        record = Optional.ofNullable(fields.map().get("record")).map(one -> Fields.object(one, "record").asRecord());
+        record = Optional.ofNullable(fields.map().get("record"))
+                .map(one -> Fields.object(one, "record").asRecord());
     }
 
-    /** Reads a receipt, without verifying it. Throws {@link RafkaException} with {@code INTEGRITY} if it is malformed. */
+    /** Reads a receipt, unverified. Throws {@link RafkaException} with {@code INTEGRITY} if it is malformed. */
     public static Receipt parse(String json) {
         return new Receipt(Fields.parse(json));
     }
@@ -46,7 +52,8 @@ public final class Receipt {
     public void verify(TrustedKeys keys) {
         head.verify(keys);
         Fields.require(head.start() <= offset && offset < head.end(), "the offset is not among those of the head");
-        Hash hashed = record.map(one -> one.hash(offset, one.timestamp().orElseThrow())).orElse(hash);
+        Hash hashed = record.map(one -> one.hash(offset, one.timestamp().orElseThrow()))
+                .orElse(hash);
         Fields.require(hashed.equals(hash), "the record does not have the receipt's hash");
         Fields.require(
                 batch.root.equals(Merkle.rootAbove(hash, index, batch.count, path)),
@@ -54,8 +61,10 @@ public final class Receipt {
         Fields.require(
                 head.root().equals(Merkle.rootAbove(batch.leaf, batch.index, head.size(), batch.path)),
                 "the path does not lead from the batch to the root of the head");
-        Object[] lines = {"rafka record 1", head.tree(), offset, hash, batch.index, batch.leaf, batch.count, batch.root};
-        Fields.require(keys.signed(head.key(), batch.signature, lines), "the batch's signature does not match the record");
+        Object[] lines = {"rafka record 1", head.tree(), offset, hash, batch.index, batch.leaf, batch.count, batch.root
+        };
+        Fields.require(
+                keys.signed(head.key(), batch.signature, lines), "the batch's signature does not match the record");
     }
 
     /** {@return the record's offset} */

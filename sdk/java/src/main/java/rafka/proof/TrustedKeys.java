@@ -32,8 +32,9 @@ public record TrustedKeys(Set<String> keys) {
     /** {@return the keys in a cluster's list of keys, which is JSON} */
     public static TrustedKeys parse(String json) {
         List<?> entries = Fields.document(Fields.parse(json), "keys").list("keys");
-        return new TrustedKeys(
-                entries.stream().map(entry -> Fields.object(entry, "a key").hex("key", 64)).collect(Collectors.toSet()));
+        return new TrustedKeys(entries.stream()
+                .map(entry -> Fields.object(entry, "a key").hex("key", 64))
+                .collect(Collectors.toSet()));
     }
 
     /** Returns whether a trusted key has signed these lines, and throws if the key is not trusted. */

@@ -100,12 +100,16 @@ public final class Driver {
         String name = request.text("reader");
         switch (request.text("op")) {
             case "connect" -> clients.put(request.text("client"), connect(request));
-            case "subscribe" -> readers.put(name, request.text("from").equals("*")
-                    ? client.subscribeToNew(request.partition())
-                    : client.subscribe(request.partition(), Position.parse(request.text("from"))));
-            case "join" -> readers.put(name, request.has("share")
-                    ? client.joinShare(request.text("group"), request.texts("topics"))
-                    : client.join(request.text("group"), request.texts("topics")));
+            case "subscribe" -> readers.put(
+                    name,
+                    request.text("from").equals("*")
+                            ? client.subscribeToNew(request.partition())
+                            : client.subscribe(request.partition(), Position.parse(request.text("from"))));
+            case "join" -> readers.put(
+                    name,
+                    request.has("share")
+                            ? client.joinShare(request.text("group"), request.texts("topics"))
+                            : client.join(request.text("group"), request.texts("topics")));
             case "store" -> ((Member) readers.get(name)).store();
             case "settle" -> settle(request);
             case "close" -> {
@@ -127,13 +131,17 @@ public final class Driver {
             case "fetch" -> {
                 Position from = Position.parse(request.text("from"));
                 Fetched fetched = client.fetch(request.partition(), from, (int) request.number("limit"));
-                yield Map.of("records", fetched.records().stream().map(Driver::received).toList());
+                yield Map.of(
+                        "records",
+                        fetched.records().stream().map(Driver::received).toList());
             }
             case "take" -> take(request);
             case "hash" -> {
                 NewRecord record = record(request.fields.get("record"));
                 long offset = Long.parseLong(request.text("offset"));
-                yield Map.of("hash", record.hash(offset, record.timestamp().orElseThrow()).hex());
+                yield Map.of(
+                        "hash",
+                        record.hash(offset, record.timestamp().orElseThrow()).hex());
             }
             case "partition" -> Map.of(
                     "partition", Partition.indexOf(bytes(request.text("key")), (int) request.number("partitions")));
@@ -143,7 +151,8 @@ public final class Driver {
     }
 
     private static Client connect(Request request) {
-        ClientBuilder builder = Client.builder(request.texts("servers")).timeout(Duration.ofMillis(request.number("timeout")));
+        ClientBuilder builder =
+                Client.builder(request.texts("servers")).timeout(Duration.ofMillis(request.number("timeout")));
         if (request.has("ca")) {
             builder.tlsTrusting(request.text("ca"));
         }
@@ -152,12 +161,13 @@ public final class Driver {
         }
         if (request.has("sasl")) {
             Request sasl = new Request(request.fields.get("sasl"));
-            builder.sasl(switch (sasl.text("mechanism")) {
-                case "PLAIN" -> Sasl.plain(sasl.text("user"), sasl.text("password"));
-                case "SCRAM-SHA-256" -> Sasl.scramSha256(sasl.text("user"), sasl.text("password"));
-                case "SCRAM-SHA-512" -> Sasl.scramSha512(sasl.text("user"), sasl.text("password"));
-                default -> Sasl.oauthBearer(() -> sasl.text("token"));
-            });
+            builder.sasl(
+                    switch (sasl.text("mechanism")) {
+                        case "PLAIN" -> Sasl.plain(sasl.text("user"), sasl.text("password"));
+                        case "SCRAM-SHA-256" -> Sasl.scramSha256(sasl.text("user"), sasl.text("password"));
+                        case "SCRAM-SHA-512" -> Sasl.scramSha512(sasl.text("user"), sasl.text("password"));
+                        default -> Sasl.oauthBearer(() -> sasl.text("token"));
+                    });
         }
         return builder.connect();
     }
@@ -166,14 +176,18 @@ public final class Driver {
         Topic topic = request.has("partition") ? null : client.topic(request.text("topic"));
         List<CompletableFuture<Appended>> calls = new ArrayList<>();
         for (Object batch : request.list("batches")) {
-            Append append = Append.of(((List<?>) batch).stream().map(Driver::record).toList());
+            Append append =
+                    Append.of(((List<?>) batch).stream().map(Driver::record).toList());
             append = request.has("at") ? append.at(Position.parse(request.text("at"))) : append;
             append = request.has("receipt") ? append.withReceipt() : append;
-            Partition partition = topic == null ? request.partition() : topic.partitionFor(append.records().get(0).key());
+            Partition partition = topic == null
+                    ? request.partition()
+                    : topic.partitionFor(append.records().get(0).key());
             calls.add(client.append(partition, append));
         }
         return calls.stream()
-                .map(call -> call.handle((stored, error) -> error == null ? appended(stored) : failure((RafkaException) error)))
+                .map(call -> call.handle(
+                        (stored, error) -> error == null ? appended(stored) : failure((RafkaException) error)))
                 .map(CompletableFuture::join)
                 .toList();
     }
@@ -209,14 +223,17 @@ public final class Driver {
     }
 
     private void settle(Request request) {
-        ShareMember.Settlement how = switch (request.text("action")) {
-            case "ack" -> ShareMember.Settlement.ACCEPT;
-            case "nack" -> ShareMember.Settlement.RELEASE;
-            case "reject" -> ShareMember.Settlement.REJECT;
-            default -> ShareMember.Settlement.EXTEND;
-        };
+        ShareMember.Settlement how =
+                switch (request.text("action")) {
+                    case "ack" -> ShareMember.Settlement.ACCEPT;
+                    case "nack" -> ShareMember.Settlement.RELEASE;
+                    case "reject" -> ShareMember.Settlement.REJECT;
+                    default -> ShareMember.Settlement.EXTEND;
+                };
         String name = request.text("reader");
-        List<Delivery> taken = request.list("hashes").stream().map(hash -> deliveries.get(name + " " + hash)).toList();
+        List<Delivery> taken = request.list("hashes").stream()
+                .map(hash -> deliveries.get(name + " " + hash))
+                .toList();
         ((ShareMember) readers.get(name)).settle(how, taken);
     }
 
@@ -239,29 +256,50 @@ public final class Driver {
     }
 
     private static Map<String, Object> failure(RafkaException error) {
-        String code = switch (error.code()) {
-            case BAD -> "PROTOCOL";
-            case TLS, DISCONNECTED, TIMEOUT -> "UNAVAILABLE";
-            default -> error.code().name();
-        };
+        String code =
+                switch (error.code()) {
+                    case BAD -> "PROTOCOL";
+                    case TLS, DISCONNECTED, TIMEOUT -> "UNAVAILABLE";
+                    default -> error.code().name();
+                };
         return Map.of("error", code, "message", error.getMessage());
     }
 
     private static Map<String, Object> appended(Appended stored) {
         Map<String, Object> result = new HashMap<>(Map.of(
-                "partition", stored.partition().index(), "first", "" + stored.first(), "last", "" + stored.last(),
-                "time", stored.timestamp(), "hash", stored.hash().hex()));
+                "partition",
+                stored.partition().index(),
+                "first",
+                "" + stored.first(),
+                "last",
+                "" + stored.last(),
+                "time",
+                stored.timestamp(),
+                "hash",
+                stored.hash().hex()));
         stored.receipt().ifPresent(receipt -> result.put("receipt", Json.parse(receipt.toString())));
         return result;
     }
 
     private static Map<String, Object> received(StoredRecord record) {
         Map<String, Object> result = new HashMap<>(Map.of(
-                "topic", record.partition().topic(), "partition", record.partition().index(),
-                "offset", "" + record.offset(), "time", record.timestamp(), "hash", record.hash().hex()));
+                "topic",
+                record.partition().topic(),
+                "partition",
+                record.partition().index(),
+                "offset",
+                "" + record.offset(),
+                "time",
+                record.timestamp(),
+                "hash",
+                record.hash().hex()));
         result.put("key", base64(record.key()));
         result.put("value", base64(record.value()));
-        result.put("headers", record.headers().stream().map(one -> Arrays.asList(one.name(), base64(one.value()))).toList());
+        result.put(
+                "headers",
+                record.headers().stream()
+                        .map(one -> Arrays.asList(one.name(), base64(one.value())))
+                        .toList());
         return result;
     }
 
