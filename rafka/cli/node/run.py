@@ -206,7 +206,7 @@ def run(  # noqa: PLR0913 – one parameter for each option
     else:
         refuse_idle(ctx, ("secure_dir",), "--secure")
         _refuse_downgrade(settings, _data_dir(settings, data_dir))
-    given = ctx.params | {"listen": listen, "advertise": advertise}
+    given: dict[str, Any] = {**ctx.params, "listen": listen, "advertise": advertise}
     if given["native"] is not None or given["websocket"] is not None:
         settings = load("rafka.cli.node.native").native_settings(settings, given)
         given |= {"listen": DEFAULT_BOOTSTRAP, "advertise": None}
