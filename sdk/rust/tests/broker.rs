@@ -1,9 +1,9 @@
 //! What the conformance kit leaves out. `RAFKA_NATIVE` names a broker whose topic `proven` has receipts.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rafka::proof::{Keys, ProofError, PublicKey, Receipt};
-use rafka::{Append, Client, Code, Config, Error, NewRecord, Partition};
+use rafka::{Append, Client, Code, Config, Error, NewRecord, Partition, Settlement};
 
 fn config() -> Config {
     Config::new([std::env::var("RAFKA_NATIVE").expect("RAFKA_NATIVE names a broker")]).client_id("the tests")
@@ -102,4 +102,35 @@ async fn dropping_everything_leaves_no_task() {
         tokio::task::yield_now().await;
     }
     assert_eq!(metrics.num_alive_tasks(), 0);
+}
+
+#[tokio::test]
+#[ignore = "needs a broker"]
+async fn every_reader_works_in_a_task_of_its_own() {
+    let (client, log) = new_topic("spawned", 1).await;
+    let work = tokio::spawn(async move {
+        let appends: Vec<_> = (0..10).map(|_| client.append(&log, vec![NewRecord::new("x"); 500])).collect();
+        let (mut subscription, mut member) = (client.subscribe(&log, 0).await?, client.join(&log.topic, [&log.topic]));
+        for offset in 0..5000 {
+            assert_eq!((subscription.next().await?.offset, member.next().await?.offset), (offset, offset));
+        }
+        for append in appends {
+            append.await?;
+        }
+        assert_eq!(client.fetch(&log, 0, usize::MAX).await?.next, subscription.position());
+        member.store().await?;
+        let mut worker = client.join_share(&format!("share-{}", log.topic), [&log.topic]);
+        // A share group begins at the end, wherever that is when it first reads.
+        let delivery = loop {
+            client.topic(&log.topic).await?.append(NewRecord::new("y")).await?;
+            if let Ok(delivery) = tokio::time::timeout(Duration::from_millis(100), worker.next()).await {
+                break delivery?;
+            }
+        };
+        worker.settle(Settlement::Accept, [&delivery]).await?;
+        tokio::join!(subscription.close(), member.close(), worker.close());
+        client.close().await;
+        Ok::<_, Error>(())
+    });
+    assert_eq!(work.await.unwrap(), Ok(()));
 }

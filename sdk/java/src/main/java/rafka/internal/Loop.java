@@ -86,7 +86,11 @@ public final class Loop {
     }
 
     void background(Runnable work) {
-        sockets.execute(work);
+        try {
+            sockets.execute(work);
+        } catch (RejectedExecutionException closed) {
+            // The client has ended the connection that this would serve.
+        }
     }
 
     /** Starts work on the loop. The result fails if the client is closed first. */
