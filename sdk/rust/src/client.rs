@@ -111,7 +111,7 @@ impl Client {
         read::fetch::fetch(&self.0.pool, partition, from.into(), limit).await
     }
 
-    /// Follows a partition. This returns once the broker has accepted the position.
+    /// Follows a partition. This returns once its leader has begun; [`Code::Diverged`] may come from the first `next`.
     pub async fn subscribe(&self, partition: &Partition, from: impl Into<Start>) -> Result<Subscription> {
         Subscription::open(self.cluster(), partition.clone(), from.into()).await
     }

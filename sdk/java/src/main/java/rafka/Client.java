@@ -130,7 +130,7 @@ public final class Client implements AutoCloseable {
         return loop.await(() -> new Cursor(partition, from).fetch(pool, limit));
     }
 
-    /** Follows a partition from a position. This returns once the broker has accepted it. */
+    /** Follows a partition. This returns once its leader has begun; {@code DIVERGED} may come from the first poll. */
     public Subscription subscribe(Partition partition, Position from) {
         return new Subscription(cluster, partition, Objects.requireNonNull(from, "from"));
     }
