@@ -1,0 +1,33 @@
+"""Formats of keys and values, for streams, connectors and SQL. The names below are imported on first use."""
+
+from typing import TYPE_CHECKING
+
+from rafka.client.exports import lazy_exports
+
+if TYPE_CHECKING:
+    from rafka.serdes.errors import RegistryUnavailable, Unreadable, Unwritable
+    from rafka.serdes.plain import BYTES, INT32, INT64, JSON, TEXT, json_serde, serde_of
+    from rafka.serdes.serde import Serde
+else:
+    __getattr__ = lazy_exports(
+        __name__,
+        {
+            "errors": "RegistryUnavailable Unreadable Unwritable",
+            "plain": "BYTES INT32 INT64 JSON TEXT json_serde serde_of",
+            "serde": "Serde",
+        },
+    )
+
+__all__ = [
+    "BYTES",
+    "INT32",
+    "INT64",
+    "JSON",
+    "TEXT",
+    "RegistryUnavailable",
+    "Serde",
+    "Unreadable",
+    "Unwritable",
+    "json_serde",
+    "serde_of",
+]

@@ -1,0 +1,12 @@
+"""What can go wrong in a topology."""
+
+
+class TopologyError(ValueError):
+    """The topology has a mistake. It is raised while the topology is built, before any record is read."""
+
+
+class ProcessingFailed(Exception):
+    """A record could not be read or written, or a function of the topology raised; that error is the cause.
+
+    The task's state is then half changed: nothing of it since the last commit may be committed.
+    """

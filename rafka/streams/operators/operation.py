@@ -1,0 +1,116 @@
+"""An operation: one vertex of a topology's graph, and how a task turns it into functions."""
+
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Literal
+
+import attrs
+
+from rafka.core.record.reader import Headers
+from rafka.serdes.serde import Serde
+from rafka.streams.operators.state import CachedStore
+
+Push = Callable[[Any, Any, int], None]
+"""Takes one record: key, value and time in ms. A table's change is a record too; the value None deletes."""
+OutputRow = tuple[bytes | None, bytes | None, Headers, int]
+"""Key, value, headers, timestamp in ms."""
+StoreLayout = Literal["table", "windows", "sessions", "sliding", "private"]
+"""How a store's keys are laid out. All but "private" ones answer queries."""
+
+
+def discard(key: Any, value: Any, time: int) -> None:
+    """Take a record that no operation reads."""
+
+
+@attrs.define(eq=False)
+class TaskContext:
+    """What the operators of one task share.
+
+    partitions: how many each topic has; headers: those of the input record at hand; dropped: counts of records
+    by reason, since the task was made. Operators add themselves to the three lists.
+    """
+
+    partition: int
+    partitions: Mapping[str, int]
+    headers: Headers = ()
+    output: dict[tuple[str, int], list[OutputRow]] = attrs.Factory(dict)
+    dropped: Counter[str] = attrs.Factory(Counter)
+    after_record: list[Callable[[int], None]] = attrs.Factory(list)
+    on_tick: list[Callable[[int], None]] = attrs.Factory(list)
+    before_flush: list[Callable[[], None]] = attrs.Factory(list)
+
+
+@attrs.frozen(eq=False)
+class Wiring:
+    """What an operation is connected to in one task. outputs: the readers of each port that has any."""
+
+    context: TaskContext
+    outputs: Mapping[str, Push]
+    topic: str
+    own_store: CachedStore | None
+    input_stores: Sequence[CachedStore | None]
+
+    @property
+    def forward(self) -> Push:
+        return self.outputs.get("", discard)
+
+    @property
+    def store(self) -> CachedStore:
+        assert self.own_store is not None
+        return self.own_store
+
+    def table(self, index: int) -> CachedStore:
+        """Return the store of the table that is an input."""
+        store = self.input_stores[index]
+        assert store is not None
+        return store
+
+
+@attrs.frozen(eq=False)
+class Outlet:
+    """One output of an operation. Most have only the port ""."""
+
+    operation: "Operation"
+    port: str = ""
+
+
+@attrs.frozen
+class StoreNeed:
+    """An operation's store. meaning: all that decides how entries are read; key_bytes: what places a key."""
+
+    layout: StoreLayout
+    meaning: str
+    key_bytes: Callable[[Any], bytes]
+
+
+@attrs.frozen
+class Intake:
+    """How the records of a topic are read. dead_letters: the topic for unreadable ones; None stops the task."""
+
+    key: Serde[Any]
+    value: Serde[Any]
+    time: Callable[[Any], Any] | None = None
+    dead_letters: str | None = None
+
+
+@attrs.frozen(eq=False, repr=False)
+class Operation:
+    """A step of a topology. It holds no state, so any number of tasks can run it.
+
+    build: returns one function for each input. topic: the user's topic that it reads or writes. An operation with
+    an intake reads a topic; if it has an input too, that topic is an internal one, which `build` writes.
+    """
+
+    kind: str
+    inputs: tuple[Outlet, ...] = ()
+    build: Callable[[Wiring], Sequence[Push]] = lambda _: ()
+    name: str | None = None
+    detail: str = ""
+    store: StoreNeed | None = None
+    intake: Intake | None = None
+    topic: str | None = None
+    partitions: int = 0
+
+    @property
+    def is_repartition(self) -> bool:
+        return self.intake is not None and bool(self.inputs)

@@ -1,0 +1,144 @@
+"""Python values as the bytes of stores and repartition topics: MessagePack, extended so that types come back.
+
+Unlike pickle's, these bytes cannot make the reader import a module or call a function: a class is looked up among
+the modules that are loaded, and only enums and classes of records are made.
+"""
+
+import dataclasses
+import sys
+from collections import Counter, deque
+from collections.abc import Callable
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from functools import cache, reduce
+from typing import Any
+from uuid import UUID
+
+import attrs
+
+from rafka.serdes.errors import Unreadable, Unwritable
+from rafka.serdes.serde import Serde
+
+try:
+    import msgpack
+    import msgspec
+except ModuleNotFoundError as error:
+    raise ModuleNotFoundError("Streams need an extra: pip install 'rafka[streams]'", name=error.name) from None
+
+_OBJECT = 0
+_EXTENSIONS: dict[int, tuple[type, Callable[[Any], Any], Callable[[Any], Any]]] = {
+    1: (tuple, list, tuple),
+    2: (set, lambda items: sorted(items, key=pack), set),
+    3: (frozenset, lambda items: sorted(items, key=pack), frozenset),
+    4: (int, hex, lambda text: int(text, 16)),  # beyond 64 bits
+    5: (Decimal, str, Decimal),
+    6: (datetime, datetime.isoformat, datetime.fromisoformat),
+    7: (date, date.isoformat, date.fromisoformat),
+    8: (time, time.isoformat, time.fromisoformat),
+    9: (timedelta, lambda span: [span.days, span.seconds, span.microseconds], lambda parts: timedelta(*parts)),
+    10: (UUID, str, UUID),
+    11: (Counter, dict, Counter),
+    12: (deque, lambda items: [list(items), items.maxlen], lambda parts: deque(*parts)),
+}
+"""By code, which is stored and never changes: a type, how it becomes plainer values, and how it comes back."""
+_CODES = {kind: code for code, (kind, _, _) in _EXTENSIONS.items()}
+_NOT_TEXT = b"\xff"
+"""Begins a key that is not a string. No UTF-8 does."""
+_BUFFER_BYTES = 256
+
+
+@cache
+def _fields(kind: type) -> tuple[str, ...] | None:
+    """Return the fields of a class of records, or None for any other class."""
+    if dataclasses.is_dataclass(kind):
+        return tuple(field.name for field in dataclasses.fields(kind))
+    if attrs.has(kind):
+        return tuple(field.name for field in attrs.fields(kind))
+    if issubclass(kind, msgspec.Struct):
+        return kind.__struct_fields__
+    return getattr(kind, "_fields", None) if issubclass(kind, tuple) else None
+
+
+def _find(module: str, name: str) -> Any:
+    return reduce(lambda scope, part: getattr(scope, part, None), name.split("."), sys.modules.get(module))
+
+
+@cache
+def _address(kind: type) -> tuple[str, str]:
+    if not issubclass(kind, Enum) and _fields(kind) is None:
+        raise Unwritable(
+            f"a {kind.__name__} cannot be kept in a store or sent to another partition: use plain values, "
+            "a dataclass, an attrs class or a msgspec struct"
+        )
+    if _find(kind.__module__, kind.__qualname__) is None:
+        raise Unwritable(
+            f"{kind.__qualname__} could not be found again after a restart: define it at the top of a module"
+        )
+    return kind.__module__, kind.__qualname__
+
+
+def _extend(value: Any) -> Any:
+    kind = type(value)
+    if code := _CODES.get(kind):
+        return msgpack.ExtType(code, pack(_EXTENSIONS[code][1](value)))
+    address = _address(kind)
+    content = value.name if isinstance(value, Enum) else {one: getattr(value, one) for one in _fields(kind) or ()}
+    return msgpack.ExtType(_OBJECT, pack([*address, content]))
+
+
+def _restore(code: int, data: bytes) -> Any:
+    if code != _OBJECT:
+        return _EXTENSIONS[code][2](unpack(data))
+    module, name, content = unpack(data)
+    kind = _find(module, name)
+    if isinstance(kind, type) and issubclass(kind, Enum):
+        return kind[content]
+    fields = _fields(kind) if isinstance(kind, type) else None
+    if fields is None:
+        raise Unreadable(
+            f"the state holds a {module}.{name}, and the application has no such class of records: "
+            "bring the name back, or reset the application"
+        )
+    return _record(kind, fields, content)
+
+
+def _record(kind: Any, fields: tuple[str, ...], content: dict[str, Any]) -> Any:
+    """Make a record. A field that its class has lost is left out, and one that it has gained takes its default."""
+    known = {name: content[name] for name in fields if name in content}
+    if len(known) < len(fields) or issubclass(kind, msgspec.Struct | tuple):
+        return kind(**known)
+    record = object.__new__(kind)  # converters and __post_init__ have had their turn
+    for name, value in known.items():
+        object.__setattr__(record, name, value)
+    return record
+
+
+def pack(value: Any) -> bytes:
+    """Return a value's bytes, or raise `Unwritable`."""
+    packer = msgpack.Packer(default=_extend, strict_types=True, buf_size=_BUFFER_BYTES)
+    return packer.pack(value)  # type: ignore[no-any-return]
+
+
+def packer() -> Callable[[Any], bytes]:
+    """Return a faster `pack` for the use of one task."""
+    return msgpack.Packer(default=_extend, strict_types=True, buf_size=_BUFFER_BYTES).pack  # type: ignore[no-any-return]
+
+
+def unpack(data: bytes) -> Any:
+    """Return a new value that equals the one packed."""
+    return msgpack.unpackb(data, ext_hook=_restore, strict_map_key=False)
+
+
+def pack_key(key: Any) -> bytes:
+    """Return the bytes by which keys are compared. Those of a string are its UTF-8."""
+    return key.encode() if type(key) is str else _NOT_TEXT + pack(key)
+
+
+def unpack_key(data: bytes) -> Any:
+    """Return the key that was packed."""
+    return unpack(data[1:]) if data[:1] == _NOT_TEXT else data.decode()
+
+
+PACKED: Serde[Any] = Serde("packed", pack, unpack)
+PACKED_KEY: Serde[Any] = Serde("packed key", pack_key, unpack_key)

@@ -1,0 +1,168 @@
+"""Where records enter and leave a task: decoding, event time and dead letters; encoding and partitioning."""
+
+from collections.abc import Callable, Iterable, Sequence
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from rafka.client.partitioner import partition_of
+from rafka.core.record.reader import RecordRow
+from rafka.serdes.errors import RegistryUnavailable, Unreadable
+from rafka.streams.errors import ProcessingFailed
+from rafka.streams.operators.operation import Intake, OutputRow, Push, TaskContext, discard
+
+LATEST_TIME = 253_402_300_799_999
+"""The end of the year 9999. A later time is one in micro- or nanoseconds."""
+REMEMBERED_KEYS = 50_000
+"""How many keys' partitions a writer keeps, since hashing a key costs more than the rest of its work."""
+REMEMBERED_KEY_BYTES = 128
+_EPOCH = datetime.fromtimestamp(0, UTC)
+_MILLISECOND = timedelta(milliseconds=1)
+
+_Decoder = Callable[[RecordRow], tuple[Any, Any, int]]
+
+
+def fan_out(pushes: Sequence[Push]) -> Push:
+    """Return the function that gives a record to each of several."""
+    if len(pushes) <= 1:
+        return pushes[0] if pushes else discard
+
+    def push(key: Any, value: Any, time: int) -> None:
+        for one in pushes:
+            one(key, value, time)
+
+    return push
+
+
+def milliseconds(moment: object) -> int:
+    """Return an event time, given in ms, as a datetime or as ISO 8601. One without a zone is in UTC."""
+    if isinstance(moment, str):
+        moment = datetime.fromisoformat(moment)
+    if isinstance(moment, datetime):
+        moment = ((moment if moment.tzinfo else moment.replace(tzinfo=UTC)) - _EPOCH) // _MILLISECOND
+    if isinstance(moment, bool) or not isinstance(moment, int | float) or not 0 <= moment <= LATEST_TIME:
+        raise Unreadable(f"{moment!r:.60} is not a time: give milliseconds since 1970, a datetime or ISO 8601")
+    return int(moment)
+
+
+def _decoder(intake: Intake) -> _Decoder:
+    read_key, read_value, time_of = intake.key.decode, intake.value.decode, intake.time
+
+    def decode(row: RecordRow) -> tuple[Any, Any, int]:
+        key, value, _, time, _ = row
+        if value is not None:
+            value = read_value(value)
+            if time_of is not None and value is not None:
+                time = time_of(value)
+        if type(time) is not int or not 0 <= time <= LATEST_TIME:
+            time = milliseconds(time)
+        return None if key is None else read_key(key), value, time
+
+    return decode
+
+
+class TopicReader:
+    """Feeds the records of one topic to the operations that read it."""
+
+    def __init__(self, context: TaskContext, topic: str) -> None:
+        self._context = context
+        self._topic = topic
+        self._readers: list[tuple[_Decoder, Push, Intake]] = []
+
+    def add(self, intake: Intake, push: Push) -> None:
+        self._readers.append((_decoder(intake), push, intake))
+
+    def clock(self) -> Callable[[RecordRow], int] | None:
+        decode = next((decode for decode, _, intake in self._readers if intake.time), None)
+        if decode is None:
+            return None
+
+        def time_of(row: RecordRow) -> int:
+            try:
+                return decode(row)[2]
+            except RegistryUnavailable:
+                raise
+            except Exception:  # noqa: BLE001 – the record goes first, and `read` deals with it
+                return 0
+
+        return time_of
+
+    def read(self, rows: Iterable[RecordRow]) -> None:
+        context, readers, after_record = self._context, self._readers, self._context.after_record
+        for row in rows:
+            context.headers = row[2]
+            for decode, push, intake in readers:
+                try:
+                    key, value, time = decode(row)
+                except RegistryUnavailable:
+                    raise
+                except Exception as error:  # noqa: BLE001 – serdes and `time` may be the user's
+                    self._set_aside(row, intake, error)
+                    continue
+                try:
+                    push(key, value, time)
+                    for punctuate in after_record:
+                        punctuate(time)
+                except RegistryUnavailable:
+                    raise
+                except Exception as error:
+                    raise ProcessingFailed(f"{self._place(row)} failed: {_cause(error)}") from error
+
+    def _place(self, row: RecordRow) -> str:
+        return f"The record at offset {row[4]} of {self._topic}, partition {self._context.partition},"
+
+    def _set_aside(self, row: RecordRow, intake: Intake, error: Exception) -> None:
+        """Write a record to the dead-letter topic as it came, with the headers that Kafka Streams adds."""
+        context, topic = self._context, intake.dead_letters
+        if topic is None:
+            raise ProcessingFailed(
+                f"{self._place(row)} is unreadable: {_cause(error)}. Correct the format, or set such records "
+                f'aside: dead_letters="{self._topic}-dead"'
+            ) from error
+        key, value, headers, time, offset = row
+        facts = {
+            "exception": type(error).__name__,
+            "message": f"{error!s:.1000}",
+            "topic": self._topic,
+            "partition": context.partition,
+            "offset": offset,
+        }
+        added = [(f"__streams.errors.{name}", str(fact).encode(errors="replace")) for name, fact in facts.items()]
+        place = topic, context.partition % context.partitions[topic]
+        context.output.setdefault(place, []).append((key, value, (*headers, *added), max(time, 0)))
+        context.dropped["unreadable"] += 1
+
+
+def _cause(error: Exception) -> str:
+    return f"{type(error).__name__}: {error}"
+
+
+def writer(
+    context: TaskContext,
+    topic: str,
+    write_key: Callable[[Any], bytes],
+    write_value: Callable[[Any], bytes],
+    placing_bytes: Callable[[Any], bytes],
+) -> Push:
+    """Return the function that writes records to a topic. Those without a key stay with the task's partition."""
+    count = context.partitions[topic]
+    lists = [context.output.setdefault((topic, partition), []) for partition in range(count)]
+    keyless = lists[context.partition % count]
+    remembered: dict[bytes, list[OutputRow]] = {}
+
+    def push(key: Any, value: Any, time: int) -> None:
+        data = None if value is None else write_value(value)
+        if key is None:
+            keyless.append((None, data, context.headers, time))
+            return
+        written = write_key(key)
+        rows = remembered.get(written)
+        if rows is None:
+            placing = placing_bytes(key)
+            rows = lists[partition_of(placing, count) if count > 1 else 0]
+            if len(remembered) >= REMEMBERED_KEYS:
+                remembered.clear()
+            if len(written) <= REMEMBERED_KEY_BYTES:
+                remembered[written] = rows
+        rows.append((written, data, context.headers, time))
+
+    return push

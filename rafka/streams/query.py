@@ -1,0 +1,86 @@
+"""Questions to a store: which partition holds a key, and what that partition's store says of it.
+
+Answers come from the bytes alone, so a standby copy gives them as well as an active task's store after a flush.
+"""
+
+from itertools import islice
+from typing import Any
+
+import attrs
+
+from rafka.client.partitioner import partition_of
+from rafka.serdes.plain import JSON
+from rafka.streams.operators import fixed_windows, timeline
+from rafka.streams.operators.packing import pack_key, unpack, unpack_key
+from rafka.streams.operators.state import END_OF_TIME, ROWS, entries
+from rafka.streams.plan import StorePlan
+from rafka.streams.stores import ByteStore
+
+
+@attrs.frozen
+class StateRow:
+    """An entry of a store. time: that of its last change; start, end: its window, if it has one. All are in ms."""
+
+    key: Any
+    value: Any
+    time: int
+    start: int | None = None
+    end: int | None = None
+
+
+def partition_of_key(plan: StorePlan, key: Any, partitions: int) -> int:
+    """Return the partition whose store holds a key. partitions: the number of tasks of the store's subtopology."""
+    return partition_of(plan.key_bytes(key), partitions)
+
+
+def keys_spelled(plan: StorePlan, text: str) -> list[Any]:
+    """Return the keys that a text, as in a URL, may stand for: itself, its bytes, and its value as JSON."""
+    candidates: list[Any] = [text, text.encode()]
+    try:
+        parsed = JSON.decode(text.encode())
+    except ValueError:
+        parsed = None
+    if parsed is not None:
+        candidates += [parsed, tuple(parsed)] if isinstance(parsed, list) else [parsed]
+    return [key for key in candidates if _fits(plan, key)]
+
+
+def _fits(plan: StorePlan, key: Any) -> bool:
+    try:
+        plan.key_bytes(key)
+    except (ValueError, TypeError):
+        return False
+    return True
+
+
+def lookup(
+    plan: StorePlan, store: ByteStore, key: Any, since: int = 0, until: int = END_OF_TIME
+) -> list[StateRow]:
+    """Return a key's row, or its windows with since <= start < until, oldest first."""
+    packed = pack_key(key)
+    since, until = (min(max(bound, 0), END_OF_TIME) for bound in (since, until))
+    match _layout(plan):
+        case "table":
+            data = store.get(ROWS + packed)
+            return [] if data is None else [StateRow(key, *unpack(data))]
+        case "windows":
+            found = fixed_windows.windows_of(store, packed, since, until)
+        case _:
+            found = timeline.windows_of(store, packed, since, until)
+    return [StateRow(key, value, time, start, end) for start, end, value, time in found]
+
+
+def scan(plan: StorePlan, store: ByteStore, limit: int) -> list[StateRow]:
+    """Return the first rows of one partition's store."""
+    layout = _layout(plan)
+    rows = islice(entries(store, ROWS, bytes([ROWS[0] + 1])), limit)
+    if layout == "table":
+        return [StateRow(unpack_key(key[1:]), *unpack(data)) for key, data in rows]
+    found = fixed_windows.read_all(store, rows) if layout == "windows" else timeline.read_all(rows)
+    return [StateRow(unpack_key(key), value, time, start, end) for key, start, end, value, time in found]
+
+
+def _layout(plan: StorePlan) -> str:
+    if plan.layout == "private":
+        raise ValueError(f"The store {plan.name} belongs to a join or a regrouping, and answers no queries")
+    return plan.layout
