@@ -1,1 +1,50 @@
-"""Stream processing."""
+"""Stream processing. `dsl` builds a graph of `operators`; its `plan` says which tasks, topics and stores that takes.
+
+A `task` runs one part of it without I/O. The names below are imported on first use.
+"""
+
+from typing import TYPE_CHECKING
+
+from rafka.client.exports import lazy_exports
+
+if TYPE_CHECKING:
+    from rafka.streams.driver import TestDriver
+    from rafka.streams.dsl.streams import Stream, Table, WindowedTable, stream, table, topology
+    from rafka.streams.dsl.topology import StreamTopology
+    from rafka.streams.errors import ProcessingFailed, TopologyError
+    from rafka.streams.operators.keys import Windowed
+    from rafka.streams.operators.processor import ProcessorContext, every
+    from rafka.streams.operators.windows import hopping, session, sliding, tumbling
+else:
+    __getattr__ = lazy_exports(
+        __name__,
+        {
+            "driver": "TestDriver",
+            "dsl.streams": "Stream Table WindowedTable stream table topology",
+            "dsl.topology": "StreamTopology",
+            "errors": "ProcessingFailed TopologyError",
+            "operators.keys": "Windowed",
+            "operators.processor": "ProcessorContext every",
+            "operators.windows": "hopping session sliding tumbling",
+        },
+    )
+
+__all__ = [
+    "ProcessingFailed",
+    "ProcessorContext",
+    "Stream",
+    "StreamTopology",
+    "Table",
+    "TestDriver",
+    "TopologyError",
+    "Windowed",
+    "WindowedTable",
+    "every",
+    "hopping",
+    "session",
+    "sliding",
+    "stream",
+    "table",
+    "topology",
+    "tumbling",
+]

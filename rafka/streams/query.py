@@ -76,7 +76,7 @@ def scan(plan: StorePlan, store: ByteStore, limit: int) -> list[StateRow]:
     rows = islice(entries(store, ROWS, bytes([ROWS[0] + 1])), limit)
     if layout == "table":
         return [StateRow(unpack_key(key[1:]), *unpack(data)) for key, data in rows]
-    found = fixed_windows.read_all(store, rows) if layout == "windows" else timeline.read_all(rows)
+    found = fixed_windows.read_all(rows) if layout == "windows" else timeline.read_all(rows)
     return [StateRow(unpack_key(key), value, time, start, end) for key, start, end, value, time in found]
 
 

@@ -24,7 +24,9 @@ try:
     import msgpack
     import msgspec
 except ModuleNotFoundError as error:
-    raise ModuleNotFoundError("Streams need an extra: pip install 'rafka[streams]'", name=error.name) from None
+    raise ModuleNotFoundError(
+        "Streams need an extra: pip install 'rafka[streams]'", name=error.name
+    ) from None
 
 _OBJECT = 0
 _EXTENSIONS: dict[int, tuple[type, Callable[[Any], Any], Callable[[Any], Any]]] = {
@@ -36,7 +38,11 @@ _EXTENSIONS: dict[int, tuple[type, Callable[[Any], Any], Callable[[Any], Any]]] 
     6: (datetime, datetime.isoformat, datetime.fromisoformat),
     7: (date, date.isoformat, date.fromisoformat),
     8: (time, time.isoformat, time.fromisoformat),
-    9: (timedelta, lambda span: [span.days, span.seconds, span.microseconds], lambda parts: timedelta(*parts)),
+    9: (
+        timedelta,
+        lambda span: [span.days, span.seconds, span.microseconds],
+        lambda parts: timedelta(*parts),
+    ),
     10: (UUID, str, UUID),
     11: (Counter, dict, Counter),
     12: (deque, lambda items: [list(items), items.maxlen], lambda parts: deque(*parts)),
@@ -83,7 +89,9 @@ def _extend(value: Any) -> Any:
     if code := _CODES.get(kind):
         return msgpack.ExtType(code, pack(_EXTENSIONS[code][1](value)))
     address = _address(kind)
-    content = value.name if isinstance(value, Enum) else {one: getattr(value, one) for one in _fields(kind) or ()}
+    content = (
+        value.name if isinstance(value, Enum) else {one: getattr(value, one) for one in _fields(kind) or ()}
+    )
     return msgpack.ExtType(_OBJECT, pack([*address, content]))
 
 

@@ -1,6 +1,6 @@
 """An operator's view of its store: rows through a cache, ranges, and numbers such as its stream time.
 
-The cache holds only what cannot be changed in place: numbers and strings, and the packed form of all else. An
+The cache holds only what cannot be changed in place: numbers, and the packed form of all else. An
 operator therefore gets the same value from the cache as it would from the store after a restart.
 """
 

@@ -40,7 +40,9 @@ def milliseconds(moment: object) -> int:
     if isinstance(moment, datetime):
         moment = ((moment if moment.tzinfo else moment.replace(tzinfo=UTC)) - _EPOCH) // _MILLISECOND
     if isinstance(moment, bool) or not isinstance(moment, int | float) or not 0 <= moment <= LATEST_TIME:
-        raise Unreadable(f"{moment!r:.60} is not a time: give milliseconds since 1970, a datetime or ISO 8601")
+        raise Unreadable(
+            f"{moment!r:.60} is not a time: give milliseconds since 1970, a datetime or ISO 8601"
+        )
     return int(moment)
 
 
@@ -126,7 +128,9 @@ class TopicReader:
             "partition": context.partition,
             "offset": offset,
         }
-        added = [(f"__streams.errors.{name}", str(fact).encode(errors="replace")) for name, fact in facts.items()]
+        added = [
+            (f"__streams.errors.{name}", str(fact).encode(errors="replace")) for name, fact in facts.items()
+        ]
         place = topic, context.partition % context.partitions[topic]
         context.output.setdefault(place, []).append((key, value, (*headers, *added), max(time, 0)))
         context.dropped["unreadable"] += 1

@@ -1,0 +1,75 @@
+"""A plan as a drawing: text for a terminal, or a Mermaid flowchart."""
+
+from collections.abc import Iterator
+
+from rafka.streams.operators.operation import Operation, Outlet
+from rafka.streams.plan import SubtopologyPlan, TopologyPlan
+
+
+def _label(part: SubtopologyPlan, one: Operation) -> str:
+    if one in part.topics:
+        return f"to {part.topics[one]}"
+    step = f"{one.kind} {one.detail}".strip()
+    return f"{step} [store {part.operations[one]}]" if one.store else step
+
+
+def _origins(part: SubtopologyPlan) -> list[Operation]:
+    return [one for one in part.operations if one.intake and part.topics[one] in part.input_topics]
+
+
+def _readers(part: SubtopologyPlan, of: Operation) -> list[tuple[Outlet, Operation]]:
+    return [(outlet, one) for one in part.operations for outlet in one.inputs if outlet.operation is of]
+
+
+def _tree(part: SubtopologyPlan, of: Operation, indent: str, seen: set[Operation]) -> Iterator[str]:
+    readers = _readers(part, of)
+    for index, (outlet, one) in enumerate(readers, 1):
+        is_last = index == len(readers)
+        line = f"{indent}{'└─' if is_last else '├─'} {outlet.port and f'({outlet.port}) '}{_label(part, one)}"
+        if one in seen:
+            yield f"{line}, as above"
+            continue
+        seen.add(one)
+        yield line
+        if one not in part.topics:
+            yield from _tree(part, one, indent + ("   " if is_last else "│  "), seen)
+
+
+def as_text(plan: TopologyPlan) -> str:
+    """Return a tree for each topic that a subtopology reads."""
+    lines = []
+    for part in plan.subtopologies:
+        lines.append(f"subtopology {part.id}")
+        seen: set[Operation] = set()
+        for one in _origins(part):
+            dead = one.intake and one.intake.dead_letters
+            lines.append(f"  from {part.topics[one]}" + (f", dead letters to {dead}" if dead else ""))
+            lines += _tree(part, one, "  ", seen)
+        lines += [f"  partitioned alike: {', '.join(group)}" for group in part.copartition_groups]
+    return "\n".join(lines)
+
+
+def as_mermaid(plan: TopologyPlan) -> str:
+    """Return a flowchart, in which topics join the subtopologies."""
+    names: dict[Operation | str, str] = {}
+    lines, edges = ["flowchart TD"], []
+
+    def vertex(part: SubtopologyPlan, one: Operation) -> str:
+        return named(part.topics.get(one, one))
+
+    def named(thing: Operation | str) -> str:
+        return names.setdefault(thing, f"n{len(names)}")
+
+    for part in plan.subtopologies:
+        steps = [one for one in part.operations if one not in part.topics]
+        lines.append(f'  subgraph s{part.id} ["subtopology {part.id}"]')
+        lines += [f'    {named(one)}["{_label(part, one)}"]' for one in steps]
+        lines.append("  end")
+        for source in (*_origins(part), *steps):
+            for outlet, one in _readers(part, source):
+                port = outlet.port and f"|{outlet.port}|"
+                edges.append(f"  {vertex(part, source)} -->{port} {vertex(part, one)}")
+            if source.intake and source.intake.dead_letters:
+                edges.append(f"  {vertex(part, source)} -.->|unreadable| {named(source.intake.dead_letters)}")
+    lines += [f'  {name}[("{thing}")]' for thing, name in names.items() if isinstance(thing, str)]
+    return "\n".join(lines + edges)

@@ -1,0 +1,171 @@
+"""Runs a topology inside a test: no broker, no thread, no clock. Each call returns when all its effects are there."""
+
+from collections import Counter, defaultdict, deque
+from collections.abc import Iterable, Mapping
+from datetime import datetime
+from typing import Any
+
+import attrs
+
+from rafka.client.partitioner import partition_of
+from rafka.core.record.reader import Headers
+from rafka.streams import query
+from rafka.streams.dsl.flow import SerdeChoice, chosen_serde
+from rafka.streams.dsl.topology import StreamTopology
+from rafka.streams.operators.operation import Intake, OutputRow
+from rafka.streams.operators.state import END_OF_TIME
+from rafka.streams.operators.topics import milliseconds
+from rafka.streams.operators.windows import TimeSpan, span_ms
+from rafka.streams.stores import MemoryStore
+from rafka.streams.task import StreamTask
+
+
+@attrs.frozen
+class WrittenRecord:
+    """A record that the topology wrote. time: in ms."""
+
+    key: Any
+    value: Any
+    time: int
+    partition: int
+    headers: Headers
+
+
+class TestDriver:
+    """partitions: how many every topic has, or each by name; a topic that is not named has one."""
+
+    __test__ = False  # for pytest, which would collect it
+
+    def __init__(self, topology: StreamTopology, *, partitions: int | Mapping[str, int] = 1) -> None:
+        given: object = topology
+        if not isinstance(given, StreamTopology):
+            raise TypeError("TestDriver needs a topology: end with .to(topic), or call topology(…)")
+        self._plan = topology.plan("test")
+        parts = self._plan.subtopologies
+        topics = [topic for part in parts for topic in (*part.source_topics, *part.sink_topics)]
+        self._counts = {
+            one: partitions if isinstance(partitions, int) else partitions.get(one, 1) for one in topics
+        }
+        self._counts |= self._plan.partition_counts(self._counts)
+        self._readers = {topic: part.id for part in parts for topic in part.input_topics}
+        self._intakes: dict[str, Intake] = {}
+        self._stores: dict[tuple[str, int], dict[str, MemoryStore]] = {}
+        for part in parts:
+            self._intakes |= {one.topic: one.intake for one in part.operations if one.topic and one.intake}
+            for partition in range(max(self._counts[topic] for topic in part.input_topics)):
+                self._stores[part.id, partition] = {store.name: MemoryStore() for store in part.stores}
+        self._written: dict[str, list[tuple[int, OutputRow]]] = {
+            topic: [] for part in parts for topic in part.sink_topics
+        }
+        self._offsets: dict[tuple[str, int], int] = defaultdict(int)
+        self._tasks: dict[tuple[str, int], StreamTask] = {}
+        self._dropped_before: Counter[str] = Counter()
+        self._wall = 0
+        self.restart()
+
+    def restart(self) -> None:
+        """Make all tasks anew from their stores, as after a commit and a crash."""
+        self._flush()
+        self._dropped_before = self.dropped
+        parts = {part.id: part for part in self._plan.subtopologies}
+        self._tasks = {
+            (part, partition): StreamTask(parts[part], partition, stores, self._counts)
+            for (part, partition), stores in self._stores.items()
+        }
+        self.advance_wall_clock("0s")
+
+    def send(
+        self,
+        topic: str,
+        value: Any,
+        *,
+        key: Any = None,
+        time: int | str | datetime | None = None,
+        headers: Iterable[tuple[str, bytes | None]] = (),
+    ) -> None:
+        """Process one record. Bytes are sent as they are; anything else in the format that the topology reads."""
+        intake = self._intakes.get(topic)
+        if intake is None:
+            raise ValueError(f"The topology does not read {topic}, but {', '.join(self._intakes)}")
+        if key is not None and not isinstance(key, bytes):
+            key = intake.key.encoder(topic, "key")(key)
+        if value is not None and not isinstance(value, bytes):
+            value = intake.value.encoder(topic)(value)
+        partition = 0 if key is None else partition_of(key, self._counts[topic])
+        row = key, value, tuple(headers), self._wall if time is None else milliseconds(time)
+        self._deliver(deque([(topic, partition, row)]))
+
+    def advance_wall_clock(self, span: TimeSpan) -> None:
+        """Move the wall clock, which starts at 0, and run the punctuations that are due."""
+        self._wall += span_ms(span, "The time to advance", 0)
+        for task in self._tasks.values():
+            task.tick(self._wall)
+            self._deliver(deque(self._take(task)))
+
+    def _deliver(self, pending: deque[tuple[str, int, OutputRow]]) -> None:
+        while pending:
+            topic, partition, row = pending.popleft()
+            if topic in self._readers:
+                task = self._tasks[self._readers[topic], partition]
+                task.process(topic, [(*row, self._offsets[topic, partition])])
+                self._offsets[topic, partition] += 1
+                pending += self._take(task)
+
+    def _take(self, task: StreamTask) -> list[tuple[str, int, OutputRow]]:
+        taken = [(*place, row) for place, rows in task.take_output().items() for row in rows]
+        for topic, partition, row in taken:
+            if topic in self._written:
+                self._written[topic].append((partition, row))
+        return taken
+
+    def records(
+        self, topic: str, value: SerdeChoice = "json", *, key: SerdeChoice = "text"
+    ) -> list[WrittenRecord]:
+        """Return the records that were written to a topic since it was last read."""
+        if topic not in self._written:
+            raise ValueError(
+                f"The topology does not write {topic}, but {', '.join(self._written) or 'nothing'}"
+            )
+        read_key, read_value = chosen_serde(key).decode, chosen_serde(value).decode
+        found = [
+            WrittenRecord(
+                None if key_data is None else read_key(key_data),
+                None if data is None else read_value(data),
+                time,
+                partition,
+                headers,
+            )
+            for partition, (key_data, data, headers, time) in self._written[topic]
+        ]
+        self._written[topic].clear()
+        return found
+
+    def read(
+        self, topic: str, value: SerdeChoice = "json", *, key: SerdeChoice = "text"
+    ) -> list[tuple[Any, Any]]:
+        """Return the keys and values of `records`."""
+        return [(one.key, one.value) for one in self.records(topic, value, key=key)]
+
+    def query(
+        self, store: str, key: Any = None, *, since: int = 0, until: int = END_OF_TIME
+    ) -> list[query.StateRow]:
+        """Return a key's row or its windows that start in a range; without a key, all rows of the store."""
+        plan = self._plan.stores.get(store)
+        if plan is None:
+            raise ValueError(
+                f"The topology has no store {store}, but {', '.join(self._plan.stores) or 'none'}"
+            )
+        self._flush()
+        copies = [stores[store] for stores in self._stores.values() if store in stores]
+        if key is None:
+            return [row for copy in copies for row in query.scan(plan, copy, len(copy.entries))]
+        return query.lookup(plan, copies[query.partition_of_key(plan, key, len(copies))], key, since, until)
+
+    @property
+    def dropped(self) -> Counter[str]:
+        """How many records were left out, by reason: "late", "null" or "unreadable"."""
+        return sum((task.dropped for task in self._tasks.values()), self._dropped_before)
+
+    def _flush(self) -> None:
+        for task in self._tasks.values():
+            task.flush()

@@ -1,0 +1,79 @@
+"""The graphs of the four joins."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Literal
+
+from rafka.streams.dsl.flow import Flow, checked_function
+from rafka.streams.errors import TopologyError
+from rafka.streams.operators import foreign_key, stream_join, tables
+from rafka.streams.operators.windows import TimeSpan, span_ms, span_text
+
+JoinKind = Literal["inner", "left", "outer"]
+_Combine = Callable[[Any, Any], Any]
+_KEEPS = {"inner": (False, False), "left": (True, False), "outer": (True, True)}
+
+
+def _keeps(combine: _Combine, how: JoinKind, *allowed: JoinKind) -> tuple[bool, bool]:
+    checked_function(combine, "join", "left", "right")
+    if how not in allowed:
+        raise TopologyError(f"This join cannot be {how!r}: use how= with one of {', '.join(allowed)}")
+    return _KEEPS[how]
+
+
+def _part(name: str | None, part: str) -> str | None:
+    return name and f"{name}-{part}"
+
+
+def of_streams(
+    left: Flow,
+    right: Flow,
+    combine: _Combine,
+    how: JoinKind,
+    within: TimeSpan | tuple[TimeSpan, TimeSpan],
+    grace: TimeSpan,
+    name: str | None,
+) -> Flow:
+    """Join records that are close in time."""
+    keeps = _keeps(combine, how, "inner", "left", "outer")
+    spans = within if isinstance(within, tuple) else (within, within)
+    before, after = (span_ms(one, "within", 0) for one in spans)
+    rule = stream_join.JoinRule(combine, before, after, span_ms(grace, "grace", 0), keeps)
+    left = left.placed_like(right, "join-left", _part(name, "left"))
+    right = right.placed_like(left, "join-right", _part(name, "right"))
+    detail = f"{how}, from {span_text(before)} before to {span_text(after)} after"
+    build = partial(stream_join.join, rule)
+    return left.stateful("join", build, right, layout="private", name=name, detail=detail).with_new_values()
+
+
+def of_stream_and_table(
+    stream: Flow, table: Flow, combine: _Combine, how: JoinKind, name: str | None
+) -> Flow:
+    """Join each record with a stored table's row of its key."""
+    build = partial(tables.join_stream, combine, _keeps(combine, how, "inner", "left")[0])
+    return stream.placed_like(table, "join", name).then("join", build, table, detail=how).with_new_values()
+
+
+def of_tables(left: Flow, right: Flow, combine: _Combine, how: JoinKind) -> Flow:
+    """Join two stored tables by key."""
+    build = partial(tables.join_tables, combine, _keeps(combine, how, "inner", "left", "outer"))
+    return left.placed_like(right, "join", None).then("join", build, right, detail=how).with_new_values()
+
+
+def by_foreign_key(
+    left: Flow, right: Flow, combine: _Combine, how: JoinKind, on: Callable[[Any], Any], name: str | None
+) -> Flow:
+    """Join each left row with the row of a stored table whose key it names."""
+    keeps_unmatched = _keeps(combine, how, "inner", "left")[0]
+    checked_function(on, "on=", "value")
+    subscribe = partial(foreign_key.subscribe, on)
+    rows = left.stateful("subscribe", subscribe, layout="private", name=_part(name, "rows"), detail=how)
+    requests = rows.with_new_keys(right.key).repartitioned("subscriptions", _part(name, "subscriptions"))
+    answers = requests.stateful(
+        "answer", foreign_key.answer, right, layout="private", name=_part(name, "subscriptions")
+    )
+    replies = answers.with_new_keys(left.key).repartitioned("answers", _part(name, "answers"))
+    resolve = partial(foreign_key.resolve, combine, keeps_unmatched)
+    return (
+        rows.port("local").then("join", resolve, replies, detail=f"{how}, by foreign key").with_new_values()
+    )

@@ -1,0 +1,437 @@
+"""Streams, tables and windowed results: what a topology is written with. Each method returns a new value."""
+
+from collections.abc import Callable, Iterable, Sequence
+from datetime import datetime
+from functools import cached_property, partial
+from typing import Any, Generic, TypeVar, overload
+
+import attrs
+
+from rafka.serdes.serde import Serde
+from rafka.streams.dsl import folding, joins
+from rafka.streams.dsl.flow import Flow, SerdeChoice, checked_function, chosen_serde, read
+from rafka.streams.dsl.joins import JoinKind
+from rafka.streams.dsl.topology import StreamTopology
+from rafka.streams.errors import TopologyError
+from rafka.streams.operators import (
+    fixed_windows,
+    folds,
+    processor,
+    session_windows,
+    sliding_windows,
+    stateless,
+)
+from rafka.streams.operators.folds import Fold
+from rafka.streams.operators.keys import Windowed
+from rafka.streams.operators.processor import ProcessorContext, Punctuation
+from rafka.streams.operators.windows import TimeSpan, Windows
+
+K = TypeVar("K")
+V = TypeVar("V")
+K2 = TypeVar("K2")
+V2 = TypeVar("V2")
+R = TypeVar("R")
+_Moment = int | float | str | datetime
+
+
+def _step(flow: Flow, kind: str, build: Callable[..., Any], function: object, *parameters: str) -> Flow:
+    checked_function(function, kind, *parameters)
+    return flow.then(kind, partial(build, function))
+
+
+@attrs.frozen(eq=False)
+class Stream(Generic[K, V]):
+    """Records, each a fact of its own. A function of the value is never called with None."""
+
+    flow: Flow
+
+    def filter(self, test: Callable[[V], object]) -> "Stream[K, V]":
+        """Keep the records whose value passes, and those whose value is None."""
+        return Stream(_step(self.flow, "filter", stateless.keep, test, "value"))
+
+    def filter_items(self, test: Callable[[K, V | None], object]) -> "Stream[K, V]":
+        return Stream(_step(self.flow, "filter_items", stateless.keep_items, test, "key", "value"))
+
+    def map(self, change: Callable[[V], R]) -> "Stream[K, R]":
+        return Stream(_step(self.flow, "map", stateless.map_values, change, "value").with_new_values())
+
+    def map_with_key(self, change: Callable[[K, V], R]) -> "Stream[K, R]":
+        """Replace each value. The keys stay, so no record changes its partition."""
+        flow = _step(self.flow, "map_with_key", stateless.map_with_key, change, "key", "value")
+        return Stream(flow.with_new_values())
+
+    def map_items(self, change: Callable[[K, V], tuple[K2, R]]) -> "Stream[K2, R]":
+        """Replace each key and value. The function gets null keys and values too."""
+        flow = _step(self.flow, "map_items", stateless.map_items, change, "key", "value")
+        return Stream(flow.with_new_values().with_new_keys())
+
+    def flat_map(self, expand: Callable[[V], Iterable[R]]) -> "Stream[K, R]":
+        return Stream(_step(self.flow, "flat_map", stateless.flat_map, expand, "value").with_new_values())
+
+    def key_by(self, key_of: Callable[[V], K2], *, key: SerdeChoice | None = None) -> "Stream[K2, V]":
+        """Give each record a new key. The next step with state moves it to that key's partition."""
+        flow = _step(self.flow, "key_by", stateless.key_by, key_of, "value")
+        return Stream(flow.with_new_keys(None if key is None else chosen_serde(key)))
+
+    def branch(self, *tests: Callable[[V], object]) -> tuple["Stream[K, V]", ...]:
+        """Return a stream for each test, and one for the rest. A record goes to the first that it passes."""
+        for test in tests:
+            checked_function(test, "branch", "value")
+        flow = self.flow.then("branch", partial(stateless.branch, tests))
+        return tuple(Stream(flow.port(str(index))) for index in range(len(tests) + 1))
+
+    def merge(self, *others: "Stream[K, V]") -> "Stream[K, V]":
+        if not all(isinstance(one, Stream) for one in others):
+            raise TopologyError("merge() takes streams: call .to_stream() on a table")
+        flows = [one.flow for one in others]
+        merged = self.flow.then("merge", partial(stateless.merge, len(flows) + 1), *flows)
+        if any(one.value is not merged.value for one in flows):
+            merged = merged.with_new_values()
+        if any(one.key is None or one.key_format != merged.key_format for one in flows):
+            merged = attrs.evolve(merged, key=None)
+        is_alike = all(one.is_placed and one.key_format == merged.key_format for one in (self.flow, *flows))
+        return Stream(attrs.evolve(merged, is_placed=is_alike))
+
+    def repartition(self, *, partitions: int | None = None, name: str | None = None) -> "Stream[K, V]":
+        """Move each record to its key's partition of an internal topic."""
+        if partitions is not None and (type(partitions) is not int or partitions < 1):
+            raise TopologyError(f"partitions is {partitions!r}: give a whole number from 1")
+        return Stream(self.flow.repartitioned("moved", name, partitions or 0))
+
+    def process(
+        self,
+        handle: Callable[[K, V, ProcessorContext], Iterable[tuple[K2, R]] | None],
+        *punctuations: Punctuation,
+        name: str | None = None,
+    ) -> "Stream[K2, R]":
+        """Call a function with each record and the partition's state. It yields keys and values."""
+        checked_function(handle, "process", "key", "value", "context")
+        if not all(isinstance(one, Punctuation) for one in punctuations):
+            raise TopologyError(
+                'After its function, process() takes punctuations such as every("1m", function)'
+            )
+        build = partial(processor.process, handle, punctuations)
+        flow = self.flow.placed("process", name).stateful("process", build, layout="table", name=name)
+        return Stream(flow.with_new_values().with_new_keys())
+
+    def _fold(self, fold: Fold, name: str | None) -> "Table[K, Any]":
+        flow = self.flow.placed(fold.name, name)
+        flow = flow.stateful(fold.name, partial(folds.aggregate, fold), layout="table", name=name)
+        return Table(flow if fold.name == "reduce" else flow.with_new_values(), is_stored=True)
+
+    def count(self, *, name: str | None = None) -> "Table[K, int]":
+        # Only what the fold needs travels to another partition.
+        return (self if self.flow.is_placed else self.map(lambda _: 1))._fold(folding.COUNT, name)  # noqa: SLF001
+
+    def sum(self, amount: Callable[[V], Any] | None = None, *, name: str | None = None) -> "Table[K, Any]":
+        return self._fold(folding.summing(amount), name)
+
+    def reduce(self, add: Callable[[V, V], V], *, name: str | None = None) -> "Table[K, V]":
+        return self._fold(folding.reducing(add), name)
+
+    def aggregate(
+        self, initial: Callable[[], R] | R, add: Callable[[R, V], R], *, name: str | None = None
+    ) -> "Table[K, R]":
+        """Fold each key's values into an aggregate that starts as `initial`, or as what that returns."""
+        return self._fold(folding.aggregating(initial, add), name)
+
+    def window(self, windows: Windows) -> "WindowedStream[K, V]":
+        given: object = windows
+        if not isinstance(given, Windows):
+            raise TopologyError(
+                f'window() takes windows such as tumbling("1m") or session("5m"), not {given!r}'
+            )
+        return WindowedStream(self.flow, windows)
+
+    def join(
+        self,
+        other: "Stream[K, V2] | Table[K, V2]",
+        combine: Callable[[V, V2], R],
+        *,
+        how: JoinKind = "inner",
+        within: TimeSpan | tuple[TimeSpan, TimeSpan] | None = None,
+        grace: TimeSpan | None = None,
+        name: str | None = None,
+    ) -> "Stream[K, R]":
+        """Join by key with a table, or with the records of a stream that are `within` a time (before, after).
+
+        `combine` gets None for the side that is missing in a left or outer join.
+        """
+        given: object = other
+        if isinstance(given, Table):
+            if within is not None or grace is not None:
+                raise TopologyError(
+                    "A table has one value for a key, and no window: leave out within= and grace="
+                )
+            return Stream(joins.of_stream_and_table(self.flow, given.stored_flow, combine, how, name))
+        if not isinstance(given, Stream):
+            raise TopologyError(f"join() takes a stream or a table, not a {type(given).__name__}")
+        if within is None:
+            raise TopologyError('A join of two streams needs a window, such as within="5m"')
+        return Stream(joins.of_streams(self.flow, given.flow, combine, how, within, grace or "0s", name))
+
+    def to_table(self, *, name: str | None = None) -> "Table[K, V]":
+        """Return the latest value of each key."""
+        return Table(self.flow.materialized(name), is_stored=True)
+
+    def to(
+        self, topic: str, *, key: SerdeChoice | None = None, value: SerdeChoice | None = None
+    ) -> StreamTopology:
+        """Write to a topic. What is unchanged keeps the format that it was read in; new values are JSON."""
+        return StreamTopology((self.flow.written(topic, key, value),))
+
+
+@attrs.frozen(eq=False, slots=False)
+class Table(Generic[K, V]):
+    """The latest value of each key, and the stream of its changes, in which None deletes."""
+
+    flow: Flow
+    is_stored: bool = False
+
+    @cached_property
+    def stored_flow(self) -> Flow:
+        """The changes, from an operation that keeps the rows in its store. All joins of the table share it."""
+        return self.flow if self.is_stored else self.flow.materialized(None)
+
+    def filter(self, test: Callable[[V], object]) -> "Table[K, V]":
+        """Keep the rows that pass. A row that ceases to is deleted."""
+        return Table(_step(self.flow, "filter", stateless.keep_rows, test, "value"))
+
+    def map(self, change: Callable[[V], R]) -> "Table[K, R]":
+        return Table(self.to_stream().map(change).flow)
+
+    def map_with_key(self, change: Callable[[K, V], R]) -> "Table[K, R]":
+        return Table(self.to_stream().map_with_key(change).flow)
+
+    def stored(self, name: str) -> "Table[K, V]":
+        """Keep the rows in a store of this name, for queries."""
+        return self.to_stream().to_table(name=name)
+
+    def repartition(self, *, partitions: int | None = None, name: str | None = None) -> "Table[K, V]":
+        return self.to_stream().repartition(partitions=partitions, name=name).to_table(name=name)
+
+    def group_by(
+        self, group_of: Callable[[V], K2], *, key: SerdeChoice | None = None
+    ) -> "GroupedTable[K2, V]":
+        """Group the rows for an aggregation. A row whose group is None is in none."""
+        checked_function(group_of, "group_by", "value")
+        return GroupedTable(self.flow, group_of, None if key is None else chosen_serde(key))
+
+    def join(
+        self,
+        other: "Table[Any, V2]",
+        combine: Callable[[V, V2], R],
+        *,
+        how: JoinKind = "inner",
+        on: Callable[[V], Any] | None = None,
+        name: str | None = None,
+    ) -> "Table[K, R]":
+        """Join by key, or with the row whose key `on` finds in each value. With a name, the result is stored."""
+        given: object = other
+        if not isinstance(given, Table):
+            raise TopologyError("A table joins a table: write stream.join(table, …), or call .to_table()")
+        if on is None:
+            joined: Table[K, R] = Table(joins.of_tables(self.stored_flow, other.stored_flow, combine, how))
+        else:
+            joined = Table(joins.by_foreign_key(self.flow, other.stored_flow, combine, how, on, name))
+        return joined if name is None else joined.stored(name)
+
+    def to_stream(self) -> Stream[K, V]:
+        return Stream(self.flow)
+
+    def to(
+        self, topic: str, *, key: SerdeChoice | None = None, value: SerdeChoice | None = None
+    ) -> StreamTopology:
+        """Write each change to a topic."""
+        return self.to_stream().to(topic, key=key, value=value)
+
+
+@attrs.frozen(eq=False)
+class GroupedTable(Generic[K, V]):
+    """A table's rows in groups. A row that changes is subtracted from its old group and added to its new one."""
+
+    flow: Flow
+    group_of: Callable[[V], K]
+    key: Serde[Any] | None
+
+    def _fold(self, fold: Fold, name: str | None) -> Table[K, Any]:
+        regroup = partial(folds.regroup, self.group_of)
+        pairs = self.flow.stateful("group_by", regroup, layout="private", name=name and f"{name}-rows")
+        moved = pairs.with_new_keys(self.key).repartitioned(fold.name, name)
+        build = partial(folds.aggregate_groups, fold)
+        flow = moved.stateful(fold.name, build, layout="table", name=name, detail="of rows")
+        return Table(flow.with_new_values(), is_stored=True)
+
+    def count(self, *, name: str | None = None) -> Table[K, int]:
+        return self._fold(folding.COUNT, name)
+
+    def sum(self, amount: Callable[[V], Any] | None = None, *, name: str | None = None) -> Table[K, Any]:
+        return self._fold(folding.summing(amount), name)
+
+    def reduce(
+        self, add: Callable[[V, V], V], subtract: Callable[[V, V], V], *, name: str | None = None
+    ) -> Table[K, V]:
+        checked_function(subtract, "reduce", "result", "value")
+        return self._fold(folding.reducing(add, subtract), name)
+
+    def aggregate(
+        self,
+        initial: Callable[[], R] | R,
+        add: Callable[[R, V], R],
+        subtract: Callable[[R, V], R],
+        *,
+        name: str | None = None,
+    ) -> Table[K, R]:
+        checked_function(subtract, "aggregate", "aggregate", "value")
+        return self._fold(folding.aggregating(initial, add, subtract=subtract), name)
+
+
+@attrs.frozen(eq=False)
+class WindowedStream(Generic[K, V]):
+    """A stream in windows, ready for an aggregation."""
+
+    flow: Flow
+    windows: Windows
+
+    def _fold(self, fold: Fold, name: str | None) -> "WindowedTable[K, Any]":
+        flow, windows = self.flow.placed(fold.name, name), self.windows
+        stateful = partial(flow.stateful, fold.name, name=name, detail=f"in {windows}")
+        if windows.kind == "session":
+            if fold.merge is None:
+                raise TopologyError(
+                    "Sessions can merge: give aggregate() merge=, which makes two aggregates one"
+                )
+            return WindowedTable(
+                stateful(partial(session_windows.aggregate, windows, fold), layout="sessions")
+            )
+        if windows.kind == "sliding":
+            return WindowedTable(
+                stateful(partial(sliding_windows.aggregate, windows, fold), layout="sliding")
+            )
+        return WindowedTable(stateful(partial(fixed_windows.aggregate, windows, fold), layout="windows"))
+
+    def count(self, *, name: str | None = None) -> "WindowedTable[K, int]":
+        return self._fold(folding.COUNT, name)
+
+    def sum(
+        self, amount: Callable[[V], Any] | None = None, *, name: str | None = None
+    ) -> "WindowedTable[K, Any]":
+        return self._fold(folding.summing(amount), name)
+
+    def reduce(self, add: Callable[[V, V], V], *, name: str | None = None) -> "WindowedTable[K, V]":
+        return self._fold(folding.reducing(add), name)
+
+    def aggregate(
+        self,
+        initial: Callable[[], R] | R,
+        add: Callable[[R, V], R],
+        *,
+        merge: Callable[[R, R], R] | None = None,
+        name: str | None = None,
+    ) -> "WindowedTable[K, R]":
+        """Fold the values of each key and window. Sessions need `merge`."""
+        return self._fold(folding.aggregating(initial, add, merge), name)
+
+
+@attrs.frozen(eq=False)
+class WindowedTable(Generic[K, V]):
+    """The result of each key and window."""
+
+    flow: Flow
+
+    def to_stream(self) -> Stream[Windowed[K], V]:
+        """Return each change of a result."""
+        return Stream(self.flow.with_new_keys().with_new_values())
+
+    def suppress(self) -> Stream[Windowed[K], V]:
+        """Return each window's result once, when the window closes."""
+        return Stream(self.flow.port("final").with_new_keys().with_new_values())
+
+    def late(self) -> Stream[K, Any]:
+        """Return the records that came after all their windows had closed."""
+        return Stream(self.flow.port("late"))
+
+    def to(
+        self, topic: str, *, key: SerdeChoice | None = None, value: SerdeChoice | None = None
+    ) -> StreamTopology:
+        """Write each change of a result to a topic."""
+        return self.to_stream().to(topic, key=key, value=value)
+
+
+@overload
+def stream(
+    topic: str,
+    value: type[V] | Serde[V],
+    *,
+    key: SerdeChoice = ...,
+    time: Callable[[V], _Moment] | None = ...,
+    dead_letters: str | None = ...,
+) -> Stream[Any, V]: ...
+@overload
+def stream(
+    topic: str,
+    value: str = ...,
+    *,
+    key: SerdeChoice = ...,
+    time: Callable[[Any], _Moment] | None = ...,
+    dead_letters: str | None = ...,
+) -> Stream[Any, Any]: ...
+def stream(
+    topic: str,
+    value: SerdeChoice = "json",
+    *,
+    key: SerdeChoice = "text",
+    time: Callable[[Any], _Moment] | None = None,
+    dead_letters: str | None = None,
+) -> Stream[Any, Any]:
+    """Return the records of a topic.
+
+    time: finds the event time in a value; without it, the record's timestamp is taken.
+    dead_letters: the topic for records that cannot be read; without it, such a record stops the application.
+    """
+    return Stream(read("stream", topic, key, value, time, dead_letters))
+
+
+@overload
+def table(
+    topic: str,
+    value: type[V] | Serde[V],
+    *,
+    key: SerdeChoice = ...,
+    time: Callable[[V], _Moment] | None = ...,
+    dead_letters: str | None = ...,
+    name: str | None = ...,
+) -> Table[Any, V]: ...
+@overload
+def table(
+    topic: str,
+    value: str = ...,
+    *,
+    key: SerdeChoice = ...,
+    time: Callable[[Any], _Moment] | None = ...,
+    dead_letters: str | None = ...,
+    name: str | None = ...,
+) -> Table[Any, Any]: ...
+def table(
+    topic: str,
+    value: SerdeChoice = "json",
+    *,
+    key: SerdeChoice = "text",
+    time: Callable[[Any], _Moment] | None = None,
+    dead_letters: str | None = None,
+    name: str | None = None,
+) -> Table[Any, Any]:
+    """Return the latest value of each key of a topic, which is usually a compacted one."""
+    return Table(read("table", topic, key, value, time, dead_letters).materialized(name), is_stored=True)
+
+
+_End = StreamTopology | Stream[Any, Any] | Table[Any, Any] | WindowedTable[Any, Any]
+
+
+def topology(*ends: _End) -> StreamTopology:
+    """Return one topology of several. An end that writes to no topic is still run, for its stores."""
+    given: Sequence[object] = ends
+    if not ends or not all(isinstance(end, StreamTopology | Stream | Table | WindowedTable) for end in given):
+        raise TopologyError("topology() takes one or more streams, tables, or results of .to()")
+    parts = [end.ends if isinstance(end, StreamTopology) else (end.flow.outlet.operation,) for end in ends]
+    return StreamTopology(tuple(one for part in parts for one in part))

@@ -1,0 +1,89 @@
+"""Tumbling and hopping windows. A row's key is the window and then the record's key, so windows close in order.
+
+Ports: "" for each new result, "final" for a window's result when it closes, "late" for records of closed windows.
+"""
+
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from rafka.streams.operators.folds import NO_RESULT, Fold
+from rafka.streams.operators.keys import Windowed
+from rafka.streams.operators.operation import Push, Wiring, discard
+from rafka.streams.operators.packing import pack_key, unpack, unpack_key
+from rafka.streams.operators.state import ROWS, stamp
+from rafka.streams.operators.windows import Windows
+from rafka.streams.stores import ByteStore
+
+_OPEN_FROM = b"open"
+
+
+def _bounds(key: bytes) -> tuple[int, int]:
+    return int.from_bytes(key[:8]), int.from_bytes(key[8:16])
+
+
+def _close(windows: Windows, wiring: Wiring, open_from: int, now: int) -> int:
+    """Close the windows whose grace has passed, and return the start of the first that is still open."""
+    store = wiring.store
+    bound = ((now - windows.size - windows.grace) // windows.advance + 1) * windows.advance
+    if final := wiring.outputs.get("final"):
+        for key, result, time in store.rows(stamp(open_from), stamp(bound)):
+            final(Windowed(unpack_key(key[16:]), *_bounds(key)), result, time)
+    store.delete_rows(b"", stamp(max(0, bound - windows.kept)))
+    store.set_number(_OPEN_FROM, bound)
+    return bound
+
+
+def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
+    """Fold a stream by key and window."""
+    get, put, dropped = wiring.store.get, wiring.store.put, wiring.context.dropped
+    update, late = wiring.outputs.get(""), wiring.outputs.get("late", discard)
+    size, advance, lifetime = windows.size, windows.advance, windows.size + windows.grace
+    first, add = fold.first, fold.add
+    open_from = wiring.store.number(_OPEN_FROM, 0)
+
+    def push(key: Any, value: Any, time: int) -> None:
+        nonlocal open_from
+        if key is None or value is None:
+            dropped["null"] += 1
+            return
+        if time >= open_from + lifetime:
+            open_from = _close(windows, wiring, open_from, time)
+        elif time < open_from:
+            dropped["late"] += 1
+            late(key, value, time)
+            return
+        packed = pack_key(key)
+        start = (time - size + advance) // advance * advance
+        if start < open_from:  # noqa: PLR1730 – faster than max()
+            start = open_from
+        while start <= time:
+            place = (start << 64 | start + size).to_bytes(16) + packed
+            row = get(place)
+            if row is None:
+                result, latest = first(value), time
+            else:
+                result, latest = add(row[0], value), row[1] if row[1] > time else time  # noqa: FURB136
+            if result is None:
+                raise TypeError(NO_RESULT)
+            put(place, result, latest)
+            if update:
+                update(Windowed(key, start, start + size), result, latest)
+            start += advance
+
+    return [push]
+
+
+def windows_of(store: ByteStore, key: bytes, since: int, until: int) -> Iterator[tuple[int, int, Any, int]]:
+    """Yield start, end, result and time of a key's windows: one seek and one read for each window in the store."""
+    while found := store.range(ROWS + stamp(since), ROWS + stamp(until), 1):
+        window = found[0][0][1:17]
+        start, end = _bounds(window)
+        if data := store.get(ROWS + window + key):
+            yield start, end, *unpack(data)
+        since = start + 1
+
+
+def read_all(rows: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, int, int, Any, int]]:
+    """Yield key, start, end, result and time of a store's entries."""
+    for key, data in rows:
+        yield key[17:], *_bounds(key[1:]), *unpack(data)

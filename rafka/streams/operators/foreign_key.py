@@ -1,0 +1,88 @@
+"""The join of two tables by a foreign key, in the three steps of KIP-213.
+
+A left row subscribes to its foreign key at the right table's partition, which answers at once and after each change
+of the right row. An answer names the version of the left row that subscribed, so a stale one is recognised.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+from rafka.streams.operators.operation import Push, Wiring
+from rafka.streams.operators.packing import pack_key, unpack, unpack_key
+from rafka.streams.operators.state import entries
+from rafka.streams.operators.timeline import SavedNumber
+
+
+def subscribe(foreign_key_of: Callable[[Any], Any], wiring: Wiring) -> list[Push]:
+    """Keep the left rows, and send subscriptions. The port "local" carries what needs no answer from the right."""
+    store, send, local = wiring.store, wiring.forward, wiring.outputs["local"]
+    version = SavedNumber(wiring, b"version")
+
+    def push(key: Any, value: Any, time: int) -> None:
+        packed = pack_key(key)
+        row = store.get(packed)
+        _, old, _, has_result = row[0] if row else (None, None, None, False)
+        foreign = None if value is None else foreign_key_of(value)
+        if old is not None and (foreign is None or pack_key(foreign) != pack_key(old)):
+            send(old, [packed, None], time)
+        if value is None:
+            if row:
+                store.delete(packed)
+            if has_result:
+                local(key, None, time)
+            return
+        version.value += 1
+        store.put(packed, [value, foreign, version.value, has_result], time)
+        if foreign is None:
+            local(key, [version.value, None], time)
+        else:
+            send(foreign, [packed, version.value], time)
+
+    return [push]
+
+
+def answer(wiring: Wiring) -> list[Push]:
+    """Keep the subscriptions beside the right table, and answer them."""
+    store, right, forward = wiring.store, wiring.table(1), wiring.forward
+
+    def prefix_of(key: bytes) -> bytes:
+        return b"s" + len(key).to_bytes(4) + key
+
+    def subscription(foreign: Any, request: Any, time: int) -> None:
+        packed, (left_key, version) = pack_key(foreign), request
+        place = prefix_of(packed) + b"\0" + left_key
+        if version is None:
+            store.raw.delete(place)
+            return
+        store.raw.put(place, store.pack(version))
+        value, then = right.get(packed) or (None, time)
+        forward(unpack_key(left_key), [version, value], max(time, then))
+
+    def change(key: Any, value: Any, time: int) -> None:
+        prefix = prefix_of(pack_key(key))
+        for place, version in entries(store.raw, prefix + b"\0", prefix + b"\1"):
+            forward(unpack_key(place[len(prefix) + 1 :]), [unpack(version), value], time)
+
+    return [subscription, change]
+
+
+def resolve(combine: Callable[[Any, Any], Any], keeps_unmatched: bool, wiring: Wiring) -> list[Push]:
+    """Combine an answer with the left row, which is in the store of `subscribe`, if that is still the same."""
+    store, forward = wiring.table(0), wiring.forward
+
+    def push(key: Any, reply: Any, time: int) -> None:
+        if reply is None:
+            forward(key, None, time)
+            return
+        packed, (answered, right) = pack_key(key), reply
+        row = store.get(packed)
+        if row is None or row[0][2] != answered:
+            return
+        (left, foreign, version, had_result), then = row
+        has_result = right is not None or keeps_unmatched
+        if has_result != had_result:
+            store.put(packed, [left, foreign, version, has_result], then)
+        if has_result or had_result:
+            forward(key, combine(left, right) if has_result else None, max(time, then))
+
+    return [push, push]

@@ -1,0 +1,29 @@
+"""The keys of windowed results, and the bytes of keys for which the user has named no format."""
+
+from typing import Any, Generic, TypeVar
+
+import msgspec
+
+from rafka.serdes.plain import JSON
+
+K_co = TypeVar("K_co", covariant=True)
+
+
+class Windowed(msgspec.Struct, Generic[K_co], frozen=True):
+    """A key in a window. The bounds are in ms; sliding and session windows include their end."""
+
+    key: K_co
+    start: int
+    end: int
+
+
+def natural_bytes(key: Any) -> bytes:
+    """Return a string as UTF-8, bytes as they are, and any other key as JSON."""
+    if type(key) is str:
+        return key.encode()
+    return key if type(key) is bytes else JSON.encode(key)
+
+
+def natural_placing(key: Any) -> bytes:
+    """Return the bytes that give a key's partition. All windows of a key share that of the key."""
+    return natural_bytes(key.key if type(key) is Windowed else key)

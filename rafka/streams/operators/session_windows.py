@@ -1,0 +1,44 @@
+"""Session windows. A session is closed once the stream time is more than gap and grace past its last record."""
+
+from functools import reduce
+from itertools import takewhile
+from typing import Any
+
+from rafka.streams.operators.folds import Fold, checked
+from rafka.streams.operators.keys import Windowed
+from rafka.streams.operators.operation import Push, Wiring
+from rafka.streams.operators.packing import pack_key, unpack
+from rafka.streams.operators.state import END_OF_TIME
+from rafka.streams.operators.timeline import SavedNumber, WindowRows
+from rafka.streams.operators.windows import Windows
+
+
+def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
+    """Fold a stream by key and session. A record joins the open sessions within its gap into one."""
+    rows, now = WindowRows(wiring, windows.kept), SavedNumber(wiring, b"time")
+    gap, merge = windows.size, fold.merge
+    assert merge is not None
+
+    def push(key: Any, value: Any, time: int) -> None:
+        if key is None or value is None:
+            wiring.context.dropped["null"] += 1
+            return
+        now.value = max(now.value, time)
+        open_from = now.value - gap - windows.grace
+        rows.close_before(open_from)
+        packed = pack_key(key)
+        later = rows.ending(packed, max(time - gap, open_from), END_OF_TIME)
+        near = list(takewhile(lambda one: one[0] <= time + gap, later))
+        start, end = (min(time, near[0][0]), max(time, near[-1][1])) if near else (time, time)
+        if end < open_from:
+            rows.refuse_late(key, value, time)
+            return
+        results = [unpack(data)[0] for _, _, data in near]
+        result = fold.add(checked(reduce(merge, results)), value) if results else fold.first(value)
+        is_new = not near or near[0][:2] != (start, end)
+        if is_new:
+            for old_start, old_end, _ in near:
+                rows.retract(Windowed(key, old_start, old_end), packed, old_end)
+        rows.put(Windowed(key, start, end), packed, checked(result), end, is_new=is_new)
+
+    return [push]

@@ -1,0 +1,61 @@
+"""Sliding windows, as KIP-450 defines them: both ends are included, and none starts before 0.
+
+Each record has the window that ends with it, and the one that starts just after it once another record falls into
+that. A new window is folded from the buffered records, in the order of their arrival.
+"""
+
+from typing import Any
+
+from rafka.streams.operators.folds import Fold, checked
+from rafka.streams.operators.keys import Windowed
+from rafka.streams.operators.operation import Push, Wiring
+from rafka.streams.operators.packing import pack_key, unpack
+from rafka.streams.operators.timeline import RecordBuffer, SavedNumber, WindowRows
+from rafka.streams.operators.windows import Windows
+
+
+def _folded(fold: Fold, records: list[tuple[int, int, bytes]]) -> tuple[Any, int]:
+    """Return the result and the latest time of buffered records."""
+    first, *others = (unpack(data) for _, _, data in sorted(records, key=lambda one: one[1]))
+    result = checked(fold.first(first))
+    for value in others:
+        result = checked(fold.add(result, value))
+    return result, records[-1][0]
+
+
+def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
+    """Fold a stream by key and sliding window."""
+    rows, buffer = WindowRows(wiring, windows.kept), RecordBuffer(wiring.store.raw, b"e")
+    now, sequence, size = SavedNumber(wiring, b"time"), SavedNumber(wiring, b"sequence"), windows.size
+
+    def push(key: Any, value: Any, time: int) -> None:
+        if key is None or value is None:
+            wiring.context.dropped["null"] += 1
+            return
+        now.value = max(now.value, time)
+        open_from = now.value - windows.grace
+        rows.close_before(open_from)
+        buffer.expire_before(open_from - size - 1)
+        if time + size < open_from:
+            rows.refuse_late(key, value, time)
+            return
+        packed = pack_key(key)
+        sequence.value += 1
+        buffer.add(packed, time, sequence.value, wiring.store.pack(value))
+        near = list(buffer.between(packed, time - size - 1, time + size + 1))
+        known = {start: data for start, _, data in rows.ending(packed, max(time, open_from), time + size + 1)}
+        previous = [one[0] + 1 for one in near if one[0] < time][-1:]
+        for start in sorted({*known, max(time - size, 0), time + 1, *previous}):
+            window = Windowed(key, start, start + size)
+            if start in known:
+                if start <= time:
+                    result, latest = unpack(known[start])
+                    rows.put(
+                        window, packed, checked(fold.add(result, value)), max(latest, time), is_new=False
+                    )
+            elif window.end >= open_from and (
+                inside := [one for one in near if start <= one[0] <= window.end]
+            ):
+                rows.put(window, packed, *_folded(fold, inside), is_new=True)
+
+    return [push]

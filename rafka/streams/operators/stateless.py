@@ -1,0 +1,105 @@
+"""The steps without state. A function of the value alone is never called with None."""
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
+
+from rafka.streams.operators.operation import Push, Wiring, discard
+
+
+def keep(test: Callable[[Any], object], wiring: Wiring) -> list[Push]:
+    """Forward the records whose value passes, and deletions."""
+    forward = wiring.forward
+
+    def push(key: Any, value: Any, time: int) -> None:
+        if value is None or test(value):
+            forward(key, value, time)
+
+    return [push]
+
+
+def keep_items(test: Callable[[Any, Any], object], wiring: Wiring) -> list[Push]:
+    """Forward the records that pass."""
+    forward = wiring.forward
+
+    def push(key: Any, value: Any, time: int) -> None:
+        if test(key, value):
+            forward(key, value, time)
+
+    return [push]
+
+
+def keep_rows(test: Callable[[Any], object], wiring: Wiring) -> list[Push]:
+    """Turn a table's rows that do not pass into deletions."""
+    forward = wiring.forward
+    return [lambda key, value, time: forward(key, value if value is not None and test(value) else None, time)]
+
+
+def map_values(change: Callable[[Any], Any], wiring: Wiring) -> list[Push]:
+    """Replace each value."""
+    forward = wiring.forward
+    return [lambda key, value, time: forward(key, None if value is None else change(value), time)]
+
+
+def map_with_key(change: Callable[[Any, Any], Any], wiring: Wiring) -> list[Push]:
+    """Replace each value, knowing its key."""
+    forward = wiring.forward
+    return [lambda key, value, time: forward(key, None if value is None else change(key, value), time)]
+
+
+def map_items(change: Callable[[Any, Any], tuple[Any, Any]], wiring: Wiring) -> list[Push]:
+    """Replace each key and value."""
+    forward = wiring.forward
+
+    def push(key: Any, value: Any, time: int) -> None:
+        pair: object = change(key, value)
+        if not isinstance(pair, tuple) or len(pair) != 2:
+            raise TypeError(f"map_items needs a pair of key and value, not {pair!r:.60}")
+        forward(pair[0], pair[1], time)
+
+    return [push]
+
+
+def flat_map(expand: Callable[[Any], Iterable[Any]], wiring: Wiring) -> list[Push]:
+    """Replace each record by any number of values under its key."""
+    forward = wiring.forward
+
+    def push(key: Any, value: Any, time: int) -> None:
+        if value is not None:
+            for one in expand(value):
+                forward(key, one, time)
+
+    return [push]
+
+
+def key_by(key_of: Callable[[Any], Any], wiring: Wiring) -> list[Push]:
+    """Replace each key. A record without a value can have none, and is left out."""
+    forward, dropped = wiring.forward, wiring.context.dropped
+
+    def push(_: Any, value: Any, time: int) -> None:
+        if value is None:
+            dropped["null"] += 1
+        else:
+            forward(key_of(value), value, time)
+
+    return [push]
+
+
+def branch(tests: Sequence[Callable[[Any], object]], wiring: Wiring) -> list[Push]:
+    """Forward each record to the port of the first test that it passes, or else to the last port."""
+    *ports, rest = (wiring.outputs.get(str(index), discard) for index in range(len(tests) + 1))
+    choices = list(zip(tests, ports, strict=True))
+
+    def push(key: Any, value: Any, time: int) -> None:
+        if value is not None:
+            for test, forward in choices:
+                if test(value):
+                    forward(key, value, time)
+                    return
+        rest(key, value, time)
+
+    return [push]
+
+
+def merge(count: int, wiring: Wiring) -> list[Push]:
+    """Forward the records of several inputs."""
+    return [wiring.forward] * count

@@ -1,0 +1,96 @@
+"""The join of two streams: records of one key whose times are close."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+import attrs
+
+from rafka.streams.operators.operation import Push, Wiring
+from rafka.streams.operators.packing import pack_key, unpack, unpack_key
+from rafka.streams.operators.state import stamp
+from rafka.streams.operators.timeline import Agenda, RecordBuffer, SavedNumber
+
+LEFT, RIGHT = 0, 1
+
+
+@attrs.frozen
+class JoinRule:
+    """A right record matches from `before` ms before a left one until `after` ms after it.
+
+    keeps: for each side, whether a record without a match gives a result.
+    """
+
+    combine: Callable[[Any, Any], Any]
+    before: int
+    after: int
+    grace: int
+    keeps: tuple[bool, bool]
+
+
+class _StreamJoin:
+    """A match is forwarded at once; the lack of one, when the stream time has passed the record's window and grace."""
+
+    def __init__(self, rule: JoinRule, wiring: Wiring) -> None:
+        self._rule = rule
+        self._forward, self._pack, self._dropped = wiring.forward, wiring.store.pack, wiring.context.dropped
+        self._buffers = RecordBuffer(wiring.store.raw, b"a"), RecordBuffer(wiring.store.raw, b"b")
+        self._unmatched = Agenda(wiring.store.raw, b"u")
+        self._now, self._sequence = SavedNumber(wiring, b"time"), SavedNumber(wiring, b"sequence")
+        self._ahead = rule.after, rule.before
+        """For each side, how much later than its record a match may be."""
+
+    def push(self, side: int, key: Any, value: Any, time: int) -> None:
+        rule, other = self._rule, 1 - side
+        if value is None or (key is None and not rule.keeps[side]):
+            self._dropped["null"] += 1
+            return
+        self._now.value = max(self._now.value, time)
+        open_from = self._now.value - rule.grace
+        kept_from = open_from - rule.before - rule.after
+        self._close(open_from, kept_from)
+        if key is None:
+            self._emit(side, None, value, None, time)
+            return
+        packed, data, closes = pack_key(key), self._pack(value), time + self._ahead[side]
+        is_matched = False
+        for when, sequence, match in self._buffers[other].between(packed, time - self._ahead[other], closes):
+            is_matched = True
+            if rule.keeps[other]:
+                self._unmatched.remove(when + self._ahead[other], _item(other, packed, sequence))
+            self._emit(side, key, unpack(data), unpack(match), max(time, when))
+        self._sequence.value += 1
+        if time >= kept_from:
+            self._buffers[side].add(packed, time, self._sequence.value, data)
+        if is_matched:
+            return
+        if rule.keeps[side] and closes >= open_from:
+            self._unmatched.add(closes, _item(side, packed, self._sequence.value))
+        elif rule.keeps[side]:
+            self._emit(side, key, value, None, time)
+        elif time < kept_from:
+            self._dropped["late"] += 1
+
+    def _emit(self, side: int, key: Any, value: Any, match: Any, time: int) -> None:
+        combine = self._rule.combine
+        self._forward(key, combine(value, match) if side == LEFT else combine(match, value), time)
+
+    def _close(self, open_from: int, kept_from: int) -> None:
+        for closes, item in self._unmatched.take_before(open_from):
+            sequence, side, key = int.from_bytes(item[:8]), item[8], item[9:]
+            time = closes - self._ahead[side]
+            data = self._buffers[side].get(key, time, sequence)
+            assert data is not None
+            self._emit(side, unpack_key(key), unpack(data), None, time)
+        for buffer in self._buffers:
+            buffer.expire_before(kept_from)
+
+
+def _item(side: int, key: bytes, sequence: int) -> bytes:
+    return stamp(sequence) + bytes([side]) + key
+
+
+def join(rule: JoinRule, wiring: Wiring) -> list[Push]:
+    """Join two streams."""
+    operator = _StreamJoin(rule, wiring)
+    return [partial(operator.push, LEFT), partial(operator.push, RIGHT)]

@@ -1,0 +1,150 @@
+"""Stored structures for operators whose windows follow the records: sessions, sliding windows and joins.
+
+Each is ordered by key and then by time, and has an agenda, ordered by time, that says what closes or expires next.
+"""
+
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from rafka.streams.operators.keys import Windowed
+from rafka.streams.operators.operation import Wiring, discard
+from rafka.streams.operators.packing import unpack, unpack_key
+from rafka.streams.operators.state import END_OF_TIME, ROWS, entries, stamp
+from rafka.streams.stores import ByteStore
+
+
+def _sized(key: bytes) -> bytes:
+    """Return a key in a form that begins no other."""
+    return len(key).to_bytes(4) + key
+
+
+class SavedNumber:
+    """A number that changes with nearly every record, and is therefore written only at a flush."""
+
+    def __init__(self, wiring: Wiring, name: bytes) -> None:
+        store = wiring.store
+        self.value = store.number(name, 0)
+        wiring.context.before_flush.append(lambda: store.set_number(name, self.value))
+
+
+class Agenda:
+    """Items that fall due at a time."""
+
+    def __init__(self, store: ByteStore, prefix: bytes) -> None:
+        self._store = store
+        self._prefix = prefix
+        self._earliest = 0
+        """No item is due before it, which spares most records a look at the store."""
+
+    def add(self, time: int, item: bytes) -> None:
+        self._store.put(self._prefix + stamp(time) + item, b"")
+        self._earliest = min(self._earliest, time)
+
+    def remove(self, time: int, item: bytes) -> None:
+        key = self._prefix + stamp(time) + item
+        if self._store.get(key) is not None:
+            self._store.delete(key)
+
+    def take_before(self, time: int) -> Iterator[tuple[int, bytes]]:
+        """Remove and yield the items that are due before a time."""
+        if time <= self._earliest:
+            return
+        size, bound = len(self._prefix), self._prefix + stamp(time)
+        for key, _ in entries(self._store, self._prefix + stamp(self._earliest), bound):
+            self._store.delete(key)
+            yield int.from_bytes(key[size : size + 8]), key[size + 8 :]
+        following = self._store.range(bound, self._prefix + stamp(END_OF_TIME), 1)
+        self._earliest = int.from_bytes(following[0][0][size : size + 8]) if following else END_OF_TIME
+
+
+class RecordBuffer:
+    """Packed values by key, time and a sequence number that tells records of one time apart."""
+
+    def __init__(self, store: ByteStore, prefix: bytes) -> None:
+        self._store = store
+        self._prefix = prefix
+        self._expiry = Agenda(store, prefix.upper())
+
+    def _place(self, key: bytes, time: int, sequence: int = 0) -> bytes:
+        return self._prefix + _sized(key) + stamp(max(time, 0)) + stamp(sequence)
+
+    def add(self, key: bytes, time: int, sequence: int, data: bytes) -> None:
+        self._store.put(self._place(key, time, sequence), data)
+        self._expiry.add(time, stamp(sequence) + key)
+
+    def get(self, key: bytes, time: int, sequence: int) -> bytes | None:
+        return self._store.get(self._place(key, time, sequence))
+
+    def between(self, key: bytes, first: int, last: int) -> Iterator[tuple[int, int, bytes]]:
+        """Yield time, sequence number and value of a key's records with first <= time <= last."""
+        for place, data in entries(self._store, self._place(key, first), self._place(key, last + 1)):
+            yield int.from_bytes(place[-16:-8]), int.from_bytes(place[-8:]), data
+
+    def expire_before(self, time: int) -> None:
+        for due, item in self._expiry.take_before(time):
+            self._store.delete(self._place(item[8:], due, int.from_bytes(item[:8])))
+
+
+class WindowRows:
+    """The results of windows, by key and end. It serves the ports that `fixed_windows` describes."""
+
+    def __init__(self, wiring: Wiring, kept: int) -> None:
+        self._store, self._pack = wiring.store.raw, wiring.store.pack
+        self._kept = kept
+        self._closing, self._expiry = Agenda(self._store, b"c"), Agenda(self._store, b"x")
+        self._update, self._final = wiring.forward, wiring.outputs.get("final")
+        self._late, self._dropped = wiring.outputs.get("late", discard), wiring.context.dropped
+
+    @staticmethod
+    def _place(key: bytes, start: int, end: int) -> bytes:
+        return ROWS + _sized(key) + stamp(end) + stamp(start)
+
+    def ending(self, key: bytes, first: int, last: int) -> Iterator[tuple[int, int, bytes]]:
+        """Yield start, end and the packed result and time of a key's windows with first <= end <= last."""
+        for place, data in entries(
+            self._store, self._place(key, 0, max(first, 0)), self._place(key, 0, last + 1)
+        ):
+            yield int.from_bytes(place[-8:]), int.from_bytes(place[-16:-8]), data
+
+    def put(self, window: Windowed[Any], key: bytes, result: Any, time: int, *, is_new: bool) -> None:
+        self._store.put(self._place(key, window.start, window.end), self._pack([result, time]))
+        if is_new:
+            self._closing.add(window.end, stamp(window.start) + key)
+        self._update(window, result, time)
+
+    def retract(self, window: Windowed[Any], key: bytes, time: int) -> None:
+        """Delete an open window that has become part of another."""
+        self._store.delete(self._place(key, window.start, window.end))
+        self._closing.remove(window.end, stamp(window.start) + key)
+        self._update(window, None, time)
+
+    def refuse_late(self, key: Any, value: Any, time: int) -> None:
+        self._dropped["late"] += 1
+        self._late(key, value, time)
+
+    def close_before(self, time: int) -> None:
+        """Close the windows that end before a time, and delete those that have been kept long enough."""
+        for end, item in self._closing.take_before(time):
+            key, start = item[8:], int.from_bytes(item[:8])
+            if self._final and (data := self._store.get(self._place(key, start, end))):
+                self._final(Windowed(unpack_key(key), start, end), *unpack(data))
+            if self._kept:
+                self._expiry.add(end, item)
+            else:
+                self._store.delete(self._place(key, start, end))
+        for end, item in self._expiry.take_before(time - self._kept):
+            self._store.delete(self._place(item[8:], int.from_bytes(item[:8]), end))
+
+
+def read_all(rows: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, int, int, Any, int]]:
+    """Yield key, start, end, result and time of the entries of `WindowRows`."""
+    for place, data in rows:
+        yield place[5:-16], int.from_bytes(place[-8:]), int.from_bytes(place[-16:-8]), *unpack(data)
+
+
+def windows_of(store: ByteStore, key: bytes, since: int, until: int) -> Iterator[tuple[int, int, Any, int]]:
+    """Yield start, end, result and time of a key's windows with since <= start < until."""
+    prefix = ROWS + _sized(key)
+    for row in read_all(entries(store, prefix + stamp(since), prefix + stamp(END_OF_TIME))):
+        if since <= row[1] < until:
+            yield row[1:]
