@@ -26,6 +26,7 @@ GROUPS = (
         "run": "rafka.cli.node.run:run",
         "produce": "rafka.cli.records.produce:produce",
         "consume": "rafka.cli.records.consume:consume",
+        "sql": "rafka.cli.sql.command:sql",
         "console": "rafka.cli.web.console:console",
     },
     {

@@ -7,6 +7,7 @@ from rafka.client.exports import lazy_exports
 if TYPE_CHECKING:
     from rafka.serdes.errors import RegistryUnavailable, Unreadable, Unwritable
     from rafka.serdes.plain import BYTES, INT32, INT64, JSON, TEXT, json_serde, serde_of
+    from rafka.serdes.registry import SchemaRegistry
     from rafka.serdes.serde import Serde
 else:
     __getattr__ = lazy_exports(
@@ -14,6 +15,7 @@ else:
         {
             "errors": "RegistryUnavailable Unreadable Unwritable",
             "plain": "BYTES INT32 INT64 JSON TEXT json_serde serde_of",
+            "registry": "SchemaRegistry",
             "serde": "Serde",
         },
     )
@@ -25,6 +27,7 @@ __all__ = [
     "JSON",
     "TEXT",
     "RegistryUnavailable",
+    "SchemaRegistry",
     "Serde",
     "Unreadable",
     "Unwritable",

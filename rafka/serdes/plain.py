@@ -90,7 +90,7 @@ def serde_of(form: Serde[Any] | type | str) -> Serde[Any]:
         if form.lower() not in _BY_NAME:
             raise ValueError(
                 f"{form!r} is not a format: use {', '.join(_BY_NAME)}, a class of records, "
-                "or a serde of rafka.serdes such as avro(registry)"
+                "or a format of a rafka.serdes.SchemaRegistry"
             )
         return _BY_NAME[form.lower()]
     return TEXT if form is str else BYTES if form is bytes else json_serde(form)

@@ -12,6 +12,7 @@ from rafka.formats.address import split_address
 
 if TYPE_CHECKING:
     import socket
+    import ssl
 
     from starlette.applications import Starlette
 
@@ -141,10 +142,8 @@ def with_registry(command: CommandFunction) -> CommandFunction:
     )
 
 
-def registry_client(url: str | None, authority: str | None) -> "RegistryClient | None":
-    """Return the client for the values of `with_registry`."""
-    from rafka.web.registry.client import RegistryClient
-
+def registry_login(url: str | None, authority: str | None) -> "tuple[str, ssl.SSLContext | None]":
+    """Return the token and the TLS context for the values of `with_registry`."""
     tls = None
     if authority:
         from rafka.tls.contexts import client_context
@@ -152,11 +151,15 @@ def registry_client(url: str | None, authority: str | None) -> "RegistryClient |
         if not (url or "").lower().startswith("https:"):
             raise click.UsageError("--registry-ca goes with an https URL in --registry")
         tls = client_context({"ssl.truststore.location": authority})
-    return (
-        RegistryClient(url, token=os.environ.get("RAFKA_REGISTRY_TOKEN", "").strip(), tls=tls)
-        if url
-        else None
-    )
+    return os.environ.get("RAFKA_REGISTRY_TOKEN", "").strip(), tls
+
+
+def registry_client(url: str | None, authority: str | None) -> "RegistryClient | None":
+    """Return the client for the values of `with_registry`."""
+    from rafka.web.registry.client import RegistryClient
+
+    token, tls = registry_login(url, authority)
+    return RegistryClient(url, token=token, tls=tls) if url else None
 
 
 def cluster_access(bootstrap: str) -> "ClusterAccess":

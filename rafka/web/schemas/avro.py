@@ -53,14 +53,15 @@ class AvroSchema:
 
     def encode(self, value: Any, message: str | None) -> bytes:  # noqa: ARG002 – for Protobuf
         out = BytesIO()
-        fastavro.schemaless_writer(out, self._codec, datum_of(value, self.root, "$"))
+        fastavro.schemaless_writer(out, self.codec, datum_of(value, self.root, "$"))
         return out.getvalue()
 
     def decode(self, data: bytes) -> Any:
-        return json_of_datum(fastavro.schemaless_reader(BytesIO(data), self._codec, None))
+        return json_of_datum(fastavro.schemaless_reader(BytesIO(data), self.codec, None))
 
     @cached_property
-    def _codec(self) -> Any:
+    def codec(self) -> Any:
+        """The schema as fastavro takes it."""
         # fastavro refuses some defaults that registries accept, and `datum_of` fills them in.
         return fastavro.parse_schema(_expanded(self.root, set(), has_defaults=False))
 

@@ -72,6 +72,15 @@ class ProtobufSchema:
         return bytes(out + parsed.SerializeToString())
 
     def decode(self, data: bytes) -> Any:
+        return json_format.MessageToDict(
+            self.message_of(data),
+            always_print_fields_with_no_presence=True,
+            preserving_proto_field_name=True,
+            descriptor_pool=self._pool,
+        )
+
+    def message_of(self, data: bytes) -> Any:
+        """Return serialized data as a message of the library."""
         count, at = read_varint(data, 0)
         indexes = []
         for _ in range(count):
@@ -79,12 +88,7 @@ class ProtobufSchema:
             indexes.append(index)
         if (found := self._messages.get(tuple(indexes) if count else (0,))) is None:
             raise ValueError(f"the schema has no message at {indexes}")
-        return json_format.MessageToDict(
-            GetMessageClass(found).FromString(data[at:]),
-            always_print_fields_with_no_presence=True,
-            preserving_proto_field_name=True,
-            descriptor_pool=self._pool,
-        )
+        return GetMessageClass(found).FromString(data[at:])
 
     def _indexes_of(self, name: str | None) -> tuple[int, ...]:
         """Find a message by its full name, with or without the package, or else by a short name that only it has."""

@@ -1,0 +1,108 @@
+"""Prints results, or writes them to a file. With --follow, one output takes many results."""
+
+import os
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from itertools import chain, islice
+from pathlib import Path
+from typing import BinaryIO
+
+from duckdb import DuckDBPyRelation
+
+from rafka.cli.terminal.output import show_table
+from rafka.cli.terminal.text import padded, printable, width_of
+from rafka.sql import results
+
+NULL = "NULL"
+PADDING_MAX = 60
+"""One long cell does not widen its column beyond this."""
+
+
+class ResultPrinter:
+    """Writes a heading once, and again when the columns change. rows: how many it has written."""
+
+    def __init__(self, form: str, out: BinaryIO) -> None:
+        self._form = form
+        self._out = out
+        self._names: list[str] = []
+        self._widths: list[int] = []
+        self.rows = 0
+
+    def show_whole(self, result: DuckDBPyRelation) -> None:
+        """Write the only result. A short table is fitted to the terminal."""
+        names = results.names_of(result)
+        if self._form != "table":
+            self._head(names)
+            self.show(result)
+            return
+        pages = results.text_pages(result)
+        first = list(islice(pages, 2))
+        if len(first) < 2 and self._out.isatty():
+            show_table(list(map(printable, names)), map(_cells, chain(*first)))
+            return
+        for page in chain(first or [[]], pages):
+            self._align(names, page)
+
+    def show(self, result: DuckDBPyRelation) -> None:
+        """Write one more result."""
+        names = results.names_of(result)
+        if self._form == "table":
+            for page in results.text_pages(result):
+                self._align(names, page)
+                self.rows += len(page)
+            return
+        for lines in results.csv_lines(result) if self._form == "csv" else results.json_lines(result):
+            self._head(names)
+            self._write(lines)
+            self.rows += len(lines)
+
+    def _head(self, names: list[str]) -> None:
+        if self._form == "csv" and names != self._names:
+            self._write([results.csv_heading(names)])
+        self._names = names
+
+    def _align(self, names: list[str], page: list[results.TextRow]) -> None:
+        rows = [_cells(row) for row in page]
+        if names != self._names:
+            self._names, self._widths = names, [0] * len(names)
+            rows.insert(0, _cells(names))
+        widest = (min(max(map(width_of, column)), PADDING_MAX) for column in zip(*rows, strict=True))
+        self._widths = list(map(max, self._widths, widest))
+        self._write("  ".join([*map(padded, row[:-1], self._widths), row[-1]]) + "\n" for row in rows)
+
+    def _write(self, lines: Iterable[str]) -> None:
+        self._out.write("".join(lines).encode())
+        self._out.flush()
+
+
+def _cells(row: results.TextRow) -> list[str]:
+    return [NULL if cell is None else printable(cell) for cell in row]
+
+
+@contextmanager
+def _replacing(path: Path) -> Iterator[Path]:
+    """Yield where to write a file that takes the place of another only once it is whole."""
+    if path.exists() and not path.is_file():  # a pipe or a device
+        yield path
+        return
+    path = path.resolve()
+    draft = path.with_name(f".{path.name}.{os.getpid()}")
+    try:
+        yield draft
+        draft.replace(path)
+    finally:
+        draft.unlink(missing_ok=True)
+
+
+def write_whole(result: DuckDBPyRelation, form: str, path: Path | None) -> None:
+    """Write a result to a file, or to standard output."""
+    if path is None:
+        ResultPrinter(form, sys.stdout.buffer).show_whole(result)
+        return
+    with _replacing(path) as draft:
+        if form == "parquet":
+            results.write_parquet(result, str(draft))
+            return
+        with draft.open("wb") as out:
+            ResultPrinter(form, out).show_whole(result)

@@ -1,0 +1,149 @@
+"""Reads committed records into a query's spools: up to an end, or on and on."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import click
+
+from rafka.cli.network.offsets import PartitionKey
+from rafka.cli.network.pool import ConnectionPool
+from rafka.cli.records.bounds import Start, StopCondition, offsets_at
+from rafka.cli.records.consumer import NO_END, ConsoleConsumer, Fetched
+from rafka.cli.records.session import PollLoop
+from rafka.cli.records.subscription import Subscription
+from rafka.cli.sql.output import ResultPrinter
+from rafka.cli.terminal.progress import ProgressLine
+from rafka.client.offsets import EARLIEST, ISOLATION_LEVELS, LATEST, Position
+from rafka.formats.units import counted
+from rafka.sql.columns import FIELDS_MAX
+from rafka.sql.session import SqlSession, UnknownField
+
+SAMPLE_OFFSETS = 20
+"""How far back in each partition the columns are looked for when the bounds hold no record."""
+FIRST_CHECK_ROWS = 1000
+
+
+class ReadingBounds(NamedTuple):
+    """Times are in ms. The bounds hold for every topic and partition of the query."""
+
+    partitions: Sequence[range]
+    since: int | None
+    until: int | None
+    from_offset: int | None
+    until_offset: int | None
+    from_beginning: bool
+
+    @property
+    def has_start(self) -> bool:
+        return self.from_beginning or self.since is not None or self.from_offset is not None
+
+
+class SpoolFiller:
+    """All methods raise RafkaError and RegistryUnavailable."""
+
+    def __init__(self, cluster: ConnectionPool, session: SqlSession, bounds: ReadingBounds) -> None:
+        cluster.isolation = ISOLATION_LEVELS.index("read_committed")
+        self._cluster = cluster
+        self._session = session
+        self._bounds = bounds
+        self._subscription = Subscription(list(session.spools), bounds.partitions)
+        self._subscription.check(cluster)
+        self._places = self._subscription.places(cluster)
+        self._warned: set[str] = set()
+
+    def _take(self, batch: Fetched) -> None:
+        rows, (topic, partition) = batch.rows(), batch.place
+        since, until = self._bounds.since, self._bounds.until
+        if since is not None or until is not None:  # times need not rise with offsets
+            rows = [row for row in rows if (since or 0) <= row[3] < (NO_END if until is None else until)]
+        self._session.spools[topic].add(partition, rows)
+
+    def _starts(self, default: int) -> dict[PartitionKey, Position]:
+        bounds, cluster = self._bounds, self._cluster
+        starts = offsets_at(cluster, self._places, default if bounds.since is None else bounds.since)
+        if bounds.from_offset:
+            ends = offsets_at(cluster, self._places, LATEST)
+            starts = {place: max(at, min(bounds.from_offset, ends[place])) for place, at in starts.items()}
+        return {place: Position(offset) for place, offset in starts.items()}
+
+    def _sample(self, topics: Sequence[str]) -> None:
+        """Learn the columns of topics from their last records."""
+        spools, places = self._session.spools, [place for place in self._places if place[0] in topics]
+        consumer = ConsoleConsumer(
+            self._cluster,
+            lambda batch: spools[batch.place[0]].add(batch.place[1], batch.rows()),
+            StopCondition(to_end=True),
+            topics,
+        )
+        starts = Start(last=SAMPLE_OFFSETS).offsets(self._cluster, places)
+        consumer.assign({place: Position(offset) for place, offset in starts.items()})
+        while consumer.poll():
+            pass
+        for topic in topics:
+            spools[topic].clear()
+
+    def fill(self) -> None:
+        """Read up to the bounds, or until the query's LIMIT is met."""
+        bounds, spools = self._bounds, self._session.spools
+        ends = offsets_at(self._cluster, self._places, LATEST if bounds.until is None else bounds.until)
+        if bounds.until_offset is not None:
+            ends = {place: min(end, bounds.until_offset) for place, end in ends.items()}
+        consumer = ConsoleConsumer(self._cluster, self._take, StopCondition(to_end=True), spools)
+        consumer.assign(self._starts(EARLIEST), ends)
+        check_at = FIRST_CHECK_ROWS
+        with ProgressLine("read") as progress:
+            while consumer.poll():
+                rows = sum(spool.rows for spool in spools.values())
+                progress.advance(rows - progress.records)
+                if rows >= check_at:
+                    if self._session.has_reached_limit():
+                        break
+                    check_at = 4 * rows
+        if empty := [topic for topic, spool in spools.items() if not spool.rows]:
+            self._sample(empty)
+        self._warn_of_values()
+
+    def follow(self, printer: ResultPrinter) -> None:
+        """Answer the query for the records of each poll, until its LIMIT is met."""
+        session, limit = self._session, self._session.statement.limit
+        ((topic, spool),) = session.spools.items()
+        starts = self._starts(EARLIEST if self._bounds.has_start else LATEST)
+        self._sample([topic])
+        consumer = ConsoleConsumer(self._cluster, self._take, StopCondition(), [topic])
+        hint = None if self._bounds.has_start else "waiting for new records; --from-beginning reads all"
+        loop = PollLoop(consumer, self._subscription, Start(), None, hint)
+        consumer.assign(starts)
+        while printer.rows != limit and loop.poll():
+            if loop.refresh_when_due():
+                new = [
+                    one for one in self._subscription.places(self._cluster) if one not in consumer.positions
+                ]
+                consumer.assign(consumer.positions | loop.starts(new))
+            if not spool.rows:
+                continue
+            self._warn_of_values()
+            try:
+                result = session.result()
+            except UnknownField as error:
+                self._warn("field", f"waiting for a record with every field of the query. {error}")
+                continue
+            printer.show(result if limit is None else result.limit(limit - printer.rows))
+            spool.clear()
+
+    def _warn_of_values(self) -> None:
+        for topic, spool in self._session.spools.items():
+            if spool.undecoded:
+                self._warn(
+                    f"undecoded {topic}",
+                    f"{topic} has {counted(spool.undecoded, 'value')} with a schema id and no columns: "
+                    "give --registry, with the registry that has the schema",
+                )
+            if spool.has_more_fields:
+                self._warn(
+                    f"fields {topic}", f"{topic} has fields that only _value shows; {FIELDS_MAX} get columns"
+                )
+
+    def _warn(self, about: str, text: str) -> None:
+        if about not in self._warned:
+            self._warned.add(about)
+            click.echo(f"warning: {text}", err=True)

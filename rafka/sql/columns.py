@@ -1,0 +1,98 @@
+"""The SQL types of values' fields, inferred from every record, so that none is lost to a sample."""
+
+from datetime import date, datetime, time
+from decimal import Decimal
+from typing import Any
+
+FIELDS_MAX = 500
+"""An object with more distinct fields is a map of data, not a record."""
+DEPTH_MAX = 20
+_PLAIN = {str: "VARCHAR", bool: "BOOLEAN", float: "DOUBLE", date: "DATE", time: "TIME"}
+_NUMBERS = ("BIGINT", "HUGEINT", "DOUBLE")
+"""Each holds those before it."""
+_DECIMAL = "DECIMAL"
+
+
+def quoted(name: str) -> str:
+    """Return any text as an identifier."""
+    return '"' + name.replace('"', '""') + '"'
+
+
+def literal(text: str) -> str:
+    """Return any text as a string constant."""
+    return "'" + text.replace("'", "''") + "'"
+
+
+def is_nameable(name: object) -> bool:
+    """Return whether SQL can name a field."""
+    return isinstance(name, str) and bool(name) and "\0" not in name
+
+
+def _kind_of(value: Any) -> str:
+    if isinstance(value, int):
+        return "BIGINT" if value.bit_length() < 64 else "HUGEINT" if value.bit_length() < 127 else "DOUBLE"
+    if isinstance(value, dict | list):
+        return "STRUCT" if isinstance(value, dict) else "LIST"
+    if isinstance(value, datetime):
+        return "TIMESTAMPTZ" if value.tzinfo else "TIMESTAMP"
+    return _DECIMAL if isinstance(value, Decimal) else "VARCHAR"
+
+
+class ValueShape:
+    """The narrowest type of all values seen at one place. Values of unlike types make it JSON."""
+
+    def __init__(self, depth: int = 0) -> None:
+        self.kind: str | None = None
+        self.fields: dict[str, ValueShape] = {}
+        self.has_more_fields = False
+        self._item: ValueShape | None = None
+        self._scale = self._digits = 0
+        self._depth = depth
+
+    def add(self, value: Any) -> None:
+        if value is None or self.kind == "JSON":
+            return
+        kind = _PLAIN.get(type(value)) or _kind_of(value)
+        if kind != self.kind:
+            self._widen(kind)
+        if self.kind == "STRUCT":
+            self._add_fields(value)
+        elif self.kind == "LIST":
+            self._item = self._item or ValueShape(self._depth + 1)
+            for one in value:
+                self._item.add(one)
+        elif self.kind == _DECIMAL:
+            self._scale = max(self._scale, -value.as_tuple().exponent)
+            self._digits = max(self._digits, value.adjusted() + 1)
+
+    def _widen(self, kind: str) -> None:
+        if self.kind is None and self._depth < DEPTH_MAX:
+            self.kind = kind
+        elif self.kind in _NUMBERS and kind in _NUMBERS:
+            self.kind = max(self.kind, kind, key=_NUMBERS.index)
+        else:
+            self.kind = "JSON"
+
+    def _add_fields(self, value: dict[Any, Any]) -> None:
+        fields = self.fields
+        for name, one in value.items():
+            shape = fields.get(name)
+            if shape is None:
+                if len(fields) >= FIELDS_MAX or not is_nameable(name):
+                    self.has_more_fields = True
+                    continue
+                shape = fields[name] = ValueShape(self._depth + 1)
+            shape.add(one)
+
+    def sql(self) -> str:
+        """Return the type. A place that has had only nulls is text."""
+        if self.kind == "STRUCT":
+            are_distinct = len({name.lower() for name in self.fields}) == len(self.fields)
+            if self.has_more_fields or not self.fields or not are_distinct:
+                return "JSON"
+            return f"STRUCT({', '.join(f'{quoted(name)} {one.sql()}' for name, one in self.fields.items())})"
+        if self.kind == "LIST" and self._item:
+            return f"{self._item.sql()}[]"
+        if self.kind == _DECIMAL:
+            return f"DECIMAL(38, {self._scale})" if self._digits + self._scale <= 38 else "DOUBLE"
+        return self.kind or "VARCHAR"

@@ -1,0 +1,114 @@
+"""What a query asks for, read from DuckDB's syntax tree: its tables, its columns, and whether it works row by row."""
+
+import json
+import re
+from collections.abc import Iterator
+from functools import cached_property
+from typing import Any
+
+import duckdb
+
+from rafka.core.errors import RafkaError
+
+_HYPHENATED = re.compile(r"\b(?:from|join)\s+([\w.]+-[\w.-]+)", re.IGNORECASE)
+_CALL = re.compile(r'(\w+)"?\(')
+
+
+def _nodes(tree: Any) -> Iterator[dict[str, Any]]:
+    if isinstance(tree, dict):
+        yield tree
+        tree = list(tree.values())
+    if isinstance(tree, list):
+        for branch in tree:
+            yield from _nodes(branch)
+
+
+class SqlStatement:
+    """One query. Anything else is refused with a RafkaError.
+
+    tables: the names that it reads and does not define; columns: those that it mentions, in lower case.
+    """
+
+    def __init__(self, database: duckdb.DuckDBPyConnection, text: str) -> None:
+        self._database = database
+        self.text = text
+        ((serialized,),) = database.execute("SELECT json_serialize_sql(?)", [text]).fetchall()
+        tree = json.loads(serialized)
+        if tree["error"]:
+            self._explain_refusal()
+        if tree["error"] or len(tree["statements"]) != 1:
+            raise RafkaError(
+                "give one SELECT, DESCRIBE or SUMMARIZE; a PIVOT needs its values listed with IN"
+            )
+        self._root = tree["statements"][0]["node"]
+        self._nodes = list(_nodes(self._root))
+        self.tables = list(dict.fromkeys(self._tables(self._root, frozenset())))
+        self.columns = {name.lower() for node in self._nodes for name in node.get("column_names", ())}
+
+    def _explain_refusal(self) -> None:
+        try:
+            self._database.extract_statements(self.text)
+        except duckdb.Error as error:
+            found = _HYPHENATED.search(self.text)
+            hint = f'\nWrite the topic in double quotes: "{found[1]}"' if found else ""
+            raise RafkaError(f"{error}{hint}") from None
+
+    def _tables(self, tree: Any, defined: frozenset[str]) -> Iterator[tuple[str, ...]]:
+        """Yield each table's name in its parts. A common table is not known inside its own definition."""
+        if isinstance(tree, list):
+            for branch in tree:
+                yield from self._tables(branch, defined)
+        elif isinstance(tree, dict):
+            if tree.get("type") == "BASE_TABLE":
+                path = tuple(tree["qualified_name"]["path"])
+                if len(path) > 1 or path[0].lower() not in defined:
+                    yield path
+            if tree.get("type") == "RECURSIVE_CTE_NODE":
+                defined |= {tree["cte_name"].lower()}
+            for common in tree.get("cte_map", {}).get("map", ()):
+                yield from self._tables(common["value"], defined)
+                defined |= {common["key"].lower()}
+            yield from self._tables([one for name, one in tree.items() if name != "cte_map"], defined)
+
+    @cached_property
+    def limit(self) -> int | None:
+        """The number after the query's LIMIT, if that is all that follows its WHERE."""
+        match self._root["modifiers"]:
+            case [{"limit_type": "ROW_COUNT", "offset": None, "limit": {"literal": {"text": str(count)}}}]:
+                return int(count) if count.isdecimal() else None
+            case _:
+                return None
+
+    @cached_property
+    def is_filter(self) -> bool:
+        """Whether each record of one table gives its rows without regard to the others."""
+        root = self._root
+        if (
+            root["type"] != "SELECT_NODE"
+            or root["from_table"]["type"] != "BASE_TABLE"
+            or root["cte_map"]["map"]
+        ):
+            return False
+        clauses = (
+            root.get(name) for name in ("group_expressions", "group_sets", "having", "qualify", "sample")
+        )
+        if any(clauses) or root["from_table"]["sample"] or root["aggregate_handling"] != "STANDARD_HANDLING":
+            return False
+        if root["modifiers"] and self.limit is None:
+            return False
+        if any(node.get("class") in ("WINDOW", "SUBQUERY") for node in self._nodes):
+            return False
+        called = {node["function_name"].lower() for node in self._nodes if "function_name" in node}
+        return not called or called.isdisjoint(self._aggregates())
+
+    def _aggregates(self) -> set[str]:
+        """Return the names of the aggregate functions, and of the macros that call one."""
+        rows = self._database.execute(
+            "SELECT function_name, macro_definition FROM duckdb_functions() "
+            "WHERE function_type IN ('aggregate', 'macro')"
+        ).fetchall()
+        names = {name for name, definition in rows if definition is None}
+        macros = [(name, set(_CALL.findall(definition))) for name, definition in rows if definition]
+        while more := {name for name, calls in macros if calls & names} - names:
+            names |= more
+        return names

@@ -1,0 +1,212 @@
+"""`rafka sql` against a broker."""
+
+import csv
+import io
+import json
+from datetime import UTC, datetime
+from decimal import Decimal
+
+import duckdb
+import pytest
+from click.testing import CliRunner
+
+from rafka.cli.main import rafka
+from rafka.cli.records.session import PollLoop
+from rafka.client import Admin, Producer
+from rafka.serdes import SchemaRegistry
+from rafka.sql.spool import TopicSpool
+from rafka.web.clients import ClusterAccess
+from rafka.web.registry.app import registry_app
+from tests.web.support import served
+
+ORDERS = [
+    {"who": "ann", "amount": 5, "to": {"city": "Oslo"}},
+    {"who": "bob", "amount": 7.5, "to": {"city": "Rome", "zip": 1}, "tags": ["a"]},
+    {"who": "ann", "amount": 30, "to": None},
+]
+DAY = 1_767_225_600_000
+
+
+def fill(cli, topic, values, partitions=1):
+    with Admin(cli.bootstrap) as admin, Producer(cli.bootstrap) as producer:
+        if topic not in admin.list_topics():
+            admin.create_topic(topic, partitions=partitions)
+        for at, value in enumerate(values):
+            data = value if value is None or isinstance(value, bytes) else json.dumps(value).encode()
+            producer.send(
+                topic,
+                data,
+                key=b"k%d" % at,
+                partition=at % partitions,
+                timestamp=DAY + at,
+                headers=[("h", b"1")],
+            )
+
+
+@pytest.fixture(scope="module")
+def sql(cli):
+    fill(cli, "orders", ORDERS, 2)
+    fill(cli, "my-lines.v1", [b"plain \x1b text", b"\xff", b"1.10", None])
+
+    def run(query, *options, code=0, text=None):
+        words = ["sql", query, *map(str, options), "-b", cli.bootstrap]
+        result = CliRunner().invoke(rafka, words, input=text, catch_exceptions=False)
+        assert result.exit_code == code, result.output
+        return result
+
+    run.rows = lambda *words: [json.loads(line) for line in run(*words, "--json").stdout.splitlines()]
+    run.column = lambda *words: [cell for row in run.rows(*words) for cell in row.values()]
+    return run
+
+
+def test_a_topic_is_a_table_of_places_and_fields(sql):
+    assert sql.rows("FROM Orders WHERE orders.to.city = 'Rome';") == [
+        {"_partition": 1, "_offset": 0, "_time": "2026-01-01T00:00:00.001Z", "_key": "k1"} | ORDERS[1]
+    ]
+    assert sql("SELECT who, sum(amount) AS total, max(tags) t FROM orders GROUP BY 1 ORDER BY 2").stdout == (
+        "who  total  t\nbob  7.5    [a]\nann  35.0   NULL\n"
+    )
+    assert sql.column("SELECT _headers['h'], _value FROM orders WHERE amount = 30") == [
+        "1",
+        json.dumps(ORDERS[2]),
+    ]
+
+
+def test_values_that_are_no_objects_are_text(sql):
+    assert sql.column('SELECT _value FROM "my-lines.v1"') == ["plain \x1b text", "\\xff", "1.10", None]
+    assert "\x1b" not in sql('FROM "my-lines.v1"').stdout
+
+
+def test_no_field_is_lost_to_its_name_or_to_the_types_of_others(cli, sql):
+    odd = {
+        "id": 1,
+        "ID": 2,
+        "_key": 3,
+        "a/b~'\"": 4,
+        "big": 1 << 70,
+        "in": {"x": 1, "X": 2},
+        "s": {"q\"'": [1]},
+    }
+    fill(cli, "odd", [*[{"mixed": 1}] * 30, odd | {"mixed": "a", "": 5}, [1]])
+    (row,) = sql.rows("SELECT * EXCLUDE (_partition, _offset, _time, _key, _value) FROM odd WHERE id = 1")
+    assert list(row.values()) == ["a", *odd.values()]
+    assert list(row)[1:4] == ["id", "ID_", "_key_"]
+
+
+@pytest.mark.parametrize(
+    ("options", "amounts"),
+    [
+        (["--since", DAY + 1], [7.5, 30]),
+        (["--until", DAY + 2], [5, 7.5]),
+        (["--from-offset", 1], [30]),
+        (["--until-offset", 1, "-p", 0], [5]),
+        (["--from-offset", 99], []),
+        (["--since", "1s"], []),
+    ],
+)
+def test_bounds(sql, options, amounts):
+    assert sql.column("SELECT amount FROM orders ORDER BY 1", *options) == amounts
+
+
+def test_aborted_and_open_transactions_are_not_read(cli, sql):
+    fill(cli, "paid", [{"n": 1}])
+    with Producer(cli.bootstrap, transactional_id="t") as producer:
+        with pytest.raises(KeyError), producer.transaction():
+            producer.send("paid", b'{"n": 2}')
+            producer.flush()
+            raise KeyError
+        with producer.transaction():
+            producer.send("paid", b'{"n": 3}')
+            producer.flush()
+            assert sql.column("SELECT n FROM paid") == [1]
+
+
+def test_topics_join_each_other_and_files(sql, tmp_path):
+    (tmp_path / "names.csv").write_text("who,name\nbob,Robert\n")
+    query = f"""WITH orders AS (FROM orders WHERE amount < 9)
+        SELECT name, _value FROM orders JOIN '{tmp_path}/names.csv' USING (who) JOIN "my-lines.v1" l USING (_key)"""
+    assert sql("-", "--json", text="\ufeff" + query.replace("_value", "l._offset")).stdout == (
+        '{"name":"Robert","_offset":1}\n'
+    )
+
+
+def test_csv_holds_no_formula_and_keeps_numbers(sql):
+    query = """SELECT '=1+1' AS "@a", -1 b, ' -2;x' c, NULL d, e'"\\n' e"""
+    assert list(csv.reader(io.StringIO(sql(query, "-f", "csv").stdout))) == [
+        ["'@a", "b", "c", "d", "e"],
+        ["'=1+1", "-1", "' -2;x", "", '"\n'],
+    ]
+    assert sql("SELECT who FROM orders LIMIT 0", "-f", "csv").stdout_bytes == b'"who"\r\n'
+
+
+def test_json_is_valid_and_exact(sql):
+    assert sql("SELECT 'nan'::DOUBLE a, 12345678901234567890.12 a, 1e30 b, '' c", "--json").stdout == (
+        '{"a":null,"a_":12345678901234567890.12,"b":1e+30,"c":""}\n'
+    )
+
+
+def test_a_file_is_replaced_only_by_a_whole_result(sql, tmp_path):
+    path = tmp_path / "out.parquet"
+    sql("SELECT sum(_offset + 9007199254740992) AS total FROM orders", "-o", path)
+    sql("SELECT who::INT FROM orders", "-o", path, code=1)
+    assert duckdb.read_parquet(str(path)).fetchall() == [(3 * 9007199254740992 + 1,)]
+    assert list(tmp_path.iterdir()) == [path]
+
+
+def test_a_limit_ends_the_reading_early_unless_all_records_count(cli, sql, monkeypatch):
+    fill(cli, "long", [{"n": n, "pad": "x" * 900} for n in range(3000)])
+    read, add = [], TopicSpool.add
+    monkeypatch.setattr(TopicSpool, "add", lambda spool, at, rows: read.extend(rows) or add(spool, at, rows))
+    assert sql.column("SELECT n FROM long WHERE n > 5 LIMIT 2") == [6, 7]
+    assert len(read) < 3000
+    assert sql.column("SELECT max(n) FROM long LIMIT 1") == [2999]
+    assert sql.column("SELECT wavg(n, 1) FROM long LIMIT 1") == [1499.5]
+
+
+def test_a_filter_follows_new_records_and_waits_for_its_fields(cli, sql, monkeypatch):
+    fill(cli, "live", [{"n": 100}])
+    waves, poll = [[{"n": 1}], [{"n": 20, "m": 1}, {"n": 2}], [{"n": 30}, {"n": 40}]], PollLoop.poll
+    monkeypatch.setattr(
+        PollLoop, "poll", lambda loop: (waves and fill(cli, "live", waves.pop(0)), poll(loop))[1]
+    )
+    result = sql("SELECT n, m FROM live WHERE n > 10 LIMIT 2", "--follow", "-f", "csv")
+    assert result.stdout.split() == ['"n","m"', "20,1", "30,"]
+    assert "waiting for a record with every field" in result.stderr
+    assert sql.column("SELECT n FROM live LIMIT 2", "--follow", "--from-beginning") == [100, 1]
+
+
+def test_records_of_a_registry_have_the_types_of_their_schema(cli, sql):
+    fields = [
+        {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis"}},
+        {"name": "price", "type": {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}},
+    ]
+    with served(registry_app(ClusterAccess(cli.bootstrap))) as client:
+        serde = SchemaRegistry(str(client.base_url)).avro(
+            {"type": "record", "name": "Sale", "fields": fields}
+        )
+        data = serde.encoder("sales")({"at": datetime(2026, 5, 1, tzinfo=UTC), "price": Decimal("0.10")})
+        fill(cli, "sales", [data] * 3)
+        query = 'SELECT sum(price)::VARCHAR, max(month("at")) FROM sales'
+        assert sql.column(query, "--registry", client.base_url) == ["0.30", 5]
+    assert "3 values with a schema id and no columns: give --registry" in sql(query, code=1).stderr
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "advice"),
+    [
+        (["FROM order_s"], 1, "did you mean orders?"),
+        (["SELECT amonut FROM orders"], 1, '"amount"'),
+        (["FROM my-lines.v1"], 1, 'double quotes: "my-lines.v1"'),
+        (["DROP TABLE orders"], 1, "give one SELECT"),
+        (["SELECT 1; SELECT 2"], 1, "give one SELECT"),
+        ([""], 1, "give one SELECT"),
+        (["SELECT count(*) FROM orders", "--follow"], 2, "use rafka.streams"),
+        (["FROM orders ORDER BY 1", "--follow"], 2, "use rafka.streams"),
+        (["FROM orders", "--follow", "--until", "1h"], 2, "no --follow"),
+        (["FROM orders", "-f", "parquet"], 2, "give --output"),
+        (["FROM orders", "--memory", "1"], 2, "at least 100MB"),
+        (["FROM orders", "-p", "7"], 1, "has no partition 7"),
+    ],
+)
+def test_a_mistake_is_refused_with_advice(sql, words, code, advice):
+    assert advice in sql(*words, code=code).stderr

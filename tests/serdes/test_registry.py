@@ -1,0 +1,127 @@
+"""The formats of a schema registry, against Rafka's registry and Confluent's serializers."""
+
+import dataclasses
+import json
+import socket
+from datetime import UTC, datetime
+from decimal import Decimal
+
+import pytest
+from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
+from confluent_kafka.serialization import SerializationContext
+
+from rafka import testing
+from rafka.serdes import RegistryUnavailable, SchemaRegistry, Unreadable, Unwritable
+from rafka.streams import TestDriver, stream, table
+from rafka.web.clients import ClusterAccess
+from rafka.web.registry.app import registry_app
+from tests.web.support import served
+
+AT = datetime(2026, 1, 2, 3, 4, 5, 6000, UTC)
+FIELDS = [
+    {"name": "id", "type": "long"},
+    {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis"}},
+    {"name": "price", "type": {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}},
+    {"name": "blob", "type": ["null", "bytes"], "default": None},
+]
+AVRO = {"type": "record", "name": "Order", "fields": FIELDS}
+ORDER = {"id": 1 << 40, "at": AT, "price": Decimal("1.50"), "blob": b"\xff"}
+PROTO = """syntax = "proto3"; import "google/protobuf/timestamp.proto";
+    message Other { int32 n = 1; }
+    message Order { int64 id = 1; google.protobuf.Timestamp at = 2; bytes blob = 3; optional string note = 4;
+                    map<string, Other> parts = 5; repeated State states = 6; enum State { NEW = 0; PAID = 1; } }"""
+
+
+@dataclasses.dataclass
+class Order:
+    id: int
+    at: datetime
+    price: Decimal
+    blob: bytes | None
+
+
+@pytest.fixture(scope="module")
+def url():
+    with testing.broker() as broker, served(registry_app(ClusterAccess(broker.bootstrap))) as client:
+        yield str(client.base_url)
+
+
+def test_avro_agrees_with_confluents_serializers(url):
+    context = SerializationContext("avro", "value")
+    with SchemaRegistryClient({"url": url}) as client:
+        theirs = AvroSerializer(client, json.dumps(AVRO))(ORDER, context)
+        serde = SchemaRegistry(url).avro(AVRO, Order)
+        assert serde.decode(theirs) == Order(**ORDER)
+        assert serde.encoder("avro")(Order(**ORDER)) == theirs
+        assert (
+            AvroDeserializer(client)(SchemaRegistry(url).any_format().encoder("avro")(ORDER), context)
+            == ORDER
+        )
+
+
+def test_old_avro_is_resolved_into_the_readers_schema(url):
+    registry = SchemaRegistry(url)
+    newer = registry.avro(
+        AVRO | {"fields": [FIELDS[0], {"name": "tag", "type": "string", "default": "none"}]}
+    )
+    assert newer.decode(registry.avro(AVRO).encoder("old")(ORDER)) == {"id": 1 << 40, "tag": "none"}
+
+
+def test_protobuf_is_read_as_pythons_values(url):
+    order = {
+        "id": 1 << 40,
+        "at": AT,
+        "blob": b"\xff",
+        "note": None,
+        "parts": {"a": {"n": 0}},
+        "states": ["PAID"],
+    }
+    write = SchemaRegistry(url).protobuf(PROTO, message="Order").encoder("proto")
+    assert SchemaRegistry(url).any_format().decode(write(order)) == order
+    assert write({"id": 1})[5:] == b"\x02\x02" + b"\x08\x01"  # one index, which is 1; then the message
+
+
+def test_what_does_not_fit_the_schema_or_the_subject_is_not_written(url):
+    registry = SchemaRegistry(url)
+    write = registry.json_schema({"type": "object", "required": ["a"]}).encoder("json")
+    assert write({"a": 1})[5:] == b'{"a":1}'
+    with pytest.raises(Unwritable, match="json-value.*'a' is a required property"):
+        write({})
+    with pytest.raises(Unwritable, match="refuses the subject json-value"):
+        registry.avro(AVRO).encoder("json")(ORDER)
+    with pytest.raises(Unwritable, match="Register a schema"):
+        registry.any_format().encoder("unknown")({})
+    with pytest.raises(ValueError, match="not valid"):
+        registry.avro({"type": "rekord"})
+
+
+def test_bytes_that_are_at_fault_are_unreadable(url):
+    serde = SchemaRegistry(url).avro(AVRO)
+    good = serde.encoder("faults")(ORDER)
+    for data, cause in ((b"{}", "zero"), (good[:7], "data of schema"), (b"\0\0\1\0\0", "no schema 65536")):
+        with pytest.raises(Unreadable, match=cause):
+            serde.decode(data)
+
+
+def test_a_registry_that_is_away_makes_no_dead_letters():
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        registry = SchemaRegistry(f"http://user:secret@127.0.0.1:{closed.getsockname()[1]}", patience_s=0)
+        driver = TestDriver(stream("in", registry.any_format(), dead_letters="dead").to("out"))
+        with pytest.raises(RegistryUnavailable, match="cannot be reached") as caught:
+            driver.send("in", b"\0\0\0\0\1\2")
+    assert driver.read("dead") == []
+    assert "secret" not in str(caught.value)
+
+
+def test_a_topology_joins_on_avro_keys_and_writes_avro(url):
+    registry = SchemaRegistry(url)
+    orders, ids = registry.avro(AVRO, Order), registry.avro('"long"')
+    joined = (
+        stream("orders", orders).key_by(lambda order: order.id).join(table("ids", key=ids), lambda o, _: o)
+    )
+    driver = TestDriver(joined.to("known", value=orders), partitions=4)
+    driver.send("ids", True, key=ORDER["id"])
+    driver.send("orders", ORDER)
+    assert driver.read("known", orders, key=ids) == [(ORDER["id"], Order(**ORDER))]
