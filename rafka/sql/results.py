@@ -1,22 +1,15 @@
-"""A query's result as text, a page at a time: cells, JSON lines, CSV. DuckDB spells every value."""
+"""A query's result, a page at a time: as cells, JSON lines or CSV; or as a Parquet file. DuckDB spells every value."""
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import islice
+from collections.abc import Callable, Iterator, Sequence
 
-from duckdb import DuckDBPyRelation
+from duckdb import DuckDBPyConnection, DuckDBPyRelation
 
 from rafka.serdes.plain import JSON
 from rafka.sql.columns import quoted
 
 PAGE_ROWS = 2048
-_EXACT = frozenset(
-    {"decimal", "bignum"}
-    | {
-        f"{sign}{size}"
-        for sign in ("", "u")
-        for size in ("tinyint", "smallint", "integer", "bigint", "hugeint")
-    }
-)
+_INTEGERS = ("tinyint", "smallint", "integer", "bigint", "hugeint")
+_EXACT = frozenset({"decimal", "bignum", *_INTEGERS, *(f"u{one}" for one in _INTEGERS)})
 _FLOATING = frozenset({"float", "double"})
 _FORMULA_STARTS = ("=", "+", "-", "@")
 _ISO = "strftime({}, '%Y-%m-%dT%H:%M:%S.%gZ')"
@@ -36,65 +29,71 @@ def _as_json(column: str, kind: str) -> str:
     return f"to_json({_as_text(column, kind) if kind.startswith('timestamp') else column})::VARCHAR"
 
 
-def _pages(result: DuckDBPyRelation, spell: Callable[[str, str], str]) -> Iterator[list[TextRow]]:
-    spelled = result.project(", ".join(spell(f"#{at}", kind.id) for at, kind in enumerate(result.types, 1)))
-    rows: Iterator[TextRow] = spelled.iter_rows(PAGE_ROWS)
-    while page := list(islice(rows, PAGE_ROWS)):
-        yield page
-
-
-def names_of(result: DuckDBPyRelation) -> list[str]:
-    """Return the columns' names, made distinct."""
-    names: list[str] = []
-    for column in result.columns:
-        name = column
-        while name.lower() in map(str.lower, names):
-            name += "_"
-        names.append(name)
-    return names
-
-
-def text_pages(result: DuckDBPyRelation) -> Iterator[list[TextRow]]:
-    """Yield rows of texts; None is NULL."""
-    return _pages(result, _as_text)
-
-
-def json_lines(result: DuckDBPyRelation) -> Iterator[list[str]]:
-    """Yield an object for each row."""
-    labels = [JSON.encode(name).decode() for name in names_of(result)]
-    for page in _pages(result, _as_json):
-        fields = (
-            (f"{label}:{cell or 'null'}" for label, cell in zip(labels, row, strict=True)) for row in page
-        )
-        yield ["{" + ",".join(one) + "}\n" for one in fields]
-
-
-def csv_heading(names: Iterable[str]) -> str:
-    """Return the first line of CSV."""
-    return ",".join(_csv_text(name) for name in names) + "\r\n"
-
-
 def _csv_text(text: str) -> str:
     """Quote a text, also for the spreadsheets that split at semicolons, and keep it from being a formula."""
     is_risky = text.startswith(("\t", "\r")) or text.lstrip().startswith(_FORMULA_STARTS)
     return quoted(f"'{text}" if is_risky else text)
 
 
-def csv_lines(result: DuckDBPyRelation) -> Iterator[list[str]]:
-    """Yield a line for each row. NULL is an empty cell without quotes."""
-    writers = [str if kind.id in _EXACT | _FLOATING else _csv_text for kind in result.types]
-    for page in text_pages(result):
-        rows = (
-            ("" if cell is None else write(cell) for write, cell in zip(writers, row, strict=True))
-            for row in page
+class QueryResult:
+    """Each method runs the query. names: those of the columns, made distinct."""
+
+    def __init__(self, database: DuckDBPyConnection, relation: DuckDBPyRelation) -> None:
+        self._database = database
+        self._relation = relation
+        self._kinds: list[str] = [kind.id for kind in relation.types]
+        names: dict[str, str] = {}
+        for column in relation.columns:
+            name = column
+            while name.lower() in names:
+                name += "_"
+            names[name.lower()] = name
+        self.names = list(names.values())
+
+    def first(self, count: int) -> "QueryResult":
+        return QueryResult(self._database, self._relation.limit(count))
+
+    def count(self) -> int:
+        return int(self._relation.count("*").fetchall()[0][0])
+
+    def _pages(self, spell: Callable[[str, str], str]) -> Iterator[Sequence[TextRow]]:
+        columns = ", ".join(spell(f"#{at}", kind) for at, kind in enumerate(self._kinds, 1))
+        # A relation would compute all rows before its first, whatever the limit of memory.
+        cursor = self._database.execute(self._relation.project(columns).sql_query())
+        while page := cursor.fetchmany(PAGE_ROWS):
+            yield page
+
+    def text_pages(self) -> Iterator[Sequence[TextRow]]:
+        """Yield rows of texts; None is NULL."""
+        return self._pages(_as_text)
+
+    def json_pages(self) -> Iterator[list[str]]:
+        """Yield a line with an object for each row."""
+        labels = [JSON.encode(name).decode() for name in self.names]
+
+        def line(row: TextRow) -> str:
+            fields = (f"{label}:{cell or 'null'}" for label, cell in zip(labels, row, strict=True))
+            return "{" + ",".join(fields) + "}\n"
+
+        return (list(map(line, page)) for page in self._pages(_as_json))
+
+    def csv_heading(self) -> str:
+        return ",".join(map(_csv_text, self.names)) + "\r\n"
+
+    def csv_pages(self) -> Iterator[list[str]]:
+        """Yield a line for each row. NULL is an empty cell without quotes."""
+        writers = [str if kind in _EXACT | _FLOATING else _csv_text for kind in self._kinds]
+
+        def line(row: TextRow) -> str:
+            cells = ("" if cell is None else write(cell) for write, cell in zip(writers, row, strict=True))
+            return ",".join(cells) + "\r\n"
+
+        return (list(map(line, page)) for page in self.text_pages())
+
+    def write_parquet(self, path: str) -> None:
+        """Write a file. Sums of integers have 128 bits, which DuckDB would round to doubles."""
+        columns = (
+            f"#{at}{'::DECIMAL(38, 0)' if kind == 'hugeint' else ''} AS {quoted(name)}"
+            for at, (name, kind) in enumerate(zip(self.names, self._kinds, strict=True), 1)
         )
-        yield [",".join(cells) + "\r\n" for cells in rows]
-
-
-def write_parquet(result: DuckDBPyRelation, path: str) -> None:
-    """Write a file. Sums of integers have 128 bits, which DuckDB would round to doubles."""
-    columns = (
-        f"#{at}{'::DECIMAL(38, 0)' if kind.id == 'hugeint' else ''} AS {quoted(name)}"
-        for at, (name, kind) in enumerate(zip(names_of(result), result.types, strict=True), 1)
-    )
-    result.project(", ".join(columns)).write_parquet(path)
+        self._relation.project(", ".join(columns)).write_parquet(path)

@@ -13,6 +13,7 @@ import duckdb
 from rafka.core.errors import RafkaError
 from rafka.serdes.serde import Serde
 from rafka.sql.columns import quoted
+from rafka.sql.results import QueryResult
 from rafka.sql.spool import TopicSpool
 from rafka.sql.statement import SqlStatement
 
@@ -57,12 +58,12 @@ class SqlSession:
                 hint = f"did you mean {' or '.join(near)}?" if near else "`rafka topic list` shows the topics"
                 raise RafkaError(f"there is no topic {name}: {hint}")
 
-    def result(self) -> duckdb.DuckDBPyRelation:
+    def result(self) -> QueryResult:
         """Return the query's result over what the spools hold. It is computed as it is fetched."""
         for topic, spool in self.spools.items():
             self._database.execute(f"CREATE OR REPLACE VIEW {quoted(topic)} AS {spool.select()}")
         try:
-            return self._database.sql(self.statement.text)
+            return QueryResult(self._database, self._database.sql(self.statement.text))
         except duckdb.BinderException as error:
             if any(words in str(error) for words in _UNKNOWN_FIELD):
                 raise UnknownField(str(error)) from None
@@ -73,7 +74,7 @@ class SqlSession:
         if self.statement.limit is None or not self.statement.is_filter:
             return False
         try:
-            return self.result().count("*").fetchall() == [(self.statement.limit,)]
+            return self.result().count() == self.statement.limit
         except (UnknownField, duckdb.BinderException):
             return False  # later records may bring the field, or its type
 
@@ -96,7 +97,3 @@ def sql_session(text: str, memory_bytes: int) -> Iterator[SqlSession]:
             raise RafkaError("the query needs more memory: raise --memory, or read fewer records") from None
         except duckdb.Error as error:
             raise RafkaError(str(error)) from None
-        except RuntimeError as error:
-            if isinstance(error.__cause__, KeyboardInterrupt):  # how DuckDB reports Ctrl-C
-                raise KeyboardInterrupt from None
-            raise

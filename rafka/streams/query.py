@@ -11,8 +11,8 @@ import attrs
 from rafka.client.partitioner import partition_of
 from rafka.serdes.plain import JSON
 from rafka.streams.operators import fixed_windows, timeline
-from rafka.streams.operators.packing import pack_key, unpack, unpack_key
-from rafka.streams.operators.state import END_OF_TIME, ROWS, entries
+from rafka.streams.operators.packing import pack_key, unpack_key, unpack_row
+from rafka.streams.operators.state import END_OF_TIME, ROWS, ROWS_END, entries
 from rafka.streams.plan import StorePlan
 from rafka.streams.stores import ByteStore
 
@@ -62,7 +62,7 @@ def lookup(
     match _layout(plan):
         case "table":
             data = store.get(ROWS + packed)
-            return [] if data is None else [StateRow(key, *unpack(data))]
+            return [] if data is None else [StateRow(key, *unpack_row(data))]
         case "windows":
             found = fixed_windows.windows_of(store, packed, since, until)
         case _:
@@ -73,9 +73,9 @@ def lookup(
 def scan(plan: StorePlan, store: ByteStore, limit: int) -> list[StateRow]:
     """Return the first rows of one partition's store."""
     layout = _layout(plan)
-    rows = islice(entries(store, ROWS, bytes([ROWS[0] + 1])), limit)
+    rows = islice(entries(store, ROWS, ROWS_END), limit)
     if layout == "table":
-        return [StateRow(unpack_key(key[1:]), *unpack(data)) for key, data in rows]
+        return [StateRow(unpack_key(key[1:]), *unpack_row(data)) for key, data in rows]
     found = fixed_windows.read_all(rows) if layout == "windows" else timeline.read_all(rows)
     return [StateRow(unpack_key(key), value, time, start, end) for key, start, end, value, time in found]
 

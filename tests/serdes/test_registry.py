@@ -86,7 +86,7 @@ def test_what_does_not_fit_the_schema_or_the_subject_is_not_written(url):
     registry = SchemaRegistry(url)
     write = registry.json_schema({"type": "object", "required": ["a"]}).encoder("json")
     assert write({"a": 1})[5:] == b'{"a":1}'
-    with pytest.raises(Unwritable, match="json-value.*'a' is a required property"):
+    with pytest.raises(Unwritable, match=r"json-value.*'a' is a required property"):
         write({})
     with pytest.raises(Unwritable, match="refuses the subject json-value"):
         registry.avro(AVRO).encoder("json")(ORDER)

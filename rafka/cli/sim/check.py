@@ -20,7 +20,7 @@ VIOLATED = 1
 UNDECIDED = 3
 
 
-class Unreadable(click.ClickException):
+class UnreadableHistory(click.ClickException):
     """The history cannot be read."""
 
     exit_code = 2
@@ -76,7 +76,7 @@ def check(
             refuse_idle(ctx, ("budget",), f"operations on objects, and this is judged as {name}")
         found = judge(columns, name, isolation=isolation, allow=allow, budget=budget)
     except HistoryError as error:
-        raise Unreadable(f"{history}: {error}") from error
+        raise UnreadableHistory(f"{history}: {error}") from error
     if as_json:
         show_json(as_data(columns, name, found))
     else:

@@ -2,17 +2,15 @@
 
 import os
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import chain, islice
 from pathlib import Path
 from typing import BinaryIO
 
-from duckdb import DuckDBPyRelation
-
 from rafka.cli.terminal.output import show_table
 from rafka.cli.terminal.text import padded, printable, width_of
-from rafka.sql import results
+from rafka.sql.results import QueryResult, TextRow
 
 NULL = "NULL"
 PADDING_MAX = 60
@@ -29,14 +27,14 @@ class ResultPrinter:
         self._widths: list[int] = []
         self.rows = 0
 
-    def show_whole(self, result: DuckDBPyRelation) -> None:
+    def show_whole(self, result: QueryResult) -> None:
         """Write the only result. A short table is fitted to the terminal."""
-        names = results.names_of(result)
+        names = result.names
         if self._form != "table":
-            self._head(names)
+            self._head(result)
             self.show(result)
             return
-        pages = results.text_pages(result)
+        pages = result.text_pages()
         first = list(islice(pages, 2))
         if len(first) < 2 and self._out.isatty():
             show_table(list(map(printable, names)), map(_cells, chain(*first)))
@@ -44,25 +42,25 @@ class ResultPrinter:
         for page in chain(first or [[]], pages):
             self._align(names, page)
 
-    def show(self, result: DuckDBPyRelation) -> None:
+    def show(self, result: QueryResult) -> None:
         """Write one more result."""
-        names = results.names_of(result)
+        names = result.names
         if self._form == "table":
-            for page in results.text_pages(result):
+            for page in result.text_pages():
                 self._align(names, page)
                 self.rows += len(page)
             return
-        for lines in results.csv_lines(result) if self._form == "csv" else results.json_lines(result):
-            self._head(names)
+        for lines in result.csv_pages() if self._form == "csv" else result.json_pages():
+            self._head(result)
             self._write(lines)
             self.rows += len(lines)
 
-    def _head(self, names: list[str]) -> None:
-        if self._form == "csv" and names != self._names:
-            self._write([results.csv_heading(names)])
-        self._names = names
+    def _head(self, result: QueryResult) -> None:
+        if self._form == "csv" and result.names != self._names:
+            self._write([result.csv_heading()])
+        self._names = result.names
 
-    def _align(self, names: list[str], page: list[results.TextRow]) -> None:
+    def _align(self, names: list[str], page: Sequence[TextRow]) -> None:
         rows = [_cells(row) for row in page]
         if names != self._names:
             self._names, self._widths = names, [0] * len(names)
@@ -76,7 +74,7 @@ class ResultPrinter:
         self._out.flush()
 
 
-def _cells(row: results.TextRow) -> list[str]:
+def _cells(row: TextRow) -> list[str]:
     return [NULL if cell is None else printable(cell) for cell in row]
 
 
@@ -95,14 +93,14 @@ def _replacing(path: Path) -> Iterator[Path]:
         draft.unlink(missing_ok=True)
 
 
-def write_whole(result: DuckDBPyRelation, form: str, path: Path | None) -> None:
+def write_whole(result: QueryResult, form: str, path: Path | None) -> None:
     """Write a result to a file, or to standard output."""
     if path is None:
         ResultPrinter(form, sys.stdout.buffer).show_whole(result)
         return
     with _replacing(path) as draft:
         if form == "parquet":
-            results.write_parquet(result, str(draft))
+            result.write_parquet(str(draft))
             return
         with draft.open("wb") as out:
             ResultPrinter(form, out).show_whole(result)

@@ -127,7 +127,7 @@ class SpoolFiller:
             except UnknownField as error:
                 self._warn("field", f"waiting for a record with every field of the query. {error}")
                 continue
-            printer.show(result if limit is None else result.limit(limit - printer.rows))
+            printer.show(result if limit is None else result.first(limit - printer.rows))
             spool.clear()
 
     def _warn_of_values(self) -> None:

@@ -1,16 +1,18 @@
 """The graphs of the four joins."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Literal
 
 from rafka.streams.dsl.flow import Flow, checked_function
 from rafka.streams.errors import TopologyError
 from rafka.streams.operators import foreign_key, stream_join, tables
+from rafka.streams.operators.operation import Push, Wiring
 from rafka.streams.operators.windows import TimeSpan, span_ms, span_text
 
 JoinKind = Literal["inner", "left", "outer"]
 _Combine = Callable[[Any, Any], Any]
+_Build = Callable[[Wiring], Sequence[Push]]
 _KEEPS = {"inner": (False, False), "left": (True, False), "outer": (True, True)}
 
 
@@ -19,6 +21,22 @@ def _keeps(combine: _Combine, how: JoinKind, *allowed: JoinKind) -> tuple[bool, 
     if how not in allowed:
         raise TopologyError(f"This join cannot be {how!r}: use how= with one of {', '.join(allowed)}")
     return _KEEPS[how]
+
+
+def _with_checked_keys(build: _Build, *sides: Flow) -> _Build:
+    """Hold a side whose keys have no format to that of the other: 42 would otherwise silently miss "42"."""
+    formats = [side.key for side in sides if side.key]
+    if len(formats) != 1:
+        return build
+
+    def checked(push: Push, key: Any, value: Any, time: int) -> None:
+        if key is not None:
+            formats[0].encode(key)
+        push(key, value, time)
+
+    return lambda wiring: [
+        push if side.key else partial(checked, push) for side, push in zip(sides, build(wiring), strict=True)
+    ]
 
 
 def _part(name: str | None, part: str) -> str | None:
@@ -42,7 +60,7 @@ def of_streams(
     left = left.placed_like(right, "join-left", _part(name, "left"))
     right = right.placed_like(left, "join-right", _part(name, "right"))
     detail = f"{how}, from {span_text(before)} before to {span_text(after)} after"
-    build = partial(stream_join.join, rule)
+    build = _with_checked_keys(partial(stream_join.join, rule), left, right)
     return left.stateful("join", build, right, layout="private", name=name, detail=detail).with_new_values()
 
 
@@ -51,13 +69,15 @@ def of_stream_and_table(
 ) -> Flow:
     """Join each record with a stored table's row of its key."""
     build = partial(tables.join_stream, combine, _keeps(combine, how, "inner", "left")[0])
-    return stream.placed_like(table, "join", name).then("join", build, table, detail=how).with_new_values()
+    stream = stream.placed_like(table, "join", name)
+    return stream.then("join", _with_checked_keys(build, stream, table), table, detail=how).with_new_values()
 
 
 def of_tables(left: Flow, right: Flow, combine: _Combine, how: JoinKind) -> Flow:
     """Join two stored tables by key."""
     build = partial(tables.join_tables, combine, _keeps(combine, how, "inner", "left", "outer"))
-    return left.placed_like(right, "join", None).then("join", build, right, detail=how).with_new_values()
+    left = left.placed_like(right, "join", None)
+    return left.then("join", _with_checked_keys(build, left, right), right, detail=how).with_new_values()
 
 
 def by_foreign_key(

@@ -9,7 +9,7 @@ from typing import Any
 from rafka.streams.operators.folds import NO_RESULT, Fold
 from rafka.streams.operators.keys import Windowed
 from rafka.streams.operators.operation import Push, Wiring, discard
-from rafka.streams.operators.packing import pack_key, unpack, unpack_key
+from rafka.streams.operators.packing import pack_key, unpack_key, unpack_row
 from rafka.streams.operators.state import ROWS, stamp
 from rafka.streams.operators.windows import Windows
 from rafka.streams.stores import ByteStore
@@ -28,7 +28,7 @@ def _close(windows: Windows, wiring: Wiring, open_from: int, now: int) -> int:
     if final := wiring.outputs.get("final"):
         for key, result, time in store.rows(stamp(open_from), stamp(bound)):
             final(Windowed(unpack_key(key[16:]), *_bounds(key)), result, time)
-    store.delete_rows(b"", stamp(max(0, bound - windows.kept)))
+    store.delete_rows_before(stamp(max(0, bound - windows.kept)))
     store.set_number(_OPEN_FROM, bound)
     return bound
 
@@ -79,11 +79,11 @@ def windows_of(store: ByteStore, key: bytes, since: int, until: int) -> Iterator
         window = found[0][0][1:17]
         start, end = _bounds(window)
         if data := store.get(ROWS + window + key):
-            yield start, end, *unpack(data)
+            yield start, end, *unpack_row(data)
         since = start + 1
 
 
 def read_all(rows: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, int, int, Any, int]]:
     """Yield key, start, end, result and time of a store's entries."""
     for key, data in rows:
-        yield key[17:], *_bounds(key[1:]), *unpack(data)
+        yield key[17:], *_bounds(key[1:]), *unpack_row(data)

@@ -10,7 +10,7 @@ from collections import Counter, deque
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from enum import Enum
+from enum import Enum, EnumType
 from functools import cache, reduce
 from typing import Any
 from uuid import UUID
@@ -71,7 +71,7 @@ def _find(module: str, name: str) -> Any:
 
 
 @cache
-def _address(kind: type) -> tuple[str, str]:
+def _address(kind: Any) -> tuple[str, str]:
     if not issubclass(kind, Enum) and _fields(kind) is None:
         raise Unwritable(
             f"a {kind.__name__} cannot be kept in a store or sent to another partition: use plain values, "
@@ -85,7 +85,7 @@ def _address(kind: type) -> tuple[str, str]:
 
 
 def _extend(value: Any) -> Any:
-    kind = type(value)
+    kind: Any = type(value)
     if code := _CODES.get(kind):
         return msgpack.ExtType(code, pack(_EXTENSIONS[code][1](value)))
     address = _address(kind)
@@ -100,7 +100,7 @@ def _restore(code: int, data: bytes) -> Any:
         return _EXTENSIONS[code][2](unpack(data))
     module, name, content = unpack(data)
     kind = _find(module, name)
-    if isinstance(kind, type) and issubclass(kind, Enum):
+    if isinstance(kind, EnumType):
         return kind[content]
     fields = _fields(kind) if isinstance(kind, type) else None
     if fields is None:
@@ -124,8 +124,7 @@ def _record(kind: Any, fields: tuple[str, ...], content: dict[str, Any]) -> Any:
 
 def pack(value: Any) -> bytes:
     """Return a value's bytes, or raise `Unwritable`."""
-    packer = msgpack.Packer(default=_extend, strict_types=True, buf_size=_BUFFER_BYTES)
-    return packer.pack(value)  # type: ignore[no-any-return]
+    return packer()(value)
 
 
 def packer() -> Callable[[Any], bytes]:
@@ -136,6 +135,12 @@ def packer() -> Callable[[Any], bytes]:
 def unpack(data: bytes) -> Any:
     """Return a new value that equals the one packed."""
     return msgpack.unpackb(data, ext_hook=_restore, strict_map_key=False)
+
+
+def unpack_row(data: bytes) -> tuple[Any, int]:
+    """Return the value and the time that an entry of a store holds."""
+    value, time = unpack(data)
+    return value, time
 
 
 def pack_key(key: Any) -> bytes:

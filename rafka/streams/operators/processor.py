@@ -93,11 +93,11 @@ def process(
     """Run a processor. When each punctuation is next due is in its store, so that a restart changes nothing."""
     context, store, forward = ProcessorContext(wiring), wiring.store, wiring.forward
 
-    def forward_all(results: _Results, time: int) -> None:
+    def forward_all(results: Iterable[object] | None, time: int) -> None:
         for pair in results or ():
             if not isinstance(pair, tuple) or len(pair) != 2:
                 raise TypeError(f"a processor must yield pairs of key and value, not {pair!r:.60}")
-            forward(*pair, time)
+            forward(pair[0], pair[1], time)
 
     def punctuate(one: Punctuation, name: bytes, now: int) -> None:
         due = store.number(name, -1)

@@ -7,11 +7,12 @@ operator therefore gets the same value from the cache as it would from the store
 from collections.abc import Iterator
 from typing import Any
 
-from rafka.streams.operators.packing import packer, unpack
+from rafka.streams.operators.packing import packer, unpack, unpack_row
 from rafka.streams.stores import ByteStore
 
 ROWS = b"r"
 """Begins the keys of the entries that queries see. Other first bytes are the operator's own."""
+ROWS_END = b"s"
 NUMBERS = b"n"
 END_OF_TIME = (1 << 63) - 1
 PAGE = 512
@@ -38,63 +39,64 @@ def entries(store: ByteStore, start: bytes, end: bytes) -> Iterator[tuple[bytes,
         start = page[-1][0] + b"\0"
 
 
+def _weight(key: bytes, row: _Cached) -> int:
+    return _ENTRY_BYTES + len(key) + (len(row) if type(row) is bytes else 0)
+
+
 class CachedStore:
     """Rows of a value and a time, written back at a flush. `raw` is the store itself, for keys that are no rows."""
 
     def __init__(self, raw: ByteStore) -> None:
         self.raw = raw
         self.pack = packer()
-        self._clean: dict[bytes, _Cached] = {}
-        self._dirty: dict[bytes, _Cached] = {}
+        self._cache: dict[bytes, _Cached] = {}
+        self._dirty: dict[bytes, None] = {}
+        """The keys to write. Unlike a set's, its order is the same in every process."""
         self._size = 0
         self._numbers: dict[bytes, int] = {}
 
     def get(self, key: bytes) -> tuple[Any, int] | None:
         """Return a row's value, which is the caller's to change, and its time."""
-        if key in self._dirty:
-            row = self._dirty[key]
-        elif key in self._clean:
-            row = self._clean[key]
+        if key in self._cache:
+            row = self._cache[key]
         else:
-            self._make_room()
-            row = self._clean[key] = self.raw.get(ROWS + key)
-            self._size += _ENTRY_BYTES + len(key) + len(row or b"")
+            row = self.raw.get(ROWS + key)
+            self._hold(key, row)
         return unpack(row) if type(row) is bytes else row  # type: ignore[return-value]
 
     def put(self, key: bytes, value: Any, time: int) -> None:
-        kind = type(value)
-        if kind is int or kind is float:
-            if key not in self._dirty:
-                self._make_room()
-                self._size += _ENTRY_BYTES + len(key)
-            self._dirty[key] = (value, time)
+        if type(value) is not int and type(value) is not float:
+            self._hold(key, self.pack([value, time]))
+        elif type(self._cache.get(key)) is tuple:  # the usual step of a count or a sum, which changes no size
+            self._cache[key] = value, time
         else:
-            self._set(key, self.pack([value, time]))
+            self._hold(key, (value, time))
+        self._dirty[key] = None
 
     def delete(self, key: bytes) -> None:
-        self._set(key, None)
+        self._hold(key, None)
+        self._dirty[key] = None
 
-    def _set(self, key: bytes, row: bytes | None) -> None:
-        before = self._dirty.get(key)
-        self._size += len(row or b"") - (len(before) if type(before) is bytes else -_ENTRY_BYTES - len(key))
-        self._dirty[key] = row
-        self._make_room()
-
-    def _make_room(self) -> None:
+    def _hold(self, key: bytes, row: _Cached) -> None:
         if self._size > CACHE_BYTES:
-            self.empty_cache()
+            self.flush()
+            self._cache.clear()
+            self._size = 0
+        self._size += _weight(key, row) - (_weight(key, self._cache[key]) if key in self._cache else 0)
+        self._cache[key] = row
 
     def rows(self, start: bytes = b"", end: bytes | None = None) -> Iterator[tuple[bytes, Any, int]]:
         """Yield key, value and time of the rows with start <= key < end."""
         self.flush()
-        for key, data in entries(self.raw, ROWS + start, b"s" if end is None else ROWS + end):
-            yield key[1:], *unpack(data)
+        for key, data in entries(self.raw, ROWS + start, ROWS_END if end is None else ROWS + end):
+            yield key[1:], *unpack_row(data)
 
-    def delete_rows(self, start: bytes, end: bytes) -> None:
+    def delete_rows_before(self, end: bytes) -> None:
         self.flush()
-        for key, _ in entries(self.raw, ROWS + start, ROWS + end):
+        for key, _ in entries(self.raw, ROWS, ROWS + end):
             self.raw.delete(key)
-            self._clean.pop(key[1:], None)
+            if (row := key[1:]) in self._cache:
+                self._size -= _weight(row, self._cache.pop(row))
 
     def number(self, name: bytes, default: int) -> int:
         """Return a number of the operator's own."""
@@ -110,15 +112,10 @@ class CachedStore:
             self.raw.put(NUMBERS + name, number.to_bytes(9, signed=True))
 
     def flush(self) -> None:
-        for key, row in self._dirty.items():
+        for key in self._dirty:
+            row = self._cache[key]
             if row is None:
                 self.raw.delete(ROWS + key)
             else:
                 self.raw.put(ROWS + key, row if isinstance(row, bytes) else self.pack(list(row)))
-        self._clean |= self._dirty
         self._dirty.clear()
-
-    def empty_cache(self) -> None:
-        self.flush()
-        self._clean.clear()
-        self._size = 0

@@ -8,7 +8,7 @@ from typing import Any
 
 from rafka.streams.operators.keys import Windowed
 from rafka.streams.operators.operation import Wiring, discard
-from rafka.streams.operators.packing import unpack, unpack_key
+from rafka.streams.operators.packing import unpack_key, unpack_row
 from rafka.streams.operators.state import END_OF_TIME, ROWS, entries, stamp
 from rafka.streams.stores import ByteStore
 
@@ -127,7 +127,7 @@ class WindowRows:
         for end, item in self._closing.take_before(time):
             key, start = item[8:], int.from_bytes(item[:8])
             if self._final and (data := self._store.get(self._place(key, start, end))):
-                self._final(Windowed(unpack_key(key), start, end), *unpack(data))
+                self._final(Windowed(unpack_key(key), start, end), *unpack_row(data))
             if self._kept:
                 self._expiry.add(end, item)
             else:
@@ -139,7 +139,7 @@ class WindowRows:
 def read_all(rows: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, int, int, Any, int]]:
     """Yield key, start, end, result and time of the entries of `WindowRows`."""
     for place, data in rows:
-        yield place[5:-16], int.from_bytes(place[-8:]), int.from_bytes(place[-16:-8]), *unpack(data)
+        yield place[5:-16], int.from_bytes(place[-8:]), int.from_bytes(place[-16:-8]), *unpack_row(data)
 
 
 def windows_of(store: ByteStore, key: bytes, since: int, until: int) -> Iterator[tuple[int, int, Any, int]]:

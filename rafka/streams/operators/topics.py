@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime, timedelta
+from functools import lru_cache
 from typing import Any
 
 from rafka.client.partitioner import partition_of
@@ -12,7 +13,7 @@ from rafka.streams.operators.operation import Intake, OutputRow, Push, TaskConte
 
 LATEST_TIME = 253_402_300_799_999
 """The end of the year 9999. A later time is one in micro- or nanoseconds."""
-REMEMBERED_KEYS = 50_000
+REMEMBERED_KEYS = 20_000
 """How many keys' partitions a writer keeps, since hashing a key costs more than the rest of its work."""
 REMEMBERED_KEY_BYTES = 128
 _EPOCH = datetime.fromtimestamp(0, UTC)
@@ -151,22 +152,27 @@ def writer(
     count = context.partitions[topic]
     lists = [context.output.setdefault((topic, partition), []) for partition in range(count)]
     keyless = lists[context.partition % count]
-    remembered: dict[bytes, list[OutputRow]] = {}
+    texts: dict[str, tuple[bytes, list[OutputRow]]] = {}
+
+    @lru_cache(REMEMBERED_KEYS)
+    def remembered_partition(placing: bytes) -> int:
+        return partition_of(placing, count)
+
+    def route(key: Any) -> tuple[bytes | None, list[OutputRow]]:
+        if key is None:
+            return None, keyless
+        written, placing = write_key(key), placing_bytes(key)
+        if len(placing) > REMEMBERED_KEY_BYTES:
+            return written, lists[partition_of(placing, count)]
+        found = written, lists[remembered_partition(placing) if count > 1 else 0]
+        if type(key) is str:
+            if len(texts) >= REMEMBERED_KEYS:
+                texts.clear()
+            texts[key] = found
+        return found
 
     def push(key: Any, value: Any, time: int) -> None:
-        data = None if value is None else write_value(value)
-        if key is None:
-            keyless.append((None, data, context.headers, time))
-            return
-        written = write_key(key)
-        rows = remembered.get(written)
-        if rows is None:
-            placing = placing_bytes(key)
-            rows = lists[partition_of(placing, count) if count > 1 else 0]
-            if len(remembered) >= REMEMBERED_KEYS:
-                remembered.clear()
-            if len(written) <= REMEMBERED_KEY_BYTES:
-                remembered[written] = rows
-        rows.append((written, data, context.headers, time))
+        written, rows = texts[key] if type(key) is str and key in texts else route(key)
+        rows.append((written, None if value is None else write_value(value), context.headers, time))
 
     return push

@@ -164,7 +164,15 @@ def test_a_change_within_a_group_gives_one_result():
     assert driver.read("out") == [("all", 5), ("all", 7), ("all", 0)]
 
 
-def test_a_number_as_the_key_into_a_table_of_texts_is_an_error_and_no_silent_miss():
-    driver = TestDriver(stream("left").key_by(lambda value: value).join(table("right"), pair).to("out"))
+@pytest.mark.parametrize(
+    "join",
+    [
+        lambda numbered: numbered.join(table("right"), pair),
+        lambda numbered: numbered.count().join(table("right"), pair),
+        lambda numbered: stream("right").join(numbered.count(), pair),
+    ],
+)
+def test_a_number_as_a_key_against_texts_is_an_error_and_no_silent_miss(join):
+    driver = TestDriver(join(stream("left").key_by(lambda value: value)).to("out"))
     with pytest.raises(ProcessingFailed, match="42 is of type int, and the format is text"):
         driver.send("left", 42)

@@ -103,10 +103,8 @@ def test_session_windows(records, gap, grace):
 
 def test_the_sliding_windows_of_four_records():
     final, _ = run(sliding("10ms"), [("a", time, False) for time in (10, 14, 17, 22)])
-    assert {window[1:]: len(seen) for window, seen in final.items()} == {
-        **{(0, 10): 1, (4, 14): 2, (7, 17): 3, (12, 22): 3},
-        **{(11, 21): 2, (15, 25): 2, (18, 28): 1},
-    }
+    counts = sorted((start, len(seen)) for (_, start, _), seen in final.items())
+    assert counts == [(0, 1), (4, 2), (7, 3), (11, 2), (12, 3), (15, 2), (18, 1)]
 
 
 @pytest.mark.parametrize("kind", [tumbling, sliding, session])
