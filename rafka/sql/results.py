@@ -1,12 +1,15 @@
 """A query's result, a page at a time: as cells, JSON lines or CSV; or as a Parquet file. DuckDB spells every value."""
 
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor, wait
+from typing import TypeVar
 
 from duckdb import DuckDBPyConnection, DuckDBPyRelation
 
 from rafka.serdes.plain import JSON
 from rafka.sql.columns import quoted
 
+T = TypeVar("T")
 PAGE_ROWS = 2048
 _INTEGERS = ("tinyint", "smallint", "integer", "bigint", "hugeint")
 _EXACT = frozenset({"decimal", "bignum", *_INTEGERS, *(f"u{one}" for one in _INTEGERS)})
@@ -54,13 +57,24 @@ class QueryResult:
         return QueryResult(self._database, self._relation.limit(count))
 
     def count(self) -> int:
-        return int(self._relation.count("*").fetchall()[0][0])
+        return int(self._run(self._relation.count("*").fetchall)[0][0])
+
+    def _run(self, work: Callable[[], T]) -> T:
+        """Wait for work in another thread. A thread that computes a query hears no signal, not even Ctrl-C."""
+        with ThreadPoolExecutor(1) as pool:
+            running = pool.submit(work)
+            try:
+                return running.result()
+            finally:
+                while not running.done():
+                    self._database.interrupt()
+                    wait([running], 0.05)
 
     def _pages(self, spell: Callable[[str, str], str]) -> Iterator[Sequence[TextRow]]:
         columns = ", ".join(spell(f"#{at}", kind) for at, kind in enumerate(self._kinds, 1))
         # A relation would compute all rows before its first, whatever the limit of memory.
-        cursor = self._database.execute(self._relation.project(columns).sql_query())
-        while page := cursor.fetchmany(PAGE_ROWS):
+        cursor = self._run(lambda: self._database.execute(self._relation.project(columns).sql_query()))
+        while page := self._run(lambda: cursor.fetchmany(PAGE_ROWS)):
             yield page
 
     def text_pages(self) -> Iterator[Sequence[TextRow]]:
@@ -96,4 +110,4 @@ class QueryResult:
             f"#{at}{'::DECIMAL(38, 0)' if kind == 'hugeint' else ''} AS {quoted(name)}"
             for at, (name, kind) in enumerate(zip(self.names, self._kinds, strict=True), 1)
         )
-        self._relation.project(", ".join(columns)).write_parquet(path)
+        self._run(lambda: self._relation.project(", ".join(columns)).write_parquet(path))

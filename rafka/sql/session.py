@@ -1,5 +1,6 @@
 """One query with its database and its spools. What does not fit into memory goes to one directory."""
 
+import os
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from difflib import get_close_matches
@@ -17,6 +18,8 @@ from rafka.sql.results import QueryResult
 from rafka.sql.spool import TopicSpool
 from rafka.sql.statement import SqlStatement
 
+THREAD_BYTES = 250_000_000
+"""The memory that one of DuckDB's threads needs to read and sort, however little data there is."""
 _UNKNOWN_FIELD = (
     "Referenced column",
     "does not have a column named",
@@ -86,6 +89,7 @@ def sql_session(text: str, memory_bytes: int) -> Iterator[SqlSession]:
         settings: dict[str, Any] = {
             "memory_limit": f"{memory_bytes}B",
             "temp_directory": str(Path(directory, "overflow")),
+            "threads": max(1, min(os.cpu_count() or 1, memory_bytes // THREAD_BYTES)),
             "autoinstall_known_extensions": False,
             "python_enable_replacements": False,
         }
@@ -97,3 +101,7 @@ def sql_session(text: str, memory_bytes: int) -> Iterator[SqlSession]:
             raise RafkaError("the query needs more memory: raise --memory, or read fewer records") from None
         except duckdb.Error as error:
             raise RafkaError(str(error)) from None
+        except RuntimeError as error:
+            if str(error) == "Query interrupted":  # all that DuckDB tells of a signal
+                raise KeyboardInterrupt from None
+            raise

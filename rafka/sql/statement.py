@@ -42,6 +42,8 @@ class SqlStatement:
             )
         self._root = tree["statements"][0]["node"]
         self._nodes = list(_nodes(self._root))
+        if any(node.get("show_type") == "SHOW_SPECIAL" for node in self._nodes):
+            raise RafkaError("the tables are the topics, which `rafka topic list` shows")
         self.tables = list(dict.fromkeys(self._tables(self._root, frozenset())))
         self.columns = {name.lower() for node in self._nodes for name in node.get("column_names", ())}
 

@@ -29,14 +29,14 @@ EXAMPLES = (
     "rafka sql 'SELECT * FROM orders WHERE amount > 1000' --follow --json",
 )
 SUFFIXES = {".csv": "csv", ".json": "json", ".jsonl": "json", ".ndjson": "json", ".parquet": "parquet"}
-MEMORY_LEAST = 100_000_000
+MEMORY_LEAST = 250_000_000
 
 
 def read_memory(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
     """Return a size in bytes. Raises a usage error."""
     size = without_unit(text)
     if not size.isdecimal() or not MEMORY_LEAST <= int(size) < 1 << 60:
-        raise click.BadParameter(f"{text!r} is not a size of at least 100MB, such as 4GB")
+        raise click.BadParameter(f"{text!r} is not a size of at least 250MB, such as 4GB")
     return int(size)
 
 

@@ -3,6 +3,8 @@
 import csv
 import io
 import json
+import subprocess
+import sys
 from datetime import UTC, datetime
 from decimal import Decimal
 
@@ -30,10 +32,10 @@ DAY = 1_767_225_600_000
 def fill(cli, topic, values, partitions=1):
     with Admin(cli.bootstrap) as admin, Producer(cli.bootstrap) as producer:
         if topic not in admin.list_topics():
-            admin.create_topic(topic, partitions=partitions)
+            admin.create_topic(topic, partitions=partitions, configs={"retention.ms": "-1"})
         for at, value in enumerate(values):
             data = value if value is None or isinstance(value, bytes) else json.dumps(value).encode()
-            producer.send(
+            producer.enqueue(
                 topic,
                 data,
                 key=b"k%d" % at,
@@ -41,6 +43,7 @@ def fill(cli, topic, values, partitions=1):
                 timestamp=DAY + at,
                 headers=[("h", b"1")],
             )
+        producer.flush()
 
 
 @pytest.fixture(scope="module")
@@ -175,6 +178,21 @@ def test_a_filter_follows_new_records_and_waits_for_its_fields(cli, sql, monkeyp
     assert sql.column("SELECT n FROM live LIMIT 2", "--follow", "--from-beginning") == [100, 1]
 
 
+def test_ctrl_c_ends_an_endless_query(cli):
+    # In a process of its own, which can be killed if it does not hear.
+    script = """if True:
+        import os, signal, threading
+        from rafka.cli import main
+        from rafka.sql.session import SqlSession
+        ctrl_c, result = threading.Timer(0.1, os.kill, (os.getpid(), signal.SIGINT)), SqlSession.result
+        SqlSession.result = lambda session: (result(session), ctrl_c.start())[0]
+        main.main()"""
+    query = "SELECT sum(i % 7) FROM range(1000000000000000) t(i)"
+    command = [sys.executable, "-c", script, "sql", query, "-b", cli.bootstrap]
+    done = subprocess.run(command, capture_output=True, timeout=60, check=False)
+    assert (done.returncode, done.stderr) == (130, b"")
+
+
 def test_records_of_a_registry_have_the_types_of_their_schema(cli, sql):
     fields = [
         {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis"}},
@@ -197,6 +215,7 @@ def test_records_of_a_registry_have_the_types_of_their_schema(cli, sql):
         (["FROM order_s"], 1, "did you mean orders?"),
         (["SELECT amonut FROM orders"], 1, '"amount"'),
         (["FROM my-lines.v1"], 1, 'double quotes: "my-lines.v1"'),
+        (["SHOW TABLES"], 1, "rafka topic list"),
         (["DROP TABLE orders"], 1, "give one SELECT"),
         (["SELECT 1; SELECT 2"], 1, "give one SELECT"),
         ([""], 1, "give one SELECT"),
@@ -204,7 +223,7 @@ def test_records_of_a_registry_have_the_types_of_their_schema(cli, sql):
         (["FROM orders ORDER BY 1", "--follow"], 2, "use rafka.streams"),
         (["FROM orders", "--follow", "--until", "1h"], 2, "no --follow"),
         (["FROM orders", "-f", "parquet"], 2, "give --output"),
-        (["FROM orders", "--memory", "1"], 2, "at least 100MB"),
+        (["FROM orders", "--memory", "1"], 2, "at least 250MB"),
         (["FROM orders", "-p", "7"], 1, "has no partition 7"),
     ],
 )
