@@ -44,6 +44,8 @@ class ConsumedOffsets(NamedTuple):
     generation: int = -1
     member_id: str = ""
     instance_id: str | None = None
+    metadata: Mapping[TopicPartition, str] | None = None
+    """Text to store with the offsets."""
 
 
 @value

@@ -113,12 +113,16 @@ class TransactionRequests:
     def commit_offsets(self, topology: Topology, consumed: ConsumedOffsets, group_node: int) -> Steps[None]:
         """Write offsets that take effect with the commit. Raises CommitFailed if the group has rebalanced."""
         topics: dict[str, TxnOffsetCommitRequestTopic] = {}
-        for (name, index), (offset, epoch) in consumed.offsets.items():
+        for place, (offset, epoch) in consumed.offsets.items():
+            name, index = place
             if name not in topics:
                 topics[name] = TxnOffsetCommitRequestTopic(name=name, topic_id=topology.topic_id(name))
             topics[name].partitions.append(
                 TxnOffsetCommitRequestPartition(
-                    partition_index=index, committed_offset=offset, committed_leader_epoch=epoch
+                    partition_index=index,
+                    committed_offset=offset,
+                    committed_leader_epoch=epoch,
+                    committed_metadata=(consumed.metadata or {}).get(place, ""),
                 )
             )
         request = TxnOffsetCommitRequest(

@@ -1,0 +1,41 @@
+"""A topology as the group's coordinator needs it, to create the internal topics and to count the tasks."""
+
+from collections.abc import Mapping
+
+from rafka.core.api.streams_group_heartbeat_request import (
+    CopartitionGroup,
+    KeyValue,
+    Subtopology,
+    TopicInfo,
+    Topology,
+)
+from rafka.streams.plan import CHANGELOG_CONFIGS, REPARTITION_CONFIGS, SubtopologyPlan, TopologyPlan
+
+
+def group_topology(plan: TopologyPlan, replication_factor: int) -> Topology:
+    """Return the topology of a join request. replication_factor: of internal topics, 0 for the default."""
+    return Topology(subtopologies=[_subtopology(part, replication_factor) for part in plan.subtopologies])
+
+
+def _subtopology(part: SubtopologyPlan, replication_factor: int) -> Subtopology:
+    def internal(name: str, partitions: int, configs: Mapping[str, str]) -> TopicInfo:
+        pairs = [KeyValue(key=key, value=text) for key, text in sorted(configs.items())]
+        return TopicInfo(name=name, partitions=partitions, replication_factor=replication_factor, topic_configs=pairs)
+
+    sources = sorted(part.source_topics)
+    repartitioned = sorted(part.repartition_sources, key=lambda one: one.topic)
+    changelogs = sorted(store.changelog_topic for store in part.stores)
+    return Subtopology(
+        subtopology_id=part.id,
+        source_topics=sources,
+        state_changelog_topics=[internal(name, 0, CHANGELOG_CONFIGS) for name in changelogs],
+        repartition_sink_topics=sorted(part.repartition_sinks),
+        repartition_source_topics=[internal(one.topic, one.partitions, REPARTITION_CONFIGS) for one in repartitioned],
+        copartition_groups=[
+            CopartitionGroup(
+                source_topics=[at for at, name in enumerate(sources) if name in group],
+                repartition_source_topics=[at for at, one in enumerate(repartitioned) if one.topic in group],
+            )
+            for group in part.copartition_groups
+        ],
+    )

@@ -1,0 +1,384 @@
+"""The stream processor's state machine. Production and the simulator drive it as they drive any client.
+
+A turn settles the last commit, follows the assignment, restores, processes, begins the next commit, and fetches. While
+one transaction is committed, the next is gathered on top of it. State reaches the disk only after its commit, so the
+answer to every failure is the same: forget the active tasks, get a new epoch, and open them again.
+"""
+
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+from rafka.client.errors import BrokerError, ClientError, Closed
+from rafka.client.machine import ClientMachine
+from rafka.client.network.network_client import MS
+from rafka.client.offsets import ConsumedOffsets, Position, TopicPartition
+from rafka.client.outputs import Pending
+from rafka.client.script import Sleep, Steps
+from rafka.client.settings import ClientSettings
+from rafka.core.coordinator.group.streams.tasks import ACTIVE, TaskId
+from rafka.core.errors import ErrorCode, RafkaError
+from rafka.core.machine import Entropy
+from rafka.core.record.compression import Codecs
+from rafka.core.types import MonoNs, Now
+from rafka.serdes.errors import RegistryUnavailable
+from rafka.streams.errors import ProcessingFailed
+from rafka.streams.plan import TopologyPlan
+from rafka.streams.runtime.engine.errors import TopologyChanged
+from rafka.streams.runtime.engine.feeds import FeedFetcher
+from rafka.streams.runtime.engine.group_topology import group_topology
+from rafka.streams.runtime.engine.housekeeping import StreamsHousekeeping
+from rafka.streams.runtime.engine.membership import StreamsMembership, join_request
+from rafka.streams.runtime.engine.pacing import TurnPacing
+from rafka.streams.runtime.engine.replica import TaskEnvironment, TaskFactory, TaskReplica
+from rafka.streams.runtime.engine.settings import StreamsSettings
+from rafka.streams.runtime.engine.storage import ChangelogCheckpoint, Changes, StateStorage, StateUpdate
+from rafka.streams.runtime.engine.transactions import TransactionWriter, is_recoverable
+from rafka.streams.task import StreamTask
+
+STOP_MS: Final = 15_000
+"""The time for the last commit and for leaving the group."""
+STANDBY_WRITE_MS: Final = 1_000
+RESTORE_RECORDS: Final = 20_000
+"""The changelog records of one turn."""
+
+
+class EngineIdentity(NamedTuple):
+    """An instance. id: stays with its state; endpoint: where it answers queries, if it does."""
+
+    id: str
+    endpoint: tuple[str, int] | None = None
+
+
+class _SealedTask(NamedTuple):
+    """A task's part in the transaction that is being committed."""
+
+    replica: TaskReplica
+    offsets: dict[TopicPartition, int]
+    changes: dict[TopicPartition, Changes]
+
+
+class StreamsEngine(ClientMachine):
+    """One instance of an application. ended: done once it has stopped; failure: what has stopped it, if not `stop`."""
+
+    def __init__(
+        self,
+        plan: TopologyPlan,
+        identity: EngineIdentity,
+        settings: ClientSettings,
+        streaming: StreamsSettings,
+        storage: StateStorage,
+        entropy: Entropy,
+        codecs: Codecs,
+        new_task: TaskFactory = StreamTask,
+    ) -> None:
+        super().__init__(settings, entropy)
+        self.plan, self.streaming, self.storage = plan, streaming, storage
+        self.replicas: dict[TaskId, TaskReplica] = {}
+        self.ended = Pending[None]()
+        self.failure: Exception | None = None
+        self.note: Callable[[str], None] = lambda _: None
+        """Takes a sentence for the log."""
+        self.processed = self.commits = self.recoveries = 0
+        topology = group_topology(plan, streaming.replication_factor)
+        self.member = StreamsMembership(
+            self.cluster,
+            self.scripts,
+            join_request(plan.application, identity.id, topology, identity.endpoint),
+            running=lambda: [task for task, one in self.replicas.items() if one.is_active],
+            stored=self._stored_offsets,
+            on_removal=self._request_recovery,
+        )
+        group = self.member.group
+        self._parts = {part.id: part for part in plan.subtopologies}
+        self._around = TaskEnvironment(group, storage, codecs, new_task, lambda text: self.note(text))  # noqa: PLW0108
+        self._writer = TransactionWriter(self.cluster, group, f"{plan.application}-{identity.id}", streaming, codecs)
+        self._fetcher = FeedFetcher(self.cluster, streaming.buffer_bytes, streaming.fetch_wait_ms)
+        self._housekeeping = StreamsHousekeeping(self.cluster, self.scripts, storage, streaming)
+        self._pacing = TurnPacing(streaming.turn_records)
+        self._writing: Pending[dict[TopicPartition, int]] | None = None
+        """The script that commits `_sealed`, or that gets a new epoch if that is empty."""
+        self._sealed: list[_SealedTask] = []
+        self._recovery: str | None = ""
+        """Why a new epoch is needed; "" for the first."""
+        self._failures = 0
+        """The recoveries since the last commit."""
+        self._commit_due = self._punctuation_due = self._standby_due = MonoNs(0)
+        self._stop_due: MonoNs | None = None
+        self._leaving: Pending[None] | None = None
+        self._needs_tick = True
+
+    def stop(self, now: Now) -> Pending[None]:
+        """Commit what was processed, and leave the group."""
+        if self._stop_due is None:
+            self._stop_due, self._needs_tick = MonoNs(now.mono + STOP_MS * MS), True
+        return self.ended
+
+    def abandon(self) -> None:
+        """End at once, as in a crash."""
+        super().abandon()
+        self.replicas = {}
+        self.out.settle(self.ended, None)
+
+    # ---- a turn --------------------------------------------------------------------------------------
+
+    def _tick(self, now: Now) -> None:
+        self._pacing.begin_turn(now)
+        try:
+            if self._leaving is None:
+                self._work(now)
+        except RegistryUnavailable as error:
+            self._request_recovery(str(error))
+        except (ProcessingFailed, RafkaError) as error:
+            self._fail(error, now)
+        if self._stop_due is not None:
+            self._wind_down(self._stop_due, now)
+
+    def _work(self, now: Now) -> None:
+        self._take_result(now)
+        if self.failure is None:
+            self._check_refusals()
+        if self._recovery is not None:
+            self._recover(self._recovery, now)
+        self._follow_assignment(now)
+        self.member.tick(now)
+        if self._stop_due is None:
+            self._restore(now)
+            self._process(now)
+        if self._writing is None and self._is_commit_due(now):
+            self._commit(now)
+        if self._stop_due is None:
+            self._fetch(now)
+            if self._housekeeping.due <= now.mono:
+                self._sweep(now)
+
+    def _due(self) -> MonoNs | None:
+        if self._stop_due is not None:
+            return self._stop_due
+        replicas = self.replicas.values()
+        dues = [self._housekeeping.due, self._fetcher.due]
+        if self._writing is None and any(one.is_dirty for one in replicas):
+            dues.append(self._commit_due)
+        if self._may_process() and any(one.task.wants_ticks for one in self._running() if one.task):
+            dues.append(self._punctuation_due)
+        if any(not copy.is_written for one in replicas for copy in one.restorations if not one.is_active):
+            dues.append(self._standby_due)
+        return min(due for due in dues if due is not None)
+
+    # ---- failures ------------------------------------------------------------------------------------
+
+    def _check_refusals(self) -> None:
+        error = self.member.error or self._fetcher.error
+        if isinstance(error, BrokerError) and error.code == ErrorCode.INVALID_REQUEST and "differs" in str(error):
+            raise TopologyChanged(
+                f"the topics or stores of {self.plan.application} differ from those it last ran with: "
+                "`rafka streams upgrade` shows what can be kept"
+            )
+        if error is not None:
+            raise error
+
+    def _fail(self, error: Exception, now: Now) -> None:
+        """Stop. The open transaction is never committed; the one before it may still be."""
+        if self.failure is None:
+            self.failure = error
+        self.replicas = {}
+        self.stop(now)
+
+    def _request_recovery(self, reason: str) -> None:
+        self._recovery, self._needs_tick = reason, True
+
+    def _recover(self, reason: str, now: Now) -> None:
+        def renew(steps: Steps[dict[TopicPartition, int]]) -> Steps[dict[TopicPartition, int]]:
+            if self._failures > 1:
+                yield Sleep(None, self._failures)
+            return (yield from steps)
+
+        if reason:
+            self.note(f"going back to the last commit: {reason}")
+            self.recoveries += 1
+            self._failures += 1
+        if self._writing is not None:
+            self.scripts.stop(self._writing, Closed(reason))
+        for task in [task for task, one in self.replicas.items() if one.is_active]:
+            self._close(task, now)
+        self._recovery, self._sealed = None, []
+        self._writing = self.scripts.run(renew(self._writer.restart()), now, "getting a producer epoch")
+
+    def _wind_down(self, due: MonoNs, now: Now) -> None:
+        is_settled = self._writing is None and self._recovery is None
+        if self._leaving is None and (is_settled or (not self._sealed and not self.member.target)):
+            self._leaving = self.scripts.run(self._leave(now), now, "leaving the group")
+        if due <= now.mono or (self._leaving is not None and self._leaving.is_done):
+            self.abandon()
+
+    def _leave(self, now: Now) -> Steps[None]:
+        for task in list(self.replicas):
+            self._close(task, now)
+        if self.member.group.node is not None or self.member.epoch:
+            yield from self.member.leave()
+
+    # ---- tasks ---------------------------------------------------------------------------------------
+
+    def _follow_assignment(self, now: Now) -> None:
+        target = self.member.target
+        for task, replica in list(self.replicas.items()):
+            is_wanted = task in target and (target[task] == ACTIVE) == replica.is_active
+            if not is_wanted and not replica.is_dirty and all(one.replica is not replica for one in self._sealed):
+                self._close(task, now)
+                self.member.report_soon()
+        has_epoch = self._writing is None or bool(self._sealed)
+        for task, role in target.items() if self._stop_due is None else ():
+            if task not in self.replicas and (has_epoch or role != ACTIVE):
+                replica = TaskReplica(self._parts[task[0]], task[1], self._around, is_active=role == ACTIVE)
+                replica.opening = self.scripts.run(replica.look_up(), now, f"opening task {replica.name}")
+                self.replicas[task] = replica
+        for replica in self.replicas.values():
+            if replica.opening is not None and replica.opening.is_done:
+                replica.open(replica.opening.result(), now.wall)
+
+    def _close(self, task: TaskId, now: Now) -> None:
+        replica = self.replicas.pop(task)
+        if replica.opening is not None:
+            self.scripts.stop(replica.opening, Closed("the task was closed"))
+        for copy in replica.restorations:
+            copy.write(now.wall)
+
+    def _running(self) -> list[TaskReplica]:
+        """Return the tasks that may take more records."""
+        target = self.member.target
+        return [one for task, one in self.replicas.items() if one.task is not None and target.get(task) == ACTIVE]
+
+    def _stored_offsets(self) -> dict[TaskId, int]:
+        parts = {store.changelog_topic: store.subtopology for store in self.plan.stores.values()}
+        sums: dict[TaskId, int] = {}
+        for (topic, partition), checkpoint in self.storage.checkpoints.items():
+            if topic in parts:
+                sums[parts[topic], partition] = sums.get((parts[topic], partition), 0) + checkpoint.offset
+        return sums
+
+    def _restore(self, now: Now) -> None:
+        """Read changelogs, those of active tasks first."""
+        replicas = sorted(self.replicas.values(), key=lambda one: not one.is_active)
+        copies = [copy for one in replicas for copy in one.restorations]
+        budget = RESTORE_RECORDS
+        for copy in copies:
+            budget -= copy.read(budget)
+        self._needs_tick |= budget <= 0
+        if sum(copy.size_bytes for copy in copies) > self.streaming.restore_bytes:
+            max(copies, key=lambda copy: copy.size_bytes).write(now.wall)
+        standbys = [copy for one in replicas for copy in one.restorations if not one.is_active]
+        if self._standby_due <= now.mono:
+            self._standby_due = MonoNs(now.mono + STANDBY_WRITE_MS * MS)
+            for copy in standbys:
+                if not copy.is_written and copy.is_complete:
+                    copy.write(now.wall)
+        for replica in replicas:
+            replica.run_if_restored(now.wall)
+
+    def _fetch(self, now: Now) -> None:
+        self._fetcher.fetch([feed for one in self.replicas.values() for feed in one.feeds], now)
+        for task, replica in list(self.replicas.items()):
+            if reason := next((feed.break_reason for feed in replica.feeds if feed.break_reason), ""):
+                self._needs_tick = True
+                if replica.task is None:
+                    self._close(task, now)
+                else:
+                    self._request_recovery(reason)
+
+    def _sweep(self, now: Now) -> None:
+        internal = {one.topic for part in self._parts.values() for one in part.repartition_sources}
+        replicas = self.replicas.values()
+        processed = {at: offset for one in replicas for at, offset in one.committed.items() if at.topic in internal}
+        used = {
+            TopicPartition(store.changelog_topic, partition)
+            for name, partition in (*self.replicas, *self.member.target)
+            for store in self._parts[name].stores
+        }
+        self._housekeeping.sweep(processed, used if self.member.target else list(self.storage.checkpoints), now)
+
+    # ---- processing and committing ---------------------------------------------------------------------
+
+    def _is_full(self) -> bool:
+        state = sum(store.size_bytes for one in self.replicas.values() for store in one.stores.values())
+        return self._writer.size_bytes + state >= self.streaming.transaction_bytes
+
+    def _may_process(self) -> bool:
+        """Return whether there is room, and a slow function would hold up no commit."""
+        return self._writing is None or not (self._pacing.is_slow or self._is_full())
+
+    def _process(self, now: Now) -> None:
+        running = self._running()
+        if not running or not self._may_process():
+            return
+        budget = self._pacing.budget
+        for replica in self._pacing.in_turn(running):
+            if budget > 0:
+                budget -= replica.process(budget)
+        self._pacing.count(self._pacing.budget - budget)
+        self.processed += self._pacing.budget - budget
+        self._needs_tick |= budget < self._pacing.budget
+        is_time = self._punctuation_due <= now.mono
+        if is_time:
+            self._punctuation_due = MonoNs(now.mono + self.streaming.commit_interval_ms * MS)
+        for replica in running:
+            assert replica.task is not None
+            if is_time and replica.task.wants_ticks:
+                replica.task.tick(now.wall)
+                replica.is_touched = True
+            if replica.is_touched:
+                for (topic, partition), rows in replica.task.take_output().items():
+                    self._writer.add(topic, partition, rows)
+                    replica.has_output = True
+
+    def _is_commit_due(self, now: Now) -> bool:
+        dirty = [task for task, one in self.replicas.items() if one.is_dirty]
+        is_leaving = self._stop_due is not None or any(self.member.target.get(task) != ACTIVE for task in dirty)
+        return bool(dirty) and (self._commit_due <= now.mono or is_leaving or self._is_full())
+
+    def _commit(self, now: Now) -> None:
+        self._commit_due = MonoNs(now.mono + self.streaming.commit_interval_ms * MS)
+        parts = [_SealedTask(one, *one.seal()) for one in self.replicas.values() if one.is_dirty]
+        self._sealed = [part for part in parts if part.offsets]
+        self._needs_tick = True
+        if not self._sealed:
+            return
+        for part in self._sealed:
+            for (topic, partition), changes in part.changes.items():
+                self._writer.add(topic, partition, ((key, value, (), now.wall) for key, value in changes.items()))
+        member = self.member
+        consumed = ConsumedOffsets(
+            self.plan.application,
+            {place: Position(offset) for part in self._sealed for place, offset in part.offsets.items()},
+            min(member.epochs[part.replica.plan.id, part.replica.partition] for part in self._sealed),
+            member.member_id,
+            metadata={place: part.replica.metadata for part in self._sealed for place in part.offsets},
+        )
+        limit_ms = self.streaming.transaction_timeout_ms + self.settings.request_timeout_ms
+        self._writing = self.scripts.run(self._writer.commit(consumed), now, "the commit", limit_ms)
+
+    def _take_result(self, now: Now) -> None:
+        """Write the state of a committed transaction to the disk, or plan the recovery from a failed one."""
+        if self._writing is None or not self._writing.is_done:
+            return
+        writing, sealed, self._writing, self._sealed = self._writing, self._sealed, None, []
+        try:
+            ends = writing.result()
+        except ClientError as error:
+            if is_recoverable(error):
+                self._request_recovery(str(error))
+                return
+            if sealed:
+                self._request_recovery("")  # aborts the transaction, for which readers would wait
+            raise
+        self.storage.write(
+            [
+                StateUpdate(at, changes, ChangelogCheckpoint(part.replica.changelog_ids[at], ends[at], now.wall))
+                for part in sealed
+                for at, changes in part.changes.items()
+            ]
+        )
+        for part in sealed:
+            part.replica.committed = part.offsets
+            for place in part.changes:
+                part.replica.stores[place].forget_sealed()
+        if sealed:
+            self.commits, self._failures = self.commits + 1, 0

@@ -1,0 +1,184 @@
+"""The engine's membership of its streams group (KIP-1071): heartbeats, and the tasks that the broker assigns.
+
+The member reports a task from the moment it is assigned until the engine has committed and closed it, so the broker
+never hands on a task that is still running here. The member id is that of the state directory: a process that restarts
+takes its own place, and nobody waits for a session to expire.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from rafka.client.errors import BrokerError, ClientError, Closed, check, is_retriable
+from rafka.client.group.coordinator import GROUP_LANE, CoordinatorClient
+from rafka.client.group.heartbeats import JOIN, LEAVE, REMOVED
+from rafka.client.network.network_client import NetworkClient
+from rafka.client.network.script_runner import ScriptRunner
+from rafka.client.offsets import TopicPartition
+from rafka.client.outputs import Pending
+from rafka.client.script import GENERAL, Sleep, Steps, call
+from rafka.core.api.streams_group_heartbeat_request import (
+    Endpoint,
+    StreamsGroupHeartbeatRequest,
+    TaskIds,
+    TaskOffset,
+    Topology,
+)
+from rafka.core.api.streams_group_heartbeat_response import StreamsGroupHeartbeatResponse
+from rafka.core.coordinator.group.streams.tasks import ACTIVE, TaskId, roles_of, task_lists
+from rafka.core.coordinator.group.streams.topology import StreamsStatus
+from rafka.core.types import Now
+
+REBALANCE_TIMEOUT_MS: Final = 300_000
+FIRST_INTERVAL_MS: Final = 20
+LONGEST_INTERVAL_MS: Final = 1_000
+"""After a change the interval doubles from the first to the longest, unless the broker asks for a shorter one."""
+
+
+class StreamsMembership:
+    """One member. target: its tasks and their roles; error: the refusal that has ended the membership.
+
+    running: returns the active tasks that are still open. stored: returns how much of each task's changelogs is on
+    this disk, which the assignor prefers. on_removal: called when the member has lost all its tasks.
+    """
+
+    def __init__(
+        self,
+        cluster: NetworkClient,
+        scripts: ScriptRunner,
+        template: StreamsGroupHeartbeatRequest,
+        *,
+        running: Callable[[], list[TaskId]],
+        stored: Callable[[], Mapping[TaskId, int]],
+        on_removal: Callable[[str], None],
+    ) -> None:
+        self.group = CoordinatorClient(cluster, template.group_id)
+        self.member_id = template.member_id
+        self.epoch = JOIN
+        self.target: dict[TaskId, int] = {}
+        self.epochs: dict[TaskId, int] = {}
+        """For each active task, the last member epoch in which it was assigned. A commit names no later one."""
+        self.statuses: dict[int, str] = {}
+        self.endpoints: dict[TopicPartition, tuple[str, int]] = {}
+        """The address of the member that consumes each input partition, if it has one."""
+        self.failure = ""
+        """Why the last heartbeat has failed."""
+        self._scripts = scripts
+        self._template = template
+        self._running, self._stored, self._on_removal = running, stored, on_removal
+        self._endpoints_epoch = -1
+        self._interval_ms = FIRST_INTERVAL_MS
+        self._beating: Pending[None] | None = None
+        self._is_resting = False
+
+    @property
+    def error(self) -> ClientError | None:
+        """The refusal that no retry would change."""
+        return None if self._beating is None else self._beating.error
+
+    @property
+    def obstacle(self) -> str:
+        """What keeps the group from having tasks; "" for nothing."""
+        texts = [text for code, text in self.statuses.items() if code != StreamsStatus.ASSIGNMENT_DELAYED]
+        return " ".join(texts)
+
+    def tick(self, now: Now) -> None:
+        """Start the heartbeats."""
+        if self._beating is None:
+            self._beating = self._scripts.run(self._beat_forever(), now, "the heartbeats")
+
+    def report_soon(self) -> None:
+        """Cut the pause before the next heartbeat short, because a task was released."""
+        self._interval_ms = FIRST_INTERVAL_MS
+        if self._is_resting:
+            self._stop()
+
+    def leave(self) -> Steps[None]:
+        """Stop the heartbeats and leave, so that the others take over at once."""
+        self._stop()
+        request = StreamsGroupHeartbeatRequest(
+            group_id=self.group.group_id, member_id=self.member_id, member_epoch=LEAVE
+        )
+        yield from self.group.persist(lambda: self._send(request, GENERAL))
+
+    def _stop(self) -> None:
+        if self._beating is not None:
+            self._scripts.stop(self._beating, Closed("the heartbeats have ended"))
+        self._beating, self._is_resting = None, False
+
+    def _beat_forever(self) -> Steps[None]:
+        failures = 0
+        while True:
+            try:
+                answer = yield from self.group.once(lambda: self._send(self._request(), GROUP_LANE))
+            except ClientError as error:
+                if isinstance(error, BrokerError) and error.code in REMOVED and self.epoch != JOIN:
+                    self.epoch, self.target, self.epochs, self.endpoints = JOIN, {}, {}, {}
+                    self._endpoints_epoch = -1
+                    self._on_removal(f"the group has removed this member ({error.code.name})")
+                elif not is_retriable(error):
+                    raise
+                failures += 1
+                self.failure = str(error)
+                yield Sleep(None, failures, error)
+                continue
+            failures, self.failure = 0, ""
+            self._take(answer)
+            pause_ms = max(min(self._interval_ms, answer.heartbeat_interval_ms), 1)
+            self._interval_ms = min(2 * self._interval_ms, LONGEST_INTERVAL_MS)
+            self._is_resting = True
+            yield Sleep(pause_ms)
+            self._is_resting = False
+
+    def _send(self, request: StreamsGroupHeartbeatRequest, lane: str) -> Steps[StreamsGroupHeartbeatResponse]:
+        node = yield from self.group.coordinator()
+        answer = yield from call(request, StreamsGroupHeartbeatResponse, node=node, lane=lane)
+        check(answer.error_code, f"group {request.group_id}", answer.error_message, request.group_id)
+        return answer
+
+    def _request(self) -> StreamsGroupHeartbeatRequest:
+        template = self._template
+        request = StreamsGroupHeartbeatRequest(
+            group_id=template.group_id,
+            member_id=self.member_id,
+            member_epoch=self.epoch,
+            endpoint_information_epoch=self._endpoints_epoch,
+            task_offsets=[
+                TaskOffset(subtopology_id=name, partition=index, offset=offset)
+                for (name, index), offset in self._stored().items()
+            ],
+        )
+        held = {} if self.epoch == JOIN else self.target | dict.fromkeys(self._running(), ACTIVE)
+        request.active_tasks, request.standby_tasks, request.warmup_tasks = task_lists(held, TaskIds)
+        if self.epoch == JOIN:
+            request.topology, request.user_endpoint = template.topology, template.user_endpoint
+            request.process_id, request.rebalance_timeout_ms = self.member_id, REBALANCE_TIMEOUT_MS
+        return request
+
+    def _take(self, answer: StreamsGroupHeartbeatResponse) -> None:
+        if answer.member_epoch != self.epoch:
+            self.epoch, self._interval_ms = answer.member_epoch, FIRST_INTERVAL_MS
+        if answer.active_tasks is not None:
+            self.target = roles_of(answer.active_tasks, answer.standby_tasks or (), answer.warmup_tasks or ())
+        self.epochs |= {task: self.epoch for task, role in self.target.items() if role == ACTIVE}
+        if answer.status is not None:
+            self.statuses = {one.status_code: one.status_detail for one in answer.status}
+        if answer.partitions_by_user_endpoint is not None:
+            self._endpoints_epoch = answer.endpoint_information_epoch
+            self.endpoints = {
+                TopicPartition(topic.topic, index): (one.user_endpoint.host, one.user_endpoint.port)
+                for one in answer.partitions_by_user_endpoint
+                for topic in one.active_partitions
+                for index in topic.partitions
+            }
+
+
+def join_request(
+    application_id: str, member_id: str, topology: Topology, endpoint: tuple[str, int] | None
+) -> StreamsGroupHeartbeatRequest:
+    """Return what a member says about itself when it joins. endpoint: where it answers queries."""
+    return StreamsGroupHeartbeatRequest(
+        group_id=application_id,
+        member_id=member_id,
+        topology=topology,
+        user_endpoint=None if endpoint is None else Endpoint(host=endpoint[0], port=endpoint[1]),
+    )

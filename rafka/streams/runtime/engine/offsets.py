@@ -1,0 +1,80 @@
+"""An application's committed offsets. Their metadata names the stores that go with them.
+
+State and offsets are only right together. So a task refuses to start on a changelog that was created anew, or whose
+entries mean something else, while the offsets are still those of the old one.
+"""
+
+import json
+from collections.abc import Iterable, Mapping
+from typing import Final, NamedTuple
+
+from rafka.client.errors import check
+from rafka.client.group.coordinator import CoordinatorClient
+from rafka.client.group.requests import offset_fetch_request, read_offsets
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import TopicPartition
+from rafka.client.script import Steps, call
+from rafka.core.api.offset_fetch_response import OffsetFetchResponse
+from rafka.core.record.crc32c import crc32c
+from rafka.streams.plan import StorePlan
+
+METADATA_BYTES: Final = 4096
+"""The default of the broker's offset.metadata.max.bytes."""
+
+
+class StoreStamp(NamedTuple):
+    """changelog_id: the beginning of the topic's id; meaning: the store's, or its checksum where space is short."""
+
+    changelog_id: str
+    meaning: str
+
+    def describes(self, store: StorePlan) -> bool:
+        """Return whether the entries mean what this store takes them for."""
+        return self.meaning in (store.meaning, _checksum(store.meaning))
+
+
+class StampedOffset(NamedTuple):
+    """A committed offset, with the stamps of its task's stores by name."""
+
+    offset: int
+    stamps: dict[str, StoreStamp]
+
+
+def stamps_of(stores: Iterable[StorePlan], topology: Topology) -> dict[str, StoreStamp]:
+    """Return the stamps of stores whose changelogs the topology knows."""
+    return {one.name: StoreStamp(topology.topic_id(one.changelog_topic)[:6].hex(), one.meaning) for one in stores}
+
+
+def metadata_of(stamps: Mapping[str, StoreStamp]) -> str:
+    """Return the text that is committed with an offset."""
+    brief = {name: (stamp.changelog_id, _checksum(stamp.meaning)) for name, stamp in stamps.items()}
+    texts = (json.dumps({"stores": form}, separators=(",", ":")) for form in (stamps, brief) if form)
+    return next((text for text in texts if len(text) <= METADATA_BYTES), "")
+
+
+def stable_offsets(
+    group: CoordinatorClient, places: Iterable[TopicPartition] | None
+) -> Steps[dict[TopicPartition, StampedOffset]]:
+    """Return the committed offsets of some or all partitions. Raises a retriable error while a commit is undecided."""
+    topology = group.cluster.topology
+    request = offset_fetch_request(topology, group.group_id, places, require_stable=True)
+    response = yield from call(request, OffsetFetchResponse, node=(yield from group.coordinator()))
+    check(response.groups[0].error_code, f"the offsets of group {group.group_id}", resource=group.group_id)
+    texts = {
+        (topology.name_of(topic.name, topic.topic_id), one.partition_index): one.metadata
+        for topic in response.groups[0].topics
+        for one in topic.partitions
+    }
+    found = read_offsets(topology, response, group.group_id)
+    return {place: StampedOffset(at.offset, _stamps_in(texts[place] or "")) for place, at in found.items()}
+
+
+def _stamps_in(metadata: str) -> dict[str, StoreStamp]:
+    try:
+        return {name: StoreStamp(*fields) for name, fields in json.loads(metadata)["stores"].items()}
+    except (ValueError, LookupError, TypeError, AttributeError):  # a tool has set the offset
+        return {}
+
+
+def _checksum(meaning: str) -> str:
+    return f"{crc32c(meaning.encode()):08x}"

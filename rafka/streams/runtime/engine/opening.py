@@ -1,0 +1,86 @@
+"""The script that finds where a task begins: its input offsets, and the ends of its changelogs.
+
+The order matters. The offsets come first, and only once no transaction has any pending. Every transaction of a task
+commits its offsets, so from then on no former owner can commit. Its committed changes lie below the changelog's high
+watermark, which is read next. The last stable offset would not do: a zombie's open transaction holds that back.
+"""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from rafka.client.errors import BrokerError, check
+from rafka.client.group.coordinator import CoordinatorClient
+from rafka.client.network.network_client import NetworkClient
+from rafka.client.network.topology import metadata_request
+from rafka.client.offsets import EARLIEST, LATEST, TopicPartition, ask_leaders
+from rafka.client.script import Steps, call
+from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.errors import ErrorCode
+from rafka.core.types import Uuid
+from rafka.streams.plan import SubtopologyPlan
+from rafka.streams.runtime.engine.feeds import READ_COMMITTED
+from rafka.streams.runtime.engine.offsets import StampedOffset, stable_offsets
+
+
+class PartitionExtent(NamedTuple):
+    """A partition's first offset, its high watermark, and the end of what a task must wait for."""
+
+    topic_id: Uuid
+    start: int
+    high_watermark: int
+    end: int
+
+
+class TaskOpening(NamedTuple):
+    """What the cluster says about a task. A standby has only changelogs."""
+
+    committed: dict[TopicPartition, StampedOffset]
+    inputs: dict[TopicPartition, PartitionExtent]
+    changelogs: dict[TopicPartition, PartitionExtent]
+    partitions: dict[str, int]
+
+
+def look_up_task(
+    group: CoordinatorClient, plan: SubtopologyPlan, partition: int, *, is_active: bool
+) -> Steps[TaskOpening]:
+    """Make one attempt. Sink topics are created if the broker does that on demand. Raises ClientError."""
+    cluster = group.cluster
+    logs = [TopicPartition(store.changelog_topic, partition) for store in plan.stores]
+    names = [place.topic for place in logs]
+    if is_active:
+        names += [*plan.input_topics, *plan.repartition_sinks]
+    yield from _learn(cluster, names, may_create=False)
+    sinks = plan.sink_topics if is_active else ()
+    yield from _learn(cluster, sinks, may_create=True)
+    cluster.track([*names, *sinks])
+    counts = cluster.topology.counts([*names, *sinks])
+    # Inputs that are not joined may differ in their numbers of partitions.
+    inputs = [TopicPartition(name, partition) for name in plan.input_topics if is_active and partition < counts[name]]
+    if is_active and not inputs:
+        raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"partition {partition} of {plan.input_topics[0]}")
+    committed = (yield from stable_offsets(group, inputs)) if inputs else {}
+    ids = {name: cluster.topology.topic_id(name) for name in names}
+    highs = yield from _offsets(cluster, inputs + logs, LATEST)
+    starts = yield from _offsets(cluster, inputs + logs, EARLIEST)
+    ends = highs | (yield from _offsets(cluster, inputs, LATEST, READ_COMMITTED))
+    extents = {at: PartitionExtent(ids[at.topic], starts[at], highs[at], ends[at]) for at in inputs + logs}
+    return TaskOpening(committed, {at: extents[at] for at in inputs}, {at: extents[at] for at in logs}, counts)
+
+
+def _learn(cluster: NetworkClient, names: Iterable[str], *, may_create: bool) -> Steps[None]:
+    if wanted := list(dict.fromkeys(names)):
+        answer = yield from call(metadata_request(wanted, may_create=may_create), MetadataResponse)
+        check(answer.error_code, "the metadata")
+        cluster.topology.learn(answer)
+        for topic in answer.topics:
+            is_missing = topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+            check(topic.error_code, f"topic {topic.name}", "it does not exist" if is_missing else None, topic.name)
+
+
+def _offsets(
+    cluster: NetworkClient, places: list[TopicPartition], time: int, isolation: int = 0
+) -> Steps[dict[TopicPartition, int]]:
+    found, errors = yield from ask_leaders(cluster.topology, dict.fromkeys(places, time), isolation)
+    if errors:
+        raise errors[0]
+    return {place: one.offset for place, one in found.items()}

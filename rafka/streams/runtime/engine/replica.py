@@ -1,0 +1,198 @@
+"""A task as one instance holds it: opened, restored from its changelogs and, if it is active, then running."""
+
+from collections.abc import Callable, Mapping
+from typing import Literal
+
+import attrs
+
+from rafka.client.errors import ClientError
+from rafka.client.group.coordinator import CoordinatorClient
+from rafka.client.offsets import TopicPartition
+from rafka.client.outputs import Pending
+from rafka.client.script import Steps
+from rafka.core.record.compression import Codecs
+from rafka.core.types import Uuid
+from rafka.streams.plan import SubtopologyPlan
+from rafka.streams.runtime.engine.errors import StateUnusable, TopologyChanged
+from rafka.streams.runtime.engine.feeds import PartitionFeed
+from rafka.streams.runtime.engine.merging import InputMerger
+from rafka.streams.runtime.engine.offsets import metadata_of, stamps_of
+from rafka.streams.runtime.engine.opening import PartitionExtent, TaskOpening, look_up_task
+from rafka.streams.runtime.engine.restoration import StoreRestoration, is_usable
+from rafka.streams.runtime.engine.storage import Changes, StateStorage, TransactionalStore
+from rafka.streams.stores import ByteStore
+from rafka.streams.task import StreamTask
+
+TaskFactory = Callable[[SubtopologyPlan, int, Mapping[str, ByteStore], Mapping[str, int]], StreamTask]
+TaskState = Literal["opening", "restoring", "running", "standby"]
+
+
+@attrs.frozen
+class TaskStatus:
+    """lag: the input offsets yet to be committed. restored, to_restore: changelog offsets, done and in all.
+
+    dropped: the records left out since the task was opened, by reason. trouble: why it cannot be opened yet.
+    """
+
+    id: str
+    state: TaskState
+    lag: int
+    restored: int
+    to_restore: int
+    dropped: dict[str, int]
+    trouble: str
+
+
+@attrs.frozen
+class TaskEnvironment:
+    """What the tasks of an engine share. note: takes a sentence for the log."""
+
+    group: CoordinatorClient
+    storage: StateStorage
+    codecs: Codecs
+    new_task: TaskFactory
+    note: Callable[[str], None]
+
+
+class TaskReplica:
+    """An active or a standby task. A change of role, or any failed commit, closes it and opens another."""
+
+    def __init__(self, plan: SubtopologyPlan, partition: int, around: TaskEnvironment, *, is_active: bool) -> None:
+        self.plan, self.partition, self.is_active = plan, partition, is_active
+        self.name = f"{plan.id}_{partition}"
+        self.opening: Pending[TaskOpening] | None = None
+        """The look-up, until its result is taken."""
+        self.restorations: list[StoreRestoration] = []
+        self.inputs: list[PartitionFeed] = []
+        self.task: StreamTask | None = None
+        """Set once an active task runs."""
+        self.stores: dict[TopicPartition, TransactionalStore] = {}
+        self.changelog_ids: dict[TopicPartition, Uuid] = {}
+        self.metadata = ""
+        self.committed: dict[TopicPartition, int] = {}
+        self.is_touched = False
+        """Whether it has had a record or a tick since the last `seal`."""
+        self.has_output = False
+        self.trouble = ""
+        self._around = around
+        self._sealed: dict[TopicPartition, int] = {}
+        self._partitions: Mapping[str, int] = {}
+        self._merger: InputMerger | None = None
+        self._restored = 0
+
+    @property
+    def feeds(self) -> list[PartitionFeed]:
+        """What it reads now."""
+        return self.inputs if self.task is not None else [one.feed for one in self.restorations]
+
+    @property
+    def is_dirty(self) -> bool:
+        """Whether it may have something to commit."""
+        return self.is_touched or any(feed.position != self._sealed[feed.place] for feed in self.inputs)
+
+    def status(self) -> TaskStatus:
+        """Return how far it is."""
+        state: TaskState = "running" if self.task else "restoring" if self.is_active else "standby"
+        return TaskStatus(
+            id=self.name,
+            state="opening" if self.opening else state,
+            lag=sum(max(feed.end - self.committed[feed.place], 0) for feed in self.inputs),
+            restored=self._restored + sum(one.feed.position - one.start for one in self.restorations),
+            to_restore=self._restored + sum(one.feed.end - one.start for one in self.restorations),
+            dropped=dict(self.task.dropped) if self.task else {},
+            trouble=self.trouble,
+        )
+
+    # ---- opening and restoring -------------------------------------------------------------------------
+
+    def look_up(self) -> Steps[TaskOpening]:
+        """Return the script whose result `open` takes."""
+
+        def attempt() -> Steps[TaskOpening]:
+            try:
+                return (yield from look_up_task(group, self.plan, self.partition, is_active=self.is_active))
+            except ClientError as error:
+                self.trouble = str(error)
+                raise
+
+        group = self._around.group
+        return group.persist(attempt)
+
+    def open(self, found: TaskOpening, wall_ms: int) -> None:
+        """Make the feeds, and drop local copies that are stale. Raises StateUnusable or TopologyChanged."""
+        self.opening, self.trouble, self._partitions = None, "", found.partitions
+        self._check_stamps(found)
+        for place, extent in found.changelogs.items():
+            self.changelog_ids[place] = extent.topic_id
+            feed = self._feed(place, extent, extent.start)
+            checkpoint = self._around.storage.checkpoints.get(place)
+            if checkpoint is not None and is_usable(checkpoint, feed, wall_ms):
+                feed = self._feed(place, extent, checkpoint.offset)
+            elif checkpoint is not None:
+                self._around.note(f"task {self.name}: the local copy of {place} is stale, and is built again")
+                self._around.storage.drop(place)
+            self.restorations.append(StoreRestoration(self._around.storage, feed))
+        for place in sorted(found.inputs, key=lambda place: place.topic not in self.plan.table_topics):
+            extent = found.inputs[place]
+            offset = found.committed[place].offset if place in found.committed else extent.start
+            if offset > extent.high_watermark:
+                raise StateUnusable(
+                    f"{place} ends at offset {extent.high_watermark}, but the application has committed {offset}: "
+                    "set the offset with `rafka group reset-offsets`, or start anew with `rafka streams reset`"
+                )
+            if offset < extent.start:
+                self._around.note(f"{place}: offsets {offset} to {extent.start - 1} were deleted before they were read")
+            self.inputs.append(self._feed(place, extent, max(offset, extent.start)))
+        self.committed = self._sealed = {feed.place: feed.position for feed in self.inputs}
+
+    def _feed(self, place: TopicPartition, extent: PartitionExtent, position: int) -> PartitionFeed:
+        return PartitionFeed(place, extent.topic_id, position, extent.end, self._around.codecs)
+
+    def _check_stamps(self, found: TaskOpening) -> None:
+        stamps = stamps_of(self.plan.stores, self._around.group.cluster.topology)
+        self.metadata = metadata_of(stamps)
+        for committed in found.committed.values():
+            for store in self.plan.stores:
+                stamp = committed.stamps.get(store.name, stamps[store.name])
+                if not stamp.describes(store):
+                    raise TopologyChanged(
+                        f"the store {store.name} was written as '{stamp.meaning}', and is now '{store.meaning}': "
+                        "`rafka streams upgrade` shows what can be kept"
+                    )
+                if stamp.changelog_id != stamps[store.name].changelog_id:
+                    raise StateUnusable(
+                        f"topic {store.changelog_topic} was deleted, and with it the store {store.name}: "
+                        "start anew with `rafka streams reset`"
+                    )
+
+    def run_if_restored(self, wall_ms: int) -> bool:
+        """Start an active task whose stores are complete; return whether it has started now."""
+        if self.task or self.opening or not self.is_active or not all(one.is_complete for one in self.restorations):
+            return False
+        for one in self.restorations:
+            one.write(wall_ms)
+            self._restored += one.feed.position - one.start
+        self.restorations = []
+        self.stores = {place: TransactionalStore(self._around.storage, place) for place in self.changelog_ids}
+        named = {one.name: self.stores[TopicPartition(one.changelog_topic, self.partition)] for one in self.plan.stores}
+        self.task = self._around.new_task(self.plan, self.partition, named, self._partitions)
+        self._merger = InputMerger(self.task, self.inputs)
+        return True
+
+    # ---- running -------------------------------------------------------------------------------------
+
+    def process(self, budget: int) -> int:
+        """Process up to `budget` records, and return how many. Raises ProcessingFailed or RegistryUnavailable."""
+        count = 0 if self._merger is None else self._merger.process(budget)
+        self.is_touched |= count > 0
+        return count
+
+    def seal(self) -> tuple[dict[TopicPartition, int], dict[TopicPartition, Changes]]:
+        """End its part of a transaction: return the input offsets and the stores' changes, or nothing if idle."""
+        assert self.task is not None
+        self.task.flush()
+        changes = {place: some for place, store in self.stores.items() if (some := store.seal())}
+        offsets = {feed.place: feed.position for feed in self.inputs}
+        is_idle = not changes and not self.has_output and offsets == self._sealed
+        self._sealed, self.is_touched, self.has_output = offsets, False, False
+        return {} if is_idle else offsets, changes

@@ -1,0 +1,61 @@
+"""The restoration of one store from its changelog, for a task that starts and for a standby copy."""
+
+from typing import Final
+
+from rafka.streams.runtime.engine.feeds import PartitionFeed
+from rafka.streams.runtime.engine.storage import ENTRY_BYTES, ChangelogCheckpoint, StateStorage, StateUpdate
+
+TOMBSTONE_MS: Final = 86_400_000
+"""The default of delete.retention.ms. A copy that is older may never see that a key was deleted."""
+_ALL: Final = 1 << 31
+
+
+def is_usable(checkpoint: ChangelogCheckpoint, feed: PartitionFeed, wall_ms: int) -> bool:
+    """Return whether a local copy can be continued from a feed that spans its whole changelog."""
+    lacks_only_marker = feed.end - checkpoint.offset <= 1
+    is_recent = lacks_only_marker or wall_ms - checkpoint.wall_ms < TOMBSTONE_MS
+    return checkpoint.topic_id == feed.topic_id and feed.position <= checkpoint.offset <= feed.end and is_recent
+
+
+class StoreRestoration:
+    """Gathers a feed's records and writes them in large steps. goal: the changelog's end when the task was opened."""
+
+    def __init__(self, storage: StateStorage, feed: PartitionFeed) -> None:
+        self.feed = feed
+        self.start, self.goal = feed.position, feed.end
+        self.size_bytes = 0
+        self._storage = storage
+        self._changes: dict[bytes, bytes | None] = {}
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether all records up to the goal were read."""
+        return self.feed.position >= self.goal
+
+    @property
+    def is_written(self) -> bool:
+        """Whether the storage has all that was read."""
+        checkpoint = self._storage.checkpoints.get(self.feed.place)
+        return checkpoint is not None and checkpoint.offset == self.feed.position
+
+    def read(self, budget: int) -> int:
+        """Take whole batches until they hold `budget` records; return how many they held."""
+        count, feed = 0, self.feed
+        while count < budget and (rows := feed.peek(_ALL)):
+            changes = {row[0]: row[1] for row in rows if row[0]}
+            self._changes |= changes
+            content = sum(map(len, changes)) + sum(map(len, filter(None, changes.values())))
+            self.size_bytes += len(changes) * ENTRY_BYTES + content
+            feed.advance(len(rows))
+            count += len(rows)
+        return count
+
+    def write(self, wall_ms: int) -> None:
+        """Write what was read, with the offset that it reaches."""
+        feed = self.feed
+        before = self._storage.checkpoints.get(feed.place)
+        if before is not None and feed.position < feed.end:
+            wall_ms = before.wall_ms
+        checkpoint = ChangelogCheckpoint(feed.topic_id, feed.position, wall_ms)
+        self._storage.write([StateUpdate(feed.place, self._changes, checkpoint)])
+        self._changes, self.size_bytes = {}, 0

@@ -1,0 +1,47 @@
+"""The settings of a stream processor, beside those that every client has."""
+
+from typing import Final
+
+import attrs
+
+from rafka.client.settings import CODECS
+from rafka.core.errors import ConfigError
+
+
+@attrs.frozen
+class StreamsSettings:
+    """Times in ms. Raises ConfigError."""
+
+    commit_interval_ms: int = 100
+    """The least time between two transactions, and the resolution of wall-clock punctuations."""
+    transaction_timeout_ms: int = 10_000
+    transaction_bytes: int = 16 << 20
+    """The output and changed state at which a transaction commits early."""
+    buffer_bytes: int = 32 << 20
+    """The fetched records that wait, over all partitions."""
+    restore_bytes: int = 64 << 20
+    """The memory in which changelog records are gathered and sorted before they are written."""
+    batch_bytes: int = 1_000_000
+    """The size of a batch before compression. It is halved for a topic that refuses it."""
+    compression_type: str = "none"
+    fetch_wait_ms: int = 250
+    turn_records: int = 4096
+    """The most records between two looks at the network."""
+    replication_factor: int = 0
+    """That of internal topics; 0 for the broker's default."""
+    purge_interval_ms: int = 30_000
+    """How often the processed records of repartition topics are deleted."""
+    state_cleanup_ms: int = 600_000
+    """How long the state of a task that has moved away stays on the disk."""
+    transaction_version_max: int = 2
+
+    def __attrs_post_init__(self) -> None:
+        for name, given in attrs.asdict(self).items():
+            least = 0 if name == "replication_factor" else 1
+            if name != "compression_type" and (type(given) is not int or not least <= given < 1 << 31):
+                raise ConfigError(name, str(given), "invalid value", f"a whole number, {least} or more")
+        if self.compression_type not in CODECS:
+            raise ConfigError("compression_type", self.compression_type, "no such codec", ", ".join(CODECS))
+
+
+STREAMS_OPTIONS: Final = tuple(attrs.fields_dict(StreamsSettings))

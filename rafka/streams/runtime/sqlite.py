@@ -1,0 +1,132 @@
+"""Local state in one SQLite database: a table for each partition of a changelog, and a table of their checkpoints.
+
+Entries and checkpoints change in one SQL transaction, so after a crash or a power loss the file is some earlier
+state that says which. The changelog has the rest, and so commits do not wait for the disk.
+"""
+
+import sqlite3
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Final
+
+from rafka.client.offsets import TopicPartition
+from rafka.core.types import Uuid
+from rafka.streams.runtime.engine.errors import StateUnusable
+from rafka.streams.runtime.engine.storage import ChangelogCheckpoint, Changes, StateUpdate
+
+CACHE_KIB: Final = 64 << 10
+_ROWS: Final = 250
+"""The rows of one statement, within the 999 variables that old versions allow."""
+_SET_UP: Final = f"""
+PRAGMA locking_mode = EXCLUSIVE;
+PRAGMA journal_mode = WAL;
+PRAGMA synchronous = NORMAL;
+PRAGMA cache_size = -{CACHE_KIB};
+PRAGMA wal_autocheckpoint = 16384;
+PRAGMA journal_size_limit = {128 << 20};
+BEGIN EXCLUSIVE;
+CREATE TABLE IF NOT EXISTS copies (
+    number INTEGER PRIMARY KEY, topic TEXT, part INTEGER, topic_id BLOB, position INTEGER, wall_ms INTEGER);
+CREATE TABLE IF NOT EXISTS identity (id TEXT);
+COMMIT;
+"""
+
+
+class SqliteStorage:
+    """A StateStorage. It locks its file until `close`. Opening raises sqlite3.Error, also for a locked file."""
+
+    def __init__(self, path: str) -> None:
+        self.path = path
+        self._checkpoints: dict[TopicPartition, ChangelogCheckpoint] = {}
+        self._numbers: dict[TopicPartition, int] = {}
+        self._database = sqlite3.connect(path, timeout=0, isolation_level=None, check_same_thread=False)
+        try:
+            self._database.executescript(_SET_UP)
+            self._load()
+        except sqlite3.Error:
+            self._database.close()
+            raise
+
+    def _load(self) -> None:
+        self._checkpoints, self._numbers = {}, {}
+        for number, topic, part, topic_id, *rest in self._database.execute("SELECT * FROM copies"):
+            self._numbers[TopicPartition(topic, part)] = number
+            self._checkpoints[TopicPartition(topic, part)] = ChangelogCheckpoint(Uuid(topic_id), *rest)
+
+    @property
+    def checkpoints(self) -> Mapping[TopicPartition, ChangelogCheckpoint]:
+        return self._checkpoints
+
+    def identity(self, fresh: str) -> str:
+        """Return the file's identity, which is `fresh` if it had none."""
+        with self._transaction() as database:
+            database.execute("INSERT INTO identity SELECT ? WHERE NOT EXISTS (SELECT 1 FROM identity)", [fresh])
+            return str(database.execute("SELECT id FROM identity").fetchone()[0])
+
+    def get(self, changelog: TopicPartition, key: bytes) -> bytes | None:
+        rows = self._select("SELECT value FROM copy_%d WHERE key = ?", changelog, (key,))
+        return rows[0][0] if rows else None
+
+    def range(self, changelog: TopicPartition, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes]]:
+        query = "SELECT key, value FROM copy_%d WHERE key >= ? AND key < ? ORDER BY key LIMIT ?"
+        return self._select(query, changelog, (start, end, limit))
+
+    def _select(self, query: str, changelog: TopicPartition, values: Sequence[object]) -> list[tuple[bytes, bytes]]:
+        try:
+            return self._database.execute(query % self._numbers[changelog], values).fetchall()
+        except sqlite3.Error as error:
+            raise self._unusable(error) from error
+
+    def write(self, updates: Sequence[StateUpdate]) -> None:
+        if not updates:
+            return
+        with self._transaction() as database:
+            for changelog, changes, checkpoint in updates:
+                if changelog not in self._numbers:
+                    self._numbers[changelog] = max(self._numbers.values(), default=0) + 1
+                    columns = "(key BLOB PRIMARY KEY, value BLOB) WITHOUT ROWID"
+                    database.execute(f"CREATE TABLE copy_{self._numbers[changelog]} {columns}")
+                number = self._numbers[changelog]
+                self._apply(f"copy_{number}", changes)
+                database.execute("REPLACE INTO copies VALUES (?, ?, ?, ?, ?, ?)", (number, *changelog, *checkpoint))
+                self._checkpoints[changelog] = checkpoint
+
+    def _apply(self, table: str, changes: Changes) -> None:
+        """Write in the order of the keys, so that each page is visited once, and many rows with each statement."""
+        fields: list[bytearray] = []
+        deleted = []
+        for key in sorted(changes):
+            if (value := changes[key]) is None:
+                deleted.append((key,))
+                continue
+            fields += bytearray(key), bytearray(value)  # sqlite3 would look for an adapter of bytes
+            if len(fields) == 2 * _ROWS:
+                self._database.execute(f"REPLACE INTO {table} VALUES (?, ?){', (?, ?)' * (_ROWS - 1)}", fields)
+                fields = []
+        self._database.executemany(f"REPLACE INTO {table} VALUES (?, ?)", zip(fields[::2], fields[1::2], strict=True))
+        self._database.executemany(f"DELETE FROM {table} WHERE key = ?", deleted)  # noqa: S608 – the name is ours
+
+    def drop(self, changelog: TopicPartition) -> None:
+        if changelog in self._numbers:
+            with self._transaction() as database:
+                database.execute(f"DROP TABLE copy_{self._numbers[changelog]}")
+                database.execute("DELETE FROM copies WHERE number = ?", [self._numbers.pop(changelog)])
+                del self._checkpoints[changelog]
+
+    def close(self) -> None:
+        """Release the file."""
+        self._database.close()
+
+    @contextmanager
+    def _transaction(self) -> Iterator[sqlite3.Connection]:
+        before = dict(self._checkpoints), dict(self._numbers)
+        try:
+            with self._database:
+                self._database.execute("BEGIN")
+                yield self._database
+        except sqlite3.Error as error:
+            self._checkpoints, self._numbers = before
+            raise self._unusable(error) from error
+
+    def _unusable(self, error: sqlite3.Error) -> StateUnusable:
+        return StateUnusable(f"{self.path}: {error}. The file may be deleted: the changelogs hold all of it")

@@ -1,0 +1,54 @@
+"""The state directory: `<directory>/<application>/<number>.sqlite`, one file for each instance that runs at a time."""
+
+import hashlib
+import os
+import secrets
+import socket
+import sqlite3
+from itertools import count
+from pathlib import Path
+
+from rafka.streams.runtime.engine.errors import StateUnusable
+from rafka.streams.runtime.sqlite import SqliteStorage
+
+DEFAULT_STATE_DIR = "rafka-state"
+
+
+def claim_storage(directory: str | os.PathLike[str], application: str) -> tuple[SqliteStorage, str]:
+    """Lock the first free file, and return it with the instance's id. A damaged file is replaced. Raises StateUnusable.
+
+    The id stays over restarts, but a copy of the file on another host or under another path gets its own.
+    """
+    folder = Path(directory, application).resolve()
+    try:
+        folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+        storage = next(found for number in count() if (found := _open(folder / f"{number}.sqlite")))
+    except (OSError, sqlite3.Error) as error:
+        raise StateUnusable(f"cannot keep state in {folder}: {error}; choose another state directory") from error
+    origin = f"{storage.identity(secrets.token_hex(16))} {socket.gethostname()} {storage.path}"
+    return storage, hashlib.sha256(os.fsencode(origin)).hexdigest()[:22]
+
+
+def remove_state(directory: str | os.PathLike[str], application: str) -> None:
+    """Delete the files that no instance has locked."""
+    for path in sorted(Path(directory, application).glob("*.sqlite")):
+        if (storage := _open(path)) is not None:
+            storage.close()
+            _remove(path)
+
+
+def _open(path: Path) -> SqliteStorage | None:
+    try:
+        return SqliteStorage(str(path))
+    except sqlite3.Error as error:
+        if error.sqlite_errorcode & 0xFF == sqlite3.SQLITE_BUSY:
+            return None
+        if error.sqlite_errorcode & 0xFF not in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB):
+            raise
+    _remove(path)
+    return SqliteStorage(str(path))
+
+
+def _remove(path: Path) -> None:
+    for suffix in ("-wal", "-shm", ""):
+        Path(f"{path}{suffix}").unlink(missing_ok=True)
