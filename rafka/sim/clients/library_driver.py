@@ -144,6 +144,10 @@ class LibraryClient:
         """Pause the client's process. Events that arrive meanwhile are handled afterwards."""
         self.sleeps_until = max(self.sleeps_until, self._world.time_ns + duration_ns)
 
+    def hurry(self) -> None:
+        """Give the machine a turn, after a call from outside its user code."""
+        self._world.at(self._world.time_ns, self._schedule_turn, None)
+
     def _is_asleep(self, action: Callable[[Any], None], subject: object) -> bool:
         """Return whether the process is paused or dead. If it is paused, schedule `action` for its resumption."""
         if self.is_done:

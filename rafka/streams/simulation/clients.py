@@ -1,0 +1,116 @@
+"""The clients around a simulated application: one writes its input, the other waits for it and reads its output."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
+
+from rafka.client.admin import AdminMachine
+from rafka.client.errors import BrokerError
+from rafka.client.group.coordinator import CoordinatorClient
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.offset_lookup import list_offsets
+from rafka.client.offsets import LATEST, TopicPartition
+from rafka.client.producer.machine import ProducerMachine
+from rafka.client.script import Sleep, Steps, persist
+from rafka.client.settings import ClientSettings, ProducerSettings
+from rafka.core.errors import ErrorCode
+from rafka.core.record.reader import RecordRow
+from rafka.core.types import Now
+from rafka.net.compression import Compression
+from rafka.sim.clients.library_driver import LibraryClient, User
+from rafka.sim.clients.scripted_client import Wait
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.world.world import World
+from rafka.streams.operators.operation import OutputRow
+from rafka.streams.plan import TopologyPlan
+from rafka.streams.runtime.engine.feeds import FeedFetcher, PartitionFeed
+from rafka.streams.runtime.engine.offsets import stable_offsets
+
+PATIENCE_MS: Final = 1 << 30
+LOOK_MS: Final = 40
+
+InputRecords = Sequence[tuple[TopicPartition, OutputRow]]
+TopicContents = dict[TopicPartition, list[RecordRow]]
+
+
+def input_writer(
+    world: World, settings: ClientSettings, records: InputRecords, chance: RandomStream, span_ms: int
+) -> LibraryClient:
+    """Return a client that writes records in order, in bursts that are spread over about `span_ms`."""
+    producing = ProducerSettings(
+        linger_ms=0,
+        batch_size=chance.one_of(200, 16_000),
+        compression_type=chance.one_of("none", "none", "lz4"),
+        delivery_timeout_ms=PATIENCE_MS,
+        topic_timeout_ms=PATIENCE_MS,
+        buffer_memory=1 << 40,
+    )
+    machine = ProducerMachine(settings, producing, chance, Compression())
+
+    def user() -> User:
+        deliveries = []
+        for (topic, index), (key, value, headers, time) in records:
+            sent = machine.send(topic, value, client.now, key=key, headers=headers, partition=index, timestamp=time)
+            deliveries.append(sent)
+            if span_ms and chance.happens(8 / len(records)):
+                yield Wait(chance.below(span_ms // 4))
+        yield machine.close()
+        for delivery in deliveries:
+            delivery.result()
+
+    client = LibraryClient("writer", machine, user, world, chance)
+    return client
+
+
+class SimulationAuditor(AdminMachine):
+    """Creates the topics, and reads what is committed."""
+
+    def __init__(self, settings: ClientSettings, chance: RandomStream) -> None:
+        super().__init__(settings, chance)
+        self._fetcher = FeedFetcher(self.cluster, 1 << 30, LOOK_MS)
+        self._feeds: list[PartitionFeed] = []
+
+    def set_up(self, partitions: Mapping[str, int], client: LibraryClient) -> User:
+        """Create topics, and have the brokers create those of their coordinators."""
+        creations = [self.create_topic(name, client.now, partitions=count) for name, count in partitions.items()]
+        yield from [*creations, self.describe_transaction("any", client.now), self.describe_group("any", client.now)]
+        for error in (one.error for one in creations):
+            if error and not (isinstance(error, BrokerError) and error.code == ErrorCode.TOPIC_ALREADY_EXISTS):
+                raise error
+
+    def await_application(self, plan: TopologyPlan) -> Steps[None]:
+        """Wait until the committed offsets are the ends of all inputs. Nothing can be on its way then."""
+        group = CoordinatorClient(self.cluster, plan.application)
+        while True:
+            places = yield from self._places(name for part in plan.subtopologies for name in part.input_topics)
+            committed = yield from group.persist(lambda: stable_offsets(group, places))  # noqa: B023
+            ends = yield from list_offsets(self.cluster, dict.fromkeys(places, LATEST))
+            if all(ends[at].offset == (committed[at].offset if at in committed else 0) for at in places):
+                return
+            yield Sleep(LOOK_MS)
+
+    def read(self, names: Iterable[str]) -> Steps[TopicContents]:
+        """Return the committed records of topics, once no transaction is open in them."""
+        places = yield from self._places(names)
+        ends = yield from list_offsets(self.cluster, dict.fromkeys(places, LATEST))
+        topic_id = self.cluster.topology.topic_id
+        feeds = [PartitionFeed(at, topic_id(at.topic), 0, ends[at].offset, Compression()) for at in places]
+        self._feeds, contents = feeds, TopicContents({place: [] for place in places})
+        while any(feed.is_behind for feed in feeds):
+            yield Sleep(LOOK_MS // 4)
+        self._feeds = []
+        for feed in feeds:
+            while rows := feed.peek(1 << 30):
+                contents[feed.place] += rows
+                feed.advance(len(rows))
+        return contents
+
+    def _places(self, names: Iterable[str]) -> Steps[list[TopicPartition]]:
+        wanted, topology = list(names), self.cluster.topology
+        self.cluster.track(wanted)
+        while len(topology.counts(wanted)) < len(wanted):
+            yield Sleep(LOOK_MS)
+            yield from persist(lambda: fetch_metadata(wanted, topology))
+        return [TopicPartition(name, at) for name, count in topology.counts(wanted).items() for at in range(count)]
+
+    def _tick(self, now: Now) -> None:
+        self._fetcher.fetch([feed for feed in self._feeds if feed.is_behind], now)

@@ -1,0 +1,184 @@
+"""A machine that runs the application: a disk, and one process after another, each with the real engine and SQLite.
+
+An effect is anything that a process does to the world: a write to its disk, a connection opened or closed, bytes sent.
+Every fault here is decided right after an effect, so its key names the same moment in every run of a seed.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from rafka.client.offsets import TopicPartition
+from rafka.client.outputs import Dial, HangUp, Output, Transmit
+from rafka.sim.clients.library_driver import LibraryClient, User
+from rafka.sim.faults import Source
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.world.process import MS
+from rafka.sim.world.world import World
+from rafka.streams.runtime.engine.machine import StreamsEngine
+from rafka.streams.runtime.engine.storage import StateUpdate
+from rafka.streams.runtime.sqlite import SqliteStorage
+from rafka.streams.simulation.brokers import SESSION_MS
+
+CRASH, PAUSE, STOP, BROKER_CRASH = "instance.crash", "instance.pause", "instance.stop", "broker.crash"
+INSTANCE_FAULTS: Final = (CRASH, PAUSE, STOP, BROKER_CRASH)
+_EFFECTS: Final = {Transmit: "sending requests", Dial: "beginning to connect", HangUp: "closing a connection"}
+
+
+class SimulatedStorage(SqliteStorage):
+    """A database in memory. on_write: called after each write."""
+
+    def __init__(self) -> None:
+        super().__init__(":memory:")
+        self.on_write: Callable[[], None] = lambda: None
+
+    def write(self, updates: Sequence[StateUpdate]) -> None:
+        super().write(updates)
+        if updates:
+            self.on_write()
+
+    def drop(self, changelog: TopicPartition) -> None:
+        super().drop(changelog)
+        self.on_write()
+
+    def image(self) -> "SimulatedStorage":
+        """Return a copy."""
+        copy = SimulatedStorage()
+        self._database.backup(copy._database)
+        copy._load()
+        return copy
+
+
+class InterruptibleEngine(StreamsEngine):
+    """An engine whose process may die between two outputs. survives: called after each, and says whether it has not."""
+
+    survives: Callable[[str], bool]
+
+    def drain(self) -> list[Output]:
+        outputs = super().drain()
+        if not self.survives(""):
+            return []
+        for at, output in enumerate(outputs):
+            if type(output) in _EFFECTS and not self.survives(_EFFECTS[type(output)]):
+                return outputs[: at + 1]
+        return outputs
+
+
+class SimulatedInstance:
+    """effects: their number so far; story: what each of its faults has done, by key."""
+
+    def __init__(
+        self,
+        name: str,
+        world: World,
+        chance: RandomStream,
+        rates: dict[str, float],
+        new_engine: Callable[[str, SimulatedStorage, RandomStream], InterruptibleEngine],
+        crash_broker: Callable[[float], str],
+    ) -> None:
+        self.name = name
+        self.effects = 0
+        self.story: dict[str, str] = {}
+        self.engine: InterruptibleEngine | None = None
+        self.client: LibraryClient | None = None
+        self.on_start: Callable[[LibraryClient], None] = lambda _: None
+        self.on_failure: Callable[[Exception], None] = lambda _: None
+        self.is_retired = False
+        self._world, self._chance = world, chance
+        self._new_engine, self._crash_broker = new_engine, crash_broker
+        self._sources = [Source(kind, name, rates[kind], chance.fork(kind).draw, world.book) for kind in rates]
+        self._disk = SimulatedStorage()
+        self._synced = SimulatedStorage()
+        """What a power loss leaves of the disk."""
+        self._lives = self._disks = 0
+        self._is_dying = False
+        self._pause_ns = 0
+
+    def start(self, _: None = None) -> None:
+        """Start a process."""
+        if self.is_retired:
+            return
+        self._lives += 1
+        chance, disk = self._chance.fork(f"life {self._lives}"), self._disk
+        engine = self.engine = self._new_engine(f"{self.name}-{self._disks}", disk, chance)
+        client = self.client = LibraryClient(self.name, engine, lambda: self._live(engine), self._world, chance)
+        engine.survives, disk.on_write, client.on_turn = self._survives, self._written, self._end_turn
+        self._is_dying = False
+        self._world.join(client)
+        self.on_start(client)
+
+    def retire(self) -> None:
+        """Stop the process as an operator does, and start no other."""
+        self.is_retired = True
+        self._stop()
+
+    def close(self) -> None:
+        """Release the databases."""
+        self._disk.close()
+        self._synced.close()
+
+    def _live(self, engine: StreamsEngine) -> User:
+        yield engine.ended
+        if engine.failure is not None:
+            self.on_failure(engine.failure)
+        self._restart_in(self._chance.fork(f"rest {self._lives}").below(SESSION_MS * MS))
+
+    def _stop(self, _: None = None) -> None:
+        if self.engine is not None and self.client is not None and not self.client.is_done:
+            self.engine.stop(self.client.now)
+            self.client.hurry()
+
+    def _restart_in(self, down_ns: int) -> None:
+        self.engine = None
+        self._world.at(self._world.time_ns + 1 + down_ns, self.start, None)
+
+    def _written(self) -> None:
+        if self._survives("writing its state") and self.effects % 4 == 0:
+            self._synced.close()
+            self._synced = self._disk.image()
+
+    def _survives(self, effect: str) -> bool:
+        """Decide the faults after an effect, if one is named; return whether the process is alive."""
+        if effect and not self._is_dying:
+            self.effects += 1
+            for source in self._sources:
+                if not self._is_dying and (strength := source.strikes()):
+                    what = self._strike(source.kind, strength)
+                    key = self._world.book.struck[-1].key
+                    self.story[key] = f"after effect {self.effects} of {self.name} ({effect}), {what}"
+        return not self._is_dying
+
+    def _strike(self, kind: str, strength: float) -> str:
+        if kind == BROKER_CRASH:
+            return self._crash_broker(strength)
+        if kind == STOP:
+            self._world.at(self._world.time_ns, self._stop, None)
+            return "it is stopped, and started again later"
+        if kind == PAUSE:
+            self._pause_ns = int(strength * 2 * SESSION_MS * MS)
+            return f"it freezes for {self._pause_ns // MS} ms"
+        return self._crash(strength)
+
+    def _crash(self, strength: float) -> str:
+        """Keep what the next process will find. This one goes on to the end of its turn, unheard."""
+        self._is_dying, dead = True, self._disk
+        fate = int(strength * 1000) % 5
+        if fate == 0:
+            self._disks += 1
+            self._synced.close()
+            self._disk, self._synced, what = SimulatedStorage(), SimulatedStorage(), "it dies with its disk"
+        elif fate == 1:
+            self._disk, what = self._synced.image(), "it loses power, and its last writes"
+        else:
+            self._disk, what = dead.image(), "it is killed"
+        down_ns = int(strength**4 * 2 * SESSION_MS * MS)
+        self._world.at(self._world.time_ns, SimulatedStorage.close, dead)
+        self._restart_in(down_ns)
+        return f"{what}; the next process starts {down_ns // MS} ms later"
+
+    def _end_turn(self) -> None:
+        assert self.client is not None
+        if self._is_dying:
+            self.client.kill()
+        elif self._pause_ns:
+            self.client.sleep(self._pause_ns)
+        self._pause_ns = 0

@@ -1,0 +1,60 @@
+"""The history of what the tasks were given, of which only the committed part counts.
+
+Whenever a task hands over output, it adds a record to a topic of its own that points to what it has just done. That
+record shares the transaction's fate. So the broker, not the engine, says which steps have happened and in which order.
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import Final, NamedTuple
+
+from rafka.core.coordinator.group.streams.tasks import TaskId
+from rafka.core.record.reader import RecordRow
+from rafka.streams.operators.operation import OutputRow
+from rafka.streams.plan import SubtopologyPlan
+from rafka.streams.stores import ByteStore
+from rafka.streams.task import StreamTask
+
+JOURNAL_TOPIC: Final = "simulation-journal"
+
+TaskStep = tuple[str, RecordRow] | int
+"""A record of a topic, or a tick at a wall-clock time."""
+
+
+class JournalEntry(NamedTuple):
+    """Consecutive steps of one task."""
+
+    task: TaskId
+    steps: list[TaskStep]
+
+
+class JournalingTask(StreamTask):
+    """A task that appends to a journal. A record of JOURNAL_TOPIC holds the index of an entry."""
+
+    def __init__(
+        self,
+        journal: list[JournalEntry],
+        plan: SubtopologyPlan,
+        partition: int,
+        stores: Mapping[str, ByteStore],
+        partitions: Mapping[str, int],
+    ) -> None:
+        super().__init__(plan, partition, stores, partitions)
+        self._journal = journal
+        self._entry = JournalEntry((plan.id, partition), [])
+
+    def process(self, topic: str, rows: Iterable[RecordRow]) -> None:
+        rows = list(rows)
+        self._entry.steps.extend((topic, row) for row in rows)
+        super().process(topic, rows)
+
+    def tick(self, wall_ms: int) -> None:
+        self._entry.steps.append(wall_ms)
+        super().tick(wall_ms)
+
+    def take_output(self) -> dict[tuple[str, int], list[OutputRow]]:
+        output = super().take_output()
+        if self._entry.steps:
+            output[JOURNAL_TOPIC, 0] = [(None, b"%d" % len(self._journal), (), 0)]
+            self._journal.append(self._entry)
+            self._entry = JournalEntry(self._entry.task, [])
+        return output

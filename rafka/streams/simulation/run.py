@@ -1,0 +1,228 @@
+"""One simulated run of an application.
+
+1  set-up: brokers start, topics are created, and the input is written unless it arrives during the run
+2  chaos: instances work under faults, until the input is processed or the time is up
+3  settle: faults end, and the instances must finish; then they are stopped, and all topics are read
+"""
+
+from collections.abc import Callable, Collection, Mapping
+from functools import partial
+from typing import Final, TypeVar
+
+import attrs
+
+from rafka.client.outputs import Pending
+from rafka.client.script import Steps
+from rafka.client.settings import ClientSettings
+from rafka.net.compression import Compression
+from rafka.sim.chaos.nemesis import Nemesis
+from rafka.sim.clients.library_driver import LibraryClient, User
+from rafka.sim.faults import KINDS, OFF
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.world.process import MS
+from rafka.sim.world.world import Stuck, World
+from rafka.streams.plan import TopologyPlan
+from rafka.streams.runtime.engine.machine import EngineIdentity
+from rafka.streams.runtime.engine.settings import StreamsSettings
+from rafka.streams.simulation.brokers import TRANSACTION_MS, boots_of, bootstrap_of
+from rafka.streams.simulation.clients import PATIENCE_MS, InputRecords, SimulationAuditor, TopicContents, input_writer
+from rafka.streams.simulation.instance import (
+    CRASH,
+    INSTANCE_FAULTS,
+    InterruptibleEngine,
+    SimulatedInstance,
+    SimulatedStorage,
+)
+from rafka.streams.simulation.journal import JOURNAL_TOPIC, JournalEntry, JournalingTask
+
+T = TypeVar("T")
+CHAOS_MS: Final = 2_500
+SETTLE_MS: Final = 120_000
+ARRIVAL_MS: Final = 500
+_SURROUNDINGS: Final = ("net.", "loss.", "part.", "client.hang-up", "proc.kill", "proc.pause", "proc.shutdown")
+"""The simulator's own faults that are used: those under which no broker may lose what it has acknowledged."""
+
+
+class SimulationFailed(AssertionError):
+    """The application has failed in a simulated run. kind: the same for failures that are alike."""
+
+    def __init__(self, kind: str, message: str) -> None:
+        super().__init__(message)
+        self.kind = kind
+
+
+@attrs.frozen
+class StreamsScenario:
+    """What is simulated. partitions: of sources and sinks; may_trickle: whether input may come during the run."""
+
+    plan: TopologyPlan
+    records: InputRecords
+    partitions: Mapping[str, int]
+    brokers: int = 1
+    may_trickle: bool = False
+
+
+@attrs.frozen
+class StreamsSchedule:
+    """The faults of a run. only: the keys of those that may strike; is_forced: whether crashes are certain to."""
+
+    seed: int
+    only: Collection[str] | None = None
+    is_forced: bool = False
+
+
+class StreamsRun:
+    """journal: all that tasks have done, committed or not; is_trickling: whether the input comes during the run."""
+
+    def __init__(self, scenario: StreamsScenario, schedule: StreamsSchedule) -> None:
+        self.scenario = scenario
+        self.journal: list[JournalEntry] = []
+        chance = self._chance = RandomStream(schedule.seed, "streams")
+        knobs, pick = chance.fork("knobs"), chance.fork("levels").one_of
+        self.is_trickling = knobs.happens(0.5) and scenario.may_trickle
+        self._streaming = _drawn_settings(knobs, len(scenario.records))
+        levels = {kind: pick(OFF, OFF, OFF, OFF, 1, 2) for kind in KINDS if kind.startswith(_SURROUNDINGS)}
+        boots = boots_of(scenario.brokers, knobs.one_of(0, 1, 1))
+        world = self.world = World(schedule.seed, boots, levels=levels, only=schedule.only)
+        world.book.fired |= dict.fromkeys(INSTANCE_FAULTS, 0)
+        self._nemesis = Nemesis(world, chance.fork("nemesis"))
+        rates = {kind: pick(0, 0.003, 0.01, 0.02) / (1 if kind == CRASH else 2) for kind in INSTANCE_FAULTS}
+        rates[CRASH] = 1.0 if schedule.is_forced else rates[CRASH] + 0.005
+        self.instances = [
+            SimulatedInstance(name, world, chance.fork(name), rates, self._new_engine, self._crash_broker)
+            for name in (f"instance-{number}" for number in range(knobs.one_of(1, 2, 2, 3)))
+        ]
+        self._failure: Exception | None = None
+        self._auditor = SimulationAuditor(self._settings("auditor"), chance.fork("auditor"))
+        self._audit = LibraryClient("auditor", self._auditor, self._conduct, world, chance.fork("audit"))
+        self._contents: TopicContents = {}
+        self._phase = "the set-up"
+
+    def contents(self) -> TopicContents:
+        """Run, and return the committed records of sinks, changelogs and the journal. Raises SimulationFailed."""
+        self.world.join(self._audit)
+        try:
+            self.world.run(lambda: self._audit.is_done or self._failure is not None, limit_ms=SETTLE_MS)
+        except Stuck as stuck:
+            tasks = [
+                (one.name, one.engine.member.obstacle, [task.status() for task in one.engine.replicas.values()])
+                for one in self.instances
+                if one.engine is not None
+            ]
+            raise SimulationFailed("stuck", f"{self._phase} does not end ({stuck}): {tasks}") from None
+        finally:
+            for instance in self.instances:
+                instance.close()
+        if self._failure is not None:
+            raise SimulationFailed("stopped", f"the application has stopped: {self._failure}") from self._failure
+        return self._contents
+
+    def story(self) -> list[str]:
+        """Return a line for each fault that has struck."""
+        own = {key: text for instance in self.instances for key, text in instance.story.items()}
+        lines = []
+        for fault in self.world.book.struck:
+            kind, entity, *_ = fault.key.split("/")
+            lines.append(f"{fault.time_ns // MS:>6} ms  {own.get(fault.key) or f'{entity}: {KINDS[kind].text}'}")
+        return lines
+
+    def _conduct(self) -> User:
+        scenario, world, chance = self.scenario, self.world, self._chance.fork("arrivals")
+        yield from self._auditor.set_up({**scenario.partitions, JOURNAL_TOPIC: 1}, self._audit)
+        span_ms = ARRIVAL_MS if self.is_trickling else 0
+        writer = input_writer(world, self._settings("writer"), scenario.records, chance, span_ms)
+        world.join(writer)
+        if not self.is_trickling:
+            yield self._when(lambda: writer.is_done)
+        self._phase = "processing"
+        for number, instance in enumerate(self.instances):
+            instance.on_start = partial(self._nemesis.clients.__setitem__, instance.name)
+            instance.on_failure = self._stop_with
+            world.at(world.time_ns + number * chance.below(200 * MS), instance.start, None)
+        world.book.quiet = False
+        self._nemesis.begin()
+        world.at(world.time_ns + CHAOS_MS * MS, self._heal, None)
+        yield self._when(lambda: writer.is_done and self._seems_idle())
+        yield (finished := self._run(self._auditor.await_application(scenario.plan)))
+        finished.result()
+        self._heal()
+        self._phase = "stopping"
+        for instance in self.instances:
+            instance.retire()
+        yield self._when(lambda: all(one.client is None or one.client.is_done for one in self.instances))
+        self._phase = "reading the output"
+        sinks = [name for part in scenario.plan.subtopologies for name in part.sink_topics]
+        changelogs = [store.changelog_topic for store in scenario.plan.stores.values()]
+        yield (reading := self._run(self._auditor.read(dict.fromkeys([JOURNAL_TOPIC, *sinks, *changelogs]))))
+        self._contents = reading.result()
+
+    def _seems_idle(self) -> bool:
+        """Return whether it is worth asking the brokers."""
+        tasks = [task for one in self.instances if one.engine for task in one.engine.replicas.values()]
+        return bool(tasks) and all(task.opening is None and not task.status().lag for task in tasks)
+
+    def _run(self, steps: Steps[T]) -> Pending[T]:
+        return self._auditor.run(steps, self._audit.now, self._phase, PATIENCE_MS)
+
+    def _when(self, holds: Callable[[], bool]) -> Pending[None]:
+        """Return a result that is done at the first look at which a condition holds."""
+        pending = Pending[None]()
+
+        def look(_: None) -> None:
+            if holds():
+                self._auditor.out.settle(pending, None)
+                self._audit.hurry()
+            else:
+                self.world.at(self.world.time_ns + 10 * MS, look, None)
+
+        self.world.at(self.world.time_ns + MS, look, None)
+        return pending
+
+    def _heal(self, _: None = None) -> None:
+        if not self.world.book.quiet:
+            self._nemesis.heal()
+
+    def _stop_with(self, failure: Exception) -> None:
+        self._failure = self._failure or failure
+
+    def _crash_broker(self, strength: float) -> str:
+        host = self.world.hosts[int(strength * 1000) % len(self.world.hosts)]
+        crash = partial(self._nemesis.of(host).crash, power=strength > 0.5)
+        self.world.at(self.world.time_ns + int(strength * 4 * MS), lambda _: crash(), None)
+        return f"{host.name} {'loses power' if strength > 0.5 else 'is killed'} and restarts"
+
+    def _settings(self, name: str) -> ClientSettings:
+        return ClientSettings(
+            bootstrap_of(self.scenario.brokers),
+            client_id=name,
+            request_timeout_ms=600,
+            connect_timeout_ms=400,
+            backoff_ms=10,
+            backoff_max_ms=150,
+        )
+
+    def _new_engine(self, name: str, storage: SimulatedStorage, chance: RandomStream) -> InterruptibleEngine:
+        settings, new_task = self._settings(name), partial(JournalingTask, self.journal)
+        plan, identity = self.scenario.plan, EngineIdentity(name)
+        engine = InterruptibleEngine(plan, identity, settings, self._streaming, storage, chance, Compression(), new_task)
+        engine.cluster.track([JOURNAL_TOPIC])
+        return engine
+
+
+def _drawn_settings(chance: RandomStream, records: int) -> StreamsSettings:
+    """Draw limits so small that a few records make many turns, transactions and batches."""
+    one_of = chance.one_of
+    return StreamsSettings(
+        commit_interval_ms=one_of(20, 50, 100),
+        transaction_timeout_ms=TRANSACTION_MS,
+        transaction_bytes=one_of(1, 1, 2_000, 1 << 20),
+        buffer_bytes=one_of(1, 1 << 20, 1 << 20),
+        restore_bytes=one_of(1, 1 << 20),
+        batch_bytes=one_of(400, 1 << 19, 1 << 19),
+        compression_type=one_of("none", "none", "zstd"),
+        fetch_wait_ms=one_of(50, 200),
+        turn_records=1 + records // one_of(12, 6, 1),
+        purge_interval_ms=one_of(200, 30_000),
+        state_cleanup_ms=one_of(200, 600_000),
+        transaction_version_max=one_of(1, 2, 2),
+    )
