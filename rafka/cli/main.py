@@ -43,6 +43,7 @@ GROUPS = (
     {
         "registry": "rafka.cli.web.apis:registry",
         "http": "rafka.cli.web.apis:http",
+        "streams": "rafka.cli.streams.commands:streams",
     },
     {
         "health": "rafka.cli.health:health",

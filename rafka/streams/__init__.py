@@ -15,6 +15,10 @@ if TYPE_CHECKING:
     from rafka.streams.operators.keys import Windowed
     from rafka.streams.operators.processor import ProcessorContext, every
     from rafka.streams.operators.windows import hopping, session, sliding, tumbling
+    from rafka.streams.runtime.application import Application
+    from rafka.streams.runtime.maintenance import reset, upgrade
+    from rafka.streams.runtime.workers import run_workers
+    from rafka.streams.simulation.seeds import test
 else:
     __getattr__ = lazy_exports(
         __name__,
@@ -26,10 +30,15 @@ else:
             "operators.keys": "Windowed",
             "operators.processor": "ProcessorContext every",
             "operators.windows": "hopping session sliding tumbling",
+            "runtime.application": "Application",
+            "runtime.maintenance": "reset upgrade",
+            "runtime.workers": "run_workers",
+            "simulation.seeds": "test",
         },
     )
 
 __all__ = [
+    "Application",
     "ProcessingFailed",
     "ProcessorContext",
     "Stream",
@@ -41,10 +50,14 @@ __all__ = [
     "WindowedTable",
     "every",
     "hopping",
+    "reset",
+    "run_workers",
     "session",
     "sliding",
     "stream",
     "table",
+    "test",
     "topology",
     "tumbling",
+    "upgrade",
 ]

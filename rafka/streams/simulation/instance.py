@@ -64,7 +64,7 @@ class InterruptibleEngine(StreamsEngine):
 
 
 class SimulatedInstance:
-    """effects: their number so far; story: what each of its faults has done, by key."""
+    """effects: their number so far; exposed: how many of them came while faults could strike; story: what each of its faults has done, by key."""
 
     def __init__(
         self,
@@ -76,7 +76,7 @@ class SimulatedInstance:
         crash_broker: Callable[[float], str],
     ) -> None:
         self.name = name
-        self.effects = 0
+        self.effects = self.exposed = 0
         self.story: dict[str, str] = {}
         self.engine: InterruptibleEngine | None = None
         self.client: LibraryClient | None = None
@@ -140,6 +140,7 @@ class SimulatedInstance:
         """Decide the faults after an effect, if one is named; return whether the process is alive."""
         if effect and not self._is_dying:
             self.effects += 1
+            self.exposed += not self._world.book.quiet
             for source in self._sources:
                 if not self._is_dying and (strength := source.strikes()):
                     what = self._strike(source.kind, strength)

@@ -4,9 +4,8 @@ Kafka fixes the order within a partition, and leaves open how the records of sev
 takes from the journal the order in which each task has committed its records, and gives them in that order to a task
 that never fails, flushes or restarts. Then:
 
-    input    each task has taken every record of its source partitions once, in order
-    output   a partition holds the records that those tasks write to it, each task's in order, and no others;
-             what a task has taken from a repartition topic is held to the same
+    input    each task has taken the records written to its partitions, each writer's in order, and no others
+    output   a partition holds the records that those tasks write to it, each task's in order, and no others
     state    each changelog, compacted, is that task's store
 """
 
@@ -40,18 +39,21 @@ class ExactlyOnceOracle:
         for _, index, *_ in contents[TopicPartition(JOURNAL_TOPIC, 0)]:
             entry = run.journal[int(index or b"")]
             self._steps[entry.task] += entry.steps
-        taken = self._taken()
+        self._sinks = {name for part in self._parts.values() for name in part.sink_topics}
+        self._states: dict[TaskId, dict[str, MemoryStore]] = {}
+        self._outputs = {task: self._replay(task) for task in sorted(self._steps)}
         given: _Records = defaultdict(list)
         for place, row in scenario.records:
             given[place].append(row)
-        for place, rows in given.items():
-            _compare("input", f"the input taken from {place}", taken.pop(place, []), [rows])
-        self._states: dict[TaskId, dict[str, MemoryStore]] = {}
-        self._outputs = {task: self._replay(task) for task in sorted(self._steps)}
-        sinks = {name for part in self._parts.values() for name in part.sink_topics}
-        found = taken | {place: [row[:4] for row in rows] for place, rows in contents.items() if place.topic in sinks}
-        for place in sorted({*found, *(place for output in self._outputs.values() for place in output)}):
-            self._check_output(place, found.get(place, []), is_whole=place.topic in sinks)
+        taken, inputs = self._taken(), {name for part in self._parts.values() for name in part.input_topics}
+        for place in sorted({*taken, *given, *(place for output in self._outputs.values() for place in output)}):
+            writers = [given[place], *(output.get(place, []) for output in self._outputs.values())]
+            if place.topic in inputs:
+                self._check_input(place, taken[place], writers)
+        for place, rows in contents.items():
+            if place.topic in self._sinks:
+                writers = [given[place], *(output.get(place, []) for output in self._outputs.values())]
+                _compare("output", str(place), [row[:4] for row in rows], writers)
         for (name, partition), stores in self._states.items():
             self._check_state(self._parts[name], partition, stores)
 
@@ -59,7 +61,8 @@ class ExactlyOnceOracle:
         """Check that each task whose order is not open has written what it writes in a run without faults."""
         for task, output in self._outputs.items():
             part = self._parts[task[0]]
-            is_open = part.repartition_sources or (self._is_trickling and len(part.source_topics) > 1)
+            has_writers = part.repartition_sources or self._sinks.intersection(part.source_topics)
+            is_open = has_writers or (self._is_trickling and len(part.source_topics) > 1)
             if not is_open and not self._has_ticks([task]):
                 expected = calm._outputs.get(task, {})
                 for place in sorted({*output, *expected}):
@@ -104,13 +107,11 @@ class ExactlyOnceOracle:
                         f"and without faults {entries.get(key)!r}",
                     )
 
-    def _check_output(self, place: TopicPartition, found: list[OutputRow], *, is_whole: bool) -> None:
-        writers = {task: output[place] for task, output in self._outputs.items() if place in output}
-        expected = list(writers.values())
-        if not is_whole and self._has_ticks(self._steps):  # a punctuation may write after its reader has stopped
-            left = Counter(found)
-            expected = [_leading(rows, left) for rows in expected]
-        _compare("output", str(place), found, expected)
+    def _check_input(self, place: TopicPartition, taken: list[OutputRow], writers: list[list[OutputRow]]) -> None:
+        if self._has_ticks(self._steps):  # a punctuation may write after its reader has stopped
+            left = Counter(taken) - Counter(writers[0])
+            writers = [writers[0], *(_leading(rows, left) for rows in writers[1:])]
+        _compare("input", f"what was processed of {place}", taken, writers)
 
 
 def _leading(rows: Sequence[OutputRow], left: Counter[OutputRow]) -> list[OutputRow]:

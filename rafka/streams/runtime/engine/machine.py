@@ -6,6 +6,7 @@ answer to every failure is the same: forget the active tasks, get a new epoch, a
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final, NamedTuple
 
 from rafka.client.errors import BrokerError, ClientError, Closed
@@ -31,8 +32,8 @@ from rafka.streams.runtime.engine.membership import StreamsMembership, join_requ
 from rafka.streams.runtime.engine.pacing import TurnPacing
 from rafka.streams.runtime.engine.replica import TaskEnvironment, TaskFactory, TaskReplica
 from rafka.streams.runtime.engine.settings import StreamsSettings
-from rafka.streams.runtime.engine.storage import ChangelogCheckpoint, Changes, StateStorage, StateUpdate
-from rafka.streams.runtime.engine.transactions import TransactionWriter, is_recoverable
+from rafka.streams.runtime.engine.storage import Changes, StateStorage, StateUpdate
+from rafka.streams.runtime.engine.transactions import LogEnds, TransactionWriter, is_recoverable
 from rafka.streams.task import StreamTask
 
 STOP_MS: Final = 15_000
@@ -95,7 +96,7 @@ class StreamsEngine(ClientMachine):
         self._fetcher = FeedFetcher(self.cluster, streaming.buffer_bytes, streaming.fetch_wait_ms)
         self._housekeeping = StreamsHousekeeping(self.cluster, self.scripts, storage, streaming)
         self._pacing = TurnPacing(streaming.turn_records)
-        self._writing: Pending[dict[TopicPartition, int]] | None = None
+        self._writing: Pending[LogEnds] | None = None
         """The script that commits `_sealed`, or that gets a new epoch if that is empty."""
         self._sealed: list[_SealedTask] = []
         self._recovery: str | None = ""
@@ -187,7 +188,7 @@ class StreamsEngine(ClientMachine):
         self._recovery, self._needs_tick = reason, True
 
     def _recover(self, reason: str, now: Now) -> None:
-        def renew(steps: Steps[dict[TopicPartition, int]]) -> Steps[dict[TopicPartition, int]]:
+        def renew(steps: Steps[LogEnds]) -> Steps[LogEnds]:
             if self._failures > 1:
                 yield Sleep(None, self._failures)
             return (yield from steps)
@@ -344,16 +345,15 @@ class StreamsEngine(ClientMachine):
         for part in self._sealed:
             for (topic, partition), changes in part.changes.items():
                 self._writer.add(topic, partition, ((key, value, (), now.wall) for key, value in changes.items()))
-        member = self.member
-        consumed = ConsumedOffsets(
-            self.plan.application,
-            {place: Position(offset) for part in self._sealed for place, offset in part.offsets.items()},
-            min(member.epochs[part.replica.plan.id, part.replica.partition] for part in self._sealed),
-            member.member_id,
-            metadata={place: part.replica.metadata for part in self._sealed for place in part.offsets},
-        )
+        epoch = min(self.member.epochs[part.replica.plan.id, part.replica.partition] for part in self._sealed)
+        consumed = partial(self._consumed, self._sealed, epoch)
         limit_ms = self.streaming.transaction_timeout_ms + self.settings.request_timeout_ms
         self._writing = self.scripts.run(self._writer.commit(consumed), now, "the commit", limit_ms)
+
+    def _consumed(self, sealed: list[_SealedTask], epoch: int, ends: LogEnds) -> ConsumedOffsets:
+        offsets = {place: Position(offset) for part in sealed for place, offset in part.offsets.items()}
+        texts = {place: part.replica.metadata(ends) for part in sealed for place in part.offsets}
+        return ConsumedOffsets(self.plan.application, offsets, epoch, self.member.member_id, metadata=texts)
 
     def _take_result(self, now: Now) -> None:
         """Write the state of a committed transaction to the disk, or plan the recovery from a failed one."""
@@ -371,7 +371,7 @@ class StreamsEngine(ClientMachine):
             raise
         self.storage.write(
             [
-                StateUpdate(at, changes, ChangelogCheckpoint(part.replica.changelog_ids[at], ends[at], now.wall))
+                StateUpdate(at, changes, self.storage.checkpoints[at]._replace(offset=ends[at], wall_ms=now.wall))
                 for part in sealed
                 for at, changes in part.changes.items()
             ]

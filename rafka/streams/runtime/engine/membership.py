@@ -157,6 +157,7 @@ class StreamsMembership:
     def _take(self, answer: StreamsGroupHeartbeatResponse) -> None:
         if answer.member_epoch != self.epoch:
             self.epoch, self._interval_ms = answer.member_epoch, FIRST_INTERVAL_MS
+            self.group.member_id, self.group.generation = self.member_id, self.epoch
         if answer.active_tasks is not None:
             self.target = roles_of(answer.active_tasks, answer.standby_tasks or (), answer.warmup_tasks or ())
         self.epochs |= {task: self.epoch for task, role in self.target.items() if role == ACTIVE}

@@ -1,21 +1,23 @@
 """An application's committed offsets. Their metadata names the stores that go with them.
 
 State and offsets are only right together. So a task refuses to start on a changelog that was created anew, or whose
-entries mean something else, while the offsets are still those of the old one.
+entries mean something else, while the offsets are still those of the old one. And it restores up to the offset that was
+committed with them, whatever a deposed leader may say of the changelog's end.
 """
 
 import json
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
-from rafka.client.errors import check
+from rafka.client.errors import Unanswered
 from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.group.requests import offset_fetch_request, read_offsets
-from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
 from rafka.client.script import Steps, call
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse
+from rafka.core.errors import ErrorCode
 from rafka.core.record.crc32c import crc32c
+from rafka.core.types import Uuid
 from rafka.streams.plan import StorePlan
 
 METADATA_BYTES: Final = 4096
@@ -26,6 +28,7 @@ class StoreStamp(NamedTuple):
     """changelog_id: the beginning of the topic's id; meaning: the store's, or its checksum where space is short."""
 
     changelog_id: str
+    changelog_end: int
     meaning: str
 
     def describes(self, store: StorePlan) -> bool:
@@ -40,14 +43,14 @@ class StampedOffset(NamedTuple):
     stamps: dict[str, StoreStamp]
 
 
-def stamps_of(stores: Iterable[StorePlan], topology: Topology) -> dict[str, StoreStamp]:
-    """Return the stamps of stores whose changelogs the topology knows."""
-    return {one.name: StoreStamp(topology.topic_id(one.changelog_topic)[:6].hex(), one.meaning) for one in stores}
+def stamp_of(store: StorePlan, topic_id: Uuid, changelog_end: int) -> StoreStamp:
+    """Return the stamp of a store's partition."""
+    return StoreStamp(topic_id[:6].hex(), changelog_end, store.meaning)
 
 
 def metadata_of(stamps: Mapping[str, StoreStamp]) -> str:
     """Return the text that is committed with an offset."""
-    brief = {name: (stamp.changelog_id, _checksum(stamp.meaning)) for name, stamp in stamps.items()}
+    brief = {name: stamp._replace(meaning=_checksum(stamp.meaning)) for name, stamp in stamps.items()}
     texts = (json.dumps({"stores": form}, separators=(",", ":")) for form in (stamps, brief) if form)
     return next((text for text in texts if len(text) <= METADATA_BYTES), "")
 
@@ -58,8 +61,11 @@ def stable_offsets(
     """Return the committed offsets of some or all partitions. Raises a retriable error while a commit is undecided."""
     topology = group.cluster.topology
     request = offset_fetch_request(topology, group.group_id, places, require_stable=True)
+    if group.member_id:  # a deposed coordinator does not know the member's epoch
+        request.groups[0].member_id, request.groups[0].member_epoch = group.member_id, group.generation
     response = yield from call(request, OffsetFetchResponse, node=(yield from group.coordinator()))
-    check(response.groups[0].error_code, f"the offsets of group {group.group_id}", resource=group.group_id)
+    if response.groups[0].error_code in (ErrorCode.STALE_MEMBER_EPOCH, ErrorCode.UNKNOWN_MEMBER_ID):
+        raise Unanswered(f"group {group.group_id} is rebalancing")
     texts = {
         (topology.name_of(topic.name, topic.topic_id), one.partition_index): one.metadata
         for topic in response.groups[0].topics

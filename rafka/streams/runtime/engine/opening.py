@@ -1,8 +1,9 @@
 """The script that finds where a task begins: its input offsets, and the ends of its changelogs.
 
 The order matters. The offsets come first, and only once no transaction has any pending. Every transaction of a task
-commits its offsets, so from then on no former owner can commit. Its committed changes lie below the changelog's high
-watermark, which is read next. The last stable offset would not do: a zombie's open transaction holds that back.
+commits its offsets, so from then on no former owner can commit, and the offsets' stamps say where its changes end.
+Without stamps, they lie below the changelog's high watermark, which is read next. The last stable offset would not do:
+a zombie's open transaction holds that back.
 """
 
 from collections.abc import Iterable
@@ -23,11 +24,10 @@ from rafka.streams.runtime.engine.offsets import StampedOffset, stable_offsets
 
 
 class PartitionExtent(NamedTuple):
-    """A partition's first offset, its high watermark, and the end of what a task must wait for."""
+    """A partition's first offset, and its end: the last stable offset of an input, the high watermark of a changelog."""
 
     topic_id: Uuid
     start: int
-    high_watermark: int
     end: int
 
 
@@ -61,9 +61,13 @@ def look_up_task(
     committed = (yield from stable_offsets(group, inputs)) if inputs else {}
     ids = {name: cluster.topology.topic_id(name) for name in names}
     highs = yield from _offsets(cluster, inputs + logs, LATEST)
+    for place, (offset, _) in committed.items():
+        if offset > highs[place]:  # a deposed leader says so only for a while
+            why = f"it ends at offset {highs[place]}, before the committed {offset}: see `rafka group reset-offsets`"
+            raise BrokerError(ErrorCode.OFFSET_NOT_AVAILABLE, str(place), why)
     starts = yield from _offsets(cluster, inputs + logs, EARLIEST)
     ends = highs | (yield from _offsets(cluster, inputs, LATEST, READ_COMMITTED))
-    extents = {at: PartitionExtent(ids[at.topic], starts[at], highs[at], ends[at]) for at in inputs + logs}
+    extents = {at: PartitionExtent(ids[at.topic], starts[at], ends[at]) for at in inputs + logs}
     return TaskOpening(committed, {at: extents[at] for at in inputs}, {at: extents[at] for at in logs}, counts)
 
 

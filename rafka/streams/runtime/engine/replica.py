@@ -12,11 +12,11 @@ from rafka.client.outputs import Pending
 from rafka.client.script import Steps
 from rafka.core.record.compression import Codecs
 from rafka.core.types import Uuid
-from rafka.streams.plan import SubtopologyPlan
+from rafka.streams.plan import StorePlan, SubtopologyPlan
 from rafka.streams.runtime.engine.errors import StateUnusable, TopologyChanged
 from rafka.streams.runtime.engine.feeds import PartitionFeed
 from rafka.streams.runtime.engine.merging import InputMerger
-from rafka.streams.runtime.engine.offsets import metadata_of, stamps_of
+from rafka.streams.runtime.engine.offsets import StoreStamp, metadata_of, stamp_of
 from rafka.streams.runtime.engine.opening import PartitionExtent, TaskOpening, look_up_task
 from rafka.streams.runtime.engine.restoration import StoreRestoration, is_usable
 from rafka.streams.runtime.engine.storage import Changes, StateStorage, TransactionalStore
@@ -67,8 +67,6 @@ class TaskReplica:
         self.task: StreamTask | None = None
         """Set once an active task runs."""
         self.stores: dict[TopicPartition, TransactionalStore] = {}
-        self.changelog_ids: dict[TopicPartition, Uuid] = {}
-        self.metadata = ""
         self.committed: dict[TopicPartition, int] = {}
         self.is_touched = False
         """Whether it has had a record or a tick since the last `seal`."""
@@ -79,6 +77,7 @@ class TaskReplica:
         self._partitions: Mapping[str, int] = {}
         self._merger: InputMerger | None = None
         self._restored = 0
+        self._has_no_offsets = False
 
     @property
     def feeds(self) -> list[PartitionFeed]:
@@ -121,63 +120,58 @@ class TaskReplica:
     def open(self, found: TaskOpening, wall_ms: int) -> None:
         """Make the feeds, and drop local copies that are stale. Raises StateUnusable or TopologyChanged."""
         self.opening, self.trouble, self._partitions = None, "", found.partitions
-        self._check_stamps(found)
-        for place, extent in found.changelogs.items():
-            self.changelog_ids[place] = extent.topic_id
-            feed = self._feed(place, extent, extent.start)
-            checkpoint = self._around.storage.checkpoints.get(place)
-            if checkpoint is not None and is_usable(checkpoint, feed, wall_ms):
-                feed = self._feed(place, extent, checkpoint.offset)
-            elif checkpoint is not None:
-                self._around.note(f"task {self.name}: the local copy of {place} is stale, and is built again")
-                self._around.storage.drop(place)
-            self.restorations.append(StoreRestoration(self._around.storage, feed))
+        self._has_no_offsets = self.is_active and not found.committed
+        for store in self.plan.stores:
+            self._open_store(store, found, wall_ms)
+        if self._has_no_offsets and self._has_state():
+            raise StateUnusable(
+                f"task {self.name} has state, but its offsets are gone, so it would count its input twice: set them "
+                "with `rafka group reset-offsets`, or start anew with `rafka streams reset`"
+            )
         for place in sorted(found.inputs, key=lambda place: place.topic not in self.plan.table_topics):
-            extent = found.inputs[place]
-            offset = found.committed[place].offset if place in found.committed else extent.start
-            if offset > extent.high_watermark:
-                raise StateUnusable(
-                    f"{place} ends at offset {extent.high_watermark}, but the application has committed {offset}: "
-                    "set the offset with `rafka group reset-offsets`, or start anew with `rafka streams reset`"
-                )
-            if offset < extent.start:
-                self._around.note(f"{place}: offsets {offset} to {extent.start - 1} were deleted before they were read")
-            self.inputs.append(self._feed(place, extent, max(offset, extent.start)))
+            topic_id, start, end = found.inputs[place]
+            offset = found.committed[place].offset if place in found.committed else start
+            if offset < start:
+                self._around.note(f"{place}: offsets {offset} to {start - 1} were deleted before they were read")
+            self.inputs.append(PartitionFeed(place, topic_id, max(offset, start), end, self._around.codecs))
         self.committed = self._sealed = {feed.place: feed.position for feed in self.inputs}
 
-    def _feed(self, place: TopicPartition, extent: PartitionExtent, position: int) -> PartitionFeed:
-        return PartitionFeed(place, extent.topic_id, position, extent.end, self._around.codecs)
+    def _open_store(self, store: StorePlan, found: TaskOpening, wall_ms: int) -> None:
+        place, storage = TopicPartition(store.changelog_topic, self.partition), self._around.storage
+        topic_id, position, end = found.changelogs[place]
+        stamps = [one.stamps[store.name] for one in found.committed.values() if store.name in one.stamps]
+        for stamp in stamps:
+            _check_stamp(stamp, store, topic_id)
+        goal = max((stamp.changelog_end for stamp in stamps), default=end)
+        extent = PartitionExtent(topic_id, position, max(end, goal))
+        checkpoint = storage.checkpoints.get(place)
+        if checkpoint is not None and is_usable(checkpoint, extent, wall_ms):
+            position = checkpoint.offset
+        elif checkpoint is not None:
+            self._around.note(f"task {self.name}: the local copy of {place} is stale, and is built again")
+            storage.drop(place)
+        feed = PartitionFeed(place, topic_id, position, extent.end, self._around.codecs)
+        self.restorations.append(StoreRestoration(storage, feed, goal))
 
-    def _check_stamps(self, found: TaskOpening) -> None:
-        stamps = stamps_of(self.plan.stores, self._around.group.cluster.topology)
-        self.metadata = metadata_of(stamps)
-        for committed in found.committed.values():
-            for store in self.plan.stores:
-                stamp = committed.stamps.get(store.name, stamps[store.name])
-                if not stamp.describes(store):
-                    raise TopologyChanged(
-                        f"the store {store.name} was written as '{stamp.meaning}', and is now '{store.meaning}': "
-                        "`rafka streams upgrade` shows what can be kept"
-                    )
-                if stamp.changelog_id != stamps[store.name].changelog_id:
-                    raise StateUnusable(
-                        f"topic {store.changelog_topic} was deleted, and with it the store {store.name}: "
-                        "start anew with `rafka streams reset`"
-                    )
+    def _has_state(self) -> bool:
+        storage, places = self._around.storage, (one.feed.place for one in self.restorations)
+        return any(place in storage.checkpoints and storage.range(place, b"", b"\xff", 1) for place in places)
 
-    def run_if_restored(self, wall_ms: int) -> bool:
-        """Start an active task whose stores are complete; return whether it has started now."""
+    def run_if_restored(self, wall_ms: int) -> None:
+        """Start an active task whose stores are complete."""
         if self.task or self.opening or not self.is_active or not all(one.is_complete for one in self.restorations):
-            return False
+            return
         for one in self.restorations:
             one.write(wall_ms)
-            self._restored += one.feed.position - one.start
+        if self._has_no_offsets and self._has_state():
+            self.restorations[0].feed.break_reason = "the offsets must be looked up again, after the state"
+            return
+        self._restored = sum(one.feed.position - one.start for one in self.restorations)
+        self.stores = {one.feed.place: TransactionalStore(self._around.storage, one.feed.place) for one in self.restorations}
         self.restorations = []
-        self.stores = {place: TransactionalStore(self._around.storage, place) for place in self.changelog_ids}
         named = {one.name: self.stores[TopicPartition(one.changelog_topic, self.partition)] for one in self.plan.stores}
         self.task = self._around.new_task(self.plan, self.partition, named, self._partitions)
         self._merger = InputMerger(self.task, self.inputs)
-        return True
 
     # ---- running -------------------------------------------------------------------------------------
 
@@ -196,3 +190,25 @@ class TaskReplica:
         is_idle = not changes and not self.has_output and offsets == self._sealed
         self._sealed, self.is_touched, self.has_output = offsets, False, False
         return {} if is_idle else offsets, changes
+
+    def metadata(self, ends: Mapping[TopicPartition, int]) -> str:
+        """Return the text for the offsets of a transaction whose changelog records end there."""
+        stamps = {}
+        for store in self.plan.stores:
+            place = TopicPartition(store.changelog_topic, self.partition)
+            checkpoint = self._around.storage.checkpoints[place]
+            stamps[store.name] = stamp_of(store, checkpoint.topic_id, ends.get(place, checkpoint.offset))
+        return metadata_of(stamps)
+
+
+def _check_stamp(stamp: StoreStamp, store: StorePlan, topic_id: Uuid) -> None:
+    if not stamp.describes(store):
+        raise TopologyChanged(
+            f"the store {store.name} holds '{stamp.meaning}', and would be read as '{store.meaning}': "
+            "rename it and run `rafka streams upgrade`, or start anew with `rafka streams reset`"
+        )
+    if stamp.changelog_id != stamp_of(store, topic_id, 0).changelog_id:
+        raise StateUnusable(
+            f"topic {store.changelog_topic} was deleted, and with it the store {store.name}: "
+            "start anew with `rafka streams reset`"
+        )

@@ -3,6 +3,7 @@
 from typing import Final
 
 from rafka.streams.runtime.engine.feeds import PartitionFeed
+from rafka.streams.runtime.engine.opening import PartitionExtent
 from rafka.streams.runtime.engine.storage import ENTRY_BYTES, ChangelogCheckpoint, StateStorage, StateUpdate
 
 TOMBSTONE_MS: Final = 86_400_000
@@ -10,19 +11,19 @@ TOMBSTONE_MS: Final = 86_400_000
 _ALL: Final = 1 << 31
 
 
-def is_usable(checkpoint: ChangelogCheckpoint, feed: PartitionFeed, wall_ms: int) -> bool:
-    """Return whether a local copy can be continued from a feed that spans its whole changelog."""
-    lacks_only_marker = feed.end - checkpoint.offset <= 1
+def is_usable(checkpoint: ChangelogCheckpoint, log: PartitionExtent, wall_ms: int) -> bool:
+    """Return whether a local copy can be continued from a changelog."""
+    lacks_only_marker = log.end - checkpoint.offset <= 1
     is_recent = lacks_only_marker or wall_ms - checkpoint.wall_ms < TOMBSTONE_MS
-    return checkpoint.topic_id == feed.topic_id and feed.position <= checkpoint.offset <= feed.end and is_recent
+    return checkpoint.topic_id == log.topic_id and log.start <= checkpoint.offset <= log.end and is_recent
 
 
 class StoreRestoration:
-    """Gathers a feed's records and writes them in large steps. goal: the changelog's end when the task was opened."""
+    """Gathers a feed's records and writes them in large steps. goal: the offset at which the store is complete."""
 
-    def __init__(self, storage: StateStorage, feed: PartitionFeed) -> None:
+    def __init__(self, storage: StateStorage, feed: PartitionFeed, goal: int) -> None:
         self.feed = feed
-        self.start, self.goal = feed.position, feed.end
+        self.start, self.goal = feed.position, goal
         self.size_bytes = 0
         self._storage = storage
         self._changes: dict[bytes, bytes | None] = {}

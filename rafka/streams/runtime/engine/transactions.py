@@ -49,6 +49,8 @@ RECOVERABLE: Final = frozenset(
     )
 )
 
+LogEnds = dict[TopicPartition, int]
+"""The offset after a transaction's last record, in each partition that it writes."""
 _Outputs = dict[TopicPartition, PartitionOutput]
 
 
@@ -93,17 +95,17 @@ class TransactionWriter:
             self._open[place] = PartitionOutput(self._limits.get(topic, self._batch_bytes))
         self.size_bytes += self._open[place].add(rows)
 
-    def restart(self) -> Steps[dict[TopicPartition, int]]:
+    def restart(self) -> Steps[LogEnds]:
         """Discard the open transaction, and return the script that gets a new epoch."""
         self._open, self.size_bytes = {}, 0
         return self._renewing()
 
-    def commit(self, consumed: ConsumedOffsets) -> Steps[dict[TopicPartition, int]]:
-        """Begin the next transaction, and return the script that commits this one and returns where its records end."""
+    def commit(self, consumed: Callable[[LogEnds], ConsumedOffsets]) -> Steps[LogEnds]:
+        """Begin the next transaction, and return the script that commits this one. consumed: gives its offsets."""
         outputs, self._open, self.size_bytes = self._open, {}, 0
         return self._committing(outputs, consumed)
 
-    def _renewing(self) -> Steps[dict[TopicPartition, int]]:
+    def _renewing(self) -> Steps[LogEnds]:
         def initialize(node: int) -> Steps[None]:
             self._requests.producer_id = self._requests.epoch = -1  # the broker may know a later epoch
             return self._requests.initialize(node)
@@ -112,15 +114,15 @@ class TransactionWriter:
         self._sequences, self._has_doubts = {}, False
         return {}
 
-    def _committing(self, outputs: _Outputs, consumed: ConsumedOffsets) -> Steps[dict[TopicPartition, int]]:
-        requests, ends = self._requests, dict[TopicPartition, int]()
+    def _committing(self, outputs: _Outputs, consumed: Callable[[LogEnds], ConsumedOffsets]) -> Steps[LogEnds]:
+        requests, ends = self._requests, LogEnds()
         if requests.version == 1:
             if outputs:
                 yield from self._ask(partial(requests.add_partitions, list(outputs)))
-            yield from self._ask(partial(requests.add_group, consumed.group_id))
+            yield from self._ask(partial(requests.add_group, self._group.group_id))
         while any(output.batches for output in outputs.values()):
             yield from persist(partial(self._noting_doubts, partial(self._produce, outputs, ends)))
-        yield from self._ask(partial(requests.commit_offsets, self._cluster.topology, consumed), self._group)
+        yield from self._ask(partial(requests.commit_offsets, self._cluster.topology, consumed(ends)), self._group)
         yield from self._ask(partial(requests.end, commits=True))
         if requests.version > 1:
             self._sequences = {}
@@ -146,7 +148,7 @@ class TransactionWriter:
                 self._cluster.refresh()
             raise
 
-    def _produce(self, outputs: _Outputs, ends: dict[TopicPartition, int]) -> Steps[None]:
+    def _produce(self, outputs: _Outputs, ends: LogEnds) -> Steps[None]:
         """Send the first batch of each partition. Raises the gravest error."""
         by_node: dict[int, dict[TopicPartition, bytes]] = {}
         errors: list[ClientError] = []
@@ -194,7 +196,7 @@ class TransactionWriter:
         place: TopicPartition,
         output: PartitionOutput,
         result: PartitionProduceResponse | None,
-        ends: dict[TopicPartition, int],
+        ends: LogEnds,
     ) -> ClientError | None:
         if result is None:
             return BrokerError(ErrorCode.UNKNOWN_TOPIC_ID, str(place))

@@ -1,0 +1,182 @@
+"""`rafka streams`: runs a topology, draws it, and looks after its state."""
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from rafka.cli.command import CommandGroup
+from rafka.cli.network import credentials
+from rafka.cli.options import with_bootstrap, with_json
+from rafka.cli.terminal.output import show_json, show_table
+from rafka.core.errors import RafkaError
+
+if TYPE_CHECKING:
+    from rafka.streams.dsl.topology import StreamTopology
+
+F = TypeVar("F", bound=Callable[..., object])
+
+
+def _with_target(command: F) -> F:
+    name = click.option(
+        "--name",
+        metavar="NAME",
+        envvar="RAFKA_STREAMS_NAME",
+        show_envvar=True,
+        help="The application's name, which is that of its group; by default that of the file.",
+    )
+    return click.argument("target", metavar="FILE.py:TOPOLOGY")(name(command))
+
+
+_with_state_dir = click.option(
+    "--state-dir",
+    type=click.Path(file_okay=False),
+    default="rafka-state",
+    show_default=True,
+    envvar="RAFKA_STREAMS_STATE_DIR",
+    show_envvar=True,
+    help="The directory of the local copies of state.",
+)
+
+
+@click.group(
+    cls=CommandGroup,
+    short_help="Run, draw, upgrade and reset stream processors.",
+    examples=["rafka streams run app.py:topology --workers 4", "rafka streams describe app.py:topology"],
+)
+def streams() -> None:
+    """Work with topologies of rafka.streams. A command takes FILE.py:NAME or MODULE:NAME."""
+
+
+@streams.command(
+    short_help="Run a topology until it is stopped.",
+    examples=[
+        "rafka streams run app.py:topology",
+        "rafka streams run app.py:topology --workers 4 --http 8090 --set commit_interval_ms=500",
+    ],
+)
+@_with_target
+@click.option("--workers", type=click.IntRange(min=1), default=1, show_default=True, help="The number of processes.")
+@_with_state_dir
+@click.option(
+    "--http",
+    metavar="[HOST:]PORT",
+    help="Answer queries of state; further workers take the next ports. A HOST beyond loopback needs a token.",
+)
+@click.option("--http-host", metavar="HOST", help="The name by which instances on other machines reach this one.")
+@click.option(
+    "--http-token",
+    metavar="TOKEN",
+    envvar="RAFKA_STREAMS_HTTP_TOKEN",
+    show_envvar=True,
+    help="The bearer token that queries must show.",
+)
+@click.option("--set", "pairs", multiple=True, metavar="KEY=VALUE", help="A setting of the engine. Repeatable.")
+@with_bootstrap
+def run(*, target: str, name: str | None, pairs: tuple[str, ...], bootstrap: str, **options: Any) -> None:
+    """Run a topology, exactly once. All instances of one name share its tasks, on any number of machines."""
+    _, name = _load(target, name)
+    from rafka.streams.runtime.workers import log_to_stderr, run_workers
+
+    for pair in pairs:
+        key, equals, text = pair.partition("=")
+        if not equals:
+            raise click.BadParameter(f"{pair!r} is not KEY=VALUE", param_hint="--set")
+        options[key.strip().replace(".", "_").replace("-", "_")] = int(text) if text.strip().isdecimal() else text
+    log_to_stderr()
+    run_workers(target, bootstrap, **({"name": name, "security": credentials.current()} | options))
+
+
+@streams.command(
+    short_help="Draw a topology.",
+    examples=["rafka streams describe app.py:topology", "rafka streams describe app.py:topology --mermaid"],
+)
+@_with_target
+@click.option("--mermaid", is_flag=True, help="Print a Mermaid flowchart.")
+@with_json
+def describe(*, target: str, name: str | None, mermaid: bool, as_json: bool) -> None:
+    """Draw a topology with its subtopologies, topics and stores. This needs no broker."""
+    if mermaid and as_json:
+        raise click.UsageError("give either --mermaid or --json")
+    topology, name = _load(target, name)
+    from rafka.streams.drawing import as_mermaid, as_text
+
+    plan = topology.plan(name)
+    if as_json:
+        show_json(plan.description())
+    else:
+        click.echo(as_mermaid(plan) if mermaid else as_text(plan))
+
+
+@streams.command(
+    short_help="Start an application anew.",
+    examples=["rafka streams reset app.py:topology", "rafka streams reset app.py:topology --execute"],
+)
+@_with_target
+@_with_state_dir
+@click.option("--execute", is_flag=True, help="Delete what is shown.")
+@with_bootstrap
+@with_json
+def reset(*, target: str, name: str | None, state_dir: str, execute: bool, bootstrap: str, as_json: bool) -> None:
+    """Delete the offsets, internal topics and local state of a stopped application. Its input and output stay.
+
+    Without --execute, the command only shows what it would delete.
+    """
+    topology, name = _load(target, name)
+    from rafka.streams.runtime import maintenance
+
+    topics = maintenance.reset(topology, bootstrap, name=name, state_dir=state_dir, execute=execute, **_client())
+    if as_json:
+        show_json({"application": name, "topics": topics, "executed": execute})
+        return
+    for line in (*(f"topic {topic}" for topic in topics), f"the offsets and the local state of {name}"):
+        click.echo(f"{'deleted' if execute else 'would delete'} {line}")
+    if not execute:
+        click.echo("nothing was changed: add --execute", err=True)
+
+
+@streams.command(
+    short_help="Move an application to a changed topology.",
+    examples=["rafka streams upgrade app.py:topology", "rafka streams upgrade app.py:topology --execute"],
+)
+@_with_target
+@click.option("--execute", is_flag=True, help="Make the changes.")
+@with_bootstrap
+@with_json
+def upgrade(*, target: str, name: str | None, execute: bool, bootstrap: str, as_json: bool) -> None:
+    """Show which stores a changed topology keeps. With --execute, let it take over these and the offsets."""
+    topology, name = _load(target, name)
+    import attrs
+
+    from rafka.streams.runtime import maintenance
+
+    report = maintenance.upgrade(topology, bootstrap, name=name, execute=execute, **_client())
+    if as_json:
+        show_json({"application": name, **attrs.asdict(report), "executed": execute})
+        return
+    show_table(["store", "fate", "reason"], map(attrs.astuple, report.stores))
+    for topic in report.deleted_topics:
+        click.echo(f"{'deleted' if execute else 'would delete'} topic {topic}")
+    if report.obstacles:
+        raise RafkaError("\n".join(report.obstacles))
+    if not execute:
+        click.echo("nothing was changed: add --execute", err=True)
+
+
+def _client() -> dict[str, Any]:
+    return {"security": credentials.current(), "client_id": credentials.client_id()}
+
+
+def _load(target: str, name: str | None) -> "tuple[StreamTopology, str]":
+    """Return the topology and the application's name. Raises RafkaError."""
+    try:
+        from rafka.streams.errors import TopologyError
+        from rafka.streams.runtime.loading import default_name, load_topology
+    except ModuleNotFoundError as error:
+        raise RafkaError(str(error)) from error
+    topology, name = load_topology(target), name or default_name(target)
+    try:
+        topology.plan(name)
+    except TopologyError as error:
+        raise RafkaError(f"{error}; see --name") from error
+    return topology, name

@@ -1,0 +1,152 @@
+"""One instance of an application in this process: the engine on real sockets, its state file, and its queries."""
+
+import logging
+import os
+import signal
+import threading
+from collections.abc import Sequence
+from contextlib import ExitStack
+from datetime import datetime
+from typing import Any, Final, Self
+
+from rafka.client.drivers.system import ClientEntropy, now
+from rafka.client.drivers.thread import ThreadDriver
+from rafka.client.settings import settings_from
+from rafka.core.errors import RafkaError
+from rafka.formats.address import join_address
+from rafka.net.compression import Compression
+from rafka.streams.dsl.topology import StreamTopology
+from rafka.streams.operators.state import END_OF_TIME
+from rafka.streams.operators.topics import milliseconds
+from rafka.streams.query import StateRow
+from rafka.streams.runtime.engine.machine import EngineIdentity, StreamsEngine
+from rafka.streams.runtime.engine.settings import STREAMS_OPTIONS, StreamsSettings
+from rafka.streams.runtime.http_queries import QueryServer, listen_address
+from rafka.streams.runtime.queries import QueryRouter
+from rafka.streams.runtime.state_directory import DEFAULT_STATE_DIR, claim_storage
+from rafka.streams.runtime.status import InstanceStatus, status_of
+
+LOG: Final = logging.getLogger("rafka.streams")
+REPORT_S: Final = 0.5
+
+
+class Application:
+    """Runs a topology in a thread, from `start` or `with` until `stop`. Instances of one name share the work.
+
+    http: a port or HOST:PORT for queries, 0 for any free port. http_host: the name by which other instances reach it.
+    options: the fields of StreamsSettings, and the settings that all clients have. Raises ConfigError.
+    """
+
+    def __init__(
+        self,
+        topology: StreamTopology,
+        bootstrap_servers: str | Sequence[str],
+        *,
+        name: str,
+        state_dir: str | os.PathLike[str] = DEFAULT_STATE_DIR,
+        http: str | int | None = None,
+        http_host: str | None = None,
+        http_token: str | None = None,
+        **options: Any,
+    ) -> None:
+        given: object = topology
+        if not isinstance(given, StreamTopology):
+            raise TypeError("Application needs a topology: end with .to(topic), or call topology(…)")
+        self.url: str | None = None
+        """Where it answers queries, once it is started with `http`."""
+        self._plan, self._state_dir = topology.plan(name), state_dir
+        self._settings = settings_from(StreamsSettings, STREAMS_OPTIONS, bootstrap_servers, {"client_id": name} | options)
+        self._http = None if http is None else listen_address(http)
+        self._http_host, self._http_token = http_host, http_token
+        self._resources = ExitStack()
+        self._started: tuple[StreamsEngine, ThreadDriver, QueryRouter] | None = None
+
+    def __enter__(self) -> Self:
+        self.start()
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.stop()
+
+    def start(self) -> None:
+        """Lock a state file and begin to join the group. It waits for brokers and topics. Raises RafkaError."""
+        if self._started is not None:
+            raise RafkaError("an Application starts once: make another")
+        with ExitStack() as stack:
+            storage, instance_id = claim_storage(self._state_dir, self._plan.application)
+            stack.callback(storage.close)
+            server = None if self._http is None else QueryServer(self._http, self._http_host, self._http_token)
+            if server is not None:
+                stack.callback(server.close)
+            identity = EngineIdentity(instance_id, None if server is None else server.endpoint)
+            engine = StreamsEngine(self._plan, identity, *self._settings, storage, ClientEntropy(), Compression())
+            engine.note = LOG.warning
+            engine.cluster.track(store.changelog_topic for store in self._plan.stores.values())
+            driver = ThreadDriver(engine)
+            stack.callback(driver.stop)
+            self._started = engine, driver, QueryRouter(engine, driver.lock, self._http_token)
+            if server is not None:
+                server.serve(self._started[2], self.status)
+                self.url = f"http://{join_address(*server.endpoint)}"
+            self._resources = stack.pop_all()
+
+    def stop(self) -> None:
+        """Commit what was processed, and leave the group. Raises what has stopped the application, if anything has."""
+        engine, driver, _ = self._parts()
+        with self._resources:
+            with driver.lock:
+                if not engine.is_closed:
+                    engine.stop(now())
+                    driver.schedule_turn()
+            self.wait()
+
+    def wait(self, timeout_s: float | None = None) -> bool:
+        """Wait until it has stopped, and return whether it has. Raises ProcessingFailed or RafkaError if it failed."""
+        engine, driver, _ = self._parts()
+        has_ended = driver.wait(engine.ended, timeout_s)
+        if has_ended and engine.failure is not None:
+            raise engine.failure
+        return has_ended
+
+    def run(self, until: threading.Event | None = None) -> None:
+        """Start, log what it does, and stop at SIGINT, SIGTERM or an event. Raises like `wait`."""
+        stopping, said = until or threading.Event(), ""
+        with ExitStack() as stack:
+            if threading.current_thread() is threading.main_thread():
+                for number in (signal.SIGINT, signal.SIGTERM):
+                    stack.callback(signal.signal, number, signal.signal(number, lambda *_: stopping.set()))
+            stack.enter_context(self)
+            if self.url is not None:
+                LOG.info("answering queries at %s", self.url)
+            while not stopping.is_set() and not self.wait(REPORT_S):
+                if (sentence := self.status().sentence()) != said:
+                    LOG.info("%s", said := sentence)
+        LOG.info("stopped")
+
+    def status(self) -> InstanceStatus:
+        """Return this instance's state and tasks."""
+        engine, driver, _ = self._parts()
+        with driver.lock:
+            return status_of(engine)
+
+    def query(
+        self,
+        store: str,
+        key: Any = None,
+        *,
+        since: int | str | datetime = 0,
+        until: int | str | datetime | None = None,
+        limit: int = 10_000,
+        timeout_s: float = 30,
+    ) -> list[StateRow]:
+        """Return a key's committed row, or its windows that start in a range; without a key, the store's first rows.
+
+        Raises StateUnavailable if no instance has answered within the timeout.
+        """
+        end = END_OF_TIME if until is None else milliseconds(until)
+        return self._parts()[2].rows(store, key, milliseconds(since), end, limit, timeout_s)
+
+    def _parts(self) -> tuple[StreamsEngine, ThreadDriver, QueryRouter]:
+        if self._started is None:
+            raise RafkaError("the application is not started: use `with`, start() or run()")
+        return self._started

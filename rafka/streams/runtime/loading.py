@@ -1,0 +1,57 @@
+"""Finds a topology by a text such as `app.py:topology`, and words the failures of its code."""
+
+import importlib
+import sys
+import traceback
+from pathlib import Path
+
+import rafka
+from rafka.core.errors import RafkaError
+from rafka.streams.dsl.topology import StreamTopology
+
+_OURS = (str(Path(rafka.__file__).parent), importlib.__file__, "<frozen importlib")
+
+
+def default_name(target: str) -> str:
+    """Return the name of an application that has no other: that of its module."""
+    return _split(target)[1].rpartition(".")[2]
+
+
+def load_topology(target: str) -> StreamTopology:
+    """Import `FILE.py:NAME` or `MODULE:NAME`; without a name, take the module's only topology. Raises RafkaError.
+
+    A file is imported under its own name, by which the classes in its state are found again.
+    """
+    file, module_name, attribute = _split(target)
+    if file is not None and not file.is_file():
+        raise RafkaError(f"{file}: there is no such file")
+    folder = str(Path.cwd() if file is None else file.resolve().parent)
+    if folder not in sys.path:
+        sys.path.insert(0, folder)
+    try:
+        module = importlib.import_module(module_name)
+    except Exception as error:
+        raise RafkaError(f"{target} cannot be loaded:\n{user_traceback(error)}") from error
+    if file is not None and Path(getattr(module, "__file__", None) or "").resolve() != file.resolve():
+        raise RafkaError(f"{file}: Python has another module named {module_name}; rename the file")
+    found = {name: one for name, one in vars(module).items() if isinstance(one, StreamTopology)}
+    if attribute in found or (not attribute and len(found) == 1):
+        return found[attribute or next(iter(found))]
+    if hasattr(module, attribute) and attribute != "topology":
+        kind = type(getattr(module, attribute)).__name__
+        raise RafkaError(f"{target} is a {kind}, not a topology: end with .to(topic), or call topology(…)")
+    raise RafkaError(f"{target}: name a topology after a colon; {module_name} has {', '.join(found) or 'none'}")
+
+
+def user_traceback(error: BaseException) -> str:
+    """Return an error with those frames that are the user's."""
+    frames = [one for one in traceback.extract_tb(error.__traceback__) if not one.filename.startswith(_OURS)]
+    lines = ["Traceback (most recent call last):\n", *traceback.format_list(frames)] if frames else []
+    return "".join([*lines, *traceback.format_exception_only(error)]).rstrip()
+
+
+def _split(target: str) -> tuple[Path | None, str, str]:
+    place, _, attribute = target.rpartition(":")
+    if not place or not attribute.isidentifier():
+        place, attribute = target, ""
+    return (Path(place), Path(place).stem, attribute) if place.endswith(".py") else (None, place, attribute)

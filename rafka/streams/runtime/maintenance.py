@@ -1,0 +1,184 @@
+"""What is done to an application while it is stopped: starting it anew, and moving it to a changed topology.
+
+The coordinator keeps a group's topology for as long as the group exists. An upgrade therefore deletes the group and
+commits its offsets again. Meanwhile a second group holds them, so an upgrade that is interrupted can be repeated.
+"""
+
+import os
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from typing import Any, NamedTuple
+
+import attrs
+
+from rafka.client.blocking import Admin
+from rafka.client.errors import BrokerError, NotThere, check
+from rafka.client.group.coordinator import CoordinatorClient
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.network_client import NetworkClient
+from rafka.client.offsets import LATEST, TopicPartition
+from rafka.client.script import Steps, call
+from rafka.core.api.streams_group_describe_request import StreamsGroupDescribeRequest
+from rafka.core.api.streams_group_describe_response import StreamsGroupDescribeResponse
+from rafka.core.errors import ErrorCode, RafkaError
+from rafka.formats.units import counted
+from rafka.streams.changes import StoreFate, compare
+from rafka.streams.dsl.topology import StreamTopology
+from rafka.streams.plan import TopologyPlan
+from rafka.streams.runtime.engine.offsets import StampedOffset, stable_offsets
+from rafka.streams.runtime.state_directory import DEFAULT_STATE_DIR, remove_state
+
+
+class _Deployed(NamedTuple):
+    """What the cluster has of an application. partitions: of all topics; the two lists: of its group's topology."""
+
+    members: int
+    changelogs: list[str]
+    repartitions: list[str]
+    offsets: dict[TopicPartition, StampedOffset]
+    partitions: dict[str, int]
+
+
+@attrs.frozen
+class UpgradeReport:
+    """stores: what becomes of each; deleted_topics: the internal ones that go; obstacles: why it cannot be done."""
+
+    stores: list[StoreFate]
+    deleted_topics: list[str]
+    obstacles: list[str]
+
+
+def reset(
+    topology: StreamTopology,
+    bootstrap_servers: str | Sequence[str],
+    *,
+    name: str,
+    state_dir: str | os.PathLike[str] = DEFAULT_STATE_DIR,
+    execute: bool = True,
+    **options: Any,
+) -> list[str]:
+    """Delete an application's internal topics, group and local state; return those topics. Raises RafkaError.
+
+    Source and sink topics stay. Other machines notice by themselves that their state is stale.
+    """
+    plan = topology.plan(name)
+    with Admin(bootstrap_servers, **options) as admin:
+        found = _deployed(admin, name)
+        internal = {*found.changelogs, *found.repartitions, *_needed_partitions(plan, {})}
+        topics = sorted(topic for topic in internal if topic in found.partitions and topic.startswith(f"{name}-"))
+        if execute:
+            if found.members:
+                raise RafkaError(_still_running(name, found.members))
+            _delete(admin, topics, [_holder(name), name])
+            remove_state(state_dir, name)
+    return topics
+
+
+def upgrade(
+    topology: StreamTopology, bootstrap_servers: str | Sequence[str], *, name: str, execute: bool = True, **options: Any
+) -> UpgradeReport:
+    """Let a changed topology take over the offsets, and the stores that it can keep. Raises RafkaError."""
+    plan = topology.plan(name)
+    with Admin(bootstrap_servers, **options) as admin:
+        found = _deployed(admin, name)
+        report = _report(admin, plan, found)
+        if execute:
+            if report.obstacles:
+                raise RafkaError("\n".join(report.obstacles))
+            offsets = admin.group_offsets(_holder(name)) | {at: one.offset for at, one in found.offsets.items()}
+            inputs = {topic for part in plan.subtopologies for topic in part.input_topics} - {*report.deleted_topics}
+            offsets = {place: offset for place, offset in offsets.items() if place.topic in inputs}
+            if offsets:
+                admin.alter_group_offsets(_holder(name), offsets)
+            _delete(admin, report.deleted_topics, [name])
+            if offsets:
+                admin.alter_group_offsets(name, offsets)
+            _delete(admin, [], [_holder(name)])
+    return report
+
+
+def _report(admin: Admin, plan: TopologyPlan, found: _Deployed) -> UpgradeReport:
+    stores, needed = plan.stores, _needed_partitions(plan, found.partitions)
+    stamps = {store: stamp for one in found.offsets.values() for store, stamp in one.stamps.items()}
+    meanings = {}
+    for topic in {*found.changelogs, *(one.changelog_topic for one in stores.values())} & found.partitions.keys():
+        store = topic.removeprefix(f"{plan.application}-").removesuffix("-changelog")
+        is_same = store in stores and (store not in stamps or stamps[store].describes(stores[store]))
+        meanings[store] = stores[store].meaning if is_same else stamps[store].meaning if store in stamps else ""
+    fates = compare({"subtopologies": [{"stores": dict(sorted(meanings.items()))}]}, plan.description())
+    resized = [topic for topic, count in needed.items() if count and found.partitions.get(topic, count) != count]
+    for at, fate in enumerate(fates):
+        if fate.fate == "kept" and (topic := stores[fate.store].changelog_topic) in resized:
+            why = f"has {found.partitions[topic]} partitions, and would need {needed[topic]}"
+            fates[at] = StoreFate(fate.store, "conflict", f"{why}: rename it, or reset the application")
+    unused = [topic for topic in (*found.changelogs, *found.repartitions) if topic not in needed]
+    deleted = sorted({*unused, *(topic for topic in resized if topic in found.repartitions)} & found.partitions.keys())
+    obstacles = [f"the store {one.store} {one.reason}" for one in fates if one.fate == "conflict"]
+    obstacles += [
+        f"{topic} has records that are not processed yet: run the old topology until it has no lag"
+        for topic in deleted
+        if topic in found.repartitions and _has_lag(admin, topic, found)
+    ]
+    if found.members:
+        obstacles.append(_still_running(plan.application, found.members))
+    return UpgradeReport(fates, deleted, obstacles)
+
+
+def _needed_partitions(plan: TopologyPlan, existing: dict[str, int]) -> dict[str, int]:
+    """Return the partitions of each internal topic; 0 while a source topic is missing."""
+    sources = [topic for part in plan.subtopologies for topic in part.source_topics]
+    counts = plan.partition_counts(existing) if all(topic in existing for topic in sources) else {}
+    needed = {}
+    for part in plan.subtopologies:
+        tasks = max(counts.get(topic, 0) for topic in part.input_topics)
+        needed |= {one.topic: counts.get(one.topic, 0) for one in part.repartition_sources}
+        needed |= {store.changelog_topic: tasks for store in part.stores}
+    return needed
+
+
+def _has_lag(admin: Admin, topic: str, found: _Deployed) -> bool:
+    ends = admin.list_offsets({TopicPartition(topic, at): LATEST for at in range(found.partitions[topic])})
+    return any(end.offset > (found.offsets[at].offset if at in found.offsets else 0) for at, end in ends.items())
+
+
+def _deployed(admin: Admin, name: str) -> _Deployed:
+    def look_up(cluster: NetworkClient) -> Steps[_Deployed]:
+        group = CoordinatorClient(cluster, name)
+        metadata = yield from fetch_metadata(None, cluster.topology)
+        request, node = StreamsGroupDescribeRequest(group_ids=[name]), (yield from group.coordinator())
+        (found,) = (yield from call(request, StreamsGroupDescribeResponse, node=node)).groups
+        if found.error_code != ErrorCode.GROUP_ID_NOT_FOUND:
+            check(found.error_code, f"group {name}", found.error_message, name)
+        parts = (found.topology.subtopologies if found.topology else None) or []
+        return _Deployed(
+            len(found.members),
+            [topic.name for part in parts for topic in part.state_changelog_topics],
+            [topic.name for part in parts for topic in part.repartition_source_topics],
+            (yield from stable_offsets(group, None)),
+            {topic.name: len(topic.partitions) for topic in metadata.topics if topic.name},
+        )
+
+    return admin.perform(look_up, f"looking at application {name}")
+
+
+def _delete(admin: Admin, topics: Iterable[str], groups: Iterable[str]) -> None:
+    for topic in topics:
+        with suppress(NotThere):
+            admin.delete_topic(topic)
+    for group in groups:
+        try:
+            admin.delete_group(group)
+        except BrokerError as error:
+            if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
+                raise
+
+
+def _holder(name: str) -> str:
+    return f"{name}-offsets-during-upgrade"
+
+
+def _still_running(name: str, members: int) -> str:
+    return (
+        f"{name} has {counted(members, 'running instance')}: stop all first; "
+        "one that was killed counts until its session has expired"
+    )

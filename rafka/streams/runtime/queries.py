@@ -1,0 +1,132 @@
+"""Queries of committed state. The instance that runs a key's task answers, and any other asks that one."""
+
+import http.client
+import time
+from collections.abc import Callable
+from contextlib import AbstractContextManager, closing
+from typing import Any, Final, NamedTuple, TypeVar
+
+import attrs
+
+from rafka.client.offsets import TopicPartition
+from rafka.core.errors import RafkaError
+from rafka.formats.address import join_address
+from rafka.streams import query
+from rafka.streams.operators.packing import pack, unpack
+from rafka.streams.plan import StorePlan
+from rafka.streams.query import StateRow
+from rafka.streams.runtime.engine.machine import StreamsEngine
+from rafka.streams.runtime.engine.storage import TransactionalStore
+
+T = TypeVar("T")
+FORWARD_PATH: Final = "/partition"
+FORWARD_TYPE: Final = "application/vnd.rafka.streams"
+"""No web page can send this content type to another origin."""
+FORWARD_TIMEOUT_S: Final = 5.0
+RETRY_S: Final = 0.05
+
+
+class StateUnavailable(RafkaError):
+    """No instance can answer now: the task is moving or being restored."""
+
+
+class PartitionQuery(NamedTuple):
+    """A question to one partition of a store. Without a key it asks for the first `limit` rows."""
+
+    store: str
+    partition: int
+    key: Any
+    since: int
+    until: int
+    limit: int
+
+
+class QueryRouter:
+    """lock: that of the engine's driver; token: what the other instances want to see, if anything."""
+
+    def __init__(self, engine: StreamsEngine, lock: AbstractContextManager[object], token: str | None) -> None:
+        self.stores = {name: store for name, store in engine.plan.stores.items() if store.layout != "private"}
+        self._engine, self._lock, self._token = engine, lock, token
+        self._inputs = {part.id: part.input_topics for part in engine.plan.subtopologies}
+
+    def store(self, name: str) -> StorePlan:
+        """Return a store that answers queries. Raises ValueError."""
+        if name not in self.stores:
+            raise ValueError(f"The topology has no store {name}, but {', '.join(self.stores) or 'none'}")
+        return self.stores[name]
+
+    def rows(self, name: str, key: Any, since: int, until: int, limit: int, timeout_s: float) -> list[StateRow]:
+        """Return a key's rows, or the first of all partitions. Raises StateUnavailable after the timeout."""
+        store, due = self.store(name), time.monotonic() + timeout_s
+        count = _patiently(lambda: self._partitions(store), due)
+        partitions = range(count) if key is None else [query.partition_of_key(store, key, count)]
+        rows: list[StateRow] = []
+        for partition in partitions:
+            if len(rows) < limit:
+                question = PartitionQuery(name, partition, key, since, until, limit - len(rows))
+                rows += _patiently(lambda: self._route(question), due)  # noqa: B023 – called at once
+        return rows
+
+    def answer(self, question: PartitionQuery) -> list[StateRow]:
+        """Answer from this instance's state. Raises StateUnavailable unless the task runs here."""
+        store, engine = self.store(question.store), self._engine
+        with self._lock:
+            replica = engine.replicas.get((store.subtopology, question.partition))
+            if replica is None or replica.task is None:
+                raise StateUnavailable(f"partition {question.partition} of {store.name} is moving or being restored")
+            committed = TransactionalStore(engine.storage, TopicPartition(store.changelog_topic, question.partition))
+            if question.key is None:
+                return query.scan(store, committed, question.limit)
+            return query.lookup(store, committed, question.key, question.since, question.until)[: question.limit]
+
+    def answer_forwarded(self, body: bytes) -> bytes:
+        """Answer another instance."""
+        rows = self.answer(PartitionQuery(*unpack(body)))
+        return pack([list(attrs.astuple(row, recurse=False)) for row in rows])
+
+    def _partitions(self, store: StorePlan) -> int:
+        with self._lock:
+            if self._engine.is_closed:
+                raise RafkaError("the application has stopped")
+            counts = self._engine.cluster.topology.counts([store.changelog_topic])
+        if not counts.get(store.changelog_topic):
+            raise StateUnavailable(f"the application has not begun to keep {store.name}")
+        return counts[store.changelog_topic]
+
+    def _route(self, question: PartitionQuery) -> list[StateRow]:
+        task = self.store(question.store).subtopology, question.partition
+        with self._lock:
+            member = self._engine.member
+            places = [TopicPartition(topic, question.partition) for topic in self._inputs[task[0]]]
+            owner = next((member.endpoints[place] for place in places if place in member.endpoints), None)
+            is_here = task in self._engine.replicas and self._engine.replicas[task].is_active
+        if is_here:
+            return self.answer(question)
+        if owner is None:
+            raise StateUnavailable(
+                f"partition {question.partition} of {question.store} is moving, or with an instance that serves no HTTP"
+            )
+        return self._forward(owner, question)
+
+    def _forward(self, owner: tuple[str, int], question: PartitionQuery) -> list[StateRow]:
+        headers = {"Content-Type": FORWARD_TYPE} | ({"Authorization": f"Bearer {self._token}"} if self._token else {})
+        try:
+            with closing(http.client.HTTPConnection(*owner, timeout=FORWARD_TIMEOUT_S)) as connection:
+                connection.request("POST", FORWARD_PATH, pack(list(question)), headers)
+                response = connection.getresponse()
+                body = response.read()
+        except (OSError, http.client.HTTPException) as error:
+            raise StateUnavailable(f"the instance at {join_address(*owner)} does not answer: {error}") from error
+        if response.status != http.client.OK:
+            raise StateUnavailable(f"the instance at {join_address(*owner)} says {body.decode(errors='replace'):.300}")
+        return [StateRow(*fields) for fields in unpack(body)]
+
+
+def _patiently(attempt: Callable[[], T], due: float) -> T:
+    while True:
+        try:
+            return attempt()
+        except StateUnavailable:
+            if time.monotonic() + RETRY_S > due:
+                raise
+        time.sleep(RETRY_S)

@@ -1,0 +1,54 @@
+"""What an instance is doing, as a value and as sentences for its log."""
+
+from typing import Literal
+
+import attrs
+
+from rafka.streams.runtime.engine.machine import StreamsEngine
+from rafka.streams.runtime.engine.replica import TaskStatus
+
+InstanceState = Literal["waiting", "rebalancing", "restoring", "running", "stopped"]
+
+
+@attrs.frozen
+class InstanceStatus:
+    """trouble: what it waits for. processed: records, with those of failed commits; recoveries: such failures."""
+
+    state: InstanceState
+    trouble: str
+    tasks: list[TaskStatus]
+    processed: int
+    commits: int
+    recoveries: int
+
+    def sentence(self) -> str:
+        """Return a line that changes only if there is news."""
+        if self.trouble:
+            return f"waiting: {self.trouble}"
+        if self.state == "restoring":
+            tasks = [task for task in self.tasks if task.state == "restoring"]
+            done, whole = sum(task.restored for task in tasks), sum(task.to_restore for task in tasks)
+            names = " ".join(task.id for task in tasks)
+            return f"restoring {names}: {done:,} of {whole:,} changelog offsets ({100 * done // max(whole, 1)} %)"
+        if self.state == "running":
+            active, standby = (" ".join(one.id for one in self.tasks if one.state == of) for of in ("running", "standby"))
+            return f"running {active or 'no tasks'}" + (f", standing by for {standby}" if standby else "")
+        return self.state
+
+
+def status_of(engine: StreamsEngine) -> InstanceStatus:
+    """Return an engine's status. The caller holds its driver's lock."""
+    member = engine.member
+    tasks = [replica.status() for _, replica in sorted(engine.replicas.items())]
+    troubles = (engine.cluster.failure, member.failure, member.obstacle, *(task.trouble for task in tasks))
+    trouble = next(filter(None, troubles), "")
+    state: InstanceState = "running"
+    if engine.is_closed:
+        state, trouble = "stopped", ""
+    elif not member.epoch or member.obstacle:
+        state = "waiting"
+    elif member.statuses or member.target.keys() != engine.replicas.keys() or any(one.state == "opening" for one in tasks):
+        state = "rebalancing"
+    elif any(task.state == "restoring" for task in tasks):
+        state = "restoring"
+    return InstanceStatus(state, trouble, tasks, engine.processed, engine.commits, engine.recoveries)

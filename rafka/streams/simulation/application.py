@@ -1,0 +1,123 @@
+"""A topology under one schedule of faults, as a test sees it: it sends records, and reads the committed results."""
+
+from collections.abc import Iterable, Mapping
+from datetime import datetime
+from typing import Any
+
+from rafka.client.offsets import TopicPartition
+from rafka.client.partitioner import partition_of
+from rafka.streams.driver import WrittenRecord
+from rafka.streams.dsl.flow import SerdeChoice, chosen_serde
+from rafka.streams.dsl.topology import StreamTopology
+from rafka.streams.operators.operation import OutputRow
+from rafka.streams.operators.topics import milliseconds
+from rafka.streams.simulation.clients import TopicContents
+from rafka.streams.simulation.oracle import ExactlyOnceOracle
+from rafka.streams.simulation.run import StreamsRun, StreamsScenario, StreamsSchedule
+
+CalmRuns = list[tuple[StreamsScenario, ExactlyOnceOracle, TopicContents]]
+"""The runs without faults that the seeds of a test share."""
+
+
+class SimulatedApplication:
+    """The first `read` runs the application on all that was sent, and checks that it was processed exactly once."""
+
+    def __init__(
+        self,
+        topology: StreamTopology,
+        schedule: StreamsSchedule,
+        calm_runs: CalmRuns,
+        *,
+        partitions: int | Mapping[str, int] = 2,
+        brokers: int = 1,
+        reorder: bool = False,
+    ) -> None:
+        given: object = topology
+        if not isinstance(given, StreamTopology):
+            raise TypeError("a simulation needs a topology: end with .to(topic), or call topology(…)")
+        if brokers not in (1, 3, 5):
+            raise ValueError(f"brokers is {brokers!r}: use 1, 3 or 5")
+        plan = topology.plan("app")
+        parts = plan.subtopologies
+        topics = [topic for part in parts for topic in (*part.source_topics, *part.sink_topics)]
+        counts = {one: partitions if isinstance(partitions, int) else partitions.get(one, 1) for one in topics}
+        plan.partition_counts(counts)  # the group would wait for ever for topics that fit
+        self.run: StreamsRun | None = None
+        self._intakes = {one.topic: one.intake for part in parts for one in part.operations if one.topic and one.intake}
+        self._records: list[tuple[TopicPartition, OutputRow]] = []
+        may_trickle = reorder or all(len(part.source_topics) <= 1 for part in parts)
+        self._scenario = StreamsScenario(plan, self._records, counts, brokers, may_trickle)
+        self._schedule, self._calm_runs = schedule, calm_runs
+        self._contents: TopicContents = {}
+
+    def send(
+        self,
+        topic: str,
+        value: Any,
+        *,
+        key: Any = None,
+        time: int | str | datetime = 0,
+        headers: Iterable[tuple[str, bytes | None]] = (),
+    ) -> None:
+        """Add a record to the input, as for a TestDriver. Records without a key take the partitions in turn."""
+        intake = self._intakes.get(topic)
+        if intake is None:
+            raise ValueError(f"The topology does not read {topic}, but {', '.join(self._intakes)}")
+        if self.run is not None:
+            raise ValueError("The application has already run: send all records before the first read")
+        if key is not None and not isinstance(key, bytes):
+            key = intake.key.encoder(topic, "key")(key)
+        if value is not None and not isinstance(value, bytes):
+            value = intake.value.encoder(topic)(value)
+        count = self._scenario.partitions[topic]
+        partition = len(self._records) % count if key is None else partition_of(key, count)
+        self._records.append((TopicPartition(topic, partition), (key, value, tuple(headers), milliseconds(time))))
+
+    def check(self) -> None:
+        """Run the application, unless it has run. Raises SimulationFailed."""
+        if self.run is None:
+            self.run = StreamsRun(self._scenario, self._schedule)
+            self._contents = self.run.contents()
+            ExactlyOnceOracle(self.run, self._contents).compare_with(self._calm()[0])
+
+    def records(
+        self, topic: str, value: SerdeChoice = "json", *, key: SerdeChoice = "text", faults: bool = True
+    ) -> list[WrittenRecord]:
+        """Return a topic's committed records, partition by partition. faults=False: those of a run without faults."""
+        sinks = [name for part in self._scenario.plan.subtopologies for name in part.sink_topics]
+        if topic not in sinks:
+            raise ValueError(f"The topology does not write {topic}, but {', '.join(sinks) or 'nothing'}")
+        self.check()
+        read_key, read_value = chosen_serde(key).decode, chosen_serde(value).decode
+        return [
+            WrittenRecord(
+                None if key_data is None else read_key(key_data),
+                None if data is None else read_value(data),
+                time,
+                place.partition,
+                headers,
+            )
+            for place, rows in (self._contents if faults else self._calm()[1]).items()
+            if place.topic == topic
+            for key_data, data, headers, time, _ in rows
+        ]
+
+    def read(
+        self, topic: str, value: SerdeChoice = "json", *, key: SerdeChoice = "text", faults: bool = True
+    ) -> list[tuple[Any, Any]]:
+        """Return the keys and values of `records`."""
+        return [(one.key, one.value) for one in self.records(topic, value, key=key, faults=faults)]
+
+    def _calm(self) -> tuple[ExactlyOnceOracle, TopicContents]:
+        scenario = self._scenario
+        for known, oracle, contents in self._calm_runs:
+            if known.records == scenario.records and self._is_like(known):
+                return oracle, contents
+        calm = StreamsScenario(scenario.plan, scenario.records, scenario.partitions)
+        run = StreamsRun(calm, StreamsSchedule(0, only=()))
+        contents = run.contents()
+        self._calm_runs.append((calm, ExactlyOnceOracle(run, contents), contents))
+        return self._calm_runs[-1][1:]
+
+    def _is_like(self, known: StreamsScenario) -> bool:
+        return (known.plan, known.partitions) == (self._scenario.plan, self._scenario.partitions)

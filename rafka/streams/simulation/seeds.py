@@ -1,0 +1,158 @@
+"""`@rafka.streams.test`: runs a test under many schedules of faults, and shrinks the first that fails.
+
+Source: A. Zeller, R. Hildebrandt, Simplifying and Isolating Failure-Inducing Input (2002), for the shrinking.
+"""
+
+import inspect
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import wraps
+from typing import Any, Final
+
+import attrs
+
+from rafka.formats.units import counted
+from rafka.streams.dsl.topology import StreamTopology
+from rafka.streams.simulation.application import CalmRuns, SimulatedApplication
+from rafka.streams.simulation.instance import CRASH
+from rafka.streams.simulation.run import SimulationFailed, StreamsRun, StreamsSchedule
+
+SHRINK_RUNS: Final = 80
+
+
+class StreamsSimulator:
+    """What a test is given: it makes applications under one schedule."""
+
+    def __init__(self, schedule: StreamsSchedule, calm_runs: Mapping[int, CalmRuns]) -> None:
+        self.seed = schedule.seed
+        self.applications: list[SimulatedApplication] = []
+        self._schedule, self._calm_runs = schedule, calm_runs
+
+    def __call__(
+        self,
+        topology: StreamTopology,
+        *,
+        partitions: int | Mapping[str, int] = 2,
+        brokers: int = 1,
+        reorder: bool = False,
+    ) -> SimulatedApplication:
+        """Return an application. reorder: whether a task's source topics may also arrive while it reads them."""
+        calm_runs = self._calm_runs[len(self.applications)]
+        self.applications.append(
+            SimulatedApplication(
+                topology, self._schedule, calm_runs, partitions=partitions, brokers=brokers, reorder=reorder
+            )
+        )
+        return self.applications[-1]
+
+
+@attrs.frozen
+class ScheduleTrial:
+    """A test under one schedule. error: what it has raised."""
+
+    schedule: StreamsSchedule
+    runs: list[StreamsRun]
+    error: AssertionError | None
+
+    @property
+    def faults(self) -> list[str]:
+        """The keys of the faults that have struck."""
+        return list(dict.fromkeys(fault.key for run in self.runs for fault in run.world.book.struck))
+
+    @property
+    def kind(self) -> str | None:
+        """The same for trials that fail alike; None for one that passes."""
+        return None if self.error is None else getattr(self.error, "kind", "assertion")
+
+
+class ScheduleSearch:
+    """Runs one test function."""
+
+    def __init__(self, function: Callable[[StreamsSimulator], object]) -> None:
+        self._function = function
+        self._calm_runs: dict[int, CalmRuns] = defaultdict(list)
+
+    def check(self, schedule: StreamsSchedule) -> ScheduleTrial:
+        """Return a trial that has passed. Raises SimulationFailed, with the shortest schedule found."""
+        trial = self._try(schedule)
+        if trial.error is None:
+            return trial
+        short = self._shrunk(trial)
+        story = [line for run in short.runs for line in run.story()]
+        lines = [f"seed {schedule.seed} fails without any fault"]
+        if story:
+            lines = [f"seed {schedule.seed} fails with {counted(len(story), 'fault')} (of {len(trial.faults)}):", *story]
+        again = f"seeds=[{schedule.seed}]{', every_effect=True' * schedule.is_forced} runs it again"
+        raise SimulationFailed(trial.kind or "", "\n".join([*lines, str(short.error), again])) from short.error
+
+    def crashes_of(self, seed: int) -> Iterator[StreamsSchedule]:
+        """Yield a schedule for each effect of a seed's run without faults, whose only fault is a crash right there."""
+        runs = self.check(StreamsSchedule(seed, (), is_forced=True)).runs
+        keys = (f"{CRASH}/{one.name}/{at + 1}" for run in runs for one in run.instances for at in range(one.exposed))
+        return (StreamsSchedule(seed, [key], is_forced=True) for key in dict.fromkeys(keys))
+
+    def _try(self, schedule: StreamsSchedule) -> ScheduleTrial:
+        simulator, error = StreamsSimulator(schedule, self._calm_runs), None
+        try:
+            self._function(simulator)
+            for application in simulator.applications:
+                application.check()
+        except AssertionError as raised:
+            error = raised
+        if not simulator.applications and error is None:
+            raise TypeError("the test simulates nothing: call its first argument with a topology")
+        return ScheduleTrial(schedule, [one.run for one in simulator.applications if one.run is not None], error)
+
+    def _shrunk(self, best: ScheduleTrial) -> ScheduleTrial:
+        """Leave out all faults, then halves, quarters and so on, as long as the failure stays the same."""
+        size, at = len(best.faults), 0
+        for _ in range(SHRINK_RUNS):
+            faults = best.faults
+            if at >= len(faults):
+                if size <= 1:
+                    break
+                size, at = (size + 1) // 2, 0
+            if not faults:
+                break
+            trial = self._try(attrs.evolve(best.schedule, only=faults[:at] + faults[at + size :]))
+            if trial.kind == best.kind:
+                best = trial
+            else:
+                at += size
+        return best
+
+
+def test(
+    *, seeds: int | Iterable[int] = 200, every_effect: bool = False
+) -> Callable[[Callable[..., object]], Callable[..., None]]:
+    """Run a test function for each seed. Its first argument makes simulated applications; others are fixtures.
+
+    seeds: how many, or which. every_effect: also crash once after each single effect of the first seed's run.
+    """
+    chosen = list(range(1, seeds + 1) if isinstance(seeds, int) else seeds)
+    if not chosen:
+        raise ValueError("seeds is empty: give a number from 1, or a list of seeds")
+
+    def decorate(function: Callable[..., object]) -> Callable[..., None]:
+        signature = inspect.signature(function)
+        parameters = list(signature.parameters.values())
+        at = int(bool(parameters) and parameters[0].name == "self")
+        if len(parameters) <= at:
+            raise TypeError(f"{function.__name__} needs a first argument, which makes simulated applications")
+
+        @wraps(function)
+        def run(*args: Any, **fixtures: Any) -> None:
+            __tracebackhide__ = True
+            search = ScheduleSearch(lambda simulate: function(*args[:at], simulate, *args[at:], **fixtures))
+            for seed in chosen:
+                search.check(StreamsSchedule(seed))
+            for schedule in search.crashes_of(chosen[0]) if every_effect else ():
+                search.check(schedule)
+
+        run.__signature__ = signature.replace(parameters=parameters[:at] + parameters[at + 1 :])  # type: ignore[attr-defined]
+        return run
+
+    return decorate
+
+
+test.__test__ = False  # type: ignore[attr-defined]  # for pytest, which would collect it
