@@ -80,16 +80,20 @@ def _rows(data: bytes, header: Header) -> tuple[list[RecordRow], int]:
     base_offset, base_time = header.base_offset, header.base_timestamp
     late = header.max_timestamp if header.attributes & LOG_APPEND_TIME else None
     rows: list[RecordRow] = []
-    add = rows.append
+    add, earliest = rows.append, -TIMES
     at = 0
     for _ in range(header.count):
         start = at
         end, at = _end(data, at) if data[at] > 0x7F else (at + 1 + (data[at] >> 1), at + 1)
         time = data[at + 1]  # behind the attributes
-        if time > 0x7F or time & 1:
-            time, at = read_varint(data, at + 1)
+        if time < 0x80:
+            time, at = time >> 1 ^ -(time & 1), at + 2
+        elif (more := data[at + 2]) < 0x80:
+            time, at = (time & 0x7F | more << 7) >> 1 ^ -(time & 1), at + 3
+        elif (most := data[at + 3]) < 0x80:
+            time, at = (time & 0x7F | (more & 0x7F) << 7 | most << 14) >> 1 ^ -(time & 1), at + 4
         else:
-            time, at = time >> 1, at + 2
+            time, at = read_varint(data, at + 1)
         offset = data[at]
         if offset < 0x80:
             offset, at = offset >> 1, at + 1
@@ -113,7 +117,7 @@ def _rows(data: bytes, header: Header) -> tuple[list[RecordRow], int]:
         if at != end:
             raise CorruptRecord(start, "a record whose length is not its content's")
         time = base_time + time if late is None else late
-        if not -TIMES <= time < TIMES:  # the broker may have validated only the header
+        if not earliest <= time < TIMES:  # the broker may have validated only the header
             time = (time + TIMES) % (2 * TIMES) - TIMES
         add((key, value, headers, time, base_offset + offset))
     return rows, at

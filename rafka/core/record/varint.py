@@ -14,6 +14,9 @@ def read_varint(data: Buffer, position: int) -> tuple[int, int]:
     """
     if position < len(data) and (byte := data[position]) < 0x80:  # the usual case: one byte
         return (byte >> 1) ^ -(byte & 1), position + 1
+    if position + 1 < len(data) and (more := data[position + 1]) < 0x80:  # lengths up to 8 KiB
+        raw = data[position] & 0x7F | more << 7
+        return (raw >> 1) ^ -(raw & 1), position + 2
     shift = 0
     raw = 0
     for at in range(position, min(position + 10, len(data))):

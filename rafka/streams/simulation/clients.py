@@ -69,8 +69,11 @@ class SimulationAuditor(AdminMachine):
         self._fetcher = FeedFetcher(self.cluster, 1 << 30, LOOK_MS)
         self._feeds: list[PartitionFeed] = []
 
-    def set_up(self, partitions: Mapping[str, int], client: LibraryClient) -> User:
+    def set_up(self, partitions: Mapping[str, int], brokers: int, client: LibraryClient) -> User:
         """Create topics, and have the brokers create those of their coordinators."""
+        while len(self.cluster.topology.addresses) < brokers:
+            yield Wait(10)
+            yield self.perform(lambda cluster: fetch_metadata([], cluster.topology), client.now, "the set-up")
         creations = [self.create_topic(name, client.now, partitions=count) for name, count in partitions.items()]
         yield from [*creations, self.describe_transaction("any", client.now), self.describe_group("any", client.now)]
         for error in (one.error for one in creations):

@@ -128,7 +128,7 @@ class StreamsRun:
 
     def _conduct(self) -> User:
         scenario, world, chance = self.scenario, self.world, self._chance.fork("arrivals")
-        yield from self._auditor.set_up({**scenario.partitions, JOURNAL_TOPIC: 1}, self._audit)
+        yield from self._auditor.set_up({**scenario.partitions, JOURNAL_TOPIC: 1}, scenario.brokers, self._audit)
         span_ms = ARRIVAL_MS if self.is_trickling else 0
         writer = input_writer(world, self._settings("writer"), scenario.records, chance, span_ms)
         world.join(writer)

@@ -344,7 +344,7 @@ class StreamsEngine(ClientMachine):
             return
         for part in self._sealed:
             for (topic, partition), changes in part.changes.items():
-                self._writer.add(topic, partition, ((key, value, (), now.wall) for key, value in changes.items()))
+                self._writer.add(topic, partition, [(key, value, (), now.wall) for key, value in changes.items()])
         epoch = min(self.member.epochs[part.replica.plan.id, part.replica.partition] for part in self._sealed)
         consumed = partial(self._consumed, self._sealed, epoch)
         limit_ms = self.streaming.transaction_timeout_ms + self.settings.request_timeout_ms

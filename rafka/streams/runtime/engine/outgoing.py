@@ -3,8 +3,10 @@
 The library's producer keeps objects and a result for each record, which costs more than most topologies do.
 """
 
+from bisect import bisect_right
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from itertools import accumulate, repeat
 from struct import Struct
 from typing import Final
 
@@ -19,7 +21,10 @@ _BEFORE_CRC: Final = Struct(">qiibI")
 _AFTER_CRC: Final = Struct(">hiqqqhii")
 _NULL: Final = b"\x01"
 _NO_HEADERS: Final = b"\0"
-_LENGTH_BYTES: Final = 3
+_NO_ATTRIBUTES: Final = b"\0"
+_HEAD_BYTES: Final = 19
+"""The most for a record's length, attributes, time and offset."""
+_STEP: Final = 1024
 
 
 class _Varints(dict[int, bytes]):
@@ -60,50 +65,53 @@ class PartitionOutput:
         self.batches: deque[OutgoingBatch] = deque()
         self.limit = limit
 
-    def add(self, rows: Iterable[OutputRow]) -> int:
+    def add(self, rows: Sequence[OutputRow]) -> int:
         """Append records, and return their size."""
-        varints, join, limit = _VARINTS, b"".join, self.limit - HEADER_BYTES - _LENGTH_BYTES
-        batch = self.batches[-1] if self.batches else OutgoingBatch(0)
-        body, count, size, last, stamp = batch.body, batch.count, -len(batch.body), None, b""
-        for key, value, headers, time in rows:
-            while True:
-                if time != last:
-                    if not count:
-                        batch.base_time = batch.max_time = time
-                        self.batches.append(batch)
-                    last, stamp = time, b"\0" + varints[time - batch.base_time]
-                record = join(
-                    (
-                        stamp,
-                        varints[count],
-                        _NULL if key is None else varints[len(key)] + key,
-                        _NULL if value is None else varints[len(value)] + value,
-                        _encoded(headers) if headers else _NO_HEADERS,
-                    )
-                )
-                if len(body) + len(record) <= limit or not count:
-                    break
-                batch.count, size, batch = count, size + len(body), OutgoingBatch(time)
-                body, count, last = batch.body, 0, None
-            if time > batch.max_time:  # noqa: PLR1730 – a call of max would cost a tenth of the loop
-                batch.max_time = time
-            body += varints[len(record)]
-            body += record
-            count += 1
-        batch.count = count
-        return size + len(body)
+        return sum(self._add_some(rows[at : at + _STEP]) for at in range(0, len(rows), _STEP))
+
+    def _add_some(self, rows: Sequence[OutputRow]) -> int:
+        """Encode a column at a time, which leaves the loops to C."""
+        keys, values, headers, times = zip(*rows, strict=True)
+        fields = _fields(keys), _fields(values), map(_encoded, headers) if any(headers) else repeat(_NO_HEADERS)
+        tails, size = list(map(b"".join, zip(*fields, strict=False))), 0
+        while tails:
+            batch, count = self._room(tails, times[0])
+            base, first, varint = batch.base_time, batch.count, _VARINTS.__getitem__
+            deltas = map(varint, [time - base for time in times[:count]])
+            numbers = map(varint, range(first, first + count))
+            records = list(map(b"".join, zip(repeat(_NO_ATTRIBUTES), deltas, numbers, tails)))
+            parts = records * 2
+            parts[::2], parts[1::2] = map(varint, map(len, records)), records
+            data = b"".join(parts)
+            batch.body += data
+            batch.count, batch.max_time = first + count, max(batch.max_time, *times[:count])
+            tails, times, size = tails[count:], times[count:], size + len(data)
+        return size
+
+    def _room(self, tails: list[bytes], time: int) -> tuple[OutgoingBatch, int]:
+        """Return the batch for the next records, and how many it takes."""
+        taken = HEADER_BYTES + _HEAD_BYTES + len(tails[0])
+        if not self.batches or taken + len(self.batches[-1].body) > self.limit:
+            self.batches.append(OutgoingBatch(time))
+        room = self.limit - HEADER_BYTES - len(self.batches[-1].body)
+        if sum(map(len, tails)) + _HEAD_BYTES * len(tails) <= room:
+            return self.batches[-1], len(tails)
+        sizes = list(accumulate(len(tail) + _HEAD_BYTES for tail in tails))
+        return self.batches[-1], max(bisect_right(sizes, room), 1)
 
     def halve(self) -> None:
         """Encode all batches again, at half the size of the first."""
         batches, self.batches = self.batches, deque()
         self.limit = (HEADER_BYTES + len(batches[0].body)) // 2
         for batch in batches:
-            self.add(row[:4] for row in rows_of(batch.framed((-1, -1), -1, NONE, None)))
+            self.add([row[:4] for row in rows_of(batch.framed((-1, -1), -1, NONE, None))])
+
+
+def _fields(contents: Iterable[bytes | None]) -> list[bytes]:
+    varints = _VARINTS
+    return [_NULL if content is None else varints[len(content)] + content for content in contents]
 
 
 def _encoded(headers: Headers) -> bytes:
-    parts = [_VARINTS[len(headers)]]
-    for name, content in headers:
-        for field in (name.encode(), content):
-            parts.append(_NULL if field is None else _VARINTS[len(field)] + field)
-    return b"".join(parts)
+    fields = _fields(field for name, content in headers for field in (name.encode(), content))
+    return b"".join([_VARINTS[len(headers)], *fields])

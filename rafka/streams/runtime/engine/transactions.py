@@ -7,7 +7,7 @@ engine then reads from the broker which way it went.
 Sources: KIP-98, KIP-447, KIP-890.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -88,7 +88,7 @@ class TransactionWriter:
         self._has_doubts = False
         """Whether a request of this epoch may still be on its way."""
 
-    def add(self, topic: str, partition: int, rows: Iterable[OutputRow]) -> None:
+    def add(self, topic: str, partition: int, rows: Sequence[OutputRow]) -> None:
         """Add records to the open transaction."""
         place = TopicPartition(topic, partition)
         if place not in self._open:

@@ -1,0 +1,125 @@
+"""A broker, JSON input, and the measurement of a process that works it off."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+from rafka.client.blocking import Admin
+from rafka.client.drivers.direct import DirectConnection
+from rafka.client.offsets import LATEST, TopicPartition
+from rafka.client.partitioner import partition_of
+from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.record.builder import Record, build_batch
+from rafka.formats.address import split_address
+
+HERE = Path(__file__).parent
+PEERS = HERE.parents[1] / ".peers"
+PARTITIONS = 4
+BATCH = 500
+
+
+class Stalled(Exception):
+    pass
+
+
+def environment(name, *requirements):
+    """Return the Python of an environment of its own under .peers."""
+    folder = PEERS / f"streams-{name}"
+    if not (folder / ".ready").exists():
+        uv = Path(sys.executable).with_name("uv")
+        subprocess.run([uv, "venv", "-q", "--clear", "-p", sys.executable, folder], check=True)
+        subprocess.run([uv, "pip", "install", "-q", "-p", folder, *requirements], check=True)
+        (folder / ".ready").touch()
+    return folder / "bin" / "python"
+
+
+def cpu_s(process):
+    fields = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def peak_mb(process):
+    status = Path(f"/proc/{process.pid}/status").read_text()
+    return int(status.partition("VmHWM:")[2].split()[0]) / 1000
+
+
+@contextmanager
+def started(command, log):
+    with log.open("a") as file:
+        process = subprocess.Popen([str(word) for word in command], stdout=file, stderr=file, cwd=log.parent)
+    try:
+        yield process
+    finally:
+        process.kill()
+        process.wait()
+
+
+@contextmanager
+def broker():
+    """Yield a scratch folder, the broker's address, and an admin client."""
+    with tempfile.TemporaryDirectory(prefix="rafka-streams-") as name:
+        folder = Path(name)
+        options = ["--data-dir", folder / "data", "--listen", "127.0.0.1:0"]
+        with started([sys.executable, "-m", "rafka", "run", *options], folder / "broker.log") as process:
+            while "bootstrap.servers=" not in (log := (folder / "broker.log").read_text()):
+                assert process.poll() is None, log
+                time.sleep(0.05)
+            bootstrap = log.partition("bootstrap.servers=")[2].split()[0]
+            with Admin(bootstrap) as admin:
+                yield folder, bootstrap, admin
+
+
+def batches_of(records):
+    """Yield partition and batch for records of key, JSON value and time."""
+    waiting = [[] for _ in range(PARTITIONS)]
+    for number, (key, value, stamp) in enumerate(records):
+        index = number % PARTITIONS if key is None else partition_of(key, PARTITIONS)
+        waiting[index].append(Record(key, json.dumps(value).encode(), (), stamp))
+        if len(waiting[index]) == BATCH:
+            yield index, build_batch(waiting[index], timestamp=0)
+            waiting[index] = []
+    yield from ((index, build_batch(rest, timestamp=0)) for index, rest in enumerate(waiting) if rest)
+
+
+def write(bootstrap, topic, batches):
+    with closing(DirectConnection(split_address(bootstrap), "bench", 60)) as connection:
+        connection.handshake()
+        for index, batch in batches:
+            data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=index, records=batch)])
+            request = ProduceRequest(transactional_id=None, acks=1, timeout_ms=30_000, topic_data=[data])
+            (answer,) = connection.exchange(request, version_max=11)
+            assert not answer.responses[0].partition_responses[0].error_code
+
+
+def await_commits(admin, topic, process, stall_s=90):
+    """Wait until the group `bench` has committed its input and its repartition topics. Raises Stalled."""
+    lag, changed = None, time.monotonic()
+    while True:
+        committed = admin.group_offsets("bench")
+        names = [topic, *(name for name in admin.list_topics() if "repartition" in name and "changelog" not in name)]
+        ends = admin.list_offsets({TopicPartition(name, at): LATEST for name in names for at in range(PARTITIONS)})
+        # A transaction's marker follows the last record of a repartition topic.
+        lags = [end.offset - committed.get(at, 0) - (at.topic != topic) for at, end in ends.items()]
+        if max(lags) <= 0:
+            return
+        if lags != lag:
+            lag, changed = lags, time.monotonic()
+        if process.poll() is not None or time.monotonic() - changed > stall_s:
+            raise Stalled(f"it has {'stalled' if process.poll() is None else 'ended'}, with lags of {lags}")
+        time.sleep(0.05)
+
+
+def measure(process, admin, bootstrap, topic, batches):
+    """Write input while the process is paused; return the seconds and CPU-seconds until all is committed."""
+    process.send_signal(signal.SIGSTOP)
+    write(bootstrap, topic, batches)
+    began, cpu = time.monotonic(), cpu_s(process)
+    process.send_signal(signal.SIGCONT)
+    await_commits(admin, topic, process)
+    return time.monotonic() - began, cpu_s(process) - cpu

@@ -1,0 +1,124 @@
+"""`rafka streams` as processes, against a real broker."""
+
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import threading
+from collections import Counter
+
+import pytest
+
+from rafka import testing
+from rafka.client import Admin
+from rafka.core.errors import RafkaError
+from rafka.streams.runtime.loading import load_topology
+from tests.cli.process import Background, rafka, until
+
+APP = """
+from rafka.streams import stream
+
+def words(line):
+    if line == "poison":
+        raise KeyError(line)
+    return line.split()
+
+topology = stream("lines", "text").flat_map(words).key_by(str.lower).count(name="counts").to("counts")
+"""
+
+
+@pytest.fixture
+def app(tmp_path):
+    (tmp_path / "counting.py").write_text(APP)
+    return tmp_path / "counting.py"
+
+
+@pytest.fixture
+def broker():
+    settings = {"group.streams.assignment.interval.ms": 0, "offsets.topic.num.partitions": 1}
+    with testing.broker(topics={"lines": 4, "counts": 4}, settings=settings) as running:
+        yield running
+
+
+class Load(threading.Thread):
+    """Writes lines until it is ended."""
+
+    def __init__(self, broker):
+        super().__init__(daemon=True)
+        self.broker, self.ended, self.counts = broker, threading.Event(), Counter()
+        self.start()
+
+    def run(self):
+        while not self.ended.wait(0.1):
+            lines = [f"w{(self.counts.total() + at) % 23} w{at}" for at in range(8)]
+            self.broker.produce("lines", *lines)
+            self.counts.update(" ".join(lines).split())
+
+
+def test_one_four_and_one_workers_under_load_count_exactly_once_though_one_is_killed(broker, app):
+    run, log = ["streams", "run", f"{app}:topology", "--state-dir", app.parent / "state"], app.parent / "log"
+
+    def shares():
+        members = admin.describe_group("counting").members if broker.committed("counting") else []
+        return sorted(len(member.partitions) for member in members)
+
+    def goes_on():
+        before = broker.committed("counting")
+        until(lambda: all(offset > before.get(place, 0) for place, offset in broker.committed("counting").items()), "all tasks commit")
+
+    load = Load(broker)
+    with Admin(broker.bootstrap) as admin, Background(broker, *run) as first, log.open("w") as file:
+        try:
+            until(lambda: shares() == [8], "one has all")
+            with Background(broker, *run, "--workers", "3", stderr=file, stdout=subprocess.DEVNULL) as others:
+                until(lambda: shares() == [2] * 4, "four share")
+                goes_on()
+                os.kill(int(re.search(r"worker 2 is process (\d+)", log.read_text())[1]), signal.SIGKILL)
+                until(lambda: "worker 2 has ended with -9" in log.read_text(), "the death is seen")
+                goes_on()
+                others.terminate()
+                assert others.wait(60) == 0, log.read_text()
+            until(lambda: shares() == [8], "one has all again")
+            goes_on()
+        finally:
+            load.ended.set()
+            load.join()
+        broker.wait_for("counts", load.counts.total(), timeout_s=30)
+        first.send_signal(signal.SIGINT)
+        assert first.wait(60) == 0
+    found = sorted(((key.decode(), int(value)) for key, value in broker.records("counts")), key=lambda pair: pair[0])
+    assert found == [(word, count + 1) for word in sorted(load.counts) for count in range(load.counts[word])]
+
+
+def test_a_failing_function_stops_all_workers_with_its_record_and_traceback_and_a_reset_follows(broker, app):
+    broker.produce("lines", "poison", partition=3)
+    where = ["-b", broker.bootstrap, "--state-dir", app.parent / "state"]
+    done = rafka("streams", "run", app, "--workers", 2, *where)
+    assert done.returncode == 1
+    assert "Error: The record at offset 0 of lines, partition 3, failed: KeyError: 'poison'" in done.stderr
+    assert re.search(r'Traceback.*\n  File ".*counting.py", line 6, in words\n    raise KeyError\(line\)\nKeyError', done.stderr)
+    done = rafka("streams", "reset", app, "--execute", "--json", *where)
+    assert json.loads(done.stdout)["topics"] == ["counting-counts-changelog", "counting-counts-repartition"]
+    assert list((app.parent / "state/counting").iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "target", "words"),
+    [
+        ("some.py", APP, "other.py:topology", "no such file"),
+        ("some.py", APP, "some.py:topologie", "some has topology"),
+        ("some.py", APP, "some.py:words", "is a function, not a topology"),
+        ("some.py", "\n1 / 0", "some.py", 'some.py", line 2'),
+        ("json.py", APP, "json.py", "rename the file"),
+    ],
+)
+def test_a_target_that_is_no_topology_is_explained(tmp_path, monkeypatch, name, text, target, words):
+    (tmp_path / name).write_text(text)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setitem(sys.modules, "some", None)
+    del sys.modules["some"]
+    with pytest.raises(RafkaError, match=words):
+        load_topology(target)

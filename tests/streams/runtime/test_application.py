@@ -1,0 +1,260 @@
+"""Applications in this process, on real sockets and a real broker."""
+
+import http.client
+import json
+import logging
+import shutil
+from contextlib import closing
+from urllib.parse import quote
+
+import attrs
+import pytest
+
+import rafka.testing
+from rafka.client import Admin
+from rafka.client.offsets import EARLIEST, TopicPartition
+from rafka.core.errors import ConfigError, RafkaError
+from rafka.streams import Application, ProcessingFailed, reset, stream, topology, tumbling, upgrade
+from rafka.streams.runtime.engine.errors import StateUnusable, TopologyChanged
+from rafka.streams.runtime.queries import StateUnavailable
+from tests.cli.process import until
+
+QUICK = {
+    "group.streams.assignment.interval.ms": 0,
+    "group.streams.heartbeat.interval.ms": 100,
+    "group.streams.num.standby.replicas": 1,
+    "offsets.topic.num.partitions": 1,
+    "transaction.state.log.num.partitions": 1,
+}
+KEYS = [f"key/{number}" for number in range(8)]
+
+
+@attrs.frozen
+class Total:
+    amount: int
+
+
+@pytest.fixture(scope="module")
+def broker():
+    with rafka.testing.broker(settings=QUICK) as running:
+        yield running
+
+
+class Site:
+    """An application's name, its topics `source` and `sink`, and its state directory."""
+
+    def __init__(self, broker, folder):
+        self.broker, self.folder, self.name = broker, folder, folder.name
+        self.source, self.sink = f"{self.name}.in", f"{self.name}.out"
+        broker.create_topic(self.source, 2)
+        self.events = stream(self.source)
+        self.counting = self.events.count(name="counts").to(self.sink)
+
+    def app(self, what=None, **options):
+        options = {"name": self.name, "state_dir": self.folder, "commit_interval_ms": 10} | options
+        return Application(what or self.counting, self.broker.bootstrap, **options)
+
+    def send(self, *keys, value="1", **how):
+        self.broker.produce(self.source, *((key, value) for key in keys), **how)
+
+    def settle(self):
+        self.broker.wait_for_commit(self.name, self.source, timeout_s=30)
+
+    def count(self, *keys, what=None):
+        """Run an instance until it has processed these records."""
+        self.send(*keys)
+        with self.app(what):
+            self.settle()
+
+    def output(self):
+        return [(key.decode(), json.loads(value)) for key, value in self.broker.records(self.sink)]
+
+    def failure(self, kind, what=None):
+        with pytest.raises(kind) as caught, self.app(what) as app:
+            assert app.wait(30)
+        return caught.value
+
+
+@pytest.fixture
+def site(broker, tmp_path):
+    return Site(broker, tmp_path)
+
+
+@pytest.fixture
+def admin(broker):
+    with Admin(broker.bootstrap) as client:
+        yield client
+
+
+def states(app):
+    return [task.state for task in app.status().tasks]
+
+
+def get(app, path, **headers):
+    with closing(http.client.HTTPConnection(app.url.removeprefix("http://"))) as connection:
+        connection.request("GET", path, headers=headers)
+        response = connection.getresponse()
+        return response.status, json.loads(response.read())
+
+
+@pytest.mark.parametrize("keeps_disk", [True, False])
+def test_a_restart_goes_on_from_the_disk_or_else_from_the_changelog(site, keeps_disk):
+    site.count(*KEYS)
+    if not keeps_disk:
+        shutil.rmtree(site.folder / site.name)
+    with site.app() as app:
+        until(lambda: states(app) == ["running"] * 2, "it runs")
+        assert (sum(task.restored for task in app.status().tasks) < len(KEYS)) is keeps_disk
+        site.send(*KEYS)
+        site.settle()
+    assert sorted(site.output()) == [(key, count) for key in KEYS for count in (1, 2)]
+
+
+def test_either_instance_answers_for_every_key_and_a_standby_takes_over(site, admin):
+    totals = site.events.aggregate(Total(0), lambda total, one: Total(total.amount + one), name="totals")
+    both = topology(totals, site.events.window(tumbling("1m", keep="1h")).count(name="minutes"))
+    for time in (0, 1, 60_000):
+        site.send(*KEYS, value="5", timestamp=time)
+    with site.app(both, http=0) as first:
+        with site.app(both, http=0) as second:
+            until(lambda: sorted(states(first)) == sorted(states(second)) == ["running", "standby"], "they share")
+            until(lambda: [row.value for row in first.query("totals")] == [Total(15)] * 8, "all is processed")
+            assert len(admin.describe_group(site.name).members) == 2
+            for key in KEYS:
+                assert [row.value for row in second.query("totals", key)] == [Total(15)]
+                assert [(row.start, row.value) for row in second.query("minutes", key)] == [(0, 2), (60_000, 1)]
+                window = {"key": key, "value": 1, "time": 60_000, "start": 60_000, "end": 120_000}
+                assert get(first, f"/stores/minutes/{quote(key, safe='')}?since=1970-01-01T00:01") == (200, [window])
+            assert get(second, "/stores/totals?limit=7")[1][6]["value"] == {"amount": 15}
+            assert get(second, "/stores/totals/nobody") == (200, [])
+            until(lambda: all(0 < one.restored == one.to_restore for one in first.status().tasks if one.state == "standby"), "a copy")
+        until(lambda: states(first) == ["running"] * 2, "one takes over")
+        assert sum(task.restored for task in first.status().tasks) < len(KEYS)
+        assert [row.value for row in first.query("totals")] == [Total(15)] * 8
+
+
+def test_queries_refuse_mistakes_strangers_and_what_is_not_there_yet(site):
+    with site.app(stream("never-made").count(name="counts").to(site.sink), http=0) as app:
+        until(lambda: "never-made" in get(app, "/status")[1]["trouble"], "it names the missing topic")
+        with pytest.raises(StateUnavailable):
+            app.query("counts", "a", timeout_s=0)
+        with pytest.raises(ValueError, match="no store count, but counts"):
+            app.query("count")
+        paths = ["/stores", "/stores/count", "/stores/counts?limit=x", "/stores/counts/a?since=soon", "/stores/counts?x=1"]
+        assert [get(app, path)[0] for path in paths] == [200, 404, 400, 400, 400]
+        assert get(app, "/stores", Host="example.org")[0] == 403
+    with site.app(http=0, http_token="sesame") as app:
+        assert [get(app, "/stores", Authorization=f"Bearer {token}")[0] for token in ("sesame", "other")] == [200, 401]
+    with pytest.raises(ConfigError, match="http_token"):
+        site.app(http="0.0.0.0:0").start()
+    with pytest.raises(ConfigError, match="commit_interval_ms"):
+        site.app(commit_interval=5)
+
+
+def test_an_exception_stops_the_application_and_nothing_of_its_record_is_committed(site, admin):
+    def parts(value):
+        yield "before the division"
+        yield 1 / value
+
+    dividing = site.events.flat_map(parts).count().to(site.sink)
+    site.count("a", what=dividing)
+    site.send("a", value="0")
+    error = site.failure(ProcessingFailed, dividing)
+    assert f"offset 1 of {site.source}, partition 0" in str(error)
+    assert isinstance(error.__cause__, ZeroDivisionError)
+    assert (site.output(), admin.describe_group(site.name).members) == ([("a", 1), ("a", 2)], [])
+    with site.app(site.events.count().to(site.sink)):
+        site.settle()
+    assert site.output()[2:] == [("a", 3)]
+
+
+def test_a_reset_starts_anew_and_the_state_of_another_machine_is_noticed_as_stale(site, caplog):
+    site.count("a", "a")
+    with site.app() as app:
+        until(lambda: states(app), "it has joined")
+        with pytest.raises(RafkaError, match="1 running instance"):
+            reset(site.counting, site.broker.bootstrap, name=site.name)
+    deleted = reset(site.counting, site.broker.bootstrap, name=site.name, state_dir=site.folder / "elsewhere")
+    assert deleted == [f"{site.name}-counts-changelog"]
+    with caplog.at_level(logging.WARNING, "rafka.streams"):
+        site.count("a")
+    assert [count for _, count in site.output()] == [1, 2, 1, 2, 3]
+    assert "is stale" in caplog.text
+
+
+@pytest.mark.parametrize(("lost", "words"), [("changelog", "was deleted"), ("offsets", "count its input twice"), ("offsets and disk", "twice")])
+def test_state_without_its_offsets_and_offsets_without_their_state_are_refused(site, admin, lost, words):
+    site.count("a")
+    admin.delete_topic(f"{site.name}-counts-changelog") if lost == "changelog" else admin.delete_group(site.name)
+    if "disk" in lost:
+        shutil.rmtree(site.folder / site.name)
+    assert words in str(site.failure(StateUnusable))
+    assert site.output() == [("a", 1)]
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_an_upgrade_keeps_offsets_and_the_stores_that_mean_the_same(site, monkeypatch, is_interrupted):
+    site.count("a", what=topology(site.counting, site.events.sum(name="old")))
+    changed = topology(site.counting, site.events.reduce(max, name="new"))
+    assert "rafka streams upgrade" in str(site.failure(TopologyChanged, changed))
+    report = upgrade(changed, site.broker.bootstrap, name=site.name, execute=False)
+    assert {one.store: one.fate for one in report.stores} == {"counts": "kept", "new": "new", "old": "unused"}
+    if is_interrupted:
+        with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
+            real = Admin.alter_group_offsets
+            patch.setattr(Admin, "alter_group_offsets", lambda *words: 1 / (words[1] != site.name) and real(*words))
+            upgrade(changed, site.broker.bootstrap, name=site.name)
+    upgrade(changed, site.broker.bootstrap, name=site.name)
+    site.count("a", what=changed)
+    assert site.output() == [("a", 1), ("a", 2)]
+
+
+def test_a_store_that_would_be_read_as_something_else_is_refused(site):
+    site.count("a")
+    summing = site.events.sum(name="counts").to(site.sink)
+    assert "would be read as 'sum" in str(site.failure(TopologyChanged, summing))
+    with pytest.raises(RafkaError, match="the store counts holds count"):
+        upgrade(summing, site.broker.bootstrap, name=site.name)
+
+
+def test_processed_records_of_a_repartition_topic_are_deleted(site, admin):
+    site.send(*KEYS)
+    with site.app(site.events.key_by(lambda _: "a").count(name="all").to(site.sink), purge_interval_ms=20):
+        site.broker.wait_for(site.sink, len(KEYS), timeout_s=30)
+        place = TopicPartition(f"{site.name}-all-repartition", 0)
+        until(lambda: admin.list_offsets({place: EARLIEST})[place].offset >= len(KEYS), "the purge")
+
+
+def test_batches_shrink_to_a_topics_limit_and_a_record_above_it_is_named(site, admin):
+    admin.create_topic(site.sink, configs={"max.message.bytes": "500"})
+    repeating = site.events.flat_map(lambda size: ["x" * size] * 50).to(site.sink)
+    site.count("a", what=repeating)
+    site.send("a", value="600")
+    assert "exceeds the topic's max.message.bytes" in str(site.failure(RafkaError, repeating))
+    assert site.output() == [("a", "x")] * 50
+
+
+def test_while_no_commit_gets_through_the_application_takes_no_more_than_its_buffers_hold(site):
+    for _ in range(40):
+        site.send(*KEYS, value=json.dumps("x" * 1000))
+    fault = site.broker.close("EndTxn")
+    with site.app(site.events.to(site.sink), transaction_bytes=5000, buffer_bytes=20_000, turn_records=2) as app:
+        try:
+            until(lambda: fault.fired >= 3, "the commit is tried again and again")
+            assert app.status().processed <= 16
+            feeds = [feed for one in app._parts()[0].replicas.values() for feed in one.feeds]
+            assert sum(feed.buffered_bytes for feed in feeds) < 30_000
+        finally:
+            site.broker.heal()
+        site.settle()
+    assert len(site.output()) == 40 * len(KEYS)
+
+
+def test_tls_and_a_login_are_those_of_the_client(tmp_path):
+    with rafka.testing.broker(secure=True, settings=QUICK) as broker:
+        site = Site(broker, tmp_path)
+        site.send("a")
+        with site.app(security=broker.client_settings()):
+            site.settle()
+        with pytest.raises(RafkaError, match="SCRAM"), site.app(security=broker.client_settings(), sasl_password="wrong") as app:
+            assert app.wait(30)

@@ -1,0 +1,112 @@
+"""Local state: the layer of uncommitted changes, SQLite below it, and the state directory."""
+
+import shutil
+from contextlib import closing
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from rafka.client.offsets import TopicPartition
+from rafka.streams.runtime.engine.errors import StateUnusable
+from rafka.streams.runtime.engine.opening import PartitionExtent
+from rafka.streams.runtime.engine.restoration import TOMBSTONE_MS, is_usable
+from rafka.streams.runtime.engine.storage import ChangelogCheckpoint, StateUpdate, TransactionalStore
+from rafka.streams.runtime.sqlite import SqliteStorage
+from rafka.streams.runtime.state_directory import claim_storage, remove_state
+from rafka.streams.stores import MemoryStore
+
+LOG, OTHER = TopicPartition("log", 0), TopicPartition("log", 1)
+ID = b"i" * 16
+AT_7 = ChangelogCheckpoint(ID, 7, 0)
+NUMBERS = st.integers(0, 120)
+
+
+def key(number):
+    return bytes([number])
+
+
+@settings(max_examples=150)
+@given(st.lists(st.tuples(st.sampled_from(["put", "put", "delete", "range", "range", "step"]), NUMBERS, NUMBERS, st.integers(1, 50))))
+def test_a_store_reads_like_a_sorted_dict_through_open_sealed_and_committed_changes(steps):
+    with closing(SqliteStorage(":memory:")) as storage:
+        model, sealed = MemoryStore(), None
+        for number in range(0, 120, 2):
+            model.put(key(number), b"")
+        storage.write([StateUpdate(LOG, model.entries, AT_7)])
+        store = TransactionalStore(storage, LOG)
+        for action, first, last, count in steps:
+            for number in range(first, first + (count if action == "delete" else count % 3)):
+                for one in (store, model) if action in ("put", "delete") else ():
+                    one.put(key(number), key(last)) if action == "put" else one.delete(key(number))
+            if action == "step" and sealed is None:
+                sealed = store.seal()
+            elif action == "step":
+                storage.write([StateUpdate(LOG, sealed, AT_7)])
+                sealed = store.forget_sealed()
+            for start in (first, 0):
+                assert store.range(key(start), key(last), count) == model.range(key(start), key(last), count)
+            assert store.get(key(first)) == model.get(key(first))
+
+
+def test_expiry_does_not_step_over_the_same_deleted_entries_again(monkeypatch):
+    with closing(SqliteStorage(":memory:")) as storage:
+        storage.write([StateUpdate(LOG, {number.to_bytes(2): b"" for number in range(2000)}, AT_7)])
+        store, read, real = TransactionalStore(storage, LOG), [], storage.range
+        monkeypatch.setattr(storage, "range", lambda *words: read.extend(rows := real(*words)) or rows)
+        for number in range(2000):
+            assert store.range(b"\0", (number + 1).to_bytes(2), 512) == [(number.to_bytes(2), b"")]
+            store.delete(number.to_bytes(2))
+        assert len(read) < 3 * 2000
+
+
+def test_entries_and_checkpoints_are_written_together_or_not_at_all(tmp_path):
+    path, many = str(tmp_path / "state"), {b"%04d" % number: b"v" for number in range(600)}
+    with closing(SqliteStorage(path)) as storage:
+        storage.write([StateUpdate(LOG, many, AT_7)])
+        storage._database.execute("PRAGMA max_page_count = 20")
+        later = AT_7._replace(offset=9)
+        with pytest.raises(StateUnusable, match="full"):
+            storage.write([StateUpdate(LOG, {b"0000": None}, later), StateUpdate(OTHER, {b"k": bytes(1 << 20)}, later)])
+        assert storage.checkpoints == {LOG: AT_7}
+    with closing(SqliteStorage(path)) as storage:
+        assert (storage.checkpoints, dict(storage.range(LOG, b"", b"\xff", 999))) == ({LOG: AT_7}, many)
+        storage.drop(LOG)
+        assert storage.checkpoints == {}
+
+
+def test_each_instance_locks_a_file_whose_id_stays_with_it_but_not_with_a_copy(tmp_path):
+    (first, first_id), (second, second_id) = claim_storage(tmp_path / "a", "app"), claim_storage(tmp_path / "a", "app")
+    second.close()
+    remove_state(tmp_path / "a", "app")
+    first.close()
+    assert [path.name for path in (tmp_path / "a/app").iterdir()] == ["0.sqlite"]
+    shutil.copytree(tmp_path / "a", tmp_path / "b")
+    (again, again_id), (copy, copy_id) = claim_storage(tmp_path / "a", "app"), claim_storage(tmp_path / "b", "app")
+    again.close()
+    copy.close()
+    assert again_id == first_id not in (second_id, copy_id)
+
+
+def test_a_damaged_file_is_replaced_and_an_unusable_directory_is_named(tmp_path):
+    (tmp_path / "app").mkdir()
+    (tmp_path / "app/0.sqlite").write_bytes(b"no database" * 500)
+    with closing(claim_storage(tmp_path, "app")[0]) as storage:
+        assert storage.path.endswith("0.sqlite")
+    with pytest.raises(StateUnusable, match="choose another state directory"):
+        claim_storage(tmp_path / "app/0.sqlite", "app")
+
+
+@pytest.mark.parametrize(
+    ("log", "age_ms", "expected"),
+    [
+        ((ID, 0, 20), 5, True),
+        ((b"j" * 16, 0, 20), 5, False),
+        ((ID, 0, 6), 5, False),
+        ((ID, 8, 20), 5, False),
+        ((ID, 0, 20), TOMBSTONE_MS, False),
+        ((ID, 0, 8), TOMBSTONE_MS, True),
+    ],
+)
+def test_a_copy_is_stale_if_its_topic_is_another_or_it_may_have_missed_something(log, age_ms, expected):
+    assert is_usable(AT_7, PartitionExtent(*log), age_ms) is expected

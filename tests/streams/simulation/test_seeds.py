@@ -1,0 +1,118 @@
+"""The simulator passes the engine, and finds what is wrong with a topology or planted in the engine."""
+
+from itertools import count
+
+import pytest
+
+import rafka.streams
+from rafka.streams import stream
+from rafka.streams.runtime.engine.machine import StreamsEngine
+from rafka.streams.runtime.engine.restoration import StoreRestoration
+from rafka.streams.runtime.engine.storage import StateUpdate
+from rafka.streams.runtime.engine.transactions import TransactionWriter
+from rafka.streams.simulation.run import SimulationFailed, StreamsSchedule
+from rafka.streams.simulation.seeds import ScheduleSearch
+from tools.streams_seeds.catalogue import CASES, folds
+from tools.streams_seeds.runner import run_seed
+
+COUNTING = stream("events").count().to("counts")
+
+
+def sent(app, records=12):
+    for number in range(records):
+        app.send("events", number, key="abc"[number % 3], time=number)
+    return app
+
+
+def failure_of(function, **how):
+    with pytest.raises(SimulationFailed) as caught:
+        rafka.streams.test(**how)(function)()
+    return str(caught.value)
+
+
+@rafka.streams.test(seeds=2)
+def test_a_decorated_test_takes_fixtures_too(simulate, tmp_path):
+    assert tmp_path.is_dir()
+    assert dict(sent(simulate(COUNTING)).read("counts")) == {"a": 4, "b": 4, "c": 4}
+
+
+@pytest.mark.parametrize("seed", range(len(CASES)), ids=lambda seed: CASES[seed].__name__)
+def test_each_kind_of_operator_is_exactly_once(seed):
+    assert run_seed(seed)[1] == ""
+
+
+def test_a_seed_is_one_history():
+    first, second = (ScheduleSearch(folds).check(StreamsSchedule(3)) for _ in range(2))
+    assert first.faults
+    assert first.runs[0].world.trace.digest == second.runs[0].world.trace.digest
+
+
+def test_a_topology_that_is_not_deterministic_fails_without_any_fault():
+    serials = count()
+    numbering = stream("events").map(lambda _: next(serials)).to("numbers")
+    report = failure_of(lambda simulate: sent(simulate(numbering), 3), seeds=3)
+    assert report.startswith("seed 1 fails without any fault\nnumbers-")
+    assert "unexpected: key b'" in report
+
+
+@pytest.mark.simulator
+def test_an_assertion_on_an_order_that_is_open_fails_with_a_shrunk_schedule():
+    def scenario(simulate):
+        app = sent(simulate(stream("events").key_by(lambda _: "all").sum().to("sums")))
+        assert app.read("sums")[-1] == ("all", 66)
+        assert app.read("sums") == app.read("sums", faults=False), "the running sums differ"
+
+    assert "the running sums differ" in failure_of(scenario, seeds=30)
+
+
+@pytest.mark.simulator
+def test_a_crash_after_any_single_effect_changes_nothing():
+    search = ScheduleSearch(lambda simulate: sent(simulate(COUNTING), 4))
+    schedules = list(search.crashes_of(EVERY_EFFECT_SEED))
+    assert len(schedules) > 25
+    assert all(search.check(schedule).faults == list(schedule.only) for schedule in schedules)
+
+
+@pytest.mark.simulator
+@pytest.mark.parametrize("seed", [72, 78])
+def test_a_cluster_of_three_is_exactly_once(seed):
+    assert run_seed(seed, brokers=3)[1] == ""
+
+
+def writes_state_before_the_commit(monkeypatch):
+    def commit(engine, now, real=StreamsEngine._commit):
+        real(engine, now)
+        changes = [pair for part in engine._sealed for pair in part.changes.items()]
+        engine.storage.write([StateUpdate(at, some, engine.storage.checkpoints[at]) for at, some in changes])
+
+    monkeypatch.setattr(StreamsEngine, "_commit", commit)
+
+
+def starts_before_it_has_restored(monkeypatch):
+    monkeypatch.setattr(StoreRestoration, "is_complete", True)
+
+
+def keeps_the_output_of_a_failed_transaction(monkeypatch):
+    monkeypatch.setattr(TransactionWriter, "restart", TransactionWriter._renewing)
+
+
+def commits_as_nobody(monkeypatch):
+    def consumed(*words, real=StreamsEngine._consumed):
+        return real(*words)._replace(generation=-1, member_id="")
+
+    monkeypatch.setattr(StreamsEngine, "_consumed", consumed)
+
+
+BUGS = {writes_state_before_the_commit: 1, starts_before_it_has_restored: 1, keeps_the_output_of_a_failed_transaction: 1, commits_as_nobody: 1}
+"""The first seed that finds each. If the engine's requests change, another one will."""
+EVERY_EFFECT_SEED = 1
+
+
+@pytest.mark.simulator
+@pytest.mark.parametrize("plant", BUGS)
+def test_a_planted_bug_is_found_and_its_schedule_shrunk(plant, monkeypatch):
+    plant(monkeypatch)
+    report = failure_of(lambda simulate: sent(simulate(COUNTING)), seeds=range(BUGS[plant], BUGS[plant] + 500))
+    print(report)
+    assert 1 <= report.count(" ms  ") <= 4
+    assert "of a run without faults" in report
