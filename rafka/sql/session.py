@@ -1,5 +1,6 @@
 """One query with its database and its spools. What does not fit into memory goes to one directory."""
 
+import os
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from difflib import get_close_matches
@@ -13,9 +14,12 @@ import duckdb
 from rafka.core.errors import RafkaError
 from rafka.serdes.serde import Serde
 from rafka.sql.columns import quoted
+from rafka.sql.results import QueryResult
 from rafka.sql.spool import TopicSpool
 from rafka.sql.statement import SqlStatement
 
+THREAD_BYTES = 250_000_000
+"""The memory that one of DuckDB's threads needs to read and sort, however little data there is."""
 _UNKNOWN_FIELD = (
     "Referenced column",
     "does not have a column named",
@@ -57,12 +61,12 @@ class SqlSession:
                 hint = f"did you mean {' or '.join(near)}?" if near else "`rafka topic list` shows the topics"
                 raise RafkaError(f"there is no topic {name}: {hint}")
 
-    def result(self) -> duckdb.DuckDBPyRelation:
+    def result(self) -> QueryResult:
         """Return the query's result over what the spools hold. It is computed as it is fetched."""
         for topic, spool in self.spools.items():
             self._database.execute(f"CREATE OR REPLACE VIEW {quoted(topic)} AS {spool.select()}")
         try:
-            return self._database.sql(self.statement.text)
+            return QueryResult(self._database, self._database.sql(self.statement.text))
         except duckdb.BinderException as error:
             if any(words in str(error) for words in _UNKNOWN_FIELD):
                 raise UnknownField(str(error)) from None
@@ -73,7 +77,7 @@ class SqlSession:
         if self.statement.limit is None or not self.statement.is_filter:
             return False
         try:
-            return self.result().count("*").fetchall() == [(self.statement.limit,)]
+            return self.result().count() == self.statement.limit
         except (UnknownField, duckdb.BinderException):
             return False  # later records may bring the field, or its type
 
@@ -85,6 +89,7 @@ def sql_session(text: str, memory_bytes: int) -> Iterator[SqlSession]:
         settings: dict[str, Any] = {
             "memory_limit": f"{memory_bytes}B",
             "temp_directory": str(Path(directory, "overflow")),
+            "threads": max(1, min(os.cpu_count() or 1, memory_bytes // THREAD_BYTES)),
             "autoinstall_known_extensions": False,
             "python_enable_replacements": False,
         }
@@ -97,6 +102,6 @@ def sql_session(text: str, memory_bytes: int) -> Iterator[SqlSession]:
         except duckdb.Error as error:
             raise RafkaError(str(error)) from None
         except RuntimeError as error:
-            if isinstance(error.__cause__, KeyboardInterrupt):  # how DuckDB reports Ctrl-C
+            if str(error) == "Query interrupted":  # all that DuckDB tells of a signal
                 raise KeyboardInterrupt from None
             raise
