@@ -18,14 +18,29 @@ from collections import Counter
 from itertools import accumulate
 from random import Random
 
-from harness import HERE, PARTITIONS, Stalled, await_commits, batches_of, broker, environment, measure, peak_mb, started, write
+from harness import (
+    HERE,
+    PARTITIONS,
+    Stalled,
+    await_commits,
+    batches_of,
+    broker,
+    environment,
+    measure,
+    peak_mb,
+    started,
+    write,
+)
 
 from rafka.client.blocking import Consumer
 from rafka.client.offsets import LATEST, TopicPartition
 
 APPS = HERE / "apps"
 PROCESSORS = ("rafka", "quix", "faust", "kafka-streams", "kafka-streams-cached")
-FAUST_TOPICS = {"words": ["bench-words-repartition", "bench-counts-changelog"], "windows": ["bench-sums-changelog"]}
+FAUST_TOPICS = {
+    "words": ["bench-words-repartition", "bench-counts-changelog"],
+    "windows": ["bench-sums-changelog"],
+}
 MINUTE_MS = 60_000
 
 
@@ -41,7 +56,11 @@ def words(count, began_ms):
 def windows(count, began_ms):
     chance, records, sums = Random(1), [], {}
     for at in range(count):
-        sensor, value, minute = f"sensor{chance.randrange(1000)}", chance.randrange(100), (began_ms + at) // MINUTE_MS
+        sensor, value, minute = (
+            f"sensor{chance.randrange(1000)}",
+            chance.randrange(100),
+            (began_ms + at) // MINUTE_MS,
+        )
         records.append((sensor.encode(), {"id": at, "sensor": sensor, "value": value}, began_ms + at))
         sums[sensor] = minute, value + (sums[sensor][1] if sums.get(sensor, [None])[0] == minute else 0)
     return records, {sensor: total for sensor, (_, total) in sums.items()}
@@ -55,7 +74,12 @@ def command_of(processor, workload, bootstrap, folder):
     if processor == "quix":
         return [environment("quix", "quixstreams==3.28.1"), APPS / "with_quix.py", *given]
     if processor == "faust":
-        return [environment("faust", "faust-streaming==0.15.3", "aiokafka<0.13"), APPS / "with_faust.py", *given, "at_least_once"]
+        return [
+            environment("faust", "faust-streaming==0.15.3", "aiokafka<0.13"),
+            APPS / "with_faust.py",
+            *given,
+            "at_least_once",
+        ]
     sys.path.insert(0, str(HERE.parents[1]))
     from tests.jvm.support import jars
 
@@ -74,7 +98,10 @@ def last_results(admin, bootstrap):
         while any(consumer.position(place) < end.offset for place, end in ends.items()):
             last |= {record.key: record for record in consumer.poll(0.2, max_records=20_000)}
     ordered = sorted(last.values(), key=lambda record: record.timestamp)
-    return {json.loads(one.key)["key"] if one.key[:1] == b"{" else one.key.decode(): int(one.value) for one in ordered}
+    return {
+        json.loads(one.key)["key"] if one.key[:1] == b"{" else one.key.decode(): int(one.value)
+        for one in ordered
+    }
 
 
 def race(processor, workload, warm_up, batches, expected, count):
@@ -106,7 +133,9 @@ def main():
     first = given.records // 10
     for workload in given.workloads.split(","):
         total = first + given.records
-        records, expected = {"words": words, "windows": windows}[workload](total, time.time_ns() // 10**6 - total)
+        records, expected = {"words": words, "windows": windows}[workload](
+            total, time.time_ns() // 10**6 - total
+        )
         warm_up, batches = list(batches_of(records[:first])), list(batches_of(records[first:]))
         for processor in given.only.split(","):
             result = race(processor, workload, warm_up, batches, expected, given.records)

@@ -91,7 +91,9 @@ def write(bootstrap, topic, batches):
     with closing(DirectConnection(split_address(bootstrap), "bench", 60)) as connection:
         connection.handshake()
         for index, batch in batches:
-            data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=index, records=batch)])
+            data = TopicProduceData(
+                name=topic, partition_data=[PartitionProduceData(index=index, records=batch)]
+            )
             request = ProduceRequest(transactional_id=None, acks=1, timeout_ms=30_000, topic_data=[data])
             (answer,) = connection.exchange(request, version_max=11)
             assert not answer.responses[0].partition_responses[0].error_code
@@ -102,8 +104,13 @@ def await_commits(admin, topic, process, stall_s=90):
     lag, changed = None, time.monotonic()
     while True:
         committed = admin.group_offsets("bench")
-        names = [topic, *(name for name in admin.list_topics() if "repartition" in name and "changelog" not in name)]
-        ends = admin.list_offsets({TopicPartition(name, at): LATEST for name in names for at in range(PARTITIONS)})
+        names = [
+            topic,
+            *(name for name in admin.list_topics() if "repartition" in name and "changelog" not in name),
+        ]
+        ends = admin.list_offsets(
+            {TopicPartition(name, at): LATEST for name in names for at in range(PARTITIONS)}
+        )
         # A transaction's marker follows the last record of a repartition topic.
         lags = [end.offset - committed.get(at, 0) - (at.topic != topic) for at, end in ends.items()]
         if max(lags) <= 0:

@@ -22,7 +22,18 @@ def main():
     count = parser.parse_args().keys
     with broker() as (folder, bootstrap, admin):
         target = f"{HERE / 'apps/with_rafka.py'}:keys"
-        command = [sys.executable, "-m", "rafka", "streams", "run", target, "--name", "bench", "-b", bootstrap]
+        command = [
+            sys.executable,
+            "-m",
+            "rafka",
+            "streams",
+            "run",
+            target,
+            "--name",
+            "bench",
+            "-b",
+            bootstrap,
+        ]
         admin.create_topic("keys", partitions=PARTITIONS)
         for phase, numbers in (("count", range(count)), ("restore", range(100))):
             write(bootstrap, "keys", keys(numbers))
@@ -33,7 +44,9 @@ def main():
                 seconds, cpu, memory = time.monotonic() - began, cpu_s(process), peak_mb(process)
                 process.terminate()
                 process.wait()
-            print(f"{phase:<8} {count / seconds:>9,.0f} records/s {count / cpu:>9,.0f} per CPU-second {memory:>5.0f} MB")
+            print(
+                f"{phase:<8} {count / seconds:>9,.0f} records/s {count / cpu:>9,.0f} per CPU-second {memory:>5.0f} MB"
+            )
 
 
 main()

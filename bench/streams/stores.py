@@ -94,11 +94,17 @@ def row(kind, count):
     wanted = entries(sample)
     with tempfile.TemporaryDirectory() as folder:
         store = kind(folder)
-        load = cost(store.write, (entries(range(count)[at : at + 250_000]) for at in range(0, count, 250_000)), count)
-        commit = cost(store.write, (entries(sample[at : at + 1000]) for at in range(0, len(sample), 1000)), len(sample))
+        load = cost(
+            store.write, (entries(range(count)[at : at + 250_000]) for at in range(0, count, 250_000)), count
+        )
+        commit = cost(
+            store.write, (entries(sample[at : at + 1000]) for at in range(0, len(sample), 1000)), len(sample)
+        )
         get = cost(lambda keys: list(map(store.get, keys)), [wanted], len(wanted))
         scan = cost(lambda keys: list(map(store.range, keys)), [wanted], len(wanted))
-        assert all(store.range(key)[0] == (key, store.get(key)) == (key, wanted[key]) for key in islice(wanted, 100))
+        assert all(
+            store.range(key)[0] == (key, store.get(key)) == (key, wanted[key]) for key in islice(wanted, 100)
+        )
         store.close()
         size = sum(path.stat().st_blocks * 512 for path in Path(folder).iterdir())
     return f"{kind.__name__:<10} {load:>6.1f} {commit:>7.1f} {get:>6.1f} {scan:>6.1f} {size / 1e6:>6.0f}"

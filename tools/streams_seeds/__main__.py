@@ -14,8 +14,12 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("seeds", help="FIRST..LAST, or one seed")
     parser.add_argument("--jobs", type=int, default=1)
-    parser.add_argument("--brokers", type=int, choices=(1, 3, 5), help="by default 3 for a tenth of the seeds, else 1")
-    parser.add_argument("--every-effect", action="store_true", help="instead, one run with a crash after each effect")
+    parser.add_argument(
+        "--brokers", type=int, choices=(1, 3, 5), help="by default 3 for a tenth of the seeds, else 1"
+    )
+    parser.add_argument(
+        "--every-effect", action="store_true", help="instead, one run with a crash after each effect"
+    )
     given = parser.parse_args()
     first, _, last = given.seeds.partition("..")
     work = partial(run_seed, brokers=given.brokers, every_effect=given.every_effect)
@@ -24,7 +28,10 @@ def main():
         totals.update(counts, seeds=1, failed=bool(failure))
         if failure:
             print(failure, end="\n\n", flush=True)
-    print(", ".join(f"{name} {count:.0f}" for name, count in totals.items()), f"in {time.monotonic() - began:.0f} s")
+    print(
+        ", ".join(f"{name} {count:.0f}" for name, count in totals.items()),
+        f"in {time.monotonic() - began:.0f} s",
+    )
     return 1 if totals["failed"] else 0
 
 

@@ -64,9 +64,13 @@ def stateless(simulate, **where):
 
 def folds(simulate, **where):
     events = stream("events")
-    totals = events.aggregate(Total(0, 0), lambda total, one: Total(total.count + 1, total.amount + amount(one)))
+    totals = events.aggregate(
+        Total(0, 0), lambda total, one: Total(total.count + 1, total.amount + amount(one))
+    )
     by_owner = events.key_by(lambda one: one["owner"]).sum(amount)
-    app = simulate(totals.to("totals") + events.map(amount).reduce(max).to("most") + by_owner.to("sums"), **where)
+    app = simulate(
+        totals.to("totals") + events.map(amount).reduce(max).to("most") + by_owner.to("sums"), **where
+    )
     send_events(app, "events", draws(simulate), 24)
     assert app.records("totals") == app.records("totals", faults=False)
     assert latest(app, "sums") == latest(app, "sums", faults=False)

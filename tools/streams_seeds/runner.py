@@ -25,7 +25,9 @@ def run_seed(seed, *, brokers=None, every_effect=False):
     try:
         for schedule in search.crashes_of(seed) if every_effect else [StreamsSchedule(seed)]:
             trial = search.check(schedule)
-            counts.update((key.partition("/")[0].partition(".")[0] + " faults" for key in trial.faults), runs=1)
+            counts.update(
+                (key.partition("/")[0].partition(".")[0] + " faults" for key in trial.faults), runs=1
+            )
     except SimulationFailed as error:
         failure = f"{case.__name__}: {error}"
     except Exception:  # noqa: BLE001 – a bug of the engine or the broker

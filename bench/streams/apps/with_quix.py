@@ -24,7 +24,9 @@ def count(_word, state):
 
 records = app.dataframe(app.topic(workload))
 if workload == "words":
-    words = records.apply(lambda line: line["text"].split(), expand=True).group_by(lambda word: word, name="word")
+    words = records.apply(lambda line: line["text"].split(), expand=True).group_by(
+        lambda word: word, name="word"
+    )
     results = words.apply(count, stateful=True)
 else:
     sums = records.apply(lambda reading: reading["value"]).tumbling_window(60_000).sum().current()

@@ -56,14 +56,18 @@ def streams() -> None:
     ],
 )
 @_with_target
-@click.option("--workers", type=click.IntRange(min=1), default=1, show_default=True, help="The number of processes.")
+@click.option(
+    "--workers", type=click.IntRange(min=1), default=1, show_default=True, help="The number of processes."
+)
 @_with_state_dir
 @click.option(
     "--http",
     metavar="[HOST:]PORT",
     help="Answer queries of state; further workers take the next ports. A HOST beyond loopback needs a token.",
 )
-@click.option("--http-host", metavar="HOST", help="The name by which instances on other machines reach this one.")
+@click.option(
+    "--http-host", metavar="HOST", help="The name by which instances on other machines reach this one."
+)
 @click.option(
     "--http-token",
     metavar="TOKEN",
@@ -71,7 +75,9 @@ def streams() -> None:
     show_envvar=True,
     help="The bearer token that queries must show.",
 )
-@click.option("--set", "pairs", multiple=True, metavar="KEY=VALUE", help="A setting of the engine. Repeatable.")
+@click.option(
+    "--set", "pairs", multiple=True, metavar="KEY=VALUE", help="A setting of the engine. Repeatable."
+)
 @with_bootstrap
 def run(*, target: str, name: str | None, pairs: tuple[str, ...], bootstrap: str, **options: Any) -> None:
     """Run a topology, exactly once. All instances of one name share its tasks, on any number of machines."""
@@ -82,7 +88,9 @@ def run(*, target: str, name: str | None, pairs: tuple[str, ...], bootstrap: str
         key, equals, text = pair.partition("=")
         if not equals:
             raise click.BadParameter(f"{pair!r} is not KEY=VALUE", param_hint="--set")
-        options[key.strip().replace(".", "_").replace("-", "_")] = int(text) if text.strip().isdecimal() else text
+        options[key.strip().replace(".", "_").replace("-", "_")] = (
+            int(text) if text.strip().isdecimal() else text
+        )
     log_to_stderr()
     run_workers(target, bootstrap, **({"name": name, "security": credentials.current()} | options))
 
@@ -117,7 +125,9 @@ def describe(*, target: str, name: str | None, mermaid: bool, as_json: bool) -> 
 @click.option("--execute", is_flag=True, help="Delete what is shown.")
 @with_bootstrap
 @with_json
-def reset(*, target: str, name: str | None, state_dir: str, execute: bool, bootstrap: str, as_json: bool) -> None:
+def reset(
+    *, target: str, name: str | None, state_dir: str, execute: bool, bootstrap: str, as_json: bool
+) -> None:
     """Delete the offsets, internal topics and local state of a stopped application. Its input and output stay.
 
     Without --execute, the command only shows what it would delete.
@@ -125,7 +135,9 @@ def reset(*, target: str, name: str | None, state_dir: str, execute: bool, boots
     topology, name = _load(target, name)
     from rafka.streams.runtime import maintenance
 
-    topics = maintenance.reset(topology, bootstrap, name=name, state_dir=state_dir, execute=execute, **_client())
+    topics = maintenance.reset(
+        topology, bootstrap, name=name, state_dir=state_dir, execute=execute, **_client()
+    )
     if as_json:
         show_json({"application": name, "topics": topics, "executed": execute})
         return

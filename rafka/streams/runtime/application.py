@@ -55,7 +55,9 @@ class Application:
         self.url: str | None = None
         """Where it answers queries, once it is started with `http`."""
         self._plan, self._state_dir = topology.plan(name), state_dir
-        self._settings = settings_from(StreamsSettings, STREAMS_OPTIONS, bootstrap_servers, {"client_id": name} | options)
+        self._settings = settings_from(
+            StreamsSettings, STREAMS_OPTIONS, bootstrap_servers, {"client_id": name} | options
+        )
         self._http = None if http is None else listen_address(http)
         self._http_host, self._http_token = http_host, http_token
         self._resources = ExitStack()
@@ -75,11 +77,15 @@ class Application:
         with ExitStack() as stack:
             storage, instance_id = claim_storage(self._state_dir, self._plan.application)
             stack.callback(storage.close)
-            server = None if self._http is None else QueryServer(self._http, self._http_host, self._http_token)
+            server = (
+                None if self._http is None else QueryServer(self._http, self._http_host, self._http_token)
+            )
             if server is not None:
                 stack.callback(server.close)
             identity = EngineIdentity(instance_id, None if server is None else server.endpoint)
-            engine = StreamsEngine(self._plan, identity, *self._settings, storage, ClientEntropy(), Compression())
+            engine = StreamsEngine(
+                self._plan, identity, *self._settings, storage, ClientEntropy(), Compression()
+            )
             engine.note = LOG.warning
             engine.cluster.track(store.changelog_topic for store in self._plan.stores.values())
             driver = ThreadDriver(engine)
@@ -111,10 +117,16 @@ class Application:
     def run(self, until: threading.Event | None = None) -> None:
         """Start, log what it does, and stop at SIGINT, SIGTERM or an event. Raises like `wait`."""
         stopping, said = until or threading.Event(), ""
+
+        def on_signal(number: int, _frame: object) -> None:
+            stopping.set()
+            if number == signal.SIGINT:  # a second Ctrl-C ends a function that hangs
+                signal.signal(number, signal.SIG_DFL)
+
         with ExitStack() as stack:
             if threading.current_thread() is threading.main_thread():
                 for number in (signal.SIGINT, signal.SIGTERM):
-                    stack.callback(signal.signal, number, signal.signal(number, lambda *_: stopping.set()))
+                    stack.callback(signal.signal, number, signal.signal(number, on_signal))
             stack.enter_context(self)
             if self.url is not None:
                 LOG.info("answering queries at %s", self.url)

@@ -62,8 +62,13 @@ class QueryServer(socketserver.ThreadingTCPServer):
         except OSError as error:
             raise RafkaError(f"cannot serve queries on {host}:{port}: {error.strerror or error}") from error
         is_any = host in ("0.0.0.0", "::")  # noqa: S104 – only compared
-        self.endpoint = advertised_host or (socket.gethostname() if is_any else host), self.socket.getsockname()[1]
-        self._thread = threading.Thread(target=self.serve_forever, args=[0.1], name="rafka-queries", daemon=True)
+        self.endpoint = (
+            advertised_host or (socket.gethostname() if is_any else host),
+            self.socket.getsockname()[1],
+        )
+        self._thread = threading.Thread(
+            target=self.serve_forever, args=[0.1], name="rafka-queries", daemon=True
+        )
 
     def serve(self, router: QueryRouter, status: Callable[[], InstanceStatus]) -> None:
         """Begin to answer."""
@@ -109,7 +114,10 @@ class _QueryHandler(BaseHTTPRequestHandler):
         except RafkaError as error:
             status, why = HTTPStatus.SERVICE_UNAVAILABLE, str(error)
         if status != HTTPStatus.OK:
-            body, content_type = JSON.encode({"error": why.encode(errors="replace").decode()}), "application/json"
+            body, content_type = (
+                JSON.encode({"error": why.encode(errors="replace").decode()}),
+                "application/json",
+            )
         with suppress(ConnectionError):
             self.send_response(status)
             self.send_header("Content-Type", content_type)
@@ -146,7 +154,9 @@ class _QueryHandler(BaseHTTPRequestHandler):
                 rows = self._rows(name, key, dict(parse_qsl(target.query)))
                 return [_row_json(row) for row in rows]
         stores = ", ".join(router.stores) or "none"
-        raise _Refusal(HTTPStatus.NOT_FOUND, f"ask for /status, /stores/STORE or /stores/STORE/KEY; stores: {stores}")
+        raise _Refusal(
+            HTTPStatus.NOT_FOUND, f"ask for /status, /stores/STORE or /stores/STORE/KEY; stores: {stores}"
+        )
 
     def _rows(self, name: str, key: list[str], options: dict[str, str]) -> list[StateRow]:
         router, limit = self.server.router, options.pop("limit", str(ROWS_MAX if key else ROWS_DEFAULT))
@@ -154,7 +164,9 @@ class _QueryHandler(BaseHTTPRequestHandler):
             raise ValueError(f"limit is {limit!r:.40}: give a number from 1 to {ROWS_MAX}")
         times = [options.pop(bound, None) if key else None for bound in ("since", "until")]
         if options:
-            raise ValueError(f"{next(iter(options))!r:.40} is no option: use limit, and with a key since and until")
+            raise ValueError(
+                f"{next(iter(options))!r:.40} is no option: use limit, and with a key since and until"
+            )
         since, until = (
             default if text is None else milliseconds(int(text) if text.isdecimal() else text)
             for text, default in zip(times, (0, END_OF_TIME), strict=True)

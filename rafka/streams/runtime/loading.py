@@ -40,7 +40,9 @@ def load_topology(target: str) -> StreamTopology:
     if hasattr(module, attribute) and attribute != "topology":
         kind = type(getattr(module, attribute)).__name__
         raise RafkaError(f"{target} is a {kind}, not a topology: end with .to(topic), or call topology(…)")
-    raise RafkaError(f"{target}: name a topology after a colon; {module_name} has {', '.join(found) or 'none'}")
+    raise RafkaError(
+        f"{target}: name a topology after a colon; {module_name} has {', '.join(found) or 'none'}"
+    )
 
 
 def user_traceback(error: BaseException) -> str:

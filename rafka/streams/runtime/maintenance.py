@@ -65,7 +65,9 @@ def reset(
     with Admin(bootstrap_servers, **options) as admin:
         found = _deployed(admin, name)
         internal = {*found.changelogs, *found.repartitions, *_needed_partitions(plan, {})}
-        topics = sorted(topic for topic in internal if topic in found.partitions and topic.startswith(f"{name}-"))
+        topics = sorted(
+            topic for topic in internal if topic in found.partitions and topic.startswith(f"{name}-")
+        )
         if execute:
             if found.members:
                 raise RafkaError(_still_running(name, found.members))
@@ -75,7 +77,12 @@ def reset(
 
 
 def upgrade(
-    topology: StreamTopology, bootstrap_servers: str | Sequence[str], *, name: str, execute: bool = True, **options: Any
+    topology: StreamTopology,
+    bootstrap_servers: str | Sequence[str],
+    *,
+    name: str,
+    execute: bool = True,
+    **options: Any,
 ) -> UpgradeReport:
     """Let a changed topology take over the offsets, and the stores that it can keep. Raises RafkaError."""
     plan = topology.plan(name)
@@ -85,8 +92,12 @@ def upgrade(
         if execute:
             if report.obstacles:
                 raise RafkaError("\n".join(report.obstacles))
-            offsets = admin.group_offsets(_holder(name)) | {at: one.offset for at, one in found.offsets.items()}
-            inputs = {topic for part in plan.subtopologies for topic in part.input_topics} - {*report.deleted_topics}
+            offsets = admin.group_offsets(_holder(name)) | {
+                at: one.offset for at, one in found.offsets.items()
+            }
+            inputs = {topic for part in plan.subtopologies for topic in part.input_topics} - {
+                *report.deleted_topics
+            }
             offsets = {place: offset for place, offset in offsets.items() if place.topic in inputs}
             if offsets:
                 admin.alter_group_offsets(_holder(name), offsets)
@@ -101,18 +112,27 @@ def _report(admin: Admin, plan: TopologyPlan, found: _Deployed) -> UpgradeReport
     stores, needed = plan.stores, _needed_partitions(plan, found.partitions)
     stamps = {store: stamp for one in found.offsets.values() for store, stamp in one.stamps.items()}
     meanings = {}
-    for topic in {*found.changelogs, *(one.changelog_topic for one in stores.values())} & found.partitions.keys():
+    for topic in {
+        *found.changelogs,
+        *(one.changelog_topic for one in stores.values()),
+    } & found.partitions.keys():
         store = topic.removeprefix(f"{plan.application}-").removesuffix("-changelog")
         is_same = store in stores and (store not in stamps or stamps[store].describes(stores[store]))
-        meanings[store] = stores[store].meaning if is_same else stamps[store].meaning if store in stamps else ""
+        meanings[store] = (
+            stores[store].meaning if is_same else stamps[store].meaning if store in stamps else ""
+        )
     fates = compare({"subtopologies": [{"stores": dict(sorted(meanings.items()))}]}, plan.description())
-    resized = [topic for topic, count in needed.items() if count and found.partitions.get(topic, count) != count]
+    resized = [
+        topic for topic, count in needed.items() if count and found.partitions.get(topic, count) != count
+    ]
     for at, fate in enumerate(fates):
         if fate.fate == "kept" and (topic := stores[fate.store].changelog_topic) in resized:
             why = f"has {found.partitions[topic]} partitions, and would need {needed[topic]}"
             fates[at] = StoreFate(fate.store, "conflict", f"{why}: rename it, or reset the application")
     unused = [topic for topic in (*found.changelogs, *found.repartitions) if topic not in needed]
-    deleted = sorted({*unused, *(topic for topic in resized if topic in found.repartitions)} & found.partitions.keys())
+    deleted = sorted(
+        {*unused, *(topic for topic in resized if topic in found.repartitions)} & found.partitions.keys()
+    )
     obstacles = [f"the store {one.store} {one.reason}" for one in fates if one.fate == "conflict"]
     obstacles += [
         f"{topic} has records that are not processed yet: run the old topology until it has no lag"
@@ -138,7 +158,9 @@ def _needed_partitions(plan: TopologyPlan, existing: dict[str, int]) -> dict[str
 
 def _has_lag(admin: Admin, topic: str, found: _Deployed) -> bool:
     ends = admin.list_offsets({TopicPartition(topic, at): LATEST for at in range(found.partitions[topic])})
-    return any(end.offset > (found.offsets[at].offset if at in found.offsets else 0) for at, end in ends.items())
+    return any(
+        end.offset > (found.offsets[at].offset if at in found.offsets else 0) for at, end in ends.items()
+    )
 
 
 def _deployed(admin: Admin, name: str) -> _Deployed:

@@ -44,7 +44,9 @@ class PartitionQuery(NamedTuple):
 class QueryRouter:
     """lock: that of the engine's driver; token: what the other instances want to see, if anything."""
 
-    def __init__(self, engine: StreamsEngine, lock: AbstractContextManager[object], token: str | None) -> None:
+    def __init__(
+        self, engine: StreamsEngine, lock: AbstractContextManager[object], token: str | None
+    ) -> None:
         self.stores = {name: store for name, store in engine.plan.stores.items() if store.layout != "private"}
         self._engine, self._lock, self._token = engine, lock, token
         self._inputs = {part.id: part.input_topics for part in engine.plan.subtopologies}
@@ -55,7 +57,9 @@ class QueryRouter:
             raise ValueError(f"The topology has no store {name}, but {', '.join(self.stores) or 'none'}")
         return self.stores[name]
 
-    def rows(self, name: str, key: Any, since: int, until: int, limit: int, timeout_s: float) -> list[StateRow]:
+    def rows(
+        self, name: str, key: Any, since: int, until: int, limit: int, timeout_s: float
+    ) -> list[StateRow]:
         """Return a key's rows, or the first of all partitions. Raises StateUnavailable after the timeout."""
         store, due = self.store(name), time.monotonic() + timeout_s
         count = _patiently(lambda: self._partitions(store), due)
@@ -73,11 +77,17 @@ class QueryRouter:
         with self._lock:
             replica = engine.replicas.get((store.subtopology, question.partition))
             if replica is None or replica.task is None:
-                raise StateUnavailable(f"partition {question.partition} of {store.name} is moving or being restored")
-            committed = TransactionalStore(engine.storage, TopicPartition(store.changelog_topic, question.partition))
+                raise StateUnavailable(
+                    f"partition {question.partition} of {store.name} is moving or being restored"
+                )
+            committed = TransactionalStore(
+                engine.storage, TopicPartition(store.changelog_topic, question.partition)
+            )
             if question.key is None:
                 return query.scan(store, committed, question.limit)
-            return query.lookup(store, committed, question.key, question.since, question.until)[: question.limit]
+            return query.lookup(store, committed, question.key, question.since, question.until)[
+                : question.limit
+            ]
 
     def answer_forwarded(self, body: bytes) -> bytes:
         """Answer another instance."""
@@ -109,16 +119,22 @@ class QueryRouter:
         return self._forward(owner, question)
 
     def _forward(self, owner: tuple[str, int], question: PartitionQuery) -> list[StateRow]:
-        headers = {"Content-Type": FORWARD_TYPE} | ({"Authorization": f"Bearer {self._token}"} if self._token else {})
+        headers = {"Content-Type": FORWARD_TYPE} | (
+            {"Authorization": f"Bearer {self._token}"} if self._token else {}
+        )
         try:
             with closing(http.client.HTTPConnection(*owner, timeout=FORWARD_TIMEOUT_S)) as connection:
                 connection.request("POST", FORWARD_PATH, pack(list(question)), headers)
                 response = connection.getresponse()
                 body = response.read()
         except (OSError, http.client.HTTPException) as error:
-            raise StateUnavailable(f"the instance at {join_address(*owner)} does not answer: {error}") from error
+            raise StateUnavailable(
+                f"the instance at {join_address(*owner)} does not answer: {error}"
+            ) from error
         if response.status != http.client.OK:
-            raise StateUnavailable(f"the instance at {join_address(*owner)} says {body.decode(errors='replace'):.300}")
+            raise StateUnavailable(
+                f"the instance at {join_address(*owner)} says {body.decode(errors='replace'):.300}"
+            )
         return [StateRow(*fields) for fields in unpack(body)]
 
 

@@ -60,18 +60,24 @@ class SqliteStorage:
     def identity(self, fresh: str) -> str:
         """Return the file's identity, which is `fresh` if it had none."""
         with self._transaction() as database:
-            database.execute("INSERT INTO identity SELECT ? WHERE NOT EXISTS (SELECT 1 FROM identity)", [fresh])
+            database.execute(
+                "INSERT INTO identity SELECT ? WHERE NOT EXISTS (SELECT 1 FROM identity)", [fresh]
+            )
             return str(database.execute("SELECT id FROM identity").fetchone()[0])
 
     def get(self, changelog: TopicPartition, key: bytes) -> bytes | None:
         rows = self._select("SELECT value FROM copy_%d WHERE key = ?", changelog, (key,))
         return rows[0][0] if rows else None
 
-    def range(self, changelog: TopicPartition, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes]]:
+    def range(
+        self, changelog: TopicPartition, start: bytes, end: bytes, limit: int
+    ) -> list[tuple[bytes, bytes]]:
         query = "SELECT key, value FROM copy_%d WHERE key >= ? AND key < ? ORDER BY key LIMIT ?"
         return self._select(query, changelog, (start, end, limit))
 
-    def _select(self, query: str, changelog: TopicPartition, values: Sequence[object]) -> list[tuple[bytes, bytes]]:
+    def _select(
+        self, query: str, changelog: TopicPartition, values: Sequence[object]
+    ) -> list[tuple[bytes, bytes]]:
         try:
             return self._database.execute(query % self._numbers[changelog], values).fetchall()
         except sqlite3.Error as error:
@@ -88,7 +94,9 @@ class SqliteStorage:
                     database.execute(f"CREATE TABLE copy_{self._numbers[changelog]} {columns}")
                 number = self._numbers[changelog]
                 self._apply(f"copy_{number}", changes)
-                database.execute("REPLACE INTO copies VALUES (?, ?, ?, ?, ?, ?)", (number, *changelog, *checkpoint))
+                database.execute(
+                    "REPLACE INTO copies VALUES (?, ?, ?, ?, ?, ?)", (number, *changelog, *checkpoint)
+                )
                 self._checkpoints[changelog] = checkpoint
 
     def _apply(self, table: str, changes: Changes) -> None:
@@ -101,9 +109,13 @@ class SqliteStorage:
                 continue
             fields += bytearray(key), bytearray(value)  # sqlite3 would look for an adapter of bytes
             if len(fields) == 2 * _ROWS:
-                self._database.execute(f"REPLACE INTO {table} VALUES (?, ?){', (?, ?)' * (_ROWS - 1)}", fields)
+                self._database.execute(
+                    f"REPLACE INTO {table} VALUES (?, ?){', (?, ?)' * (_ROWS - 1)}", fields
+                )
                 fields = []
-        self._database.executemany(f"REPLACE INTO {table} VALUES (?, ?)", zip(fields[::2], fields[1::2], strict=True))
+        self._database.executemany(
+            f"REPLACE INTO {table} VALUES (?, ?)", zip(fields[::2], fields[1::2], strict=True)
+        )
         self._database.executemany(f"DELETE FROM {table} WHERE key = ?", deleted)  # noqa: S608 – the name is ours
 
     def drop(self, changelog: TopicPartition) -> None:

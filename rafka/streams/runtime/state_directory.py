@@ -24,7 +24,9 @@ def claim_storage(directory: str | os.PathLike[str], application: str) -> tuple[
         folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         storage = next(found for number in count() if (found := _open(folder / f"{number}.sqlite")))
     except (OSError, sqlite3.Error) as error:
-        raise StateUnusable(f"cannot keep state in {folder}: {error}; choose another state directory") from error
+        raise StateUnusable(
+            f"cannot keep state in {folder}: {error}; choose another state directory"
+        ) from error
     origin = f"{storage.identity(secrets.token_hex(16))} {socket.gethostname()} {storage.path}"
     return storage, hashlib.sha256(os.fsencode(origin)).hexdigest()[:22]
 

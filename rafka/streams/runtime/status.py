@@ -31,7 +31,9 @@ class InstanceStatus:
             names = " ".join(task.id for task in tasks)
             return f"restoring {names}: {done:,} of {whole:,} changelog offsets ({100 * done // max(whole, 1)} %)"
         if self.state == "running":
-            active, standby = (" ".join(one.id for one in self.tasks if one.state == of) for of in ("running", "standby"))
+            active, standby = (
+                " ".join(one.id for one in self.tasks if one.state == of) for of in ("running", "standby")
+            )
             return f"running {active or 'no tasks'}" + (f", standing by for {standby}" if standby else "")
         return self.state
 
@@ -47,7 +49,11 @@ def status_of(engine: StreamsEngine) -> InstanceStatus:
         state, trouble = "stopped", ""
     elif not member.epoch or member.obstacle:
         state = "waiting"
-    elif member.statuses or member.target.keys() != engine.replicas.keys() or any(one.state == "opening" for one in tasks):
+    elif (
+        member.statuses
+        or member.target.keys() != engine.replicas.keys()
+        or any(one.state == "opening" for one in tasks)
+    ):
         state = "rebalancing"
     elif any(task.state == "restoring" for task in tasks):
         state = "restoring"

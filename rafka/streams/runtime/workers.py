@@ -42,7 +42,12 @@ class _Worker:
 
 
 def run_workers(
-    target: str, bootstrap_servers: str | Sequence[str], *, workers: int = 1, name: str | None = None, **options: Any
+    target: str,
+    bootstrap_servers: str | Sequence[str],
+    *,
+    workers: int = 1,
+    name: str | None = None,
+    **options: Any,
 ) -> None:
     """Run `FILE.py:NAME` until SIGINT or SIGTERM. options: those of Application; workers take consecutive ports.
 
@@ -88,7 +93,9 @@ def _supervise(worker: _Worker, target: str) -> None:
         if time.monotonic() >= worker.started_s:
             context = multiprocessing.get_context("spawn")
             worker.failures, theirs = context.Pipe(duplex=False)
-            worker.process = context.Process(target=_main, args=(target, worker.number, worker.options, theirs))
+            worker.process = context.Process(
+                target=_main, args=(target, worker.number, worker.options, theirs)
+            )
             worker.process.start()
             theirs.close()
             LOG.info("worker %d is process %s", worker.number, worker.process.pid)

@@ -40,10 +40,14 @@ class SimulatedApplication:
         plan = topology.plan("app")
         parts = plan.subtopologies
         topics = [topic for part in parts for topic in (*part.source_topics, *part.sink_topics)]
-        counts = {one: partitions if isinstance(partitions, int) else partitions.get(one, 1) for one in topics}
+        counts = {
+            one: partitions if isinstance(partitions, int) else partitions.get(one, 1) for one in topics
+        }
         plan.partition_counts(counts)  # the group would wait for ever for topics that fit
         self.run: StreamsRun | None = None
-        self._intakes = {one.topic: one.intake for part in parts for one in part.operations if one.topic and one.intake}
+        self._intakes = {
+            one.topic: one.intake for part in parts for one in part.operations if one.topic and one.intake
+        }
         self._records: list[tuple[TopicPartition, OutputRow]] = []
         may_trickle = reorder or all(len(part.source_topics) <= 1 for part in parts)
         self._scenario = StreamsScenario(plan, self._records, counts, brokers, may_trickle)
@@ -71,7 +75,9 @@ class SimulatedApplication:
             value = intake.value.encoder(topic)(value)
         count = self._scenario.partitions[topic]
         partition = len(self._records) % count if key is None else partition_of(key, count)
-        self._records.append((TopicPartition(topic, partition), (key, value, tuple(headers), milliseconds(time))))
+        self._records.append(
+            (TopicPartition(topic, partition), (key, value, tuple(headers), milliseconds(time)))
+        )
 
     def check(self) -> None:
         """Run the application, unless it has run. Raises SimulationFailed."""

@@ -49,7 +49,9 @@ def input_writer(
     def user() -> User:
         deliveries = []
         for (topic, index), (key, value, headers, time) in records:
-            sent = machine.send(topic, value, client.now, key=key, headers=headers, partition=index, timestamp=time)
+            sent = machine.send(
+                topic, value, client.now, key=key, headers=headers, partition=index, timestamp=time
+            )
             deliveries.append(sent)
             if span_ms and chance.happens(8 / len(records)):
                 yield Wait(chance.below(span_ms // 4))
@@ -74,17 +76,27 @@ class SimulationAuditor(AdminMachine):
         while len(self.cluster.topology.addresses) < brokers:
             yield Wait(10)
             yield self.perform(lambda cluster: fetch_metadata([], cluster.topology), client.now, "the set-up")
-        creations = [self.create_topic(name, client.now, partitions=count) for name, count in partitions.items()]
-        yield from [*creations, self.describe_transaction("any", client.now), self.describe_group("any", client.now)]
+        creations = [
+            self.create_topic(name, client.now, partitions=count) for name, count in partitions.items()
+        ]
+        yield from [
+            *creations,
+            self.describe_transaction("any", client.now),
+            self.describe_group("any", client.now),
+        ]
         for error in (one.error for one in creations):
-            if error and not (isinstance(error, BrokerError) and error.code == ErrorCode.TOPIC_ALREADY_EXISTS):
+            if error and not (
+                isinstance(error, BrokerError) and error.code == ErrorCode.TOPIC_ALREADY_EXISTS
+            ):
                 raise error
 
     def await_application(self, plan: TopologyPlan) -> Steps[None]:
         """Wait until the committed offsets are the ends of all inputs. Nothing can be on its way then."""
         group = CoordinatorClient(self.cluster, plan.application)
         while True:
-            places = yield from self._places(name for part in plan.subtopologies for name in part.input_topics)
+            places = yield from self._places(
+                name for part in plan.subtopologies for name in part.input_topics
+            )
             committed = yield from group.persist(lambda: stable_offsets(group, places))  # noqa: B023
             ends = yield from list_offsets(self.cluster, dict.fromkeys(places, LATEST))
             if all(ends[at].offset == (committed[at].offset if at in committed else 0) for at in places):
@@ -113,7 +125,9 @@ class SimulationAuditor(AdminMachine):
         while len(topology.counts(wanted)) < len(wanted):
             yield Sleep(LOOK_MS)
             yield from persist(lambda: fetch_metadata(wanted, topology))
-        return [TopicPartition(name, at) for name, count in topology.counts(wanted).items() for at in range(count)]
+        return [
+            TopicPartition(name, at) for name, count in topology.counts(wanted).items() for at in range(count)
+        ]
 
     def _tick(self, now: Now) -> None:
         self._fetcher.fetch([feed for feed in self._feeds if feed.is_behind], now)

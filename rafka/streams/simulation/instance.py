@@ -85,7 +85,9 @@ class SimulatedInstance:
         self.is_retired = False
         self._world, self._chance = world, chance
         self._new_engine, self._crash_broker = new_engine, crash_broker
-        self._sources = [Source(kind, name, rates[kind], chance.fork(kind).draw, world.book) for kind in rates]
+        self._sources = [
+            Source(kind, name, rates[kind], chance.fork(kind).draw, world.book) for kind in rates
+        ]
         self._disk = SimulatedStorage()
         self._synced = SimulatedStorage()
         """What a power loss leaves of the disk."""
@@ -100,7 +102,9 @@ class SimulatedInstance:
         self._lives += 1
         chance, disk = self._chance.fork(f"life {self._lives}"), self._disk
         engine = self.engine = self._new_engine(f"{self.name}-{self._disks}", disk, chance)
-        client = self.client = LibraryClient(self.name, engine, lambda: self._live(engine), self._world, chance)
+        client = self.client = LibraryClient(
+            self.name, engine, lambda: self._live(engine), self._world, chance
+        )
         engine.survives, disk.on_write, client.on_turn = self._survives, self._written, self._end_turn
         self._is_dying = False
         self._world.join(client)

@@ -46,7 +46,9 @@ class ExactlyOnceOracle:
         for place, row in scenario.records:
             given[place].append(row)
         taken, inputs = self._taken(), {name for part in self._parts.values() for name in part.input_topics}
-        for place in sorted({*taken, *given, *(place for output in self._outputs.values() for place in output)}):
+        for place in sorted(
+            {*taken, *given, *(place for output in self._outputs.values() for place in output)}
+        ):
             writers = [given[place], *(output.get(place, []) for output in self._outputs.values())]
             if place.topic in inputs:
                 self._check_input(place, taken[place], writers)
@@ -90,14 +92,19 @@ class ExactlyOnceOracle:
                 else:
                     task.process(step[0], [step[1]])
         except ProcessingFailed as error:
-            raise SimulationFailed("replay", f"the same records fail in a run without faults: {error}") from error
+            raise SimulationFailed(
+                "replay", f"the same records fail in a run without faults: {error}"
+            ) from error
         task.flush()
         self._states[task_id] = stores
         return {TopicPartition(*place): rows for place, rows in task.take_output().items()}
 
     def _check_state(self, part: SubtopologyPlan, partition: int, stores: dict[str, MemoryStore]) -> None:
         for store in part.stores:
-            logged = {key: value for key, value, *_ in self._contents[TopicPartition(store.changelog_topic, partition)]}
+            logged = {
+                key: value
+                for key, value, *_ in self._contents[TopicPartition(store.changelog_topic, partition)]
+            }
             entries = stores[store.name].entries
             for key in sorted({*filter(None, logged), *entries}):
                 if logged.get(key) != entries.get(key):
@@ -107,7 +114,9 @@ class ExactlyOnceOracle:
                         f"and without faults {entries.get(key)!r}",
                     )
 
-    def _check_input(self, place: TopicPartition, taken: list[OutputRow], writers: list[list[OutputRow]]) -> None:
+    def _check_input(
+        self, place: TopicPartition, taken: list[OutputRow], writers: list[list[OutputRow]]
+    ) -> None:
         if self._has_ticks(self._steps):  # a punctuation may write after its reader has stopped
             left = Counter(taken) - Counter(writers[0])
             writers = [writers[0], *(_leading(rows, left) for rows in writers[1:])]
@@ -123,18 +132,24 @@ def _leading(rows: Sequence[OutputRow], left: Counter[OutputRow]) -> list[Output
     return list(rows)
 
 
-def _compare(kind: str, what: str, found: Sequence[OutputRow], writers: Sequence[Sequence[OutputRow]]) -> None:
+def _compare(
+    kind: str, what: str, found: Sequence[OutputRow], writers: Sequence[Sequence[OutputRow]]
+) -> None:
     """Raise unless `found` has the records of all writers and no others, and those of each in their order."""
     have, want = Counter(found), Counter(row for rows in writers for row in rows)
     if have != want:
-        lines = [f"{what} has {len(found)} records, and differs from the {want.total()} of a run without faults"]
+        lines = [
+            f"{what} has {len(found)} records, and differs from the {want.total()} of a run without faults"
+        ]
         for label, rows in (("unexpected", have - want), ("missing", want - have)):
             lines += [f"  {label}: {_text(row)}" for row in list(rows)[:3]]
         raise SimulationFailed(kind, "\n".join(lines))
     for ordered in writers:
         rest = iter(found)
         if (late := next((row for row in ordered if row not in rest), None)) is not None:
-            raise SimulationFailed(kind, f"{what} has this record earlier than a run without faults: {_text(late)}")
+            raise SimulationFailed(
+                kind, f"{what} has this record earlier than a run without faults: {_text(late)}"
+            )
 
 
 def _text(row: OutputRow) -> str:

@@ -25,7 +25,13 @@ from rafka.streams.plan import TopologyPlan
 from rafka.streams.runtime.engine.machine import EngineIdentity
 from rafka.streams.runtime.engine.settings import StreamsSettings
 from rafka.streams.simulation.brokers import TRANSACTION_MS, boots_of, bootstrap_of
-from rafka.streams.simulation.clients import PATIENCE_MS, InputRecords, SimulationAuditor, TopicContents, input_writer
+from rafka.streams.simulation.clients import (
+    PATIENCE_MS,
+    InputRecords,
+    SimulationAuditor,
+    TopicContents,
+    input_writer,
+)
 from rafka.streams.simulation.instance import (
     CRASH,
     INSTANCE_FAULTS,
@@ -39,7 +45,15 @@ T = TypeVar("T")
 CHAOS_MS: Final = 2_500
 SETTLE_MS: Final = 120_000
 ARRIVAL_MS: Final = 500
-_SURROUNDINGS: Final = ("net.", "loss.", "part.", "client.hang-up", "proc.kill", "proc.pause", "proc.shutdown")
+_SURROUNDINGS: Final = (
+    "net.",
+    "loss.",
+    "part.",
+    "client.hang-up",
+    "proc.kill",
+    "proc.pause",
+    "proc.shutdown",
+)
 """The simulator's own faults that are used: those under which no broker may lose what it has acknowledged."""
 
 
@@ -79,7 +93,7 @@ class StreamsRun:
         self.journal: list[JournalEntry] = []
         chance = self._chance = RandomStream(schedule.seed, "streams")
         knobs, pick = chance.fork("knobs"), chance.fork("levels").one_of
-        self.is_trickling = knobs.happens(0.5) and scenario.may_trickle
+        self.is_trickling = knobs.happens(0.6) and scenario.may_trickle
         self._streaming = _drawn_settings(knobs, len(scenario.records))
         levels = {kind: pick(OFF, OFF, OFF, OFF, 1, 2) for kind in KINDS if kind.startswith(_SURROUNDINGS)}
         boots = boots_of(scenario.brokers, knobs.one_of(0, 1, 1))
@@ -105,7 +119,11 @@ class StreamsRun:
             self.world.run(lambda: self._audit.is_done or self._failure is not None, limit_ms=SETTLE_MS)
         except Stuck as stuck:
             tasks = [
-                (one.name, one.engine.member.obstacle, [task.status() for task in one.engine.replicas.values()])
+                (
+                    one.name,
+                    one.engine.member.obstacle,
+                    [task.status() for task in one.engine.replicas.values()],
+                )
                 for one in self.instances
                 if one.engine is not None
             ]
@@ -114,7 +132,9 @@ class StreamsRun:
             for instance in self.instances:
                 instance.close()
         if self._failure is not None:
-            raise SimulationFailed("stopped", f"the application has stopped: {self._failure}") from self._failure
+            raise SimulationFailed(
+                "stopped", f"the application has stopped: {self._failure}"
+            ) from self._failure
         return self._contents
 
     def story(self) -> list[str]:
@@ -123,12 +143,16 @@ class StreamsRun:
         lines = []
         for fault in self.world.book.struck:
             kind, entity, *_ = fault.key.split("/")
-            lines.append(f"{fault.time_ns // MS:>6} ms  {own.get(fault.key) or f'{entity}: {KINDS[kind].text}'}")
+            lines.append(
+                f"{fault.time_ns // MS:>6} ms  {own.get(fault.key) or f'{entity}: {KINDS[kind].text}'}"
+            )
         return lines
 
     def _conduct(self) -> User:
         scenario, world, chance = self.scenario, self.world, self._chance.fork("arrivals")
-        yield from self._auditor.set_up({**scenario.partitions, JOURNAL_TOPIC: 1}, scenario.brokers, self._audit)
+        yield from self._auditor.set_up(
+            {**scenario.partitions, JOURNAL_TOPIC: 1}, scenario.brokers, self._audit
+        )
         span_ms = ARRIVAL_MS if self.is_trickling else 0
         writer = input_writer(world, self._settings("writer"), scenario.records, chance, span_ms)
         world.join(writer)
@@ -204,7 +228,9 @@ class StreamsRun:
     def _new_engine(self, name: str, storage: SimulatedStorage, chance: RandomStream) -> InterruptibleEngine:
         settings, new_task = self._settings(name), partial(JournalingTask, self.journal)
         plan, identity = self.scenario.plan, EngineIdentity(name)
-        engine = InterruptibleEngine(plan, identity, settings, self._streaming, storage, chance, Compression(), new_task)
+        engine = InterruptibleEngine(
+            plan, identity, settings, self._streaming, storage, chance, Compression(), new_task
+        )
         engine.cluster.track([JOURNAL_TOPIC])
         return engine
 
@@ -215,13 +241,13 @@ def _drawn_settings(chance: RandomStream, records: int) -> StreamsSettings:
     return StreamsSettings(
         commit_interval_ms=one_of(20, 50, 100),
         transaction_timeout_ms=TRANSACTION_MS,
-        transaction_bytes=one_of(1, 1, 2_000, 1 << 20),
+        transaction_bytes=one_of(1, 1, 1, 500, 1 << 20),
         buffer_bytes=one_of(1, 1 << 20, 1 << 20),
         restore_bytes=one_of(1, 1 << 20),
         batch_bytes=one_of(400, 1 << 19, 1 << 19),
         compression_type=one_of("none", "none", "zstd"),
         fetch_wait_ms=one_of(50, 200),
-        turn_records=1 + records // one_of(12, 6, 1),
+        turn_records=1 + records // one_of(16, 10, 6, 1),
         purge_interval_ms=one_of(200, 30_000),
         state_cleanup_ms=one_of(200, 600_000),
         transaction_version_max=one_of(1, 2, 2),

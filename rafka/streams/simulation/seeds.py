@@ -52,7 +52,7 @@ class ScheduleTrial:
 
     schedule: StreamsSchedule
     runs: list[StreamsRun]
-    error: AssertionError | None
+    error: Exception | None
 
     @property
     def faults(self) -> list[str]:
@@ -62,7 +62,7 @@ class ScheduleTrial:
     @property
     def kind(self) -> str | None:
         """The same for trials that fail alike; None for one that passes."""
-        return None if self.error is None else getattr(self.error, "kind", "assertion")
+        return None if self.error is None else getattr(self.error, "kind", type(self.error).__name__)
 
 
 class ScheduleSearch:
@@ -81,14 +81,23 @@ class ScheduleSearch:
         story = [line for run in short.runs for line in run.story()]
         lines = [f"seed {schedule.seed} fails without any fault"]
         if story:
-            lines = [f"seed {schedule.seed} fails with {counted(len(story), 'fault')} (of {len(trial.faults)}):", *story]
+            lines = [
+                f"seed {schedule.seed} fails with {counted(len(story), 'fault')} (of {len(trial.faults)}):",
+                *story,
+            ]
         again = f"seeds=[{schedule.seed}]{', every_effect=True' * schedule.is_forced} runs it again"
-        raise SimulationFailed(trial.kind or "", "\n".join([*lines, str(short.error), again])) from short.error
+        what = str(short.error) if isinstance(short.error, AssertionError) else repr(short.error)
+        raise SimulationFailed(trial.kind or "", "\n".join([*lines, what, again])) from short.error
 
     def crashes_of(self, seed: int) -> Iterator[StreamsSchedule]:
         """Yield a schedule for each effect of a seed's run without faults, whose only fault is a crash right there."""
         runs = self.check(StreamsSchedule(seed, (), is_forced=True)).runs
-        keys = (f"{CRASH}/{one.name}/{at + 1}" for run in runs for one in run.instances for at in range(one.exposed))
+        keys = (
+            f"{CRASH}/{one.name}/{at + 1}"
+            for run in runs
+            for one in run.instances
+            for at in range(one.exposed)
+        )
         return (StreamsSchedule(seed, [key], is_forced=True) for key in dict.fromkeys(keys))
 
     def _try(self, schedule: StreamsSchedule) -> ScheduleTrial:
@@ -97,11 +106,15 @@ class ScheduleSearch:
             self._function(simulator)
             for application in simulator.applications:
                 application.check()
-        except AssertionError as raised:
+        except Exception as raised:
+            if not any(one.run for one in simulator.applications):
+                raise  # no schedule has had a part in it
             error = raised
         if not simulator.applications and error is None:
             raise TypeError("the test simulates nothing: call its first argument with a topology")
-        return ScheduleTrial(schedule, [one.run for one in simulator.applications if one.run is not None], error)
+        return ScheduleTrial(
+            schedule, [one.run for one in simulator.applications if one.run is not None], error
+        )
 
     def _shrunk(self, best: ScheduleTrial) -> ScheduleTrial:
         """Leave out all faults, then halves, quarters and so on, as long as the failure stays the same."""

@@ -66,7 +66,12 @@ def test_one_four_and_one_workers_under_load_count_exactly_once_though_one_is_ki
 
     def goes_on():
         before = broker.committed("counting")
-        until(lambda: all(offset > before.get(place, 0) for place, offset in broker.committed("counting").items()), "all tasks commit")
+        until(
+            lambda: all(
+                offset > before.get(place, 0) for place, offset in broker.committed("counting").items()
+            ),
+            "all tasks commit",
+        )
 
     load = Load(broker)
     with Admin(broker.bootstrap) as admin, Background(broker, *run) as first, log.open("w") as file:
@@ -88,7 +93,9 @@ def test_one_four_and_one_workers_under_load_count_exactly_once_though_one_is_ki
         broker.wait_for("counts", load.counts.total(), timeout_s=30)
         first.send_signal(signal.SIGINT)
         assert first.wait(60) == 0
-    found = sorted(((key.decode(), int(value)) for key, value in broker.records("counts")), key=lambda pair: pair[0])
+    found = sorted(
+        ((key.decode(), int(value)) for key, value in broker.records("counts")), key=lambda pair: pair[0]
+    )
     assert found == [(word, count + 1) for word in sorted(load.counts) for count in range(load.counts[word])]
 
 
@@ -98,7 +105,10 @@ def test_a_failing_function_stops_all_workers_with_its_record_and_traceback_and_
     done = rafka("streams", "run", app, "--workers", 2, *where)
     assert done.returncode == 1
     assert "Error: The record at offset 0 of lines, partition 3, failed: KeyError: 'poison'" in done.stderr
-    assert re.search(r'Traceback.*\n  File ".*counting.py", line 6, in words\n    raise KeyError\(line\)\nKeyError', done.stderr)
+    assert re.search(
+        r'Traceback.*\n  File ".*counting.py", line 6, in words\n    raise KeyError\(line\)\nKeyError',
+        done.stderr,
+    )
     done = rafka("streams", "reset", app, "--execute", "--json", *where)
     assert json.loads(done.stdout)["topics"] == ["counting-counts-changelog", "counting-counts-repartition"]
     assert list((app.parent / "state/counting").iterdir()) == []

@@ -117,17 +117,33 @@ def test_either_instance_answers_for_every_key_and_a_standby_takes_over(site, ad
         site.send(*KEYS, value="5", timestamp=time)
     with site.app(both, http=0) as first:
         with site.app(both, http=0) as second:
-            until(lambda: sorted(states(first)) == sorted(states(second)) == ["running", "standby"], "they share")
+            until(
+                lambda: sorted(states(first)) == sorted(states(second)) == ["running", "standby"],
+                "they share",
+            )
             until(lambda: [row.value for row in first.query("totals")] == [Total(15)] * 8, "all is processed")
             assert len(admin.describe_group(site.name).members) == 2
             for key in KEYS:
                 assert [row.value for row in second.query("totals", key)] == [Total(15)]
-                assert [(row.start, row.value) for row in second.query("minutes", key)] == [(0, 2), (60_000, 1)]
+                assert [(row.start, row.value) for row in second.query("minutes", key)] == [
+                    (0, 2),
+                    (60_000, 1),
+                ]
                 window = {"key": key, "value": 1, "time": 60_000, "start": 60_000, "end": 120_000}
-                assert get(first, f"/stores/minutes/{quote(key, safe='')}?since=1970-01-01T00:01") == (200, [window])
+                assert get(first, f"/stores/minutes/{quote(key, safe='')}?since=1970-01-01T00:01") == (
+                    200,
+                    [window],
+                )
             assert get(second, "/stores/totals?limit=7")[1][6]["value"] == {"amount": 15}
             assert get(second, "/stores/totals/nobody") == (200, [])
-            until(lambda: all(0 < one.restored == one.to_restore for one in first.status().tasks if one.state == "standby"), "a copy")
+            until(
+                lambda: all(
+                    0 < one.restored == one.to_restore
+                    for one in first.status().tasks
+                    if one.state == "standby"
+                ),
+                "a copy",
+            )
         until(lambda: states(first) == ["running"] * 2, "one takes over")
         assert sum(task.restored for task in first.status().tasks) < len(KEYS)
         assert [row.value for row in first.query("totals")] == [Total(15)] * 8
@@ -140,11 +156,20 @@ def test_queries_refuse_mistakes_strangers_and_what_is_not_there_yet(site):
             app.query("counts", "a", timeout_s=0)
         with pytest.raises(ValueError, match="no store count, but counts"):
             app.query("count")
-        paths = ["/stores", "/stores/count", "/stores/counts?limit=x", "/stores/counts/a?since=soon", "/stores/counts?x=1"]
+        paths = [
+            "/stores",
+            "/stores/count",
+            "/stores/counts?limit=x",
+            "/stores/counts/a?since=soon",
+            "/stores/counts?x=1",
+        ]
         assert [get(app, path)[0] for path in paths] == [200, 404, 400, 400, 400]
         assert get(app, "/stores", Host="example.org")[0] == 403
     with site.app(http=0, http_token="sesame") as app:
-        assert [get(app, "/stores", Authorization=f"Bearer {token}")[0] for token in ("sesame", "other")] == [200, 401]
+        assert [get(app, "/stores", Authorization=f"Bearer {token}")[0] for token in ("sesame", "other")] == [
+            200,
+            401,
+        ]
     with pytest.raises(ConfigError, match="http_token"):
         site.app(http="0.0.0.0:0").start()
     with pytest.raises(ConfigError, match="commit_interval_ms"):
@@ -182,10 +207,15 @@ def test_a_reset_starts_anew_and_the_state_of_another_machine_is_noticed_as_stal
     assert "is stale" in caplog.text
 
 
-@pytest.mark.parametrize(("lost", "words"), [("changelog", "was deleted"), ("offsets", "count its input twice"), ("offsets and disk", "twice")])
+@pytest.mark.parametrize(
+    ("lost", "words"),
+    [("changelog", "was deleted"), ("offsets", "count its input twice"), ("offsets and disk", "twice")],
+)
 def test_state_without_its_offsets_and_offsets_without_their_state_are_refused(site, admin, lost, words):
     site.count("a")
-    admin.delete_topic(f"{site.name}-counts-changelog") if lost == "changelog" else admin.delete_group(site.name)
+    admin.delete_topic(f"{site.name}-counts-changelog") if lost == "changelog" else admin.delete_group(
+        site.name
+    )
     if "disk" in lost:
         shutil.rmtree(site.folder / site.name)
     assert words in str(site.failure(StateUnusable))
@@ -202,7 +232,9 @@ def test_an_upgrade_keeps_offsets_and_the_stores_that_mean_the_same(site, monkey
     if is_interrupted:
         with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
             real = Admin.alter_group_offsets
-            patch.setattr(Admin, "alter_group_offsets", lambda *words: 1 / (words[1] != site.name) and real(*words))
+            patch.setattr(
+                Admin, "alter_group_offsets", lambda *words: 1 / (words[1] != site.name) and real(*words)
+            )
             upgrade(changed, site.broker.bootstrap, name=site.name)
     upgrade(changed, site.broker.bootstrap, name=site.name)
     site.count("a", what=changed)
@@ -238,7 +270,9 @@ def test_while_no_commit_gets_through_the_application_takes_no_more_than_its_buf
     for _ in range(40):
         site.send(*KEYS, value=json.dumps("x" * 1000))
     fault = site.broker.close("EndTxn")
-    with site.app(site.events.to(site.sink), transaction_bytes=5000, buffer_bytes=20_000, turn_records=2) as app:
+    with site.app(
+        site.events.to(site.sink), transaction_bytes=5000, buffer_bytes=20_000, turn_records=2
+    ) as app:
         try:
             until(lambda: fault.fired >= 3, "the commit is tried again and again")
             assert app.status().processed <= 16
@@ -256,5 +290,8 @@ def test_tls_and_a_login_are_those_of_the_client(tmp_path):
         site.send("a")
         with site.app(security=broker.client_settings()):
             site.settle()
-        with pytest.raises(RafkaError, match="SCRAM"), site.app(security=broker.client_settings(), sasl_password="wrong") as app:
+        with (
+            pytest.raises(RafkaError, match="SCRAM"),
+            site.app(security=broker.client_settings(), sasl_password="wrong") as app,
+        ):
             assert app.wait(30)

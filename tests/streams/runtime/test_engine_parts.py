@@ -14,7 +14,9 @@ from rafka.streams.runtime.engine.pacing import TurnPacing
 
 FIELDS = st.none() | st.binary(max_size=5) | st.sampled_from([bytes(64), bytes(9000)])
 TIMES = st.integers(0, 70) | st.integers(0, 1 << 21) | st.integers(0, 1 << 47)
-ROWS = st.tuples(FIELDS, FIELDS, st.lists(st.tuples(st.text(max_size=2), FIELDS), max_size=2).map(tuple), TIMES)
+ROWS = st.tuples(
+    FIELDS, FIELDS, st.lists(st.tuples(st.text(max_size=2), FIELDS), max_size=2).map(tuple), TIMES
+)
 
 
 @settings(max_examples=60)
@@ -27,7 +29,9 @@ def test_batches_are_those_of_the_plain_builder_and_keep_their_limit(parts, limi
     records = [Record(*row) for rows in parts for row in rows]
     for batch in output.batches:
         own, records = records[: batch.count], records[batch.count :]
-        plain = build_batch(own, timestamp=0, producer_id=5, producer_epoch=6, base_sequence=7, transactional=True)
+        plain = build_batch(
+            own, timestamp=0, producer_id=5, producer_epoch=6, base_sequence=7, transactional=True
+        )
         assert batch.framed((5, 6), 7, 0, None) == plain
         assert len(plain) <= output.limit or batch.count == 1
     assert records == []
@@ -42,14 +46,18 @@ class Taker(list):
 
 
 def deliver(feed, times):
-    batch = build_batch([Record(None, b"", (), time) for time in times], timestamp=0, base_offset=feed.next_fetch)
+    batch = build_batch(
+        [Record(None, b"", (), time) for time in times], timestamp=0, base_offset=feed.next_fetch
+    )
     feed.add(PartitionData(records=batch))
 
 
 @settings(max_examples=60)
 @given(st.lists(st.lists(st.integers(0, 6), max_size=8), min_size=2, max_size=3), st.randoms())
 def test_inputs_are_merged_by_time_however_they_arrive(inputs, chance):
-    feeds = [PartitionFeed(TopicPartition(str(at), 0), b"", 0, len(times), None) for at, times in enumerate(inputs)]
+    feeds = [
+        PartitionFeed(TopicPartition(str(at), 0), b"", 0, len(times), None) for at, times in enumerate(inputs)
+    ]
     merger = InputMerger(taken := Taker(), feeds)
     while merger.process(chance.randint(1, 4)) or any(feed.is_behind for feed in feeds):
         if behind := [pair for pair in zip(feeds, inputs, strict=True) if pair[0].is_behind]:

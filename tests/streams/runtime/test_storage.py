@@ -27,7 +27,16 @@ def key(number):
 
 
 @settings(max_examples=150)
-@given(st.lists(st.tuples(st.sampled_from(["put", "put", "delete", "range", "range", "step"]), NUMBERS, NUMBERS, st.integers(1, 50))))
+@given(
+    st.lists(
+        st.tuples(
+            st.sampled_from(["put", "put", "delete", "range", "range", "step"]),
+            NUMBERS,
+            NUMBERS,
+            st.integers(1, 50),
+        )
+    )
+)
 def test_a_store_reads_like_a_sorted_dict_through_open_sealed_and_committed_changes(steps):
     with closing(SqliteStorage(":memory:")) as storage:
         model, sealed = MemoryStore(), None
@@ -67,7 +76,9 @@ def test_entries_and_checkpoints_are_written_together_or_not_at_all(tmp_path):
         storage._database.execute("PRAGMA max_page_count = 20")
         later = AT_7._replace(offset=9)
         with pytest.raises(StateUnusable, match="full"):
-            storage.write([StateUpdate(LOG, {b"0000": None}, later), StateUpdate(OTHER, {b"k": bytes(1 << 20)}, later)])
+            storage.write(
+                [StateUpdate(LOG, {b"0000": None}, later), StateUpdate(OTHER, {b"k": bytes(1 << 20)}, later)]
+            )
         assert storage.checkpoints == {LOG: AT_7}
     with closing(SqliteStorage(path)) as storage:
         assert (storage.checkpoints, dict(storage.range(LOG, b"", b"\xff", 999))) == ({LOG: AT_7}, many)
@@ -76,13 +87,19 @@ def test_entries_and_checkpoints_are_written_together_or_not_at_all(tmp_path):
 
 
 def test_each_instance_locks_a_file_whose_id_stays_with_it_but_not_with_a_copy(tmp_path):
-    (first, first_id), (second, second_id) = claim_storage(tmp_path / "a", "app"), claim_storage(tmp_path / "a", "app")
+    (first, first_id), (second, second_id) = (
+        claim_storage(tmp_path / "a", "app"),
+        claim_storage(tmp_path / "a", "app"),
+    )
     second.close()
     remove_state(tmp_path / "a", "app")
     first.close()
     assert [path.name for path in (tmp_path / "a/app").iterdir()] == ["0.sqlite"]
     shutil.copytree(tmp_path / "a", tmp_path / "b")
-    (again, again_id), (copy, copy_id) = claim_storage(tmp_path / "a", "app"), claim_storage(tmp_path / "b", "app")
+    (again, again_id), (copy, copy_id) = (
+        claim_storage(tmp_path / "a", "app"),
+        claim_storage(tmp_path / "b", "app"),
+    )
     again.close()
     copy.close()
     assert again_id == first_id not in (second_id, copy_id)

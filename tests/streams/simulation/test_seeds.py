@@ -20,7 +20,7 @@ COUNTING = stream("events").count().to("counts")
 
 def sent(app, records=12):
     for number in range(records):
-        app.send("events", number, key="abc"[number % 3], time=number)
+        app.send("events", number, key="abd"[number % 3], time=number)
     return app
 
 
@@ -33,7 +33,7 @@ def failure_of(function, **how):
 @rafka.streams.test(seeds=2)
 def test_a_decorated_test_takes_fixtures_too(simulate, tmp_path):
     assert tmp_path.is_dir()
-    assert dict(sent(simulate(COUNTING)).read("counts")) == {"a": 4, "b": 4, "c": 4}
+    assert dict(sent(simulate(COUNTING)).read("counts")) == {"a": 4, "b": 4, "d": 4}
 
 
 @pytest.mark.parametrize("seed", range(len(CASES)), ids=lambda seed: CASES[seed].__name__)
@@ -103,7 +103,12 @@ def commits_as_nobody(monkeypatch):
     monkeypatch.setattr(StreamsEngine, "_consumed", consumed)
 
 
-BUGS = {writes_state_before_the_commit: 1, starts_before_it_has_restored: 1, keeps_the_output_of_a_failed_transaction: 1, commits_as_nobody: 1}
+BUGS = {
+    writes_state_before_the_commit: 1,
+    starts_before_it_has_restored: 1,
+    keeps_the_output_of_a_failed_transaction: 1,
+    commits_as_nobody: 1,
+}
 """The first seed that finds each. If the engine's requests change, another one will."""
 EVERY_EFFECT_SEED = 1
 
@@ -112,7 +117,9 @@ EVERY_EFFECT_SEED = 1
 @pytest.mark.parametrize("plant", BUGS)
 def test_a_planted_bug_is_found_and_its_schedule_shrunk(plant, monkeypatch):
     plant(monkeypatch)
-    report = failure_of(lambda simulate: sent(simulate(COUNTING)), seeds=range(BUGS[plant], BUGS[plant] + 500))
+    report = failure_of(
+        lambda simulate: sent(simulate(COUNTING)), seeds=range(BUGS[plant], BUGS[plant] + 500)
+    )
     print(report)
     assert 1 <= report.count(" ms  ") <= 4
     assert "of a run without faults" in report

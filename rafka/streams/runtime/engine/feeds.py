@@ -33,7 +33,9 @@ TIME, OFFSET = 3, 4
 class PartitionFeed:
     """One partition. position: the offset after what was taken; end: the highest offset known to be readable."""
 
-    def __init__(self, place: TopicPartition, topic_id: Uuid, position: int, end: int, codecs: Codecs) -> None:
+    def __init__(
+        self, place: TopicPartition, topic_id: Uuid, position: int, end: int, codecs: Codecs
+    ) -> None:
         self.place = place
         self.topic_id = topic_id
         self.position = self.next_fetch = position
@@ -76,7 +78,9 @@ class PartitionFeed:
         """Buffer the response to a fetch at `next_fetch`. Raises CorruptRecord."""
         self.end = max(self.end, data.last_stable_offset)
         self.failures = 0
-        assert isinstance(data.records, bytes | bytearray | memoryview | None), "what is received is one buffer"
+        assert isinstance(data.records, bytes | bytearray | memoryview | None), (
+            "what is received is one buffer"
+        )
         content = memoryview(bytes(data.records or b""))  # a view would keep the whole response alive
         hidden, at = BatchFilter(data.aborted_transactions), 0
         while len(content) - at >= LENGTH_OVERHEAD:
@@ -139,12 +143,16 @@ class FeedFetcher:
             ):
                 wanted.setdefault(leader, []).append(feed)
         for node, some in wanted.items():
-            self._fetch_from(node, some, share, min(BRIEF_WAIT_MS, self._wait_ms) if node in full else self._wait_ms, now)
+            self._fetch_from(
+                node, some, share, min(BRIEF_WAIT_MS, self._wait_ms) if node in full else self._wait_ms, now
+            )
         self.due = min((feed.retry_at for feed in feeds if feed.retry_at > now.mono), default=None)
 
     def _fetch_from(self, node: int, feeds: list[PartitionFeed], share: int, wait_ms: int, now: Now) -> None:
         self._count += 1
-        first = self._count % len(feeds)  # a broker sends a batch above the limit only for the first partition
+        first = self._count % len(
+            feeds
+        )  # a broker sends a batch above the limit only for the first partition
         topics: dict[str, FetchTopic] = {}
         for feed in feeds[first:] + feeds[:first]:
             name, index = feed.place

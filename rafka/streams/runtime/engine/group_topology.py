@@ -20,7 +20,9 @@ def group_topology(plan: TopologyPlan, replication_factor: int) -> Topology:
 def _subtopology(part: SubtopologyPlan, replication_factor: int) -> Subtopology:
     def internal(name: str, partitions: int, configs: Mapping[str, str]) -> TopicInfo:
         pairs = [KeyValue(key=key, value=text) for key, text in sorted(configs.items())]
-        return TopicInfo(name=name, partitions=partitions, replication_factor=replication_factor, topic_configs=pairs)
+        return TopicInfo(
+            name=name, partitions=partitions, replication_factor=replication_factor, topic_configs=pairs
+        )
 
     sources = sorted(part.source_topics)
     repartitioned = sorted(part.repartition_sources, key=lambda one: one.topic)
@@ -30,7 +32,9 @@ def _subtopology(part: SubtopologyPlan, replication_factor: int) -> Subtopology:
         source_topics=sources,
         state_changelog_topics=[internal(name, 0, CHANGELOG_CONFIGS) for name in changelogs],
         repartition_sink_topics=sorted(part.repartition_sinks),
-        repartition_source_topics=[internal(one.topic, one.partitions, REPARTITION_CONFIGS) for one in repartitioned],
+        repartition_source_topics=[
+            internal(one.topic, one.partitions, REPARTITION_CONFIGS) for one in repartitioned
+        ],
         copartition_groups=[
             CopartitionGroup(
                 source_topics=[at for at, name in enumerate(sources) if name in group],

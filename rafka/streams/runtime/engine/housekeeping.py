@@ -7,7 +7,11 @@ from rafka.client.network.script_runner import ScriptRunner
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.script import RequestStep, Steps
-from rafka.core.api.delete_records_request import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from rafka.core.api.delete_records_request import (
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsTopic,
+)
 from rafka.core.api.delete_records_response import DeleteRecordsResponse
 from rafka.core.types import MonoNs, Now
 from rafka.streams.runtime.engine.settings import StreamsSettings
@@ -26,7 +30,9 @@ class StreamsHousekeeping:
         self._purging: Pending[None] | None = None
         self._unused_since: dict[TopicPartition, MonoNs] = {}
 
-    def sweep(self, processed: Mapping[TopicPartition, int], used: Collection[TopicPartition], now: Now) -> None:
+    def sweep(
+        self, processed: Mapping[TopicPartition, int], used: Collection[TopicPartition], now: Now
+    ) -> None:
         """Make a round. processed: committed offsets of repartition topics; used: the changelogs of open tasks."""
         self.due = MonoNs(now.mono + self._settings.purge_interval_ms * MS)
         news = {place: offset for place, offset in processed.items() if offset > self._purged.get(place, 0)}

@@ -92,7 +92,9 @@ class StreamsEngine(ClientMachine):
         group = self.member.group
         self._parts = {part.id: part for part in plan.subtopologies}
         self._around = TaskEnvironment(group, storage, codecs, new_task, lambda text: self.note(text))  # noqa: PLW0108
-        self._writer = TransactionWriter(self.cluster, group, f"{plan.application}-{identity.id}", streaming, codecs)
+        self._writer = TransactionWriter(
+            self.cluster, group, f"{plan.application}-{identity.id}", streaming, codecs
+        )
         self._fetcher = FeedFetcher(self.cluster, streaming.buffer_bytes, streaming.fetch_wait_ms)
         self._housekeeping = StreamsHousekeeping(self.cluster, self.scripts, storage, streaming)
         self._pacing = TurnPacing(streaming.turn_records)
@@ -169,7 +171,8 @@ class StreamsEngine(ClientMachine):
 
     def _check_refusals(self) -> None:
         error = self.member.error or self._fetcher.error
-        if isinstance(error, BrokerError) and error.code == ErrorCode.INVALID_REQUEST and "differs" in str(error):
+        is_invalid = isinstance(error, BrokerError) and error.code == ErrorCode.INVALID_REQUEST
+        if is_invalid and not self.member.epoch and "topology" in str(error).lower():
             raise TopologyChanged(
                 f"the topics or stores of {self.plan.application} differ from those it last ran with: "
                 "`rafka streams upgrade` shows what can be kept"
@@ -223,7 +226,11 @@ class StreamsEngine(ClientMachine):
         target = self.member.target
         for task, replica in list(self.replicas.items()):
             is_wanted = task in target and (target[task] == ACTIVE) == replica.is_active
-            if not is_wanted and not replica.is_dirty and all(one.replica is not replica for one in self._sealed):
+            if (
+                not is_wanted
+                and not replica.is_dirty
+                and all(one.replica is not replica for one in self._sealed)
+            ):
                 self._close(task, now)
                 self.member.report_soon()
         has_epoch = self._writing is None or bool(self._sealed)
@@ -246,7 +253,9 @@ class StreamsEngine(ClientMachine):
     def _running(self) -> list[TaskReplica]:
         """Return the tasks that may take more records."""
         target = self.member.target
-        return [one for task, one in self.replicas.items() if one.task is not None and target.get(task) == ACTIVE]
+        return [
+            one for task, one in self.replicas.items() if one.task is not None and target.get(task) == ACTIVE
+        ]
 
     def _stored_offsets(self) -> dict[TaskId, int]:
         parts = {store.changelog_topic: store.subtopology for store in self.plan.stores.values()}
@@ -288,13 +297,17 @@ class StreamsEngine(ClientMachine):
     def _sweep(self, now: Now) -> None:
         internal = {one.topic for part in self._parts.values() for one in part.repartition_sources}
         replicas = self.replicas.values()
-        processed = {at: offset for one in replicas for at, offset in one.committed.items() if at.topic in internal}
+        processed = {
+            at: offset for one in replicas for at, offset in one.committed.items() if at.topic in internal
+        }
         used = {
             TopicPartition(store.changelog_topic, partition)
             for name, partition in (*self.replicas, *self.member.target)
             for store in self._parts[name].stores
         }
-        self._housekeeping.sweep(processed, used if self.member.target else list(self.storage.checkpoints), now)
+        self._housekeeping.sweep(
+            processed, used if self.member.target else list(self.storage.checkpoints), now
+        )
 
     # ---- processing and committing ---------------------------------------------------------------------
 
@@ -303,8 +316,8 @@ class StreamsEngine(ClientMachine):
         return self._writer.size_bytes + state >= self.streaming.transaction_bytes
 
     def _may_process(self) -> bool:
-        """Return whether there is room, and a slow function would hold up no commit."""
-        return self._writing is None or not (self._pacing.is_slow or self._is_full())
+        """Return whether there is room, and a slow function would hold up no commit, as it may have the last."""
+        return self._writing is None or not (self._pacing.is_slow or self._failures or self._is_full())
 
     def _process(self, now: Now) -> None:
         running = self._running()
@@ -332,7 +345,9 @@ class StreamsEngine(ClientMachine):
 
     def _is_commit_due(self, now: Now) -> bool:
         dirty = [task for task, one in self.replicas.items() if one.is_dirty]
-        is_leaving = self._stop_due is not None or any(self.member.target.get(task) != ACTIVE for task in dirty)
+        is_leaving = self._stop_due is not None or any(
+            self.member.target.get(task) != ACTIVE for task in dirty
+        )
         return bool(dirty) and (self._commit_due <= now.mono or is_leaving or self._is_full())
 
     def _commit(self, now: Now) -> None:
@@ -344,7 +359,9 @@ class StreamsEngine(ClientMachine):
             return
         for part in self._sealed:
             for (topic, partition), changes in part.changes.items():
-                self._writer.add(topic, partition, [(key, value, (), now.wall) for key, value in changes.items()])
+                self._writer.add(
+                    topic, partition, [(key, value, (), now.wall) for key, value in changes.items()]
+                )
         epoch = min(self.member.epochs[part.replica.plan.id, part.replica.partition] for part in self._sealed)
         consumed = partial(self._consumed, self._sealed, epoch)
         limit_ms = self.streaming.transaction_timeout_ms + self.settings.request_timeout_ms
@@ -371,7 +388,9 @@ class StreamsEngine(ClientMachine):
             raise
         self.storage.write(
             [
-                StateUpdate(at, changes, self.storage.checkpoints[at]._replace(offset=ends[at], wall_ms=now.wall))
+                StateUpdate(
+                    at, changes, self.storage.checkpoints[at]._replace(offset=ends[at], wall_ms=now.wall)
+                )
                 for part in sealed
                 for at, changes in part.changes.items()
             ]

@@ -55,9 +55,15 @@ def look_up_task(
     cluster.track([*names, *sinks])
     counts = cluster.topology.counts([*names, *sinks])
     # Inputs that are not joined may differ in their numbers of partitions.
-    inputs = [TopicPartition(name, partition) for name in plan.input_topics if is_active and partition < counts[name]]
+    inputs = [
+        TopicPartition(name, partition)
+        for name in plan.input_topics
+        if is_active and partition < counts[name]
+    ]
     if is_active and not inputs:
-        raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"partition {partition} of {plan.input_topics[0]}")
+        raise BrokerError(
+            ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"partition {partition} of {plan.input_topics[0]}"
+        )
     committed = (yield from stable_offsets(group, inputs)) if inputs else {}
     ids = {name: cluster.topology.topic_id(name) for name in names}
     highs = yield from _offsets(cluster, inputs + logs, LATEST)
@@ -68,7 +74,9 @@ def look_up_task(
     starts = yield from _offsets(cluster, inputs + logs, EARLIEST)
     ends = highs | (yield from _offsets(cluster, inputs, LATEST, READ_COMMITTED))
     extents = {at: PartitionExtent(ids[at.topic], starts[at], ends[at]) for at in inputs + logs}
-    return TaskOpening(committed, {at: extents[at] for at in inputs}, {at: extents[at] for at in logs}, counts)
+    return TaskOpening(
+        committed, {at: extents[at] for at in inputs}, {at: extents[at] for at in logs}, counts
+    )
 
 
 def _learn(cluster: NetworkClient, names: Iterable[str], *, may_create: bool) -> Steps[None]:
@@ -78,7 +86,12 @@ def _learn(cluster: NetworkClient, names: Iterable[str], *, may_create: bool) ->
         cluster.topology.learn(answer)
         for topic in answer.topics:
             is_missing = topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-            check(topic.error_code, f"topic {topic.name}", "it does not exist" if is_missing else None, topic.name)
+            check(
+                topic.error_code,
+                f"topic {topic.name}",
+                "it does not exist" if is_missing else None,
+                topic.name,
+            )
 
 
 def _offsets(

@@ -53,7 +53,10 @@ class OutgoingBatch:
         """Return the batch as it is sent. identity: the producer's id and epoch."""
         body = self.body if codec == NONE or codecs is None else codecs.compress(codec, self.body, None)
         times = self.base_time, self.max_time
-        checked = _AFTER_CRC.pack(codec | TRANSACTIONAL, self.count - 1, *times, *identity, sequence, self.count) + body
+        checked = (
+            _AFTER_CRC.pack(codec | TRANSACTIONAL, self.count - 1, *times, *identity, sequence, self.count)
+            + body
+        )
         length = CRC_STARTS - LENGTH_OVERHEAD + len(checked)
         return _BEFORE_CRC.pack(0, length, -1, MAGIC, crc32c(checked)) + checked
 
@@ -72,7 +75,11 @@ class PartitionOutput:
     def _add_some(self, rows: Sequence[OutputRow]) -> int:
         """Encode a column at a time, which leaves the loops to C."""
         keys, values, headers, times = zip(*rows, strict=True)
-        fields = _fields(keys), _fields(values), map(_encoded, headers) if any(headers) else repeat(_NO_HEADERS)
+        fields = (
+            _fields(keys),
+            _fields(values),
+            map(_encoded, headers) if any(headers) else repeat(_NO_HEADERS),
+        )
         tails, size = list(map(b"".join, zip(*fields, strict=False))), 0
         while tails:
             batch, count = self._room(tails, times[0])

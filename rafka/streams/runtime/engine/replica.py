@@ -57,7 +57,9 @@ class TaskEnvironment:
 class TaskReplica:
     """An active or a standby task. A change of role, or any failed commit, closes it and opens another."""
 
-    def __init__(self, plan: SubtopologyPlan, partition: int, around: TaskEnvironment, *, is_active: bool) -> None:
+    def __init__(
+        self, plan: SubtopologyPlan, partition: int, around: TaskEnvironment, *, is_active: bool
+    ) -> None:
         self.plan, self.partition, self.is_active = plan, partition, is_active
         self.name = f"{plan.id}_{partition}"
         self.opening: Pending[TaskOpening] | None = None
@@ -132,7 +134,9 @@ class TaskReplica:
             topic_id, start, end = found.inputs[place]
             offset = found.committed[place].offset if place in found.committed else start
             if offset < start:
-                self._around.note(f"{place}: offsets {offset} to {start - 1} were deleted before they were read")
+                self._around.note(
+                    f"{place}: offsets {offset} to {start - 1} were deleted before they were read"
+                )
             self.inputs.append(PartitionFeed(place, topic_id, max(offset, start), end, self._around.codecs))
         self.committed = self._sealed = {feed.place: feed.position for feed in self.inputs}
 
@@ -159,7 +163,12 @@ class TaskReplica:
 
     def run_if_restored(self, wall_ms: int) -> None:
         """Start an active task whose stores are complete."""
-        if self.task or self.opening or not self.is_active or not all(one.is_complete for one in self.restorations):
+        if (
+            self.task
+            or self.opening
+            or not self.is_active
+            or not all(one.is_complete for one in self.restorations)
+        ):
             return
         for one in self.restorations:
             one.write(wall_ms)
@@ -167,9 +176,15 @@ class TaskReplica:
             self.restorations[0].feed.break_reason = "the offsets must be looked up again, after the state"
             return
         self._restored = sum(one.feed.position - one.start for one in self.restorations)
-        self.stores = {one.feed.place: TransactionalStore(self._around.storage, one.feed.place) for one in self.restorations}
+        self.stores = {
+            one.feed.place: TransactionalStore(self._around.storage, one.feed.place)
+            for one in self.restorations
+        }
         self.restorations = []
-        named = {one.name: self.stores[TopicPartition(one.changelog_topic, self.partition)] for one in self.plan.stores}
+        named = {
+            one.name: self.stores[TopicPartition(one.changelog_topic, self.partition)]
+            for one in self.plan.stores
+        }
         self.task = self._around.new_task(self.plan, self.partition, named, self._partitions)
         self._merger = InputMerger(self.task, self.inputs)
 

@@ -42,7 +42,9 @@ class StateStorage(Protocol):
 
     def get(self, changelog: TopicPartition, key: bytes) -> bytes | None: ...
 
-    def range(self, changelog: TopicPartition, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes]]:
+    def range(
+        self, changelog: TopicPartition, start: bytes, end: bytes, limit: int
+    ) -> list[tuple[bytes, bytes]]:
         """Return the first `limit` entries with start <= key < end, in ascending order."""
 
     def write(self, updates: Sequence[StateUpdate]) -> None:
@@ -99,7 +101,9 @@ class TransactionalStore:
             self._vacant = first, found[0][0] if found else start
         return found[:limit]
 
-    def _page(self, start: bytes, end: bytes, limit: int) -> tuple[Sequence[tuple[bytes, bytes | None]], bytes]:
+    def _page(
+        self, start: bytes, end: bytes, limit: int
+    ) -> tuple[Sequence[tuple[bytes, bytes | None]], bytes]:
         """Return all entries and deletions from `start` up to some key, and that key."""
         order = self._ordered()
         at = bisect_left(order, start)

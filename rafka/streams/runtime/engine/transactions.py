@@ -114,7 +114,9 @@ class TransactionWriter:
         self._sequences, self._has_doubts = {}, False
         return {}
 
-    def _committing(self, outputs: _Outputs, consumed: Callable[[LogEnds], ConsumedOffsets]) -> Steps[LogEnds]:
+    def _committing(
+        self, outputs: _Outputs, consumed: Callable[[LogEnds], ConsumedOffsets]
+    ) -> Steps[LogEnds]:
         requests, ends = self._requests, LogEnds()
         if requests.version == 1:
             if outputs:
@@ -122,15 +124,21 @@ class TransactionWriter:
             yield from self._ask(partial(requests.add_group, self._group.group_id))
         while any(output.batches for output in outputs.values()):
             yield from persist(partial(self._noting_doubts, partial(self._produce, outputs, ends)))
-        yield from self._ask(partial(requests.commit_offsets, self._cluster.topology, consumed(ends)), self._group)
+        yield from self._ask(
+            partial(requests.commit_offsets, self._cluster.topology, consumed(ends)), self._group
+        )
         yield from self._ask(partial(requests.end, commits=True))
         if requests.version > 1:
             self._sequences = {}
-        elif self._has_doubts:  # version 1 keeps its epoch, so a delayed EndTxn could end the next transaction
+        elif (
+            self._has_doubts
+        ):  # version 1 keeps its epoch, so a delayed EndTxn could end the next transaction
             yield from self._renewing()
         return ends
 
-    def _ask(self, request: Callable[[int], Steps[None]], group: CoordinatorClient | None = None) -> Steps[None]:
+    def _ask(
+        self, request: Callable[[int], Steps[None]], group: CoordinatorClient | None = None
+    ) -> Steps[None]:
         target = group or self._coordinator
 
         def attempt() -> Steps[None]:
@@ -155,7 +163,9 @@ class TransactionWriter:
         identity, size = (self._requests.producer_id, self._requests.epoch), 0
         for place, output in outputs.items():
             if output.batches and size < REQUEST_BYTES:
-                data = output.batches[0].framed(identity, self._sequences.get(place, 0), self._codec, self._codecs)
+                data = output.batches[0].framed(
+                    identity, self._sequences.get(place, 0), self._codec, self._codecs
+                )
                 by_node.setdefault(self._cluster.topology.leader(*place), {})[place] = data
                 size += len(data)
         errors += [BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, str(place)) for place in by_node.pop(-1, ())]
@@ -175,7 +185,9 @@ class TransactionWriter:
     def _request(self, batches: dict[TopicPartition, bytes]) -> ProduceRequest:
         topics: dict[str, TopicProduceData] = {}
         for (name, index), data in batches.items():
-            topic = topics.setdefault(name, TopicProduceData(name=name, topic_id=self._cluster.topology.topic_id(name)))
+            topic = topics.setdefault(
+                name, TopicProduceData(name=name, topic_id=self._cluster.topology.topic_id(name))
+            )
             topic.partition_data.append(PartitionProduceData(index=index, records=data))
         return ProduceRequest(
             transactional_id=self._requests.transactional_id,
