@@ -13,6 +13,7 @@ import uvicorn
 from tools.source_tree import ROOT, import_graph, parse
 
 PURE = ("rafka/core", "rafka/net", "rafka/observe", "rafka/client", "rafka/balance")
+PURE += ("rafka/streams/runtime/engine",)
 CLIENT_DRIVERS = {
     f"rafka/client/{name}.py"
     for name in (

@@ -1,4 +1,4 @@
-"""Simulates the stream engine: `python -m tools.streams_seeds 1..5000 --jobs 2`. Each seed takes one topology in turn."""
+"""Simulates the stream engine: `python -m tools.streams_seeds 1..5000 --jobs 2`. Seeds take the topologies in turn."""
 
 import argparse
 import sys

@@ -88,11 +88,11 @@ def run(*, target: str, name: str | None, pairs: tuple[str, ...], bootstrap: str
         key, equals, text = pair.partition("=")
         if not equals:
             raise click.BadParameter(f"{pair!r} is not KEY=VALUE", param_hint="--set")
-        options[key.strip().replace(".", "_").replace("-", "_")] = (
-            int(text) if text.strip().isdecimal() else text
-        )
+        setting = key.strip().replace(".", "_").replace("-", "_")
+        options[setting] = int(text) if text.strip().isdecimal() else text
     log_to_stderr()
-    run_workers(target, bootstrap, **({"name": name, "security": credentials.current()} | options))
+    options.update(name=name, security=credentials.current())
+    run_workers(target, bootstrap, **options)
 
 
 @streams.command(

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from rafka.core.errors import ConfigError, RafkaError
@@ -89,7 +89,7 @@ class _Refusal(Exception):
 class _QueryHandler(BaseHTTPRequestHandler):
     server: QueryServer  # type: ignore[mutable-override]
     protocol_version = "HTTP/1.1"
-    timeout = 30
+    timeout: ClassVar[float | None] = 30
     disable_nagle_algorithm = True
 
     def do_GET(self) -> None:
@@ -99,7 +99,7 @@ class _QueryHandler(BaseHTTPRequestHandler):
         self.close_connection = True
         self._respond(self._post, FORWARD_TYPE)
 
-    def log_message(self, *_: Any) -> None:  # type: ignore[override]
+    def log_message(self, *_: Any) -> None:
         """Log nothing: paths hold keys."""
 
     def _respond(self, answer: Callable[[], bytes], content_type: str) -> None:

@@ -148,7 +148,7 @@ def _needed_partitions(plan: TopologyPlan, existing: dict[str, int]) -> dict[str
     """Return the partitions of each internal topic; 0 while a source topic is missing."""
     sources = [topic for part in plan.subtopologies for topic in part.source_topics]
     counts = plan.partition_counts(existing) if all(topic in existing for topic in sources) else {}
-    needed = {}
+    needed: dict[str, int] = {}
     for part in plan.subtopologies:
         tasks = max(counts.get(topic, 0) for topic in part.input_topics)
         needed |= {one.topic: counts.get(one.topic, 0) for one in part.repartition_sources}

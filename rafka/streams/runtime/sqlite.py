@@ -101,6 +101,8 @@ class SqliteStorage:
 
     def _apply(self, table: str, changes: Changes) -> None:
         """Write in the order of the keys, so that each page is visited once, and many rows with each statement."""
+        replace, delete = f"REPLACE INTO {table} VALUES (?, ?)", f"DELETE FROM {table} WHERE key = ?"  # noqa: S608
+        replace_many = replace + ", (?, ?)" * (_ROWS - 1)
         fields: list[bytearray] = []
         deleted = []
         for key in sorted(changes):
@@ -109,14 +111,10 @@ class SqliteStorage:
                 continue
             fields += bytearray(key), bytearray(value)  # sqlite3 would look for an adapter of bytes
             if len(fields) == 2 * _ROWS:
-                self._database.execute(
-                    f"REPLACE INTO {table} VALUES (?, ?){', (?, ?)' * (_ROWS - 1)}", fields
-                )
+                self._database.execute(replace_many, fields)
                 fields = []
-        self._database.executemany(
-            f"REPLACE INTO {table} VALUES (?, ?)", zip(fields[::2], fields[1::2], strict=True)
-        )
-        self._database.executemany(f"DELETE FROM {table} WHERE key = ?", deleted)  # noqa: S608 – the name is ours
+        self._database.executemany(replace, zip(fields[::2], fields[1::2], strict=True))
+        self._database.executemany(delete, deleted)
 
     def drop(self, changelog: TopicPartition) -> None:
         if changelog in self._numbers:

@@ -79,11 +79,9 @@ class SimulationAuditor(AdminMachine):
         creations = [
             self.create_topic(name, client.now, partitions=count) for name, count in partitions.items()
         ]
-        yield from [
-            *creations,
-            self.describe_transaction("any", client.now),
-            self.describe_group("any", client.now),
-        ]
+        yield from creations
+        yield self.describe_transaction("any", client.now)
+        yield self.describe_group("any", client.now)
         for error in (one.error for one in creations):
             if error and not (
                 isinstance(error, BrokerError) and error.code == ErrorCode.TOPIC_ALREADY_EXISTS

@@ -64,7 +64,7 @@ class InterruptibleEngine(StreamsEngine):
 
 
 class SimulatedInstance:
-    """effects: their number so far; exposed: how many of them came while faults could strike; story: what each of its faults has done, by key."""
+    """effects: their number so far; exposed: those while faults could strike; story: what each fault did, by key."""
 
     def __init__(
         self,
@@ -146,10 +146,12 @@ class SimulatedInstance:
             self.effects += 1
             self.exposed += not self._world.book.quiet
             for source in self._sources:
-                if not self._is_dying and (strength := source.strikes()):
+                if strength := source.strikes():
                     what = self._strike(source.kind, strength)
                     key = self._world.book.struck[-1].key
                     self.story[key] = f"after effect {self.effects} of {self.name} ({effect}), {what}"
+                    if source.kind == CRASH:
+                        break
         return not self._is_dying
 
     def _strike(self, kind: str, strength: float) -> str:

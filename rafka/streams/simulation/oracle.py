@@ -41,32 +41,32 @@ class ExactlyOnceOracle:
             self._steps[entry.task] += entry.steps
         self._sinks = {name for part in self._parts.values() for name in part.sink_topics}
         self._states: dict[TaskId, dict[str, MemoryStore]] = {}
-        self._outputs = {task: self._replay(task) for task in sorted(self._steps)}
+        self.outputs = {task: self._replay(task) for task in sorted(self._steps)}
         given: _Records = defaultdict(list)
         for place, row in scenario.records:
             given[place].append(row)
         taken, inputs = self._taken(), {name for part in self._parts.values() for name in part.input_topics}
         for place in sorted(
-            {*taken, *given, *(place for output in self._outputs.values() for place in output)}
+            {*taken, *given, *(place for output in self.outputs.values() for place in output)}
         ):
-            writers = [given[place], *(output.get(place, []) for output in self._outputs.values())]
+            writers = [given[place], *(output.get(place, []) for output in self.outputs.values())]
             if place.topic in inputs:
                 self._check_input(place, taken[place], writers)
         for place, rows in contents.items():
             if place.topic in self._sinks:
-                writers = [given[place], *(output.get(place, []) for output in self._outputs.values())]
+                writers = [given[place], *(output.get(place, []) for output in self.outputs.values())]
                 _compare("output", str(place), [row[:4] for row in rows], writers)
         for (name, partition), stores in self._states.items():
             self._check_state(self._parts[name], partition, stores)
 
     def compare_with(self, calm: "ExactlyOnceOracle") -> None:
         """Check that each task whose order is not open has written what it writes in a run without faults."""
-        for task, output in self._outputs.items():
+        for task, output in self.outputs.items():
             part = self._parts[task[0]]
             has_writers = part.repartition_sources or self._sinks.intersection(part.source_topics)
             is_open = has_writers or (self._is_trickling and len(part.source_topics) > 1)
             if not is_open and not self._has_ticks([task]):
-                expected = calm._outputs.get(task, {})
+                expected = calm.outputs.get(task, {})
                 for place in sorted({*output, *expected}):
                     what = f"the output of task {task[0]}_{task[1]} to {place}"
                     _compare("order", what, output.get(place, []), [expected.get(place, [])])

@@ -211,8 +211,11 @@ class StreamsRun:
 
     def _crash_broker(self, strength: float) -> str:
         host = self.world.hosts[int(strength * 1000) % len(self.world.hosts)]
-        crash = partial(self._nemesis.of(host).crash, power=strength > 0.5)
-        self.world.at(self.world.time_ns + int(strength * 4 * MS), lambda _: crash(), None)
+
+        def crash(power: bool) -> None:
+            self._nemesis.of(host).crash(power=power)
+
+        self.world.at(self.world.time_ns + int(strength * 4 * MS), crash, strength > 0.5)
         return f"{host.name} {'loses power' if strength > 0.5 else 'is killed'} and restarts"
 
     def _settings(self, name: str) -> ClientSettings:

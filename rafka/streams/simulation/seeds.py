@@ -136,7 +136,9 @@ class ScheduleSearch:
 
 
 def test(
-    *, seeds: int | Iterable[int] = 200, every_effect: bool = False
+    *,
+    seeds: int | Iterable[int] = 200,  # noqa: PT028 – no test of pytest's
+    every_effect: bool = False,  # noqa: PT028
 ) -> Callable[[Callable[..., object]], Callable[..., None]]:
     """Run a test function for each seed. Its first argument makes simulated applications; others are fixtures.
 

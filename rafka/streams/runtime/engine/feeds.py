@@ -26,7 +26,8 @@ READ_COMMITTED: Final = 1
 PARTITION_BYTES_MAX: Final = 2 << 20
 BRIEF_WAIT_MS: Final = 10
 """The wait of a fetch that leaves out a full feed, which will soon want the connection."""
-TIME, OFFSET = 3, 4
+TIME: Final = 3
+OFFSET: Final = 4
 """Fields of a RecordRow."""
 
 

@@ -24,7 +24,7 @@ from rafka.streams.runtime.engine.offsets import StampedOffset, stable_offsets
 
 
 class PartitionExtent(NamedTuple):
-    """A partition's first offset, and its end: the last stable offset of an input, the high watermark of a changelog."""
+    """end: the last stable offset of an input, or the high watermark of a changelog."""
 
     topic_id: Uuid
     start: int
