@@ -26,10 +26,9 @@ WINDOW: Final = 5
 SEQUENCES: Final = 1 << 31
 RECORDS_MAX: Final = 1_000
 ITEMS_MAX: Final = 9_980
-LINE_BYTES_MAX: Final = 63 << 10
-"""What the limits of a command leave for its records."""
+"""What the limit of a command leaves for its records."""
 SHARED_ITEMS_MAX: Final = 4_000
-"""Keeps a batch of several calls well within the items of a command, and the 64 KiB of its line."""
+"""Keeps a batch of several calls well within that, and within RECORDS_MAX."""
 APPENDS: Final = "appends"
 
 

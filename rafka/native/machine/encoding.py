@@ -24,16 +24,6 @@ class EncodedRecord(NamedTuple):
     text: bytes
     items: int
 
-    @property
-    def line_bytes(self) -> int:
-        """The size of the text without its literals."""
-        strings = [
-            self.key,
-            self.value,
-            *(one for name, data in self.headers for one in (name.encode(), data)),
-        ]
-        return len(self.text) - sum([len(one) for one in strings if one])
-
     def hash_at(self, offset: int, time: int) -> str:
         """Return the hash that the record has at an offset and a time."""
         return record_hash(offset, time, self.key, self.value, self.headers).hex()

@@ -2,7 +2,6 @@
 
 from collections import deque
 from collections.abc import Sequence
-from typing import Final
 
 import attrs
 
@@ -15,7 +14,6 @@ from rafka.core.types import MonoNs
 from rafka.native.errors import Unproven
 from rafka.native.machine.appends import (
     ITEMS_MAX,
-    LINE_BYTES_MAX,
     RECORDS_MAX,
     AppendOrder,
     PartitionAppends,
@@ -28,9 +26,6 @@ from rafka.native.machine.responses import BrokerResponse, text_in
 from rafka.native.machine.routing import NativeRouter
 from rafka.native.machine.scheduler import MS, Procedure, ProcedureTask
 from rafka.native.values import Appendable, Appended, Position, Where
-
-SHORT_ITEMS: Final = 1_000
-"""So many items cannot fill a line."""
 
 
 @attrs.define(eq=False)
@@ -79,10 +74,7 @@ class NativeWriter:
         encoded = [encode_record(one, self._scheduler.now.wall) for one in records]
         if partition is None and any(one.key != encoded[0].key for one in encoded):
             raise ValueError("the records of one append go to one partition: name it, or give them one key")
-        items = sum([one.items for one in encoded])
-        if items > ITEMS_MAX or (
-            items > SHORT_ITEMS and sum([one.line_bytes + 1 for one in encoded]) > LINE_BYTES_MAX
-        ):
+        if sum([one.items for one in encoded]) > ITEMS_MAX:
             raise ValueError("the records have too many headers for one command: append fewer at a time")
         options = b"" if at is None else b" AT " + position_atom(Position.of(at))
         options += b" RECEIPT" if receipt else b""
