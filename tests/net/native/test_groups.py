@@ -1,5 +1,6 @@
 import pytest
 
+from rafka.core.api.delete_groups_request import DeleteGroupsRequest
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest
 from tests.net.native.world import NativeWorld, hash_in, records
 
@@ -54,6 +55,15 @@ def test_a_member_takes_its_own_place_after_a_restart(world):
     world.dial().say("j JOIN g (t) MEMBER me", wait_ms=2500)
     world.restart()
     assert assigned(world.dial().say("j JOIN g (t) MEMBER me", wait_ms=500)) == ["1 (t/0 t/1)"]
+
+
+def test_a_member_whose_group_was_deleted_is_told_to_join_again(world):
+    former, member = world.dial(), world.dial()
+    former.say("j JOIN g (t) MEMBER me", wait_ms=2500)
+    member.say("j JOIN g (t) MEMBER me", wait_ms=10)
+    former.close()  # leaves for both
+    assert world.connect().ask(DeleteGroupsRequest(groups_names=["g"]), 2).results[0].error_code == 0
+    assert member.say(wait_ms=1500)[-1].startswith("j NO [FENCED] the group has dropped")
 
 
 @pytest.fixture

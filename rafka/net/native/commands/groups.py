@@ -140,6 +140,8 @@ class JoinCommand(_GroupCommand):
         )
 
     def _answered(self, response: ConsumerGroupHeartbeatResponse | ShareGroupHeartbeatResponse) -> None:
+        if self.epoch and response.error_code == ErrorCode.GROUP_ID_NOT_FOUND:
+            raise _group_gone()
         if not self.is_coordinated(response.error_code, response.error_message):
             return
         self.epoch, self._is_asking = response.member_epoch, False
@@ -209,6 +211,8 @@ class StoreCommand(_GroupCommand):
 
     def _answered(self, is_member: bool, response: OffsetCommitResponse) -> None:
         code = only(only(response.topics).partitions).error_code
+        if is_member and code == ErrorCode.GROUP_ID_NOT_FOUND:
+            raise _group_gone()
         if is_member and code == ErrorCode.STALE_MEMBER_EPOCH:
             self.retry(code)  # a heartbeat is bringing the new epoch
         elif self.is_coordinated(code):
@@ -238,3 +242,7 @@ class PositionCommand(_GroupCommand):
             offset, stored = found.committed_offset, _STORED_HASH.fullmatch(found.metadata or "")
             position = HashedPosition(offset, bytes.fromhex(stored[1]) if stored and offset else b"")
             self.complete(f"OK [POSITION {'NIL' if offset < 0 else position}]")
+
+
+def _group_gone() -> Refused:
+    return Refused("FENCED", "the group has dropped this member, and was then deleted: JOIN it again")
