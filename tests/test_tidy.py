@@ -13,7 +13,8 @@ import uvicorn
 
 from tools.source_tree import ROOT, forget_trees, import_graph, nodes, parse, tree_of
 
-PURE = ("rafka/core", "rafka/net", "rafka/observe", "rafka/client", "rafka/balance", "rafka/native/machine")
+PURE = ("rafka/core", "rafka/net", "rafka/observe", "rafka/client", "rafka/balance")
+PURE += ("rafka/native/machine", "rafka/streams/runtime/engine")
 CLIENT_DRIVERS = {
     f"rafka/client/{name}.py"
     for name in (

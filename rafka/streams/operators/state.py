@@ -1,0 +1,121 @@
+"""An operator's view of its store: rows through a cache, ranges, and numbers such as its stream time.
+
+The cache holds only what cannot be changed in place: numbers, and the packed form of all else. An
+operator therefore gets the same value from the cache as it would from the store after a restart.
+"""
+
+from collections.abc import Iterator
+from typing import Any
+
+from rafka.streams.operators.packing import packer, unpack, unpack_row
+from rafka.streams.stores import ByteStore
+
+ROWS = b"r"
+"""Begins the keys of the entries that queries see. Other first bytes are the operator's own."""
+ROWS_END = b"s"
+NUMBERS = b"n"
+END_OF_TIME = (1 << 63) - 1
+PAGE = 512
+CACHE_BYTES = 16 << 20
+"""The estimated memory of one store's cache, beyond which it is written out and emptied."""
+_ENTRY_BYTES = 200
+
+_Cached = tuple[Any, int] | bytes | None
+"""A row: its value and time, or those two packed, or None where the store has none."""
+
+
+def stamp(time: int) -> bytes:
+    """Return a time, or another number that is not negative, as bytes of the same order."""
+    return time.to_bytes(8)
+
+
+def entries(store: ByteStore, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the entries with start <= key < end, a page at a time. The caller may delete those that it has seen."""
+    while True:
+        page = store.range(start, end, PAGE)
+        yield from page
+        if len(page) < PAGE:
+            return
+        start = page[-1][0] + b"\0"
+
+
+def _weight(key: bytes, row: _Cached) -> int:
+    return _ENTRY_BYTES + len(key) + (len(row) if type(row) is bytes else 0)
+
+
+class CachedStore:
+    """Rows of a value and a time, written back at a flush. `raw` is the store itself, for keys that are no rows."""
+
+    def __init__(self, raw: ByteStore) -> None:
+        self.raw = raw
+        self.pack = packer()
+        self._cache: dict[bytes, _Cached] = {}
+        self._dirty: dict[bytes, None] = {}
+        """The keys to write. Unlike a set's, its order is the same in every process."""
+        self._size = 0
+        self._numbers: dict[bytes, int] = {}
+
+    def get(self, key: bytes) -> tuple[Any, int] | None:
+        """Return a row's value, which is the caller's to change, and its time."""
+        if key in self._cache:
+            row = self._cache[key]
+        else:
+            row = self.raw.get(ROWS + key)
+            self._hold(key, row)
+        return unpack(row) if type(row) is bytes else row  # type: ignore[return-value]
+
+    def put(self, key: bytes, value: Any, time: int) -> None:
+        if type(value) is not int and type(value) is not float:
+            self._hold(key, self.pack([value, time]))
+        elif type(self._cache.get(key)) is tuple:  # the usual step of a count or a sum, which changes no size
+            self._cache[key] = value, time
+        else:
+            self._hold(key, (value, time))
+        self._dirty[key] = None
+
+    def delete(self, key: bytes) -> None:
+        self._hold(key, None)
+        self._dirty[key] = None
+
+    def _hold(self, key: bytes, row: _Cached) -> None:
+        if self._size > CACHE_BYTES:
+            self.flush()
+            self._cache.clear()
+            self._size = 0
+        self._size += _weight(key, row) - (_weight(key, self._cache[key]) if key in self._cache else 0)
+        self._cache[key] = row
+
+    def rows(self, start: bytes = b"", end: bytes | None = None) -> Iterator[tuple[bytes, Any, int]]:
+        """Yield key, value and time of the rows with start <= key < end."""
+        self.flush()
+        for key, data in entries(self.raw, ROWS + start, ROWS_END if end is None else ROWS + end):
+            yield key[1:], *unpack_row(data)
+
+    def delete_rows_before(self, end: bytes) -> None:
+        self.flush()
+        for key, _ in entries(self.raw, ROWS, ROWS + end):
+            self.raw.delete(key)
+            if (row := key[1:]) in self._cache:
+                self._size -= _weight(row, self._cache.pop(row))
+
+    def number(self, name: bytes, default: int) -> int:
+        """Return a number of the operator's own."""
+        if name not in self._numbers:
+            data = self.raw.get(NUMBERS + name)
+            self._numbers[name] = default if data is None else int.from_bytes(data, signed=True)
+        return self._numbers[name]
+
+    def set_number(self, name: bytes, number: int) -> None:
+        """Write a number, unless it is as it was: an idle task leaves its changelog alone."""
+        if self._numbers.get(name) != number:
+            self._numbers[name] = number
+            self.raw.put(NUMBERS + name, number.to_bytes(9, signed=True))
+
+    def flush(self) -> None:
+        for key in self._dirty:
+            row = self._cache[key]
+            if row is None:
+                self.raw.delete(ROWS + key)
+            else:
+                self.raw.put(ROWS + key, row if isinstance(row, bytes) else self.pack(list(row)))
+        self._dirty.clear()
