@@ -9,7 +9,7 @@ from rafka.client.outputs import Dial, Transmit
 from rafka.client.settings import ClientSettings
 from rafka.core.record.hashing import record_hash
 from rafka.core.types import Now
-from rafka.native import MaybeStored, NewRecord, Refused
+from rafka.native import MaybeStored, NewRecord, Refused, WrongHash
 from rafka.native.machine.client import NativeMachine
 from rafka.native.settings import NativeClientSettings
 from rafka.sim.random_streams import RandomStream
@@ -213,6 +213,28 @@ def test_a_partition_is_given_up_only_after_its_taken_records_are_processed_and_
     assert play.texts(("STORE", "CONFIRM")) == [f'STORE t/0 "g" 1@{digest(0, b"v")}']
     play.complete("STORE")
     assert play.texts("CONFIRM") == ["CONFIRM c1 2"]
+
+
+def test_a_group_that_begins_at_the_end_stores_where_that_was():
+    play = Play()
+    play.machine.join("g", ["t"], "*", 8, auto_store=True)
+    play.data("JOIN", "ASSIGNED 1 (t/0)")
+    play.complete("POSITION", "OK [POSITION NIL]")
+    play.data("IDLE t/0 *", "READY 7")
+    play.turn(1_000)
+    assert play.texts("STORE") == ['STORE t/0 "g" 7']
+
+
+def test_a_wrong_hash_in_one_partition_is_not_hidden_by_the_records_of_another():
+    play = Play()
+    reader = play.machine.subscribe("t", None, 0, 8)
+    play.data("LIST", "TOPIC t x (1 1)", "VERSION 1")
+    play.complete("LIST")
+    play.data("IDLE t/0", "READY 0", record_line(0), record_line(1).replace('"v"', '"w"'))
+    play.data("IDLE t/1", "READY 0", record_line(0))
+    assert [(record.partition, record.offset) for record in reader.take(9)] == [(0, 0)]
+    with pytest.raises(WrongHash, match="t-0: the record at offset 1"):
+        reader.take(9)
 
 
 def test_an_accepted_record_is_not_handed_out_again_after_its_lock_had_expired():

@@ -41,7 +41,7 @@ def cost_of(response: BrokerResponse) -> int:
     return 1 + response.size // 1024
 
 
-class NativeConnection:
+class NativeLink:
     """A connection from before its dial to its end. error: why it has ended; has_served: its set-up succeeded.
 
     It dials at `not_before`. Commands can be sent at any time.

@@ -12,7 +12,7 @@ from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
 from rafka.native.errors import PartitionsLost, code_in
 from rafka.native.machine.encoding import partition_atom, position_atom, string_of
-from rafka.native.machine.inbox import RecordInbox
+from rafka.native.machine.inbox import IdleFeed, RecordInbox
 from rafka.native.machine.membership import GroupJoin, join_command
 from rafka.native.machine.queries import stored_position
 from rafka.native.machine.routing import NativeRouter, is_passing
@@ -40,6 +40,7 @@ class GroupConsumer:
         text = join_command(group, topics, is_shared=False)
         self._start = None if start == END else Position.of(start)
         self.inbox = RecordInbox(router, credit)
+        self.inbox.on_ready = self._on_ready
         self._router = router
         self._scheduler = router.scheduler
         self._group = group
@@ -105,6 +106,11 @@ class GroupConsumer:
             self._revoked.add(place)
         self._assignment = generation, places
         self._keeper.wake()
+
+    def _on_ready(self, feed: IdleFeed) -> None:
+        """Keep the end at which the group has begun, or the next member would begin at a later one."""
+        if self._start is None and feed.position is not None:
+            self._processed.setdefault(feed.place, feed.position)
 
     def _on_lost(self) -> None:
         for place in list(self.inbox.feeds):

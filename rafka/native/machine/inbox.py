@@ -84,7 +84,7 @@ class ReaderSignal:
 
 
 @attrs.define(eq=False)
-class PartitionFeed:
+class IdleFeed:
     """The IDLE of one partition, repeated after each failure.
 
     position: after the last pushed line; None at the end of the log before READY, and in a share group.
@@ -112,15 +112,15 @@ class RecordInbox:
         if type(credit) is not int or not 0 < credit <= CREDIT_MAX:
             raise ValueError(f"credit is {credit!r}, but must be from 1 to {CREDIT_MAX}")
         self.signal = ReaderSignal(router.scheduler, router.context.settings.operation_timeout_ms)
-        self.feeds: dict[TopicPartition, PartitionFeed] = {}
+        self.feeds: dict[TopicPartition, IdleFeed] = {}
         self.missed = 0
-        self.on_ready: Callable[[PartitionFeed], None] = lambda _: None
+        self.on_ready: Callable[[IdleFeed], None] = lambda _: None
         """Called when a broker first serves a feed."""
         self._router = router
         self._credit = credit
         self._lanes: Counter[int] = Counter()
         """The number of feeds on each lane."""
-        self._filled: dict[PartitionFeed, None] = {}
+        self._filled: dict[IdleFeed, None] = {}
         """The feeds that have something, in the order of their turns."""
 
     def add(
@@ -131,7 +131,7 @@ class RecordInbox:
         lane = next(number for number in count() if self._lanes[number] < most)
         self._lanes[lane] += 1
         attempts = CommandAttempts(self._router, place, (self, lane))
-        feed = self.feeds[place] = PartitionFeed(place, lane, attempts, share_group)
+        feed = self.feeds[place] = IdleFeed(place, lane, attempts, share_group)
         feed.task = self.signal.watch(self._read(feed, start), feed.attempts)
 
     def remove(self, place: TopicPartition) -> None:
@@ -142,7 +142,7 @@ class RecordInbox:
         feed.task.stop(Closed("the partition is no longer read"))
         self.discard(feed)
 
-    def discard(self, feed: PartitionFeed, hashes: Container[str | None] | None = None) -> None:
+    def discard(self, feed: IdleFeed, hashes: Container[str | None] | None = None) -> None:
         """Drop the records of a feed: all, or those with some hashes."""
         kept = deque(one for one in feed.pushed if hashes is not None and one[1].hash not in hashes)
         if len(kept) < len(feed.pushed):
@@ -181,7 +181,7 @@ class RecordInbox:
         for lane in self._lanes:
             self._router.close_lane((self, lane), error)
 
-    def _read(self, feed: PartitionFeed, start: Procedure[Position | None]) -> Procedure[None]:
+    def _read(self, feed: IdleFeed, start: Procedure[Position | None]) -> Procedure[None]:
         feed.position = yield from start
         while True:
             if feed.share_group is not None:
@@ -198,7 +198,9 @@ class RecordInbox:
             while feed.pushed:  # their credit is owed to the old connection
                 yield None
 
-    def _on_data(self, feed: PartitionFeed, response: BrokerResponse) -> None:
+    def _on_data(self, feed: IdleFeed, response: BrokerResponse) -> None:
+        if self.signal.error is not None:
+            return  # or busy partitions would keep the application from the error
         try:
             if response.name in COSTLY:
                 self._on_pushed(feed, response)
@@ -209,7 +211,7 @@ class RecordInbox:
             feed.task.stop(error)
             self.signal.fail(error)
 
-    def _on_ready(self, feed: PartitionFeed, response: BrokerResponse) -> None:
+    def _on_ready(self, feed: IdleFeed, response: BrokerResponse) -> None:
         feed.attempts.succeeded()
         if feed.position is None and feed.share_group is None:
             feed.position = Position(number_in(leading(response, 1)[0]))
@@ -217,7 +219,7 @@ class RecordInbox:
             feed.is_ready = True
             self.on_ready(feed)
 
-    def _on_pushed(self, feed: PartitionFeed, response: BrokerResponse) -> None:
+    def _on_pushed(self, feed: IdleFeed, response: BrokerResponse) -> None:
         record: Record | None
         if feed.share_group is not None:
             record = decode_record(response, feed.place, is_shared=True)

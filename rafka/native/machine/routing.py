@@ -13,7 +13,7 @@ from rafka.client.settings import addresses_of
 from rafka.core.machine import Address
 from rafka.core.types import MonoNs
 from rafka.native.errors import BrokenProtocol, NotFound, Refused, code_in
-from rafka.native.machine.connection import NativeConnection, NativeContext
+from rafka.native.machine.connection import NativeContext, NativeLink
 from rafka.native.machine.responses import BrokerResponse
 from rafka.native.machine.scheduler import MS, NativeCall, Procedure
 
@@ -35,16 +35,16 @@ class NativeRouter:
     def __init__(self, context: NativeContext) -> None:
         self.context = context
         self.scheduler = context.scheduler
-        self.links: dict[int, NativeConnection] = {}
+        self.links: dict[int, NativeLink] = {}
         self._brokers = addresses_of(context.settings.bootstrap_servers)
         """The first one gets the commands that any broker can take."""
         self._routes: dict[Destination, Address] = {}
-        self._lanes: dict[object, dict[Address, NativeConnection]] = {}
-        self._failures: dict[NativeConnection, tuple[int, MonoNs]] = {}
+        self._lanes: dict[object, dict[Address, NativeLink]] = {}
+        self._failures: dict[NativeLink, tuple[int, MonoNs]] = {}
         """For each connection, how many before it have failed in a row, and when it was made."""
         self._numbers = 0
 
-    def connection(self, destination: Destination, lane: object) -> NativeConnection:
+    def connection(self, destination: Destination, lane: object) -> NativeLink:
         """Return the lane's connection for a destination. After a failed set-up, the next dials after a pause."""
         address = self._routes.get(destination) or self._brokers[0]
         connections = self._lanes.setdefault(lane, {})
@@ -57,7 +57,7 @@ class NativeRouter:
                 failures = earlier + 1
                 not_before = MonoNs(made_at + self.backoff_ns(failures))
         self._numbers += 1
-        made = NativeConnection(self._numbers, address, self.context, not_before)
+        made = NativeLink(self._numbers, address, self.context, not_before)
         connections[address] = self.links[made.number] = made
         self._failures[made] = failures, max(not_before, self.scheduler.now.mono)
         return made
@@ -105,7 +105,7 @@ class NativeRouter:
         except TimedOut as error:
             raise attempts.explained(error) from None
 
-    def _forget(self, connection: NativeConnection) -> tuple[int, MonoNs]:
+    def _forget(self, connection: NativeLink) -> tuple[int, MonoNs]:
         del self.links[connection.number]
         return self._failures.pop(connection)
 
@@ -113,7 +113,7 @@ class NativeRouter:
 class CommandAttempts:
     """The attempts to reach one destination. connection: that of the last command; error: the last failure."""
 
-    connection: NativeConnection
+    connection: NativeLink
 
     def __init__(self, router: NativeRouter, destination: Destination, lane: object) -> None:
         self.error: ClientError | None = None

@@ -6,7 +6,7 @@ from rafka.client.errors import Closed
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
 from rafka.native.machine.encoding import topic_of, whole
-from rafka.native.machine.inbox import PartitionFeed, RecordInbox, given
+from rafka.native.machine.inbox import IdleFeed, RecordInbox, given
 from rafka.native.machine.maps import partition_count
 from rafka.native.machine.routing import NativeRouter
 from rafka.native.machine.scheduler import Procedure
@@ -53,7 +53,7 @@ class TopicSubscriber:
         for index in indexes:
             self.inbox.add(TopicPartition(topic, index), given(starts.get(index, default)))
 
-    def _on_ready(self, feed: PartitionFeed) -> None:
+    def _on_ready(self, feed: IdleFeed) -> None:
         assert feed.position is not None
         self.positions.setdefault(feed.place, feed.position)
         if len(self.positions) == len(self.inbox.feeds):

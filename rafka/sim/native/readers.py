@@ -61,7 +61,7 @@ def consume(actor: NativeActor) -> User:
         while has_work() and (actor.is_last or not chance.happens(0.01)):
             records = yield from actor.poll(member)
             yield actor.rest(0.5 if records else 0)
-            if records and not actor.is_last and chance.happens(0.03):
+            if records and not actor.is_last and chance.happens(0.15):
                 is_clean = False
                 break
             for record in records:
@@ -73,6 +73,8 @@ def consume(actor: NativeActor) -> User:
                     yield from actor.result(member.store())
         actor.wake()
         yield member.close(is_clean=is_clean)
+    if actor.is_last:
+        yield from audit_positions(actor)
 
 
 def audit_positions(actor: NativeActor) -> User:

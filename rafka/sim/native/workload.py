@@ -73,7 +73,7 @@ class NativeWorkload:
 
     def drain(self) -> None:
         """Start a reader of each kind, which ends once it has dealt with every acknowledged record."""
-        for role in ("subscriber", "consumer", "worker", "auditor"):
+        for role in ("subscriber", "consumer", "worker"):
             self._start(role, 0)
 
     def _start(self, role: str, number: int) -> SimClient:

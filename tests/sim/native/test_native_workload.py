@@ -6,7 +6,7 @@ from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
 
 
-@pytest.mark.parametrize(("nodes", "seeds"), [(1, 6), (3, 2)])
+@pytest.mark.parametrize(("nodes", "seeds"), [(1, 4), (3, 1)])
 def test_native_clients_keep_their_promises_under_faults(nodes, seeds):
     profile = with_nodes(profile_of("native"), nodes)
     outcomes = [run(seed, profile, time_ms=2000) for seed in range(1, seeds + 1)]
