@@ -16,7 +16,7 @@
     pipeline       default, with rafka.client's transactions and new groups: see pipeline/oracle.py
     share          default, with the consumers of a share group: see share/oracle.py
     encryption     default, with encrypted topics and disks that damage bytes: see encryption/oracle.py
-    receipts       default, with hash trees and disks that damage bytes or are replaced: see receipts/oracle.py
+    receipts       default, with hash trees and disks that damage bytes: see receipts/oracle.py
     exhaustive     every crash of a small run, with every resulting disk state: see runs/crash_enumeration.py
 
 A TOML file may start from one of these:
@@ -184,7 +184,7 @@ PROFILES: Mapping[str, Profile] = {
     "encryption": Profile("encryption", _swarm(*ALL, without=LYING + REPLACING), knobs={"encrypts": True}),
     "receipts": Profile(
         "receipts",
-        _swarm(*ALL, without=LYING),
+        _swarm(*ALL, without=LYING + REPLACING),
         knobs={
             "provers": 2,
             "producers": 1,

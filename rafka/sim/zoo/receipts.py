@@ -59,6 +59,7 @@ def _proves_open_transactions(plant: Plant) -> None:
     "RE3",
     "RE4",
     "RE5",
+    "LV",
     nodes=3,
     factor=2,
     cleaner_backoff_ms=100,
