@@ -63,7 +63,7 @@ def alter(world, *steps, kind=TOPIC, name="t", validate_only=False):
 
 @pytest.mark.parametrize("version", range(1, 5))
 def test_a_topic_shows_every_setting_with_its_source(version):
-    result = described(with_topic(retention_ms="60000"), version=version)
+    result = described(with_topic(retention_ms="60000", receipts="off"), version=version)
     configs = {c.name: c for c in result.configs}
     assert sorted(configs) == sorted(TOPIC_SETTINGS)
     mine, other = configs["retention.ms"], configs["segment.bytes"]
@@ -90,7 +90,12 @@ def test_synonyms_and_documentation_come_when_asked_for():  # KIP-226, KIP-569
 
 @pytest.mark.parametrize("keys", [None, []])
 def test_no_keys_are_all_keys(keys):
-    assert len(described(with_topic(), keys=keys).configs) == len(TOPIC_SETTINGS)
+    assert len(described(with_topic(receipts="on"), keys=keys).configs) == len(TOPIC_SETTINGS)
+
+
+def test_receipts_are_shown_only_if_set_or_named():
+    assert "receipts" not in [one.name for one in described(with_topic()).configs]
+    assert [one.value for one in described(with_topic(), keys=["receipts"]).configs] == ["off"]
 
 
 def test_unknown_keys_are_left_out():
