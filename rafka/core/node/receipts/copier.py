@@ -4,8 +4,8 @@ A replica names a size, and another answers with its root at that size, or at it
 asks its leader so every few seconds. If the roots differ, it bisects the sizes to the first differing batch, reports
 it, and takes the leader's leaf, because the leader has signed it.
 
-A blocked replica also asks for the leaves after its own, with the record hashes of their batches. It asks the leader
-first and then the others, so a leader can catch up from its followers. If the other has deleted the tiles that would
+A blocked replica also asks for the leaves after its own, with the record hashes of their batches. It asks the others
+in turn, so a leader can catch up from its followers. If the other has deleted the tiles that would
 continue this tree, the answer begins with the edge of the oldest tree that it has.
 """
 
