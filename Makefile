@@ -8,7 +8,7 @@ ARGS ?=
 # Tests start thousands of Python processes. Without bytecode, each would compile every file that was edited.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup run fast lint check test test-sim test-fast test-peers test-sdks test-python bench sim sim-nodes
+.PHONY: help setup run fast lint check test test-sim test-fast test-peers test-engines test-sdks test-python bench sim sim-nodes
 help:
 	@echo "make run     make .venv with what running needs, and start a broker with its data in ./data"
 	@echo "             ARGS='--listen 0.0.0.0:9092' and the like are passed on to 'rafka run'"
@@ -21,7 +21,8 @@ help:
 	@echo "make test    lint, types, import contracts, the tests that need only Python, and simulations"
 	@echo "make test-sim    the simulator's own tests, the planted bugs, and seeds of every workload"
 	@echo "make test-fast   make fast, then tests and simulations on the compiled modules"
-	@echo "make test-peers  tests with Java, Go, Node.js, Rust, kcat and Chromium, and installations by pip, uv and pipx"
+	@echo "make test-peers  tests with Java, Go, Node.js, Rust, databases, kcat and Chromium, and installations by pip, uv and pipx"
+	@echo "make test-engines  the recipes for PyFlink and Spark, which download about a gigabyte"
 	@echo "make test-sdks   build, lint and test the SDKs in Rust, Java and JavaScript, and run the conformance kit on all"
 	@echo "make test-python PYTHON=python3.15   a broker, a simulation and the core's tests on another Python"
 
@@ -67,15 +68,15 @@ lint: setup
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
-NEEDS_PEERS := jvm or matrix or install or browser or prometheus or services or sdk
-test test-sim check test-peers test-sdks test-python: export RAFKA_PURE := 1
+NEEDS_PEERS := jvm or matrix or install or browser or prometheus or services or sdk or engines
+test test-sim check test-peers test-engines test-sdks test-python: export RAFKA_PURE := 1
 # Four workers keep two cores busy, because many tests wait for processes.
 test: lint
 	$(BIN)/python -m pytest -n 4 --dist worksteal -m 'not (simulator or $(NEEDS_PEERS))'
 	@$(MAKE) --no-print-directory sim SEEDS=150
 	$(BIN)/rafka sim --seeds 1..20 --nodes 3 --time 1000 --jobs 2
 
-WORKLOADS := transactions consumer-groups share streams pipeline authentication acls quotas tenants audit encryption
+WORKLOADS := transactions consumer-groups share streams pipeline authentication acls quotas tenants audit encryption native receipts
 test-sim: setup
 	$(BIN)/python -m pytest -n 2 --dist worksteal -m 'simulator and not ($(NEEDS_PEERS))'
 	$(BIN)/rafka sim --seeds 21..60 --nodes 3 --time 1000 --jobs 2
@@ -83,6 +84,7 @@ test-sim: setup
 	set -e; for profile in $(WORKLOADS); do \
 		$(BIN)/rafka sim --seeds 101..112 --profile $$profile --time 2000 --jobs 2; \
 		$(BIN)/rafka sim --seeds 101..104 --nodes 3 --profile $$profile --time 2000 --jobs 2; done
+	$(BIN)/python -m tools.streams_seeds 1..40 --jobs 2
 
 test-fast: export RAFKA_PURE := 0
 test-fast: fast
@@ -94,10 +96,13 @@ test-fast: fast
 SINCE ?= HEAD
 check: lint
 	@set -ef; tests=$$($(BIN)/python -m tools.affected_tests $(SINCE)); echo "$$tests"; \
-	$(BIN)/python -m pytest -q -n 2 -m 'not ($(NEEDS_PEERS))' $$tests
+	$(BIN)/python -m pytest -q -n 2 --dist loadfile -m 'not ($(NEEDS_PEERS))' $$tests
 
 test-peers: setup
-	$(BIN)/python -m pytest -n 2 -m '($(NEEDS_PEERS)) and not sdk'
+	$(BIN)/python -m pytest -n 2 -m '($(NEEDS_PEERS)) and not (sdk or engines)'
+
+test-engines: setup
+	$(BIN)/python -m pytest -m engines
 
 test-sdks: setup
 	$(BIN)/python -m pytest -n 2 -m sdk tests/sdk
