@@ -171,16 +171,9 @@ class Node:
         self.shutdown = Shutdown(out, partitions, self.control, self.fetches, self.startup.epochs)
         self.replicas = replicas_of(settings, out, partitions, self.image, events.leadership_changed)
         dynamic = DynamicConfig(settings, self.startup, self.log_manager, self.replicas, member)
+        receipts, replicas = self.receipts, self.replicas
         self.publisher = MetadataPublisher(
-            out,
-            self.image,
-            partitions,
-            self.replicas,
-            self.coordinators,
-            events,
-            dynamic,
-            self.receipts,
-            member,
+            out, self.image, partitions, replicas, self.coordinators, events, dynamic, receipts, member
         )
         self.log_events = LogEvents(
             partitions, self.quorum, self.replicas, self.produces, self.fetches, self.queries, events, member
