@@ -316,14 +316,8 @@ class NativeLink:
             raise _login_failed(f"the listener does not take {wanted or 'clients without a login'}: {advice}")
         if security is None or not wanted:
             return None
-        self._token = None
-        if security.needs_token:
-            self._scheduler.out.outputs.append(FetchToken(self.number))
-            while self._token is None:
-                yield None
-        mechanism = self._mechanism = mechanism_of(
-            security.credentials(self._token or ""), self._context.entropy
-        )
+        token = (yield from self._fetch_token()) if security.needs_token else ""
+        mechanism = self._mechanism = mechanism_of(security.credentials(token), self._context.entropy)
         text = b"AUTHENTICATE %b %b" % (wanted.encode(), b64encode(mechanism.first()))
         call = self._write(self._tag(NativeCall(text)))
         yield call
@@ -336,6 +330,13 @@ class NativeLink:
         lifetime_ms = number_in(code[1]) if len(code) > 1 and text_in(code[0]).upper() == "LIFETIME" else 0
         renew_ms = max(lifetime_ms * RENEW_PERCENT // 100, min(RENEW_MS_MIN, lifetime_ms // 2), 1)
         return MonoNs(began + renew_ms * MS) if lifetime_ms > 0 else None
+
+    def _fetch_token(self) -> Procedure[str]:
+        self._scheduler.out.outputs.append(FetchToken(self.number))
+        while self._token is None:
+            yield None
+        token, self._token = self._token, None
+        return token
 
 
 def _check_last_message(mechanism: ClientMechanism, call: NativeCall) -> None:
