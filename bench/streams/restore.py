@@ -1,19 +1,47 @@
 """Restoration from a changelog: `python bench/streams/restore.py [--keys N]`.
 
-An application counts N distinct keys that come in no order. Its state directory is deleted, and the clock runs from
-the start of the next process until it has committed one more record in every partition.
+The changelog of a count is given N distinct keys in no order. The clock runs from the start of a process without
+local state until it has committed a record in every partition. Some of the keys are then looked up.
 """
 
 import argparse
-import shutil
+import json
 import sys
 import time
+from contextlib import closing
+from http.client import HTTPConnection
 
 from harness import HERE, PARTITIONS, await_commits, batches_of, broker, cpu_s, peak_mb, started, write
 
+from rafka.client.offsets import TopicPartition
+from rafka.client.partitioner import partition_of
+from rafka.core.record.builder import Record, build_batch
+from rafka.streams.operators.packing import pack
+from rafka.streams.operators.state import ROWS
 
-def keys(numbers):
-    return batches_of((b"user-%010d" % (number * 2_654_435_761 % 2**32), 1, 0) for number in numbers)
+CHANGELOG = "bench-seen-changelog"
+STEP = 20_000
+
+
+def key_of(number):
+    return b"user-%010d" % (number * 2_654_435_761 % 2**32)
+
+
+def changelog(count):
+    for first in range(0, count, STEP):
+        parts = [[] for _ in range(PARTITIONS)]
+        for number in range(first, min(first + STEP, count)):
+            key = key_of(number)
+            parts[partition_of(key, PARTITIONS)].append(Record(ROWS + key, pack([number, 1_800_000_000_000])))
+        now = time.time_ns() // 10**6
+        yield from ((at, build_batch(part, timestamp=now)) for at, part in enumerate(parts) if part)
+
+
+def look_up(log, number):
+    address = log.read_text().partition("http://")[2].split()[0]
+    with closing(HTTPConnection(address)) as connection:
+        connection.request("GET", f"/stores/seen/{key_of(number).decode()}")
+        return [row["value"] for row in json.load(connection.getresponse())]
 
 
 def main():
@@ -21,32 +49,18 @@ def main():
     parser.add_argument("--keys", type=int, default=10_000_000)
     count = parser.parse_args().keys
     with broker() as (folder, bootstrap, admin):
-        target = f"{HERE / 'apps/with_rafka.py'}:keys"
-        command = [
-            sys.executable,
-            "-m",
-            "rafka",
-            "streams",
-            "run",
-            target,
-            "--name",
-            "bench",
-            "-b",
-            bootstrap,
-        ]
+        run = ["streams", "run", f"{HERE / 'apps/with_rafka.py'}:keys", "--name", "bench", "--http", 0]
         admin.create_topic("keys", partitions=PARTITIONS)
-        for phase, numbers in (("count", range(count)), ("restore", range(100))):
-            write(bootstrap, "keys", keys(numbers))
-            shutil.rmtree(folder / "rafka-state", ignore_errors=True)
-            began = time.monotonic()
-            with started(command, folder / "log") as process:
-                await_commits(admin, "keys", process, stall_s=3600)
-                seconds, cpu, memory = time.monotonic() - began, cpu_s(process), peak_mb(process)
-                process.terminate()
-                process.wait()
-            print(
-                f"{phase:<8} {count / seconds:>9,.0f} records/s {count / cpu:>9,.0f} per CPU-second {memory:>5.0f} MB"
-            )
+        admin.create_topic(CHANGELOG, partitions=PARTITIONS, configs={"cleanup.policy": "compact"})
+        admin.alter_group_offsets("bench", {TopicPartition("keys", at): 0 for at in range(PARTITIONS)})
+        write(bootstrap, CHANGELOG, changelog(count))
+        write(bootstrap, "keys", batches_of((b"new-%d" % number, 1, 0) for number in range(100)))
+        began = time.monotonic()
+        with started([sys.executable, "-m", "rafka", *run, "-b", bootstrap], folder / "log") as process:
+            await_commits(admin, "keys", process, stall_s=3600)
+            seconds, cpu, memory = time.monotonic() - began, cpu_s(process), peak_mb(process)
+            assert all(look_up(folder / "log", at) == [at] for at in range(0, count, count // 50 + 1))
+    print(f"{count / seconds:,.0f} records/s, {count / cpu:,.0f} per CPU-second, at most {memory:.0f} MB")
 
 
 main()

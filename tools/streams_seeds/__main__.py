@@ -4,6 +4,7 @@ import argparse
 import sys
 import time
 from collections import Counter
+from contextlib import suppress
 from functools import partial
 
 from rafka.sim.runs.process_pool import spread
@@ -24,10 +25,13 @@ def main():
     first, _, last = given.seeds.partition("..")
     work = partial(run_seed, brokers=given.brokers, every_effect=given.every_effect)
     totals, began = Counter(), time.monotonic()
-    for counts, failure in spread(work, range(int(first), int(last or first) + 1), given.jobs):
-        totals.update(counts, seeds=1, failed=bool(failure))
-        if failure:
-            print(failure, end="\n\n", flush=True)
+    with suppress(KeyboardInterrupt):
+        for counts, failure in spread(work, range(int(first), int(last or first) + 1), given.jobs):
+            totals.update(counts, seeds=1, failed=bool(failure))
+            if failure:
+                print(failure, end="\n\n", flush=True)
+            if totals["seeds"] % 50 == 0:
+                print(f"{totals['seeds']} seeds, {totals['failed']} failed", file=sys.stderr)
     print(
         ", ".join(f"{name} {count:.0f}" for name, count in totals.items()),
         f"in {time.monotonic() - began:.0f} s",

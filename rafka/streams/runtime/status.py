@@ -35,7 +35,7 @@ class InstanceStatus:
                 " ".join(one.id for one in self.tasks if one.state == of) for of in ("running", "standby")
             )
             return f"running {active or 'no tasks'}" + (f", standing by for {standby}" if standby else "")
-        return self.state
+        return "joining the group" if self.state == "waiting" else self.state
 
 
 def status_of(engine: StreamsEngine) -> InstanceStatus:

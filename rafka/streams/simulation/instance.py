@@ -9,6 +9,7 @@ from typing import Final
 
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Dial, HangUp, Output, Transmit
+from rafka.core.api.streams_group_heartbeat_request import StreamsGroupHeartbeatRequest
 from rafka.sim.clients.library_driver import LibraryClient, User
 from rafka.sim.faults import Source
 from rafka.sim.random_streams import RandomStream
@@ -20,7 +21,9 @@ from rafka.streams.runtime.sqlite import SqliteStorage
 from rafka.streams.simulation.brokers import SESSION_MS
 
 CRASH, PAUSE, STOP, BROKER_CRASH = "instance.crash", "instance.pause", "instance.stop", "broker.crash"
-INSTANCE_FAULTS: Final = (CRASH, PAUSE, STOP, BROKER_CRASH)
+MUTE: Final = "instance.mute"
+INSTANCE_FAULTS: Final = (CRASH, PAUSE, STOP, MUTE, BROKER_CRASH)
+_HEARTBEAT: Final = StreamsGroupHeartbeatRequest.API_KEY.to_bytes(2)
 _EFFECTS: Final = {Transmit: "sending requests", Dial: "beginning to connect", HangUp: "closing a connection"}
 
 
@@ -52,11 +55,17 @@ class InterruptibleEngine(StreamsEngine):
     """An engine whose process may die between two outputs. survives: called after each, and says whether it has not."""
 
     survives: Callable[[str], bool]
+    mutes = 0
+    """While this is positive, its heartbeats are lost: it becomes a zombie that goes on working."""
 
     def drain(self) -> list[Output]:
         outputs = super().drain()
         if not self.survives(""):
             return []
+        if self.mutes:
+            outputs = [
+                one for one in outputs if not (isinstance(one, Transmit) and one.data[4:6] == _HEARTBEAT)
+            ]
         for at, output in enumerate(outputs):
             if type(output) in _EFFECTS and not self.survives(_EFFECTS[type(output)]):
                 return outputs[: at + 1]
@@ -160,6 +169,11 @@ class SimulatedInstance:
         if kind == STOP:
             self._world.at(self._world.time_ns, self._stop, None)
             return "it is stopped, and started again later"
+        if kind == MUTE and self.engine is not None:
+            mute_ms = int((1 + strength) * SESSION_MS)
+            self.engine.mutes += 1
+            self._world.at(self._world.time_ns + mute_ms * MS, _unmute, self.engine)
+            return f"its heartbeats are lost for {mute_ms} ms"
         if kind == PAUSE:
             self._pause_ns = int(strength * 2 * SESSION_MS * MS)
             return f"it freezes for {self._pause_ns // MS} ms"
@@ -189,3 +203,7 @@ class SimulatedInstance:
         elif self._pause_ns:
             self.client.sleep(self._pause_ns)
         self._pause_ns = 0
+
+
+def _unmute(engine: InterruptibleEngine) -> None:
+    engine.mutes -= 1

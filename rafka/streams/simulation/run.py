@@ -44,7 +44,8 @@ from rafka.streams.simulation.journal import JOURNAL_TOPIC, JournalEntry, Journa
 T = TypeVar("T")
 CHAOS_MS: Final = 2_500
 SETTLE_MS: Final = 120_000
-ARRIVAL_MS: Final = 500
+ARRIVAL_MS: Final = (400, 2_000)
+"""The times over which trickling input may be spread. The longer one outlasts a session."""
 _SURROUNDINGS: Final = (
     "net.",
     "loss.",
@@ -153,7 +154,7 @@ class StreamsRun:
         yield from self._auditor.set_up(
             {**scenario.partitions, JOURNAL_TOPIC: 1}, scenario.brokers, self._audit
         )
-        span_ms = ARRIVAL_MS if self.is_trickling else 0
+        span_ms = chance.one_of(*ARRIVAL_MS) if self.is_trickling else 0
         writer = input_writer(world, self._settings("writer"), scenario.records, chance, span_ms)
         world.join(writer)
         if not self.is_trickling:

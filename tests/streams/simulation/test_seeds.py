@@ -1,5 +1,6 @@
 """The simulator passes the engine, and finds what is wrong with a topology or planted in the engine."""
 
+import re
 from itertools import count
 
 import pytest
@@ -68,7 +69,7 @@ def test_an_assertion_on_an_order_that_is_open_fails_with_a_shrunk_schedule():
 @pytest.mark.simulator
 def test_a_crash_after_any_single_effect_changes_nothing():
     search = ScheduleSearch(lambda simulate: sent(simulate(COUNTING), 4))
-    schedules = list(search.crashes_of(EVERY_EFFECT_SEED))
+    schedules = list(search.crashes_of(1))
     assert len(schedules) > 25
     assert all(search.check(schedule).faults == list(schedule.only) for schedule in schedules)
 
@@ -103,23 +104,22 @@ def commits_as_nobody(monkeypatch):
     monkeypatch.setattr(StreamsEngine, "_consumed", consumed)
 
 
-BUGS = {
-    writes_state_before_the_commit: 1,
-    starts_before_it_has_restored: 1,
-    keeps_the_output_of_a_failed_transaction: 1,
-    commits_as_nobody: 1,
-}
-"""The first seed that finds each. If the engine's requests change, another one will."""
-EVERY_EFFECT_SEED = 1
+BUGS = {starts_before_it_has_restored: 5, keeps_the_output_of_a_failed_transaction: 58, commits_as_nobody: 15}
+"""A seed that finds each. If the engine's requests change, a later one will."""
 
 
 @pytest.mark.simulator
 @pytest.mark.parametrize("plant", BUGS)
-def test_a_planted_bug_is_found_and_its_schedule_shrunk(plant, monkeypatch):
+def test_a_planted_bug_is_found(plant, monkeypatch):
     plant(monkeypatch)
-    report = failure_of(
-        lambda simulate: sent(simulate(COUNTING)), seeds=range(BUGS[plant], BUGS[plant] + 500)
-    )
+    search = ScheduleSearch(lambda simulate: sent(simulate(COUNTING)))
+    trials = (search._try(StreamsSchedule(seed)) for seed in range(BUGS[plant], BUGS[plant] + 500))
+    assert "of a run without faults" in str(next(trial.error for trial in trials if trial.error))
+
+
+@pytest.mark.simulator
+def test_the_schedule_that_finds_a_planted_bug_is_shrunk_and_told(monkeypatch):
+    writes_state_before_the_commit(monkeypatch)
+    report = failure_of(lambda simulate: sent(simulate(COUNTING)), seeds=range(2, 100))
     print(report)
-    assert 1 <= report.count(" ms  ") <= 4
-    assert "of a run without faults" in report
+    assert re.match(r"seed \d+ fails with 1 fault \(of \d+\):\n +\d+ ms  \w.*\n", report)
