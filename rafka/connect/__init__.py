@@ -1,0 +1,37 @@
+"""Connectors carry records between topics and other systems. The manual is docs/connect/.
+
+These names are all that the author of a connector needs; `rafka.connect.testing` tests the result.
+"""
+
+from rafka.connect.connector import ConnectorContext, SinkConnector, SourceConnector
+from rafka.connect.errors import FatalError, RejectedRecord, RetriableError, SettingError
+from rafka.connect.records import (
+    ConnectRecord,
+    RecordOrigin,
+    SinkBatch,
+    SourceBatch,
+    SourcePositions,
+    fields_of,
+    to_bytes,
+)
+from rafka.connect.settings import ByteSize
+from rafka.core.config.security.secret import Secret
+
+__all__ = [
+    "ByteSize",
+    "ConnectRecord",
+    "ConnectorContext",
+    "FatalError",
+    "RecordOrigin",
+    "RejectedRecord",
+    "RetriableError",
+    "Secret",
+    "SettingError",
+    "SinkBatch",
+    "SinkConnector",
+    "SourceBatch",
+    "SourceConnector",
+    "SourcePositions",
+    "fields_of",
+    "to_bytes",
+]

@@ -1,0 +1,104 @@
+"""The connectors that a pipeline can name: built in, installed with an entry point, or in a Python file."""
+
+import sys
+from importlib import import_module
+from importlib.metadata import entry_points
+from importlib.util import module_from_spec, spec_from_file_location
+from pathlib import Path
+from typing import Any, Literal, NamedTuple, get_type_hints
+
+from rafka.connect.connector import Connector, NoSettings, SinkConnector, SourceConnector
+from rafka.connect.errors import SettingError
+from rafka.connect.settings import suggestion
+
+ConnectorRole = Literal["source", "sink"]
+TOPIC = "topic"
+"""The type that stands for the cluster's own topics. The worker reads and writes them itself."""
+PACKAGE = "rafka.connect.connectors"
+
+
+class ConnectorType(NamedTuple):
+    """A row of the catalogue. target: "module:Class"; extra: the one of Rafka's extras that has its libraries."""
+
+    name: str
+    role: ConnectorRole
+    target: str
+    summary: str
+    extra: str = ""
+
+
+BUILT_IN = (
+    ConnectorType(TOPIC, "source", "", "topics of the cluster"),
+    ConnectorType(TOPIC, "sink", "", "topics of the cluster"),
+)
+"""A module is imported only when a pipeline names its type, so it may import its libraries at the top."""
+
+
+def connector_types(role: ConnectorRole) -> dict[str, ConnectorType]:
+    """Return the built-in types, and those of the entry points `rafka.sources` or `rafka.sinks`."""
+    installed = {
+        one.name: ConnectorType(
+            one.name, role, one.value, f"from {one.dist.name if one.dist else one.module}"
+        )
+        for one in entry_points(group=f"rafka.{role}s")
+    }
+    return installed | {one.name: one for one in BUILT_IN if one.role == role}
+
+
+def find_connector(name: str, role: ConnectorRole, folder: Path) -> type[Connector]:
+    """Return the class of a type, or of "file.py:Class" or "module:Class". Raises SettingError."""
+    known = connector_types(role)
+    if ":" not in name and name not in known:
+        if name in connector_types("sink" if role == "source" else "source"):
+            raise SettingError("type", f"{name} cannot be a {role}")
+        raise SettingError("type", f"there is no {role} of this type; {suggestion(name, known)}")
+    row = known.get(name) or ConnectorType(name, role, name, "")
+    found = load_object("type", row.target, folder, row.extra)
+    base = SourceConnector if role == "source" else SinkConnector
+    if not (isinstance(found, type) and issubclass(found, base)):
+        raise SettingError("type", f"{row.target} does not derive from rafka.connect.{base.__name__}")
+    if missing := sorted(getattr(found, "__abstractmethods__", ())):
+        raise SettingError("type", f"{row.target} lacks the method {missing[0]}")
+    return found
+
+
+def settings_class(kind: type[Connector]) -> type[Any]:
+    """Return the class with which a connector has annotated its `settings`."""
+    declared: type[Any] = get_type_hints(kind)["settings"]
+    return NoSettings if declared is Any else declared  # type: ignore[comparison-overlap]  # Any is a class too
+
+
+def load_object(setting: str, target: str, folder: Path, extra: str = "") -> object:
+    """Import what "module:name" or "file.py:name" names. Raises SettingError."""
+    place, _, name = target.rpartition(":")
+    if not place or not name:
+        raise SettingError(setting, 'expected "file.py:name" or "module:name"')
+    try:
+        module = _run_file(folder / place) if place.endswith(".py") else import_module(place)
+    except Exception as error:
+        if extra and isinstance(error, ImportError):
+            raise SettingError(setting, f"a library is missing: pip install 'rafka[{extra}]'") from error
+        raise SettingError(setting, f"cannot load {place}: {type(error).__name__}: {error}") from error
+    if not hasattr(module, name):
+        public = [one for one, content in vars(module).items() if callable(content) and one[0] != "_"]
+        raise SettingError(setting, f"{place} has no {name}; {suggestion(name, public)}")
+    return getattr(module, name)
+
+
+def _run_file(path: Path) -> object:
+    """Import a file once, under a name that no package has. It may import its neighbours."""
+    path = path.resolve()
+    name = "rafka_pipeline_" + str(path).encode(errors="surrogateescape").hex()
+    if name not in sys.modules:
+        spec = spec_from_file_location(name, path)
+        assert spec is not None
+        assert spec.loader is not None
+        if str(path.parent) not in sys.path:
+            sys.path.append(str(path.parent))
+        sys.modules[name] = module_from_spec(spec)
+        try:
+            spec.loader.exec_module(sys.modules[name])
+        except BaseException:
+            del sys.modules[name]
+            raise
+    return sys.modules[name]

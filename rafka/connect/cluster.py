@@ -1,0 +1,50 @@
+"""The way to a cluster, and the clients that use it."""
+
+from collections.abc import Mapping
+from typing import Any
+
+import attrs
+
+from rafka.client.blocking import Admin, Consumer, Producer
+from rafka.client.errors import BrokerError, NotThere
+from rafka.client.security.settings import ClientSecurity
+from rafka.core.errors import ErrorCode
+
+OPERATION_TIMEOUT_MS = 20_000
+"""Shorter than a client's default, so that a connector's status soon shows that the cluster is away."""
+
+
+@attrs.frozen
+class ClusterAccess:
+    """Addresses and credentials. The methods take the options of the clients that they return."""
+
+    bootstrap: str
+    security: ClientSecurity | None = None
+    client_id: str = "rafka-connect"
+
+    def producer(self, **options: Any) -> Producer:
+        return Producer(self.bootstrap, **self._with(options))
+
+    def consumer(self, *topics: str, **options: Any) -> Consumer:
+        """Return a consumer of committed records that commits nothing by itself."""
+        defaults = {"isolation_level": "read_committed", "enable_auto_commit": False}
+        return Consumer(self.bootstrap, *topics, **self._with(defaults | options))
+
+    def admin(self, **options: Any) -> Admin:
+        return Admin(self.bootstrap, **self._with(options))
+
+    def _with(self, options: dict[str, Any]) -> dict[str, Any]:
+        ours = {"security": self.security, "client_id": self.client_id}
+        return ours | {"operation_timeout_ms": OPERATION_TIMEOUT_MS} | options
+
+
+def ensure_topic(admin: Admin, name: str, partitions: int, configs: Mapping[str, str]) -> None:
+    """Create a topic unless it exists, which then needs no right to create. Raises ClientError."""
+    try:
+        admin.describe_topic(name)
+    except NotThere:
+        try:
+            admin.create_topic(name, partitions, configs=configs)
+        except BrokerError as error:
+            if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
+                raise

@@ -1,0 +1,115 @@
+"""The two classes from which connectors derive.
+
+A connector never recovers by itself. After any failure the worker closes it, and opens a new instance at the last
+committed position, exactly as after a crash. So there is one way to resume, and every run exercises it.
+"""
+
+import logging
+import threading
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, ClassVar
+
+import attrs
+
+from rafka.client.offsets import TopicPartition
+from rafka.connect.cluster import ClusterAccess
+from rafka.connect.errors import RetriableError
+from rafka.connect.records import SinkBatch, SourceBatch, SourcePositions
+
+
+@attrs.frozen
+class ConnectorContext:
+    """What a connector knows of its surroundings."""
+
+    pipeline: str
+    """The pipeline's name: letters, digits, ".", "_" and "-". It stays the same over restarts."""
+    cluster: ClusterAccess | None = None
+    """The pipeline's cluster, for the rare connector that needs clients of its own; None in a dry run."""
+    stopping: threading.Event = attrs.field(factory=threading.Event)
+    """Set at shutdown. Pause with `stopping.wait(seconds)`, not with `time.sleep`."""
+    log: Callable[[str], None] = logging.getLogger("rafka.connect").info
+    """Writes a line to the log, with secrets removed."""
+
+
+@attrs.frozen
+class NoSettings:
+    """The settings of a connector that has none."""
+
+
+class Connector:
+    """What sources and sinks share. A subclass declares `settings: ItsClass`, an attrs class or a dataclass.
+
+    The constructor must not touch the other system: that is for `open`.
+    """
+
+    settings: Any
+    retriable: ClassVar[tuple[type[Exception], ...]] = (ConnectionError, TimeoutError)
+    """The exceptions that mean the same as RetriableError. Any other ends the process, which is then restarted."""
+
+    def __init__(self, settings: Any, context: ConnectorContext) -> None:
+        self.settings = settings
+        self.context = context
+
+    def is_retriable(self, error: Exception) -> bool:
+        """Whether waiting may cure an error. Override it where the class of an exception does not tell."""
+        return isinstance(error, (RetriableError, *self.retriable))
+
+    def check(self) -> None:
+        """Try the settings on the other system without changing it, for `rafka connect validate --connect`."""
+
+    def close(self) -> None:
+        """Release connections and files, also after an `open` that failed. A crash skips it, so it saves nothing."""
+
+
+class SourceConnector(Connector, ABC):
+    """Reads another system.
+
+    One that can be read again from a position is delivered exactly once. A queue has no positions: it is
+    acknowledged after the commit, and delivered at least once.
+    """
+
+    def open(self, positions: SourcePositions) -> None:
+        """Connect, and go to the committed positions. At the first start there are none."""
+
+    @abstractmethod
+    def poll(self, timeout_s: float) -> SourceBatch | None:
+        """Return the next records, some thousands at most; None after waiting about `timeout_s` in vain.
+
+        The worker polls again only after it has committed this batch, which holds back a fast source.
+        """
+
+    def acknowledge(self, batch: SourceBatch) -> None:
+        """Tell the other system that a batch is committed. A crash may come between the commit and this call."""
+
+    def lag(self) -> Mapping[str, int]:
+        """Return how much waits to be read, by unit ("records" or "bytes"), if known. Called every few seconds."""
+        return {}
+
+
+class SinkConnector(Connector, ABC):
+    """Writes to another system: at least once, or exactly once if it stores offsets together with the records."""
+
+    format: ClassVar[str] = "json"
+    """How values are read unless the pipeline says otherwise. With "bytes", keys stay bytes too."""
+    batch_records: int = 2000
+    batch_bytes: int = 16 << 20
+    batch_s: float = 0.0
+    """A batch is written once it has that many records or bytes, or is that old. `open` may set all three."""
+
+    def open(self) -> None:
+        """Connect."""
+
+    def stored_offsets(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int] | None:
+        """Return the next offset to read for the partitions that have one; None leaves offsets to the group.
+
+        It is called whenever partitions are assigned. A sink that keeps offsets stores each `stop` of `batch.offsets`
+        atomically with the records. If the stored offset is above the batch's `start`, another worker has written
+        those records: the sink then writes nothing, and raises RetriableError.
+        """
+        del partitions
+        return None
+
+    @abstractmethod
+    def write(self, batch: SinkBatch) -> None:
+        """Write a batch, and return only when it is durable. The group's offsets are committed next."""

@@ -1,0 +1,144 @@
+"""Records and batches, as connectors and transforms see them."""
+
+import json
+from base64 import b64encode
+from collections.abc import Callable, Mapping
+from datetime import date, time
+from decimal import Decimal
+from typing import Any, NamedTuple, TypeAlias
+from uuid import UUID
+
+import attrs
+
+from rafka.client.consumer.partition import ConsumerRecord
+from rafka.client.offsets import TopicPartition
+from rafka.connect.errors import RejectedRecord
+
+SourcePositions: TypeAlias = Mapping[str, Any]
+"""How far a source has read: for each of its streams, by a name of its choice, any value that JSON can hold."""
+RecordOrigin: TypeAlias = ConsumerRecord
+"""A record as it is in its topic: topic, partition, offset, timestamp, and key, value and headers as bytes."""
+
+
+@attrs.frozen
+class ConnectRecord:
+    """A record on its way. value, key: bytes, text, or what JSON can hold; a value of None is a tombstone."""
+
+    value: Any
+    key: Any = None
+    topic: str = ""
+    """The stream that the record belongs to. It chooses the topic or table, unless the sink names one."""
+    headers: tuple[tuple[str, bytes | None], ...] = ()
+    timestamp: int | None = None
+    """In ms; None for the time at which it is written."""
+    partition: int | None = None
+    """The partition to write to; None lets the key choose."""
+    origin: RecordOrigin | None = attrs.field(default=None, eq=False, repr=False)
+    """Where it was read. Every record that a sink gets has one; a transform may make several records of one."""
+
+
+@attrs.define
+class SourceBatch:
+    """The result of a poll. Its records and positions are committed in one transaction, or not at all."""
+
+    records: list[ConnectRecord] = attrs.field(factory=list)
+    positions: dict[str, Any] = attrs.field(factory=dict)
+    """The streams that have moved, with their positions after these records. None forgets a stream."""
+    receipts: list[Any] = attrs.field(factory=list)
+    """Whatever the connector needs in `acknowledge`, such as delivery tags."""
+    is_last: bool = False
+    """Whether the source has ended."""
+    rejected: list[tuple[ConnectRecord, str]] = attrs.field(factory=list)
+
+    def reject(self, record: ConnectRecord, reason: str) -> None:
+        """Make a dead letter of unreadable input. A pipeline without dead letters stops instead."""
+        self.rejected.append((record, reason))
+
+
+@attrs.frozen
+class SinkBatch:
+    """Records to write, in the order of each partition.
+
+    offsets: for each partition, those that the batch covers; `stop` is the next to read. Filters and dead letters
+    leave gaps, so there may be offsets without any record.
+    """
+
+    records: list[ConnectRecord]
+    offsets: Mapping[TopicPartition, range]
+    reject: Callable[[ConnectRecord, str], None]
+    """Call it with a record that can never be written, and the reason; then go on without that record.
+
+    It returns once the dead letter is stored. In a pipeline without dead letters it raises FatalError.
+    """
+
+
+class EncodedRecord(NamedTuple):
+    """A record that is ready for a producer."""
+
+    topic: str
+    key: bytes | None
+    value: bytes | None
+    headers: tuple[tuple[str, bytes | None], ...] = ()
+    timestamp: int | None = None
+    partition: int | None = None
+
+
+def _plain(content: object) -> str:
+    if isinstance(content, date | time):
+        return content.isoformat()
+    if isinstance(content, bytes | bytearray | memoryview):
+        return b64encode(content).decode()
+    if isinstance(content, Decimal | UUID):
+        return str(content)
+    raise TypeError(f"JSON has no {type(content).__name__}")
+
+
+_encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), allow_nan=False, default=_plain).encode
+
+
+def to_json(content: object) -> str:
+    """Return JSON, with times in ISO 8601, decimals as text and bytes in base64. Raises RejectedRecord."""
+    try:
+        return _encode(content)
+    except (TypeError, ValueError, RecursionError) as error:
+        raise RejectedRecord(f"it cannot be written as JSON: {error}") from error
+
+
+def to_bytes(content: object) -> bytes | None:
+    """Return bytes and None as they are, text as UTF-8, and anything else as JSON. Raises RejectedRecord."""
+    if content is None or isinstance(content, bytes):
+        return content
+    try:
+        return (content if isinstance(content, str) else to_json(content)).encode()
+    except UnicodeEncodeError as error:
+        raise RejectedRecord("its text is not valid Unicode") from error
+
+
+def _number(text: str) -> float | Decimal:
+    """Keep the digits that a float would round away."""
+    number = float(text)
+    is_short = len(text) < 16 and "e" not in text and "E" not in text
+    return number if is_short or Decimal(repr(number)) == Decimal(text) else Decimal(text)
+
+
+def _no_constant(name: str) -> None:
+    raise ValueError(f"{name} is no number")
+
+
+_decode = json.JSONDecoder(parse_float=_number, parse_constant=_no_constant).decode
+
+
+def from_json(data: bytes | str) -> Any:
+    """Read JSON. A number that a float would round becomes a Decimal. Raises RejectedRecord."""
+    try:
+        return _decode(data if isinstance(data, str) else data.decode("utf-8-sig"))
+    except (ValueError, RecursionError, ArithmeticError) as error:
+        raise RejectedRecord(f"it is not JSON: {error}") from error
+
+
+def fields_of(record: ConnectRecord) -> dict[str, Any]:
+    """Return a record's value as fields; bytes and text are read as JSON. Raises RejectedRecord."""
+    content = from_json(record.value) if isinstance(record.value, bytes | str) else record.value
+    if not isinstance(content, dict):
+        raise RejectedRecord(f"its value is of type {type(content).__name__}, not an object with fields")
+    return content

@@ -1,0 +1,227 @@
+"""The worker's ports on a real cluster.
+
+A source's positions are stored as Kafka Connect does for an exactly-once source (KIP-618): as JSON in a compacted
+topic of the connector's own, written by the transactional producer that writes the records. A sink is a static member
+of the group `connect-<pipeline>`, so a restarted worker takes over at once, and its predecessor is fenced.
+"""
+
+import json
+import threading
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, suppress
+from typing import Any
+
+from rafka.client.blocking import Consumer, Producer
+from rafka.client.errors import ClientError, NotThere
+from rafka.client.offsets import LATEST, TopicPartition
+from rafka.connect.cluster import ClusterAccess, ensure_topic
+from rafka.connect.errors import FatalError, RetriableError
+from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions, to_bytes
+from rafka.connect.worker.ports import OffsetLookup
+from rafka.connect.worker.task import LETTER_BYTES_MAX, ConnectTask
+
+TOPICS_MAX = 1000
+"""A route by a field with endless values would otherwise fill the cluster with topics."""
+OVERHEAD_BYTES = 40_000
+"""Room for a batch's header and a dead letter's headers."""
+POSITIONS_TOPIC = {"cleanup.policy": "compact", "segment.bytes": str(16 << 20)}
+DELIVERY_TIMEOUT_MS = 45_000
+
+
+def _discard(client: Producer | Consumer) -> None:
+    with suppress(ClientError):
+        client.close()
+
+
+class _TopicWriter:
+    """A producer that creates the topics that it writes to."""
+
+    def __init__(self, cluster: ClusterAccess, task: ConnectTask, stack: ExitStack, name: str | None) -> None:
+        self._task = task
+        self._limit = max(LETTER_BYTES_MAX, task.writes.max_record if task.writes else 0) + OVERHEAD_BYTES
+        self._known: set[str] = set()
+        self.admin = stack.enter_context(cluster.admin())
+        self.producer = cluster.producer(
+            transactional_id=name,
+            max_request_size=self._limit,
+            delivery_timeout_ms=DELIVERY_TIMEOUT_MS,
+            allow_auto_create_topics=False,
+        )
+        stack.callback(_discard, self.producer)
+
+    def fence(self) -> None:
+        """Wait for the producer's epoch, which ends the transactions of its predecessors."""
+        with self.producer.transaction():
+            pass
+
+    def prepare(self, records: Sequence[EncodedRecord]) -> None:
+        """Create the missing topics."""
+        new = {record.topic for record in records} - self._known
+        if len(self._known) + len(new) > TOPICS_MAX:
+            raise FatalError(f"the pipeline would write to more than {TOPICS_MAX:,} topics: check its routes")
+        for topic in sorted(new):
+            writes = None if topic == self._task.dead_letters else self._task.writes
+            configs = {"cleanup.policy": "compact"} if writes and writes.compact else {}
+            if self._limit > 1 << 20:
+                configs["max.message.bytes"] = str(self._limit)
+            ensure_topic(self.admin, topic, (writes and writes.partitions) or -1, configs)
+            self._known.add(topic)
+
+    def enqueue(self, records: Sequence[EncodedRecord]) -> list[Any]:
+        """Hand records to the producer, and return their deliveries."""
+        enqueue = self.producer.enqueue
+        return [
+            enqueue(topic, value, key=key, headers=headers, timestamp=timestamp, partition=partition)
+            for topic, key, value, headers, timestamp, partition in records
+        ]
+
+
+class KafkaOutput:
+    """A SourceOutput."""
+
+    def __init__(self, cluster: ClusterAccess, task: ConnectTask, stopping: threading.Event) -> None:
+        self._cluster, self._pipeline, self._stopping = cluster, task.pipeline, stopping
+        self._place = TopicPartition(f"connect-{task.pipeline}-offsets", 0)
+        self._stack = ExitStack()
+        self._writer = _TopicWriter(cluster, task, self._stack, f"connect-{task.pipeline}")
+
+    def take_over(self) -> SourcePositions:
+        place, admin = self._place, self._writer.admin
+        ensure_topic(admin, place.topic, 1, POSITIONS_TOPIC)
+        self._writer.fence()
+        end = admin.list_offsets({place: LATEST})[place].offset  # past the stable offset, if markers are late
+        stored: dict[bytes | None, bytes | None] = {}
+        with self._cluster.consumer(auto_offset_reset="earliest", fetch_max_wait_ms=50) as consumer:
+            consumer.assign([place])
+            while consumer.position(place) < end:
+                if self._stopping.is_set():
+                    raise RetriableError("stopped while reading the positions")
+                stored.update((one.key, one.value) for one in consumer.poll(0.05))
+        try:
+            return {
+                json.loads(key)[1]["stream"]: json.loads(one) for key, one in stored.items() if key and one
+            }
+        except (ValueError, LookupError, TypeError) as error:
+            raise FatalError(
+                f"{place.topic} has a record that is no position: write a tombstone for it"
+            ) from error
+
+    def commit(self, records: Sequence[EncodedRecord], positions: SourcePositions) -> None:
+        writer = self._writer
+        moved = [
+            EncodedRecord(
+                self._place.topic,
+                to_bytes([self._pipeline, {"stream": stream}]),
+                None if position is None else json.dumps(position).encode(),
+                partition=0,
+            )
+            for stream, position in positions.items()
+        ]
+        writer.prepare(records)
+        with writer.producer.transaction():
+            writer.enqueue([*records, *moved])
+
+    def close(self) -> None:
+        self._stack.close()
+
+
+class KafkaInput:
+    """A SinkInput. instance: tells apart the workers that share a pipeline's partitions."""
+
+    def __init__(self, cluster: ClusterAccess, task: ConnectTask, instance: str) -> None:
+        assert task.reads is not None
+        self._cluster, self._task, self._reads, self._instance = cluster, task, task.reads, instance
+        self._group = f"connect-{task.pipeline}"
+        self._stack = ExitStack()
+        name = f"{self._group}/{instance}" if task.writes else None
+        self._writer = _TopicWriter(cluster, task, self._stack, name)
+        self._consumer: Consumer
+        self._is_assigned = False
+
+    def join(self, lookup: OffsetLookup) -> None:
+        for topic in self._reads.topic:
+            try:
+                self._writer.admin.describe_topic(topic)
+            except NotThere:
+                raise RetriableError(f"the topic {topic} does not exist yet") from None
+        if self._task.writes:
+            self._writer.fence()
+
+        def assigned(consumer: Consumer, partitions: list[TopicPartition]) -> None:
+            self._position(consumer, partitions, lookup(partitions))
+            self._is_assigned = True
+
+        def withdrawn(_consumer: Consumer, _partitions: list[TopicPartition]) -> None:
+            self._is_assigned = False
+            lookup([])
+
+        self._consumer = self._cluster.consumer(
+            *self._reads.topic,
+            group_id=self._group,
+            group_instance_id=self._instance,
+            auto_offset_reset="earliest",  # records that retention has removed must not take the rest along
+            max_poll_records=100_000,
+            fetch_max_bytes=8 << 20,
+            fetch_max_wait_ms=200,
+            on_assign=assigned,
+            on_revoke=withdrawn,
+            on_lost=withdrawn,
+        )
+        self._stack.callback(self._leave)
+
+    def _leave(self) -> None:
+        with suppress(ClientError):  # as after an error, so that no callback reaches the closed sink
+            self._consumer.__exit__(RetriableError, RetriableError(), None)
+
+    def _position(
+        self, consumer: Consumer, partitions: list[TopicPartition], own: Mapping[TopicPartition, int] | None
+    ) -> None:
+        """Seek to the sink's offsets, else to the group's, else to where a new pipeline starts."""
+        if not partitions:
+            return
+        ends = consumer.end_offsets(partitions)
+        starts = consumer.beginning_offsets(partitions)
+        if own is None or self._reads.start == "latest":
+            committed = consumer.committed(partitions)
+            if self._reads.start == "latest" and (
+                new := {p: ends[p] for p in partitions if p not in committed}
+            ):
+                consumer.commit(new)
+                committed |= new
+            starts |= committed
+        for place in partitions:
+            if own is not None and place in own:
+                if own[place] > self._writer.admin.list_offsets({place: LATEST})[place].offset:
+                    raise FatalError(
+                        f"the sink has stored offset {own[place]} of {place}, which ends at {ends[place]}:"
+                        " if the topic was made anew, give the pipeline a new name"
+                    )
+                starts[place] = own[place]
+            consumer.seek(place, starts[place])
+
+    def poll(self, timeout_s: float, records_max: int) -> list[RecordOrigin]:
+        return self._consumer.poll(timeout_s, records_max)
+
+    def set_aside(self, letters: Sequence[EncodedRecord]) -> None:
+        self._writer.prepare(letters)
+        deliveries = self._writer.enqueue(letters)
+        self._writer.producer.flush()
+        for delivery in deliveries:
+            delivery.result()
+
+    def commit(self, offsets: Mapping[TopicPartition, int]) -> None:
+        self._consumer.commit(offsets)
+
+    def forward(self, records: Sequence[EncodedRecord]) -> None:
+        self._writer.prepare(records)
+        with self._writer.producer.transaction(self._consumer):
+            self._writer.enqueue(records)
+
+    def lag(self) -> int | None:
+        if not self._is_assigned:
+            return None
+        ends = self._consumer.end_offsets(self._consumer.assignment())
+        return sum(max(0, end - self._consumer.position(place)) for place, end in ends.items())
+
+    def close(self) -> None:
+        self._stack.close()

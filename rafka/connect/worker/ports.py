@@ -1,0 +1,46 @@
+"""What the worker's loops need of the cluster. `kafka.py` is the real thing, and `memory.py` a stand-in."""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Protocol, TypeAlias
+
+from rafka.client.offsets import TopicPartition
+from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions
+
+OffsetLookup: TypeAlias = Callable[[Sequence[TopicPartition]], Mapping[TopicPartition, int] | None]
+"""Called with each new assignment. Returns a sink's own offsets, or None for the group's."""
+
+
+class SourceOutput(Protocol):
+    """Where a source's records and positions go."""
+
+    def take_over(self) -> SourcePositions:
+        """Fence every earlier worker of the pipeline, and then return the committed positions."""
+
+    def commit(self, records: Sequence[EncodedRecord], positions: SourcePositions) -> None:
+        """Store records and positions in one transaction."""
+
+    def close(self) -> None: ...
+
+
+class SinkInput(Protocol):
+    """Where a sink's records come from."""
+
+    def join(self, lookup: OffsetLookup) -> None:
+        """Join the pipeline's group."""
+
+    def poll(self, timeout_s: float, records_max: int) -> list[RecordOrigin]:
+        """Return committed records. A rebalance calls the look-up first, and goes back to the stored offsets."""
+
+    def set_aside(self, letters: Sequence[EncodedRecord]) -> None:
+        """Store dead letters."""
+
+    def commit(self, offsets: Mapping[TopicPartition, int]) -> None:
+        """Commit the group's offsets."""
+
+    def forward(self, records: Sequence[EncodedRecord]) -> None:
+        """Store records, and the offsets of all that was polled, in one transaction."""
+
+    def lag(self) -> int | None:
+        """Return the number of offsets that have yet to be polled; None before the first assignment."""
+
+    def close(self) -> None: ...

@@ -1,0 +1,78 @@
+"""The worker: it gives a task one life after another, with growing pauses, for as long as waiting may help."""
+
+from contextlib import closing
+
+from rafka.client.errors import (
+    AuthenticationFailed,
+    BrokerError,
+    ClientError,
+    Fenced,
+    TransactionAborted,
+    Unsupported,
+    is_retriable,
+)
+from rafka.connect.errors import FatalError, RejectedRecord, RetriableError
+from rafka.connect.worker.kafka import KafkaInput, KafkaOutput
+from rafka.connect.worker.loops import TaskRun, run_copy, run_sink, run_source
+from rafka.core.errors import ErrorCode
+
+PAUSE_S_MIN, PAUSE_S_MAX = 0.2, 30.0
+PASSING = (
+    ErrorCode.INVALID_PRODUCER_EPOCH,
+    ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+    ErrorCode.INVALID_TXN_STATE,
+    ErrorCode.TRANSACTION_ABORTABLE,
+    ErrorCode.UNKNOWN_SERVER_ERROR,
+    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    ErrorCode.UNKNOWN_TOPIC_ID,
+    ErrorCode.INVALID_REPLICATION_FACTOR,
+    ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+)
+"""Errors that a client does not retry, but that new clients may not get: an id has expired, or brokers are down."""
+
+
+def run_task(run: TaskRun, instance: str = "0") -> None:
+    """Run a task until it ends or is stopped. Raises FatalError, and whatever a connector raises unexpectedly."""
+    pause_s = PAUSE_S_MIN
+    while not run.context.stopping.is_set():
+        written, turns = run.progress.read, run.turns
+        try:
+            _live(run, instance)
+        except RetriableError as error:
+            problem = str(error)
+        except RejectedRecord as error:
+            raise FatalError(f"a record is rejected: {error}") from error
+        except ClientError as error:
+            _check_passing(error)
+            problem = f"the cluster: {error}"
+        else:
+            return
+        if run.progress.read > written or run.turns > turns + 50:
+            pause_s = PAUSE_S_MIN
+        progress = run.progress
+        progress.state, progress.error = "waiting", run.task.scrub(problem)
+        progress.retries += 1
+        run.context.log(f"{progress.error}; trying again in {pause_s:g} s")
+        run.context.stopping.wait(pause_s)
+        pause_s = min(2 * pause_s, PAUSE_S_MAX)
+
+
+def _live(run: TaskRun, instance: str) -> None:
+    task, cluster = run.task, run.context.cluster
+    assert cluster is not None
+    if task.reads is None:
+        with closing(KafkaOutput(cluster, task, run.context.stopping)) as output:
+            run_source(run, output)
+    else:
+        with closing(KafkaInput(cluster, task, instance)) as topics:
+            (run_sink if task.writes is None else run_copy)(run, topics)
+
+
+def _check_passing(error: ClientError) -> None:
+    """Raise FatalError unless new clients may succeed."""
+    cause = error.cause if isinstance(error, TransactionAborted) else error
+    if isinstance(cause, Fenced) and cause.code != ErrorCode.INVALID_PRODUCER_ID_MAPPING:
+        raise FatalError("another worker has taken over this pipeline, so this one ends") from error
+    is_refusal = isinstance(cause, BrokerError) and not is_retriable(cause) and cause.code not in PASSING
+    if is_refusal or isinstance(cause, AuthenticationFailed | Unsupported):
+        raise FatalError(f"the cluster refuses: {cause}") from error

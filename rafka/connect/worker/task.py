@@ -1,0 +1,94 @@
+"""A task is what one process does: it moves records between one connector and the cluster."""
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, TypeAlias
+
+import attrs
+
+from rafka.connect.connector import Connector, ConnectorContext
+from rafka.connect.errors import FatalError, RejectedRecord
+from rafka.connect.pipeline.topics import TopicSinkSettings, TopicSourceSettings
+from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, to_bytes
+
+RecordTransform: TypeAlias = Callable[[ConnectRecord], Iterable[ConnectRecord]]
+"""Returns what becomes of a record: none, one or several. Raises RejectedRecord."""
+ERROR_PREFIX = "__connect.errors."
+"""That of the headers of Kafka Connect's dead letters (KIP-298)."""
+LETTER_BYTES_MAX = 1_000_000
+REASON_MAX = 1000
+
+
+@attrs.frozen(kw_only=True)
+class ConnectTask:
+    """It reads a topic or its connector, and writes to the other; without a connector it copies topic to topic."""
+
+    pipeline: str
+    connector: type[Connector] | None = None
+    settings: Any = None
+    type_name: str = "topic"
+    reads: TopicSourceSettings | None = None
+    writes: TopicSinkSettings | None = None
+    is_linked: bool = False
+    """Whether its topic only links the pipeline's two connectors."""
+    transforms: Sequence[RecordTransform] = ()
+    dead_letters: str | None = None
+    scrub: Callable[[str], str] = str
+    """Removes the pipeline's secrets from a text."""
+
+    @property
+    def role(self) -> str:
+        return "source" if self.reads is None else "sink"
+
+    def instantiate(self, context: ConnectorContext) -> Any:
+        """Return a new instance of the connector."""
+        assert self.connector is not None
+        return self.connector(self.settings, context)
+
+    def transformed(self, record: ConnectRecord) -> list[ConnectRecord]:
+        """Apply all transforms. Raises RejectedRecord."""
+        records = [record]
+        for transform in self.transforms:
+            records = [result for one in records for result in transform(one)]
+        return records
+
+    def dead_letter(self, record: ConnectRecord | RecordOrigin, reason: str) -> EncodedRecord:
+        """Return the dead letter of a record, as it was before the transforms. Raises FatalError if there are none."""
+        origin = record.origin if isinstance(record, ConnectRecord) else record
+        reason = self.scrub(reason)[:REASON_MAX]
+        if self.dead_letters is None:
+            where = f"offset {origin.offset} of {origin.topic}-{origin.partition}" if origin else "the source"
+            raise FatalError(
+                f"a record from {where} is rejected: {reason}; to set it aside, set dead_letters"
+            )
+        notes: dict[str, object] = {"connector.name": self.pipeline, "exception.message": reason}
+        if origin is not None:
+            record = origin
+            notes |= {"topic": origin.topic, "partition": origin.partition, "offset": origin.offset}
+        key, value, headers = _any_bytes(record.key), _any_bytes(record.value), record.headers
+        size = len(key or b"") + len(value or b"") + sum(4 * len(n) + len(v or b"") + 10 for n, v in headers)
+        if size > LETTER_BYTES_MAX:
+            key, value, headers = key and key[:10_000], value and value[: LETTER_BYTES_MAX - 10_000], ()
+            notes["truncated.from"] = size
+        added = ((ERROR_PREFIX + name, str(note).encode(errors="replace")) for name, note in notes.items())
+        return EncodedRecord(self.dead_letters, key, value, (*headers, *added))
+
+
+def _any_bytes(content: object) -> bytes | None:
+    try:
+        return to_bytes(content)
+    except RejectedRecord:
+        return ascii(content).encode()
+
+
+@attrs.define
+class TaskProgress:
+    """What a task has done since its process began. The worker writes it, and another thread reports it."""
+
+    state: str = "starting"
+    read: int = 0
+    written: int = 0
+    rejected: int = 0
+    retries: int = 0
+    lag: dict[str, int] = attrs.field(factory=dict)
+    error: str = ""
+    last_record_ms: int = 0

@@ -1,0 +1,94 @@
+"""A worker in a thread of the test, against a real broker; and two small connectors."""
+
+import json
+import threading
+from contextlib import contextmanager
+from uuid import uuid4
+
+import attrs
+
+from rafka.connect import ConnectorContext, ConnectRecord, SinkConnector, SourceBatch, SourceConnector
+from rafka.connect.cluster import ClusterAccess
+from rafka.connect.worker.loops import TaskRun
+from rafka.connect.worker.runner import run_task
+
+
+def unique(stem="t"):
+    return f"{stem}_{uuid4().hex[:10]}"
+
+
+def committed(broker, topic):
+    """Return the committed records of a topic; none if it does not exist."""
+    with ClusterAccess(broker.bootstrap).admin() as admin:
+        if topic not in admin.list_topics():
+            return []
+    return broker.records(topic, details=True)
+
+
+def values(records):
+    return [None if one.value is None else json.loads(one.value) for one in records]
+
+
+def run_of(broker, task):
+    return TaskRun(task, ConnectorContext(task.pipeline, ClusterAccess(broker.bootstrap)))
+
+
+def drain(broker, task):
+    """Run a task to the end of its source or its topics; return its progress."""
+    run = run_of(broker, task)
+    run.draining.set()
+    run_task(run)
+    return run.progress
+
+
+@contextmanager
+def running(broker, task, instance="0"):
+    """Run a task during the block, which gets its TaskRun. Its error is raised at the end."""
+    run, errors = run_of(broker, task), []
+
+    def work():
+        try:
+            run_task(run, instance)
+        except BaseException as error:
+            run.progress.state = "failed"
+            errors.append(error)
+
+    thread = threading.Thread(target=work)
+    thread.start()
+    try:
+        yield run
+    finally:
+        run.context.stopping.set()
+        thread.join()
+        if errors:
+            raise errors[0]
+
+
+@attrs.frozen
+class CountSettings:
+    up_to: int
+    step: int = 3
+
+
+class Count(SourceConnector):
+    settings: CountSettings
+
+    def open(self, positions):
+        self.next = positions.get("count", 0)
+
+    def poll(self, timeout_s):
+        numbers = range(self.next, min(self.next + self.settings.step, self.settings.up_to))
+        self.next = numbers.stop
+        records = [ConnectRecord({"n": n}, key=str(n)) for n in numbers]
+        return SourceBatch(records, {"count": self.next}, is_last=self.next == self.settings.up_to)
+
+
+class Collect(SinkConnector):
+    """Appends values to the list that is given as its settings, and rejects those with the field "bad"."""
+
+    def write(self, batch):
+        for record in batch.records:
+            if "bad" in record.value:
+                batch.reject(record, "it is bad")
+            else:
+                self.settings.append(record.value)
