@@ -43,6 +43,7 @@ GROUPS = (
     {
         "registry": "rafka.cli.web.apis:registry",
         "http": "rafka.cli.web.apis:http",
+        "connect": "rafka.cli.connect.commands:connect",
     },
     {
         "health": "rafka.cli.health:health",

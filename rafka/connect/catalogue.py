@@ -30,6 +30,21 @@ class ConnectorType(NamedTuple):
 BUILT_IN = (
     ConnectorType(TOPIC, "source", "", "topics of the cluster"),
     ConnectorType(TOPIC, "sink", "", "topics of the cluster"),
+    ConnectorType("file", "source", f"{PACKAGE}.files.source:FileSource", "CSV, JSON or lines of text"),
+    ConnectorType("file", "sink", f"{PACKAGE}.files.sink:FileSink", "CSV, JSON lines or lines of text"),
+    ConnectorType("sqlite", "source", f"{PACKAGE}.sqlite.source:SqliteSource", "new rows of a table"),
+    ConnectorType("sqlite", "sink", f"{PACKAGE}.sqlite.sink:SqliteSink", "upserts into tables"),
+    ConnectorType(
+        "postgres",
+        "source",
+        f"{PACKAGE}.postgres.source:PostgresSource",
+        "rows and their changes",
+        "postgres",
+    ),
+    ConnectorType(
+        "postgres", "sink", f"{PACKAGE}.postgres.sink:PostgresSink", "upserts into tables", "postgres"
+    ),
+    ConnectorType("mysql", "sink", f"{PACKAGE}.mysql.sink:MysqlSink", "upserts into tables", "mysql"),
 )
 """A module is imported only when a pipeline names its type, so it may import its libraries at the top."""
 
@@ -65,7 +80,7 @@ def find_connector(name: str, role: ConnectorRole, folder: Path) -> type[Connect
 def settings_class(kind: type[Connector]) -> type[Any]:
     """Return the class with which a connector has annotated its `settings`."""
     declared: type[Any] = get_type_hints(kind)["settings"]
-    return NoSettings if declared is Any else declared  # type: ignore[comparison-overlap]  # Any is a class too
+    return NoSettings if declared is Any else declared
 
 
 def load_object(setting: str, target: str, folder: Path, extra: str = "") -> object:

@@ -15,7 +15,7 @@ OPERATION_TIMEOUT_MS = 20_000
 
 
 @attrs.frozen
-class ClusterAccess:
+class ConnectCluster:
     """Addresses and credentials. The methods take the options of the clients that they return."""
 
     bootstrap: str

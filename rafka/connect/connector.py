@@ -13,7 +13,7 @@ from typing import Any, ClassVar
 import attrs
 
 from rafka.client.offsets import TopicPartition
-from rafka.connect.cluster import ClusterAccess
+from rafka.connect.cluster import ConnectCluster
 from rafka.connect.errors import RetriableError
 from rafka.connect.records import SinkBatch, SourceBatch, SourcePositions
 
@@ -24,12 +24,14 @@ class ConnectorContext:
 
     pipeline: str
     """The pipeline's name: letters, digits, ".", "_" and "-". It stays the same over restarts."""
-    cluster: ClusterAccess | None = None
-    """The pipeline's cluster, for the rare connector that needs clients of its own; None in a dry run."""
+    cluster: ConnectCluster | None = None
+    """The pipeline's cluster, for the rare connector that needs clients of its own; None in tests and dry runs."""
     stopping: threading.Event = attrs.field(factory=threading.Event)
     """Set at shutdown. Pause with `stopping.wait(seconds)`, not with `time.sleep`."""
     log: Callable[[str], None] = logging.getLogger("rafka.connect").info
     """Writes a line to the log, with secrets removed."""
+    is_dry_run: bool = False
+    """Whether `rafka connect test` only looks at some records. A source then leaves nothing behind."""
 
 
 @attrs.frozen

@@ -83,7 +83,17 @@ class EncodedRecord(NamedTuple):
     partition: int | None = None
 
 
+class _ExactNumber(Decimal):
+    """A number that was read from JSON and is too long for a float. It is written as a number again."""
+
+
+class _NeedsDigits(Exception):
+    """The standard encoder has met an _ExactNumber, which it could only quote."""
+
+
 def _plain(content: object) -> str:
+    if isinstance(content, _ExactNumber):
+        raise _NeedsDigits
     if isinstance(content, date | time):
         return content.isoformat()
     if isinstance(content, bytes | bytearray | memoryview):
@@ -96,10 +106,23 @@ def _plain(content: object) -> str:
 _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), allow_nan=False, default=_plain).encode
 
 
+def _with_digits(content: object) -> str:
+    if isinstance(content, dict):
+        return (
+            "{" + ",".join(f"{_encode(str(name))}:{_with_digits(one)}" for name, one in content.items()) + "}"
+        )
+    if isinstance(content, list | tuple):
+        return "[" + ",".join(map(_with_digits, content)) + "]"
+    return str(content) if isinstance(content, _ExactNumber) else _encode(content)
+
+
 def to_json(content: object) -> str:
     """Return JSON, with times in ISO 8601, decimals as text and bytes in base64. Raises RejectedRecord."""
     try:
-        return _encode(content)
+        try:
+            return _encode(content)
+        except _NeedsDigits:
+            return _with_digits(content)
     except (TypeError, ValueError, RecursionError) as error:
         raise RejectedRecord(f"it cannot be written as JSON: {error}") from error
 
@@ -118,7 +141,7 @@ def _number(text: str) -> float | Decimal:
     """Keep the digits that a float would round away."""
     number = float(text)
     is_short = len(text) < 16 and "e" not in text and "E" not in text
-    return number if is_short or Decimal(repr(number)) == Decimal(text) else Decimal(text)
+    return number if is_short or Decimal(repr(number)) == Decimal(text) else _ExactNumber(text)
 
 
 def _no_constant(name: str) -> None:

@@ -77,6 +77,7 @@ class SettingsReader:
     def scrub(self, text: str) -> str:
         """Return a text without the secrets, be they plain, escaped or part of a URL."""
         forms = {form for one in self.secrets for form in (one, repr(one)[1:-1], quote(one, safe="")) if form}
+        forms |= {line for one in self.secrets for line in one.splitlines() if len(line) >= 8}
         if not forms:
             return text
         return re.sub("|".join(map(re.escape, sorted(forms, key=len, reverse=True))), HIDDEN, text)

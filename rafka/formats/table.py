@@ -59,6 +59,8 @@ class TableFormat(NamedTuple):
     header_line: int | None
     key_column: str | None
     null: str | None
+    misfit: Callable[[InputError, list[str]], InputRecord] | None = None
+    """Returns what stands for a row of the wrong width, given its cells. By default such a row is an error."""
 
     def entries(self, text: Iterable[bytes], notify: Callable[[str], None]) -> Iterator[InputRecord]:
         """Yield a record for each row that is not empty. Raises InputError."""
@@ -120,7 +122,13 @@ class TableFormat(NamedTuple):
                 problem = (
                     f"the row has {len(cells)} field(s), but the header on line {header_line} has {width}"
                 )
-                raise InputError(line, f"{problem}: correct the row, or use --csv-separator or --header-line")
+                error = InputError(
+                    line, f"{problem}: correct the row, or use --csv-separator or --header-line"
+                )
+                if self.misfit is None:
+                    raise error
+                yield self.misfit(error, cells)
+                continue
             fields = {
                 name: None if cell == self.null else cell for name, cell in zip(names, cells, strict=False)
             }

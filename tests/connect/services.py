@@ -16,6 +16,7 @@ import signal
 import socket
 import subprocess
 import tempfile
+import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -60,9 +61,10 @@ def install(name, *packages):
 
 def wait_until(condition, what="the condition", timeout_s=TIMEOUT_S):
     """Return the first true result of a function."""
-    for _ in attempts(timeout_s):
+    for number, _ in enumerate(attempts(timeout_s)):
         if result := condition():
             return result
+        time.sleep(min(0.2, number / 100))  # a condition may be costly
     raise AssertionError(f"waited in vain for {what}")
 
 

@@ -1,16 +1,23 @@
 """A worker in a thread of the test, against a real broker; and two small connectors."""
 
 import json
+import os
+import signal
+import subprocess
+import sys
 import threading
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from pathlib import Path
 from uuid import uuid4
 
 import attrs
 
 from rafka.connect import ConnectorContext, ConnectRecord, SinkConnector, SourceBatch, SourceConnector
-from rafka.connect.cluster import ClusterAccess
+from rafka.connect.cluster import ConnectCluster
 from rafka.connect.worker.loops import TaskRun
 from rafka.connect.worker.runner import run_task
+from tests.cli.process import ENVIRONMENT
+from tests.connect.services import wait_until
 
 
 def unique(stem="t"):
@@ -19,7 +26,7 @@ def unique(stem="t"):
 
 def committed(broker, topic):
     """Return the committed records of a topic; none if it does not exist."""
-    with ClusterAccess(broker.bootstrap).admin() as admin:
+    with ConnectCluster(broker.bootstrap).admin() as admin:
         if topic not in admin.list_topics():
             return []
     return broker.records(topic, details=True)
@@ -30,7 +37,7 @@ def values(records):
 
 
 def run_of(broker, task):
-    return TaskRun(task, ConnectorContext(task.pipeline, ClusterAccess(broker.bootstrap)))
+    return TaskRun(task, ConnectorContext(task.pipeline, ConnectCluster(broker.bootstrap)))
 
 
 def drain(broker, task):
@@ -92,3 +99,41 @@ class Collect(SinkConnector):
                 batch.reject(record, "it is bad")
             else:
                 self.settings.append(record.value)
+
+
+class Run:
+    """`rafka connect run` in the background. On leaving its block it is stopped, and must end with 0."""
+
+    def __init__(self, broker, path, *words, environment=None):
+        self._log = path.with_suffix(".log")
+        command = [sys.executable, "-m", "rafka", "connect", "run", path, "-b", broker.bootstrap, *words]
+        with self._log.open("w") as log:
+            self.process = subprocess.Popen(command, stderr=log, env=ENVIRONMENT | (environment or {}))
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, error, *_):
+        self.process.terminate()
+        code = self.process.wait(60)
+        print(self.log)
+        assert error or code == 0
+
+    @property
+    def log(self):
+        return self._log.read_text()
+
+    def workers(self, role):
+        """Return the command lines of this run's own processes for a role, by their ids."""
+        pid = self.process.pid
+        children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+        found = {}
+        for child in children:
+            with suppress(OSError):
+                found[int(child)] = Path(f"/proc/{child}/cmdline").read_text()
+        return {child: line for child, line in found.items() if line.endswith(f"\0{role}\0")}
+
+    def kill_worker(self, role):
+        (pid,) = wait_until(lambda: self.workers(role), f"a {role} process")
+        os.kill(pid, signal.SIGKILL)
+        wait_until(lambda: pid not in self.workers(role))

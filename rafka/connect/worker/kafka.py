@@ -14,7 +14,7 @@ from typing import Any
 from rafka.client.blocking import Consumer, Producer
 from rafka.client.errors import ClientError, NotThere
 from rafka.client.offsets import LATEST, TopicPartition
-from rafka.connect.cluster import ClusterAccess, ensure_topic
+from rafka.connect.cluster import ConnectCluster, ensure_topic
 from rafka.connect.errors import FatalError, RetriableError
 from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions, to_bytes
 from rafka.connect.worker.ports import OffsetLookup
@@ -36,7 +36,9 @@ def _discard(client: Producer | Consumer) -> None:
 class _TopicWriter:
     """A producer that creates the topics that it writes to."""
 
-    def __init__(self, cluster: ClusterAccess, task: ConnectTask, stack: ExitStack, name: str | None) -> None:
+    def __init__(
+        self, cluster: ConnectCluster, task: ConnectTask, stack: ExitStack, name: str | None
+    ) -> None:
         self._task = task
         self._limit = max(LETTER_BYTES_MAX, task.writes.max_record if task.writes else 0) + OVERHEAD_BYTES
         self._known: set[str] = set()
@@ -79,7 +81,7 @@ class _TopicWriter:
 class KafkaOutput:
     """A SourceOutput."""
 
-    def __init__(self, cluster: ClusterAccess, task: ConnectTask, stopping: threading.Event) -> None:
+    def __init__(self, cluster: ConnectCluster, task: ConnectTask, stopping: threading.Event) -> None:
         self._cluster, self._pipeline, self._stopping = cluster, task.pipeline, stopping
         self._place = TopicPartition(f"connect-{task.pipeline}-offsets", 0)
         self._stack = ExitStack()
@@ -128,7 +130,7 @@ class KafkaOutput:
 class KafkaInput:
     """A SinkInput. instance: tells apart the workers that share a pipeline's partitions."""
 
-    def __init__(self, cluster: ClusterAccess, task: ConnectTask, instance: str) -> None:
+    def __init__(self, cluster: ConnectCluster, task: ConnectTask, instance: str) -> None:
         assert task.reads is not None
         self._cluster, self._task, self._reads, self._instance = cluster, task, task.reads, instance
         self._group = f"connect-{task.pipeline}"

@@ -11,7 +11,6 @@ from rafka.client.errors import ClientError
 from rafka.client.offsets import TopicPartition
 from rafka.connect.connector import Connector, ConnectorContext, SinkConnector, SourceConnector
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError
-from rafka.connect.pipeline.topics import TopicDecoder, TopicEncoder
 from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, SinkBatch
 from rafka.connect.worker.ports import SinkInput, SourceOutput
 from rafka.connect.worker.task import ConnectTask, TaskProgress
@@ -73,8 +72,7 @@ def closed_afterwards(connector: Connector) -> Iterator[None]:
 def run_source(run: TaskRun, output: SourceOutput) -> None:
     """Poll, commit and acknowledge, until the source ends or is stopped."""
     task = run.task
-    assert task.writes is not None
-    encode = TopicEncoder(task.writes, task.pipeline, is_link=task.is_linked)
+    encode = task.encoder()
     positions = output.take_over()
     source: SourceConnector = task.instantiate(run.context)
     with closed_afterwards(source):
@@ -104,9 +102,8 @@ class _Gathering:
     """The records that were polled for a sink, and not yet written."""
 
     def __init__(self, run: TaskRun, sink: SinkConnector, topics: SinkInput) -> None:
-        assert run.task.reads is not None
         self._run, self._sink, self._topics = run, sink, topics
-        self._decode = TopicDecoder(run.task.reads, sink.format, is_link=run.task.is_linked)
+        self._decode = run.task.decoder()
         self._polled: list[RecordOrigin] = []
         self._size_bytes = 0
         self._due = 0.0
@@ -182,8 +179,7 @@ def run_copy(run: TaskRun, topics: SinkInput) -> None:
     """Copy from topics to topics, each batch in one transaction with its offsets."""
     task = run.task
     assert task.reads is not None
-    assert task.writes is not None
-    decode, encode = TopicDecoder(task.reads, "bytes"), TopicEncoder(task.writes, task.pipeline)
+    decode, encode = task.decoder(), task.encoder()
     topics.join(lambda _: None)
     while not run.context.stopping.is_set():
         polled = topics.poll(POLL_S, COPY_RECORDS)

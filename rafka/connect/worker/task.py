@@ -5,9 +5,9 @@ from typing import Any, TypeAlias
 
 import attrs
 
-from rafka.connect.connector import Connector, ConnectorContext
+from rafka.connect.connector import Connector, ConnectorContext, SinkConnector
 from rafka.connect.errors import FatalError, RejectedRecord
-from rafka.connect.pipeline.topics import TopicSinkSettings, TopicSourceSettings
+from rafka.connect.pipeline.topics import TopicDecoder, TopicEncoder, TopicSinkSettings, TopicSourceSettings
 from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, to_bytes
 
 RecordTransform: TypeAlias = Callable[[ConnectRecord], Iterable[ConnectRecord]]
@@ -43,6 +43,19 @@ class ConnectTask:
         """Return a new instance of the connector."""
         assert self.connector is not None
         return self.connector(self.settings, context)
+
+    def decoder(self) -> TopicDecoder:
+        """Return the reader of the task's topics. A plain copy keeps the bytes."""
+        assert self.reads is not None
+        if self.connector is not None and issubclass(self.connector, SinkConnector):
+            preferred = self.connector.format
+        else:
+            preferred = "auto" if self.transforms else "bytes"
+        return TopicDecoder(self.reads, preferred, is_link=self.is_linked)
+
+    def encoder(self) -> TopicEncoder:
+        assert self.writes is not None
+        return TopicEncoder(self.writes, self.pipeline, is_link=self.is_linked)
 
     def transformed(self, record: ConnectRecord) -> list[ConnectRecord]:
         """Apply all transforms. Raises RejectedRecord."""

@@ -1,16 +1,22 @@
-"""The connectors of a Kafka Connect cluster, by its REST API. Secrets in their settings never reach a page."""
+"""The connectors of `rafka connect`, by their status topic, and those of a Kafka Connect cluster, by its REST API.
+
+Secrets in their settings never reach a page.
+"""
 
 import json
 import re
+import time
 from collections.abc import Mapping
 from typing import Any
 
 from starlette.responses import Response
 
+from rafka.client.reports.pipelines import connector_statuses
 from rafka.core.security.acl.model import AclOperation
 from rafka.web.console.page import PageError, PageRequest
 from rafka.web.console.permissions import need_cluster_right
 from rafka.web.console.records.content import MASK
+from rafka.web.console.records.scan import CODECS
 from rafka.web.console.rendering import url
 from rafka.web.console.services import request_json
 
@@ -33,7 +39,13 @@ ACTIONS = {
 async def listing(page: PageRequest) -> Response:
     """Show the connectors and their states."""
     found = await _call(page, "GET", "/connectors?expand=status") if page.settings.connect_url else {}
-    return page.render("services/connectors.html", names=page.listed(sorted(found)), connectors=found)
+    return page.render(
+        "services/connectors.html",
+        names=page.listed(sorted(found)),
+        connectors=found,
+        pipelines=page.listed(await page.admin.perform(connector_statuses, CODECS), lambda one: one.pipeline),
+        now_ms=time.time_ns() // 1_000_000,
+    )
 
 
 async def detail(page: PageRequest) -> Response:

@@ -1,0 +1,215 @@
+"""`rafka connect`: run, validate and test pipeline files, and list the types that they may name."""
+
+import os
+import signal
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from itertools import islice, zip_longest
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from rafka.cli.command import CommandGroup
+from rafka.cli.options import with_bootstrap, with_json
+from rafka.core.errors import RafkaError
+
+if TYPE_CHECKING:
+    from rafka.connect.cluster import ConnectCluster
+    from rafka.connect.pipeline.file import ConnectPipeline
+    from rafka.connect.worker.task import ConnectTask
+
+FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
+FILES = click.argument("files", nargs=-1, required=True, type=click.Path(path_type=Path))
+LIVE_RECORDS = 10
+IDLE_S = 5.0
+
+
+@click.group(cls=CommandGroup, examples=["rafka connect list", "rafka connect run orders.toml"])
+def connect() -> None:
+    """Carry records between topics and other systems."""
+
+
+def _pipelines(files: Sequence[Path]) -> "list[ConnectPipeline]":
+    from rafka.connect.pipeline.file import load_pipeline
+
+    named: dict[str, ConnectPipeline] = {}
+    for given in files:
+        paths = sorted(given.glob("*.toml")) if given.is_dir() else [given]
+        if not paths:
+            raise RafkaError(f"{given} has no *.toml file")
+        for pipeline in map(load_pipeline, paths):
+            if (other := named.setdefault(pipeline.name, pipeline)) is not pipeline:
+                raise RafkaError(
+                    f"{other.path} and {pipeline.path} are both named {other.name}: set `name` in one"
+                )
+    return list(named.values())
+
+
+def _cluster(bootstrap: str) -> "ConnectCluster":
+    from rafka.cli.network import credentials
+    from rafka.connect.cluster import ConnectCluster
+
+    return ConnectCluster(bootstrap, credentials.current(), credentials.client_id())
+
+
+def _log(line: str) -> None:
+    from rafka.cli.terminal.text import printable
+
+    click.echo(printable(line), err=True)
+
+
+@contextmanager
+def _without_secrets(task: "ConnectTask") -> Iterator[None]:
+    """Turn any error of a connector into one sentence."""
+    try:
+        yield
+    except BrokenPipeError:
+        raise
+    except Exception as error:
+        text = str(error) if isinstance(error, RafkaError) else f"{type(error).__name__}: {error}"
+        raise RafkaError(f"{task.pipeline} {task.role}: {task.scrub(text)}") from None
+
+
+def _address(_ctx: click.Context, _param: click.Parameter, text: str | None) -> tuple[str, int] | None:
+    from rafka.formats.address import split_address
+
+    try:
+        return None if text is None else split_address(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from error
+
+
+@connect.command(
+    examples=["rafka connect run orders.toml", "rafka connect run pipelines/ --metrics-listen 127.0.0.1:9645"]
+)
+@FILES
+@click.option("--once", is_flag=True, help="End a pipeline that reads topics when it has reached their end.")
+@click.option("--metrics-listen", metavar="HOST:PORT", callback=_address, help="Serve /metrics here.")
+@click.option(
+    "--instance",
+    type=click.IntRange(min=0),
+    default=0,
+    help="Runs with different numbers share the partitions that a pipeline reads; 0 by default.",
+)
+@with_bootstrap
+def run(
+    files: Sequence[Path], once: bool, metrics_listen: tuple[str, int] | None, instance: int, bootstrap: str
+) -> None:
+    """Run pipeline files, or all in a folder, until they end or Ctrl-C.
+
+    Each connector has a process of its own. The exit code is 1 if one has failed.
+    """
+    from rafka.cli.child_process import same_import_path
+    from rafka.connect.supervisor.child import RunSettings
+    from rafka.connect.supervisor.publisher import StatusPublisher
+    from rafka.connect.supervisor.supervision import ConnectSupervisor
+    from rafka.formats.address import join_address
+
+    pipelines, cluster = _pipelines(files), _cluster(bootstrap)
+    if instance and (single := next((one for one in pipelines if one.tasks[0].reads is None), None)):
+        raise click.UsageError(f"--instance goes with pipelines that read topics, and {single.name} does not")
+    settings = RunSettings(cluster, str(instance), os.environ | same_import_path(), _log)
+    supervisor = ConnectSupervisor(pipelines, settings, once=once)
+
+    def stop(*_signal: object) -> None:
+        supervisor.stop_requests += 1
+
+    with ExitStack() as stack:
+        if metrics_listen is not None:
+            from rafka.connect.supervisor.metrics import serving_metrics
+
+            try:
+                port = stack.enter_context(serving_metrics(metrics_listen, supervisor.statuses))
+            except OSError as error:
+                raise RafkaError(
+                    f"--metrics-listen {join_address(*metrics_listen)}: {error.strerror}"
+                ) from error
+            _log(f"metrics at http://{join_address(metrics_listen[0], port)}/metrics")
+        stack.enter_context(closing(StatusPublisher(cluster, supervisor.statuses, _log)))
+        for number in (signal.SIGINT, signal.SIGTERM):
+            stack.callback(signal.signal, number, signal.signal(number, stop))
+        supervisor.run()
+    if failed := [f"{one.pipeline} {one.role}" for one in supervisor.statuses if one.state == "failed"]:
+        raise RafkaError(f"failed: {', '.join(failed)}")
+
+
+@connect.command(
+    examples=["rafka connect validate orders.toml", "rafka connect validate pipelines/ --connect"]
+)
+@FILES
+@click.option(
+    "--connect", "connects", is_flag=True, help="Also try each connector's system, without changing it."
+)
+def validate(files: Sequence[Path], connects: bool) -> None:
+    """Check pipeline files: their settings, secrets and libraries."""
+    from rafka.connect.connector import ConnectorContext
+    from rafka.connect.worker.loops import closed_afterwards
+
+    for pipeline in _pipelines(files):
+        for task in pipeline.tasks:
+            if connects and task.connector is not None:
+                with _without_secrets(task):
+                    connector = task.instantiate(ConnectorContext(task.pipeline, is_dry_run=True))
+                    with closed_afterwards(connector):
+                        connector.check()
+        first, last = pipeline.tasks[0], pipeline.tasks[-1]
+        source, sink = "topic" if first.reads else first.type_name, "topic" if last.writes else last.type_name
+        click.echo(f"{pipeline.name} is valid: {source} to {sink}")
+
+
+@connect.command(
+    examples=[
+        "rafka connect test orders.toml",
+        "rafka connect test orders.toml --input sample.json --expect result.json",
+    ]
+)
+@click.argument("file", type=FILE)
+@click.option(
+    "--input", "sample", type=FILE, help="Take these JSON documents instead of the source's records."
+)
+@click.option("--expect", type=FILE, help="Fail unless the result is this, as an earlier test printed it.")
+@click.option(
+    "-n",
+    "--count",
+    type=click.IntRange(min=1),
+    help=f"Records to take; by default {LIVE_RECORDS}, or all of --input.",
+)
+@with_bootstrap
+def test(file: Path, sample: Path | None, expect: Path | None, count: int | None, bootstrap: str) -> None:
+    """Print the records that a pipeline would write, and write nothing."""
+    from rafka.connect.pipeline.dry_run import json_documents, live_records, outcomes, sample_records
+    from rafka.connect.records import from_json, to_json
+
+    task, found = _pipelines([file])[0].tasks[0], []
+    records = (
+        sample_records(sample, task)
+        if sample
+        else live_records(task, _cluster(bootstrap), IDLE_S, lambda line: _log(task.scrub(line)))
+    )
+    with _without_secrets(task), closing(records):
+        for record in islice(records, count or (None if sample else LIVE_RECORDS)):
+            for line in map(to_json, outcomes(task, record)):
+                click.echo(task.scrub(line).encode(errors="backslashreplace"))
+                found += [from_json(line)] if expect else []
+    if expect is not None:
+        for number, (one, other) in enumerate(zip_longest(found, json_documents(expect)), 1):
+            if one != other:
+                expected = "no more" if other is None else to_json(other)
+                raise RafkaError(f"result {number} differs: {expect} has {expected}")
+
+
+@connect.command("list", examples=["rafka connect list", "rafka connect list postgres"])
+@click.argument("name", metavar="[TYPE]", required=False)
+@with_json
+def list_(name: str | None, as_json: bool) -> None:
+    """List the types of sources, transforms and sinks, or the settings of one."""
+    from rafka.cli.terminal.output import show_listing
+    from rafka.connect.pipeline.reference import settings_of_type, type_rows
+
+    if name is None:
+        show_listing(["type", "role", "summary"], type_rows(), as_json=as_json, keys=2)
+    else:
+        show_listing(
+            ["role", "setting", "default", "meaning"], settings_of_type(name), as_json=as_json, keys=2
+        )

@@ -1,0 +1,89 @@
+"""The status that `rafka connect run` publishes for each connector, as JSON in a compacted topic."""
+
+import json
+from contextlib import suppress
+
+import attrs
+
+from rafka.client.errors import check
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
+from rafka.client.reports.records import fetch_batches, offsets_at
+from rafka.client.script import Steps
+from rafka.core.errors import ErrorCode
+from rafka.core.record.compression import Codecs
+
+STATUS_TOPIC = "rafka-connect-status"
+REPEAT_MS = 10_000
+"""A status is repeated this often, even if it has not changed."""
+SILENT_MS = 6 * REPEAT_MS
+ENDED = ("finished", "stopped", "failed")
+OFFSETS_MAX = 20_000
+"""Compaction keeps the topic short. Where it has not, only its end is read."""
+
+
+@attrs.define
+class ConnectorStatus:
+    """The counts begin with the run, and go on over the restarts of a connector's process."""
+
+    pipeline: str
+    role: str
+    type: str
+    instance: str = "0"
+    state: str = "starting"
+    """starting, running, waiting (for a system that is away), restarting, or one of ENDED."""
+    read: int = 0
+    written: int = 0
+    rejected: int = 0
+    retries: int = 0
+    restarts: int = 0
+    lag: dict[str, int] = attrs.field(factory=dict)
+    error: str = ""
+    last_record_ms: int = 0
+    memory_bytes: int = attrs.field(default=0, eq=False)
+    reported_ms: int = attrs.field(default=0, eq=False)
+
+    @property
+    def key(self) -> bytes:
+        return f"{self.pipeline}/{self.role}/{self.instance}".encode()
+
+    def encode(self) -> bytes:
+        return json.dumps(attrs.asdict(self)).encode()
+
+    def state_at(self, now_ms: int) -> str:
+        """Return the state, or "silent" if its reports have ceased."""
+        return "silent" if self.state not in ENDED and now_ms - self.reported_ms > SILENT_MS else self.state
+
+
+def decode_status(data: bytes) -> ConnectorStatus | None:
+    """Read a status, which any producer may have written; None if it is none. Unknown fields are ignored."""
+    model = attrs.asdict(ConnectorStatus("", "", ""))
+    with suppress(ValueError, TypeError, AttributeError, RecursionError):
+        fields = {name: one for name, one in json.loads(data).items() if name in model}
+        counts = [*(one for one in fields.values() if type(one) is int), *fields.get("lag", {}).values()]
+        is_typed = all(type(one) is type(model[name]) for name, one in fields.items())
+        if is_typed and all(type(one) is int and 0 <= one < 1 << 63 for one in counts):
+            return ConnectorStatus(**fields)
+    return None
+
+
+def connector_statuses(topology: Topology, codecs: Codecs) -> Steps[list[ConnectorStatus]]:
+    """Return each connector's last status; none if the topic is missing, or this client may not see it."""
+    (topic,) = (yield from fetch_metadata([STATUS_TOPIC], topology)).topics
+    if topic.error_code in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.TOPIC_AUTHORIZATION_FAILED):
+        return []
+    check(topic.error_code, STATUS_TOPIC)
+    place = TopicPartition(STATUS_TOPIC, 0)
+    end = (yield from offsets_at(topology, [place], LATEST))[place]
+    offset = (yield from offsets_at(topology, [place], EARLIEST))[place]
+    latest: dict[bytes | None, bytes | None] = {}
+    batches_left = OFFSETS_MAX
+    while offset < end and (batches := (yield from fetch_batches(topology, place, offset, 1 << 20))):
+        for batch in batches:
+            latest.update(row[:2] for row in batch.rows(codecs, offset, end))
+        offset = max(offset, batches[-1].header.last_offset) + 1
+        if (batches_left := batches_left - len(batches)) < 0:
+            offset = max(offset, end - OFFSETS_MAX)
+    found = [status for data in latest.values() if data and (status := decode_status(data))]
+    return sorted(found, key=lambda one: (one.pipeline, one.role != "source", one.instance))

@@ -1,0 +1,243 @@
+"""A file read in rounds. Each round parses the bytes that were added since the last, behind a CSV's header."""
+
+import codecs
+import hashlib
+import json
+import os
+import re
+import time
+from collections.abc import Callable, Generator, Iterator
+from pathlib import Path
+from typing import BinaryIO, Literal, NamedTuple
+
+import attrs
+
+from rafka.connect.errors import FatalError, SettingError
+from rafka.core.record.builder import Record
+from rafka.formats.documents import documents, element
+from rafka.formats.encoding import SAMPLE_BYTES, UTF8, detect
+from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, split, text_of, without_marks
+from rafka.formats.table import TableFormat
+
+FileFormat = Literal["csv", "json", "jsonl", "lines"]
+FORMATS: dict[str, FileFormat] = {
+    ".csv": "csv",
+    ".tsv": "csv",
+    ".json": "json",
+    ".jsonl": "jsonl",
+    ".ndjson": "jsonl",
+}
+PACKED = (".xlsx", ".xls", ".ods", ".gz", ".zip", ".parquet")
+MISFIT = "misfit"
+"""The header of a Record that stands for unreadable input. It holds the reason."""
+OPTION = re.compile(r"--(?:csv-)?([a-z]+(?:-line)?)")
+EDGE_BYTES = 1024
+QUIET_S = 5.0
+"""A followed file's last line needs no line end once the file has not changed for this long."""
+
+
+@attrs.frozen(kw_only=True)
+class FileSourceSettings:
+    path: Path
+    """A file. Its name may have * and ?, to read several."""
+    format: FileFormat | None = None
+    """By default the file's extension tells."""
+    follow: bool = False
+    """Whether to wait for more lines and more files, instead of ending."""
+    key: str | None = None
+    """The column or field that is the key."""
+    encoding: str | None = None
+    """Needed only for a code page, such as cp1252."""
+    separator: str | None = None
+    """CSV: by default it is detected."""
+    header_line: int | None = None
+    """CSV: by default titles above the header are detected."""
+    null: str | None = None
+    """CSV: the cell that stands for null."""
+
+    def __attrs_post_init__(self) -> None:
+        if self.separator is not None and (len(self.separator) != 1 or self.separator in '"\r\n'):
+            raise SettingError("separator", 'expected one character, such as ";" or "\\t"')
+        if self.header_line is not None and self.header_line < 1:
+            raise SettingError("header_line", "the first line is 1")
+        try:
+            "".encode(self.encoding or UTF8)
+        except (LookupError, ValueError):
+            raise SettingError("encoding", "there is no such encoding") from None
+
+
+@attrs.define
+class FileMark:
+    """The position in one file."""
+
+    start: int = 0
+    """The byte at which the round begins."""
+    records: int = 0
+    """The records of the round that were delivered."""
+    seen: int = 0
+    digest: str = ""
+    """Of both ends of the first `seen` bytes, to notice that the file was replaced."""
+    header_lines: int = 0
+    lines: int = 0
+    """The lines between the header and `start`."""
+
+
+class FileEntry(NamedTuple):
+    """problem: why the value is no record, if it is none."""
+
+    key: bytes | None
+    value: bytes | None
+    problem: str
+
+
+def in_settings_words(message: object) -> str:
+    """Name settings where a message of `rafka.formats` names options of `rafka produce`."""
+    text = str(message).replace(", or --binary for raw bytes", "")
+    return OPTION.sub(lambda option: option[1].replace("-", "_"), text)
+
+
+def _misfit(line: int, problem: object, data: bytes) -> InputRecord:
+    return InputRecord(line, Record(None, data, headers=((MISFIT, str(problem).encode(errors="replace")),)))
+
+
+class FileRound:
+    """One pass over the unread part of a file. It moves the mark with each entry that it yields."""
+
+    def __init__(
+        self, path: Path, settings: FileSourceSettings, mark: FileMark, log: Callable[[str], None]
+    ) -> None:
+        self._path, self._settings, self._log = path, settings, log
+        self.mark = mark
+        self.is_settled = True
+        """False if the file must be read again even if it does not change."""
+        self._format = settings.format or FORMATS.get(path.suffix.lower(), "lines")
+        self._line_ends = 0
+        self._is_exhausted = False
+
+    def entries(self) -> Generator[FileEntry, None, None]:
+        """Raises FatalError and OSError."""
+        if self._settings.format is None and self._path.suffix.lower() in PACKED:
+            raise FatalError(f"{self._path} is a workbook or an archive: export or unpack it as CSV")
+        with self._path.open("rb") as file:
+            if self.mark.seen and _digest(file, self.mark.seen) != self.mark.digest:
+                self._log(f"{self._path.name} was replaced, and is read from its beginning")
+                self.mark = FileMark()
+            codec = self._codec(file)
+            if (end := self._end(file, codec)) > self.mark.start:
+                yield from self._round(file, codec, end)
+
+    def _round(self, file: BinaryIO, codec: str, end: int) -> Iterator[FileEntry]:
+        mark = self.mark
+        mark.seen, mark.digest = end, _digest(file, end)
+        header = _first_lines(file, codec, mark.header_lines) if mark.start else b""
+        try:
+            for index, (line, record, _) in enumerate(self._records(self._chunks(file, header, end), codec)):
+                if self._format == "csv" and not mark.start and not index:
+                    mark.header_lines = line - 1
+                if index >= mark.records:
+                    mark.records += 1
+                    reason = (record.headers[0][1] or b"").decode() if record.headers else ""
+                    yield FileEntry(record.key, record.value, reason and self._located(line, reason))
+        except InputError as error:
+            if not (self._settings.follow and self._is_exhausted):
+                raise FatalError(self._located(error.line, error)) from error
+            self._log(f"{self._located(error.line, error)}; waiting for the file to change")
+            return
+        if mark.start or mark.records:
+            mark.start, mark.records = end, 0
+            mark.lines += self._line_ends - mark.header_lines
+
+    def _located(self, line: int, problem: object) -> str:
+        return f"{self._path.name}:{line + self.mark.lines}: {in_settings_words(problem)}"
+
+    def _codec(self, file: BinaryIO) -> str:
+        """Return an encoding that needs no byte-order mark, so that it also fits the middle of the file."""
+        file.seek(0)
+        named = codecs.lookup(self._settings.encoding or UTF8).name
+        return detect(file.read(SAMPLE_BYTES)) if named in (UTF8, "utf-8-sig", "utf-16", "utf-32") else named
+
+    def _end(self, file: BinaryIO, codec: str) -> int:
+        """Return the file's size, without a last line that may still be written."""
+        status, line_end = os.fstat(file.fileno()), "\n".encode(codec)
+        if not self._settings.follow or abs(time.time() - status.st_mtime) > QUIET_S:
+            return status.st_size
+        start = file.seek(max(self.mark.start, (status.st_size - CHUNK_BYTES) // 4 * 4))
+        tail = file.read(max(0, status.st_size - start))
+        found = tail.rfind(line_end)
+        end = start + found + len(line_end) if found >= 0 and found % len(line_end) == 0 else self.mark.start
+        self.is_settled = end == status.st_size
+        return end
+
+    def _chunks(self, file: BinaryIO, header: bytes, end: int) -> Iterator[bytes]:
+        file.seek(self.mark.start)
+        while chunk := file.read(min(CHUNK_BYTES, end - file.tell())):
+            yield header + chunk
+            header = b""
+        self._is_exhausted = True
+
+    def _counted(self, text: Iterator[bytes]) -> Iterator[bytes]:
+        for chunk in text:
+            self._line_ends += chunk.count(b"\n")
+            yield chunk
+
+    def _records(self, chunks: Iterator[bytes], codec: str) -> Iterator[InputRecord]:
+        settings, kind = self._settings, self._format
+        text = text_of(
+            chunks, None if codec == UTF8 else codec, cr_ends_lines=None if kind == "lines" else True
+        )
+        text = self._counted(without_marks(text))
+        if kind == "csv":
+            table = TableFormat(
+                settings.separator,
+                settings.header_line,
+                settings.key,
+                settings.null,
+                lambda error, cells: _misfit(
+                    error.line, error, json.dumps(cells, ensure_ascii=False).encode()
+                ),
+            )
+            yield from table.entries(text, self._notify)
+        elif kind == "json":
+            for document in documents(text):
+                try:
+                    yield element(document, settings.key)
+                except InputError as error:
+                    yield _misfit(document.line, error, document.text.encode(errors="surrogateescape"))
+        else:
+            for first, lines in split(text):
+                yield from (self._line(number, one) for number, one in enumerate(lines, first) if one.strip())
+
+    def _line(self, number: int, line: bytes) -> InputRecord:
+        if self._format == "lines":
+            return InputRecord(number, Record(None, line))
+        try:
+            (document,) = documents([b"[" + line + b"]"])
+            return element(document, self._settings.key)._replace(line=number)
+        except InputError as error:
+            return _misfit(number, error, line)
+        except ValueError:
+            return _misfit(number, 'the line is not one JSON value; format = "json" reads any layout', line)
+
+    def _notify(self, message: str) -> None:
+        if not self.mark.start:
+            self._log(f"{self._path.name}: {in_settings_words(message)}")
+
+
+def _digest(file: BinaryIO, size: int) -> str:
+    edge = min(size, EDGE_BYTES)
+    ends = os.pread(file.fileno(), edge, 0) + os.pread(file.fileno(), edge, size - edge)
+    return hashlib.sha256(ends).hexdigest()[:16]
+
+
+def _first_lines(file: BinaryIO, codec: str, count: int) -> bytes:
+    if not count:
+        return b""
+    file.seek(0)
+    head = file.read(4 * CHUNK_BYTES)
+    cr, lf = "\r".encode(codec), "\n".encode(codec)
+    ends = [
+        found.end()
+        for found in re.finditer(b"|".join((cr + lf, cr, lf)), head)
+        if found.start() % len(lf) == 0
+    ]
+    return head[: ends[min(count, len(ends)) - 1]]

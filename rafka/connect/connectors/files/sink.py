@@ -1,0 +1,181 @@
+"""The sink `file`. A ledger beside the file holds the offsets, and the file's size before an unfinished append."""
+
+import csv
+import fcntl
+import io
+import json
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, BinaryIO, ClassVar, Literal
+
+import attrs
+
+from rafka.client.offsets import TopicPartition
+from rafka.connect.connector import SinkConnector
+from rafka.connect.errors import FatalError, RejectedRecord, RetriableError, SettingError
+from rafka.connect.pipeline.fields import NUMBER, text_of_field
+from rafka.connect.records import ConnectRecord, SinkBatch, fields_of, from_json, to_bytes, to_json
+from rafka.formats.encoding import MARK, UTF8, detect
+
+FORMULA = ("=", "+", "-", "@", "\t", "\r")
+HEADER_BYTES_MAX = 1 << 20
+
+
+@attrs.frozen(kw_only=True)
+class FileSinkSettings:
+    path: Path
+    """The file, to which records are appended."""
+    format: Literal["csv", "jsonl", "lines"] | None = None
+    """By default the file's extension tells."""
+    columns: tuple[str, ...] = ()
+    """CSV: the fields to write. By default all; a record with a field that the header lacks is then rejected."""
+    separator: str | None = None
+    """CSV: by default a comma, and a tab in a .tsv file."""
+    bom: bool = False
+    """CSV: whether a new file begins with the byte-order mark by which Excel recognises UTF-8."""
+
+    def __attrs_post_init__(self) -> None:
+        if self.separator is not None and (len(self.separator) != 1 or self.separator in '"\r\n'):
+            raise SettingError("separator", 'expected one character, such as ";" or "\\t"')
+
+    @property
+    def kind(self) -> str:
+        by_suffix = {".csv": "csv", ".tsv": "csv", ".json": "jsonl", ".jsonl": "jsonl", ".ndjson": "jsonl"}
+        return self.format or by_suffix.get(self.path.suffix.lower(), "lines")
+
+    @property
+    def delimiter(self) -> str:
+        return self.separator or ("\t" if self.path.suffix.lower() == ".tsv" else ",")
+
+
+def _cell(content: Any) -> str:
+    """Return a cell that no spreadsheet takes for a formula."""
+    text = "" if content is None else text_of_field(content)
+    return f"'{text}" if text.startswith(FORMULA) and not NUMBER.fullmatch(text) else text
+
+
+class FileSink(SinkConnector):
+    """Appends exactly once. The file may be moved away between two batches."""
+
+    settings: FileSinkSettings
+    format: ClassVar[str] = "auto"
+    retriable: ClassVar[tuple[type[Exception], ...]] = (OSError,)
+
+    def check(self) -> None:
+        path = self.settings.path
+        nearest = next(one for one in (path, *path.parents) if one.exists())
+        if path.is_dir() or not os.access(nearest, os.W_OK):
+            raise FatalError(f"{path} cannot be written: name a file in a folder that this user may change")
+
+    def open(self) -> None:
+        self.check()
+        path = self.settings.path
+        path.parent.mkdir(parents=True, exist_ok=True)
+        self._ledger = path.with_name(f".{path.name}.offsets")
+
+    @contextmanager
+    def _locked(self) -> Iterator[tuple[BinaryIO, dict[str, Any]]]:
+        """Yield the file and its ledger, after undoing an append that was interrupted."""
+        with self.settings.path.open("a+b") as file:
+            fcntl.flock(file, fcntl.LOCK_EX)
+            ledger = json.loads(self._ledger.read_bytes()) if self._ledger.exists() else {"offsets": {}}
+            if (undo := ledger.pop("undo", None)) is not None:
+                status = os.fstat(file.fileno())
+                if undo["inode"] == status.st_ino and undo["size"] < status.st_size:
+                    file.truncate(undo["size"])
+                    os.fsync(file.fileno())
+                self._store(ledger)
+            yield file, ledger
+
+    def _store(self, ledger: Mapping[str, Any]) -> None:
+        draft = self._ledger.with_suffix(".new")
+        with draft.open("w", encoding=UTF8) as file:
+            json.dump(ledger, file)
+            file.flush()
+            os.fsync(file.fileno())
+        draft.replace(self._ledger)
+        folder = os.open(draft.parent, os.O_RDONLY)
+        try:
+            os.fsync(folder)
+        finally:
+            os.close(folder)
+
+    def _name(self, place: TopicPartition) -> str:
+        return f"{self.context.pipeline}/{place.topic}/{place.partition}"
+
+    def stored_offsets(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int]:
+        with self._locked() as (_, ledger):
+            offsets = ledger["offsets"]
+        return {place: offsets[self._name(place)] for place in partitions if self._name(place) in offsets}
+
+    def write(self, batch: SinkBatch) -> None:
+        with self._locked() as (file, ledger):
+            offsets = ledger["offsets"]
+            if any(offsets.get(self._name(place), 0) > one.start for place, one in batch.offsets.items()):
+                raise RetriableError("another worker has written these records")
+            size = file.seek(0, os.SEEK_END)
+            if data := b"".join(self._lines(batch, os.pread(file.fileno(), HEADER_BYTES_MAX, 0))):
+                self._store(ledger | {"undo": {"inode": os.fstat(file.fileno()).st_ino, "size": size}})
+                is_open_line = size and os.pread(file.fileno(), 1, size - 1) != b"\n"
+                file.write(b"\n" + data if is_open_line else data)
+                file.flush()
+                os.fsync(file.fileno())
+            self._store({"offsets": offsets | {self._name(p): one.stop for p, one in batch.offsets.items()}})
+
+    def _lines(self, batch: SinkBatch, head: bytes) -> Iterator[bytes]:
+        records = [record for record in batch.records if record.value is not None]
+        if self.settings.kind == "csv":
+            yield from self._table(records, batch, head)
+            return
+        for record in records:
+            try:
+                yield self._line(record) + b"\n"
+            except RejectedRecord as error:
+                batch.reject(record, str(error))
+
+    def _line(self, record: ConnectRecord) -> bytes:
+        content = record.value
+        if self.settings.kind == "jsonl":
+            return (
+                to_bytes(to_json(from_json(content) if isinstance(content, str | bytes) else content)) or b""
+            )
+        if b"\n" in (line := to_bytes(content) or b""):
+            raise RejectedRecord("its value has more than one line")
+        return line
+
+    def _table(self, records: list[ConnectRecord], batch: SinkBatch, head: bytes) -> Iterator[bytes]:
+        rows = []
+        for record in records:
+            try:
+                rows.append((record, {_cell(name): one for name, one in fields_of(record).items()}))
+            except RejectedRecord as error:
+                batch.reject(record, str(error))
+        wanted = list(map(_cell, self.settings.columns))
+        if head:
+            header = self._header(head, wanted)
+        elif header := wanted or list({name: None for _, fields in rows for name in fields}):
+            yield MARK.encode() * self.settings.bom + self._row(header)
+        for record, fields in rows:
+            if not wanted and (new := fields.keys() - header):
+                batch.reject(record, f"the file has no column {min(new)}: set columns, or begin a new file")
+            else:
+                yield self._row([_cell(fields.get(name)) for name in header])
+
+    def _header(self, head: bytes, wanted: list[str]) -> list[str]:
+        path = self.settings.path
+        if detect(head) != UTF8:
+            raise FatalError(f"{path} is not in UTF-8: move it away, and a new file is begun")
+        text = io.StringIO(head.decode("utf-8-sig", "replace"), newline="")
+        header = next(csv.reader(text, delimiter=self.settings.delimiter))
+        if wanted and set(wanted) != set(header):
+            raise FatalError(
+                f"{path} has other columns than the pipeline: move it away, and a new file is begun"
+            )
+        return header
+
+    def _row(self, cells: list[str]) -> bytes:
+        text = io.StringIO()
+        csv.writer(text, delimiter=self.settings.delimiter).writerow(cells)
+        return text.getvalue().encode(errors="backslashreplace")

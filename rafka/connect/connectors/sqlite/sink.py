@@ -1,0 +1,34 @@
+"""The sink `sqlite`."""
+
+import sqlite3
+from pathlib import Path
+
+import attrs
+
+from rafka.connect.connectors.sql.database import SqlDatabase, UpsertSettings
+from rafka.connect.connectors.sql.sink import UpsertSink
+from rafka.connect.connectors.sqlite.database import SqliteDatabase, is_passing
+
+
+@attrs.frozen(kw_only=True)
+class SqliteSinkSettings(UpsertSettings):
+    path: Path
+    """The database, which is created if it is missing."""
+
+
+class SqliteSink(UpsertSink):
+    settings: SqliteSinkSettings
+    errors: type[Exception] = sqlite3.Error
+
+    def check(self) -> None:
+        if self.settings.path.exists() or not self.settings.create:
+            super().check()
+
+    def connect(self) -> SqlDatabase:
+        if self.context.is_dry_run:
+            return SqliteDatabase(self.settings.path, "ro")
+        self.settings.path.parent.mkdir(parents=True, exist_ok=True)
+        return SqliteDatabase(self.settings.path, "rwc")
+
+    def is_retriable(self, error: Exception) -> bool:
+        return is_passing(error)

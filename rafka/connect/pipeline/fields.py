@@ -1,0 +1,94 @@
+"""Fields by name. A dot leads into an object, unless a field has that very name. Nothing is changed in place."""
+
+import math
+import re
+from collections.abc import Callable
+from decimal import Decimal
+from typing import Any, Final
+
+from rafka.connect.errors import RejectedRecord
+from rafka.connect.records import from_json, to_json
+
+ABSENT: Final[Any] = object()
+NUMBER = re.compile(r"[-+]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][-+]?\d{1,3})?", re.ASCII)
+TRUTHS = dict.fromkeys(("true", "yes", "t", "y", "1"), True) | dict.fromkeys(
+    ("false", "no", "f", "n", "0"), False
+)
+
+
+def field_at(content: Any, name: str) -> Any:
+    """Return a field; None if an object on the way to it is null, and ABSENT if there is no such field."""
+    if not isinstance(content, dict):
+        return ABSENT
+    if name in content:
+        return content[name]
+    first, dot, rest = name.partition(".")
+    if not dot or first not in content:
+        return ABSENT
+    return None if content[first] is None else field_at(content[first], rest)
+
+
+def with_field(fields: dict[str, Any], name: str, content: Any) -> dict[str, Any]:
+    """Return fields with one set, or removed if its content is ABSENT. A null object stays null."""
+    first, dot, rest = name.partition(".")
+    if dot and name not in fields and first in fields:
+        if fields[first] is None:
+            return fields
+        if isinstance(fields[first], dict):
+            return fields | {first: with_field(fields[first], rest, content)}
+    if content is ABSENT:
+        return {other: one for other, one in fields.items() if other != name}
+    return fields | {name: content}
+
+
+def text_of_field(content: Any) -> str:
+    """Return text as it is, and anything else as JSON would write it, but without quotes."""
+    return content if isinstance(content, str) else to_json(content).strip('"')
+
+
+def number_of(content: Any) -> Decimal:
+    """Return a number, or a text that is one. Raises ValueError."""
+    text = str(content).strip()
+    if len(text) > 1000 or not NUMBER.fullmatch(text):
+        raise ValueError("no number")
+    return Decimal(text)
+
+
+def _whole(content: Any) -> int:
+    number = number_of(content)
+    if number != number.to_integral_value():
+        raise ValueError("a fraction")
+    return int(number)
+
+
+def _float(content: Any) -> float:
+    if not math.isfinite(number := float(number_of(content))):
+        raise ValueError("too large")
+    return number
+
+
+CASTS: dict[str, Callable[[Any], Any]] = {
+    "int": _whole,
+    "float": _float,
+    "decimal": number_of,
+    "bool": lambda content: TRUTHS[str(content).strip().lower()],
+    "text": text_of_field,
+    "json": lambda content: from_json(content) if isinstance(content, str) else content,
+}
+
+
+def cast(name: str, content: Any, kind: str, decimal_mark: str) -> Any:
+    """Convert a field; empty text becomes null. Raises RejectedRecord, which does not quote the content."""
+    if content is None or (kind != "text" and isinstance(content, str) and not content.strip()):
+        return None
+    if decimal_mark == "," and isinstance(content, str) and kind in ("int", "float", "decimal"):
+        content = content.translate({ord(","): ".", ord("."): ","})
+    try:
+        return CASTS[kind](content)
+    except (ValueError, KeyError):
+        hint = (
+            " (see decimal_mark)"
+            if re.fullmatch(r"[-+\d ]*[.,][\d.,]+", str(content)) and kind != "int"
+            else ""
+        )
+        raise RejectedRecord(f"its field {name} cannot become {kind}{hint}") from None

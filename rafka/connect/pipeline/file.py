@@ -1,0 +1,146 @@
+"""A pipeline file, read and checked, as the one or two tasks that carry it out."""
+
+import re
+import tomllib
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import attrs
+
+from rafka.connect.catalogue import TOPIC, ConnectorRole, find_connector, settings_class
+from rafka.connect.errors import SettingError
+from rafka.connect.pipeline.lines import line_of
+from rafka.connect.pipeline.topics import NAME_RULE, TOPIC_NAME, TopicSinkSettings, TopicSourceSettings
+from rafka.connect.pipeline.transforms import read_transform
+from rafka.connect.settings import ByteSize, SettingsReader
+from rafka.connect.worker.task import ConnectTask, RecordTransform
+from rafka.core.errors import RafkaError
+from rafka.formats.encoding import EncodingError, decode
+
+FILE_BYTES_MAX = 1 << 20
+PIPELINE_NAME = re.compile(r"[A-Za-z0-9][\w.-]{0,99}", re.ASCII)
+SYNTAX_ERROR = re.compile(r"(.*) \(at (?:line (\d+), column \d+|end of document)\)", re.DOTALL)
+
+
+class PipelineError(RafkaError):
+    """A mistake in a pipeline file. The message begins with the file and the line."""
+
+
+@attrs.frozen(kw_only=True)
+class _TopLevel:
+    source: dict[str, Any]
+    sink: dict[str, Any]
+    transform: tuple[dict[str, Any], ...] = ()
+    name: str | None = None
+    dead_letters: str | None = None
+    memory: ByteSize = ByteSize(1 << 30)
+
+    def __attrs_post_init__(self) -> None:
+        if self.dead_letters is not None and not TOPIC_NAME.fullmatch(self.dead_letters):
+            raise SettingError("dead_letters", NAME_RULE)
+        if self.memory < 64 << 20:
+            raise SettingError("memory", 'a connector needs at least "64MiB"')
+
+
+@attrs.frozen
+class ConnectPipeline:
+    """text: the file as it was read, from which a connector's process makes the same tasks."""
+
+    path: Path
+    text: str
+    name: str
+    memory_bytes: int
+    tasks: tuple[ConnectTask, ...]
+
+
+def load_pipeline(path: Path) -> ConnectPipeline:
+    """Read a file. Raises PipelineError and OSError."""
+    with path.open("rb") as file:
+        data = file.read(FILE_BYTES_MAX + 1)
+    if len(data) > FILE_BYTES_MAX:
+        raise PipelineError(f"{path}: a pipeline file has at most 1 MiB")
+    try:
+        return parse_pipeline(path, decode(data).replace("\r\n", "\n").replace("\r", "\n"))
+    except EncodingError as error:
+        raise PipelineError(f"{path}: {error}") from None
+
+
+def parse_pipeline(path: Path, text: str) -> ConnectPipeline:
+    """Check the text of a file, resolve its secrets and import its connectors. Raises PipelineError."""
+    reader = SettingsReader(path.absolute().parent)
+    try:
+        top = reader.read(_TopLevel, tomllib.loads(text))
+        name = _checked_name(path.stem if top.name is None else top.name)
+        return ConnectPipeline(path, text, name, top.memory, _tasks(top, name, reader))
+    except tomllib.TOMLDecodeError as error:
+        found = SYNTAX_ERROR.fullmatch(str(error))
+        problem, line = (found[1], found[2] or len(text.splitlines())) if found else (str(error), 1)
+        hint = '; text needs "straight quotes"' if problem == "Invalid value" else ""
+        raise PipelineError(
+            f"{path}:{line}: this is not TOML: {problem[:1].lower()}{problem[1:]}{hint}"
+        ) from None
+    except RecursionError:
+        raise PipelineError(f"{path}: its values are nested too deeply") from None
+    except SettingError as error:
+        raise PipelineError(f"{path}:{line_of(text, error.path)}: {reader.scrub(str(error))}") from None
+
+
+def _checked_name(name: str) -> str:
+    if not PIPELINE_NAME.fullmatch(name):
+        rule = "up to 100 letters, digits, '.', '_' and '-'"
+        raise SettingError("name", f"a pipeline's name, by default that of its file, has {rule}")
+    return name
+
+
+@contextmanager
+def _within(*tables: str | int) -> Iterator[None]:
+    try:
+        yield
+    except SettingError as error:
+        raise error.within(*tables) from None
+
+
+def _type_of(table: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
+    rest = dict(table)
+    if not isinstance(name := rest.pop("type", None), str):
+        raise SettingError("type", "this setting is required; `rafka connect list` shows the types")
+    return name, rest
+
+
+def _end(role: ConnectorRole, table: Mapping[str, Any], reader: SettingsReader) -> dict[str, Any]:
+    """Return the fields of a task that its source or its sink decides."""
+    with _within(role):
+        name, rest = _type_of(table)
+        if name == TOPIC and role == "source":
+            return {"reads": reader.read(TopicSourceSettings, rest)}
+        if name == TOPIC:
+            return {"writes": reader.read(TopicSinkSettings, rest)}
+        connector = find_connector(name, role, reader.folder)
+        return {
+            "connector": connector,
+            "type_name": name,
+            "settings": reader.read(settings_class(connector), rest),
+        }
+
+
+def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTask, ...]:
+    source = _end("source", top.source, reader)
+    transforms: list[RecordTransform] = []
+    for index, table in enumerate(top.transform):
+        with _within("transform", index):
+            transforms.append(read_transform(*_type_of(table), reader))
+    sink = _end("sink", top.sink, reader)
+    if "reads" in source and top.dead_letters in source["reads"].topic:
+        raise SettingError("dead_letters", "the pipeline would read its own dead letters: name another topic")
+    shared: dict[str, Any] = {"pipeline": name, "dead_letters": top.dead_letters, "scrub": reader.scrub}
+    if "reads" in source or "writes" in sink:
+        return (ConnectTask(**shared, **source, **sink, transforms=transforms),)
+    link = f"connect-{name}-records"
+    return (
+        ConnectTask(
+            **shared, **source, writes=TopicSinkSettings(topic=link), is_linked=True, transforms=transforms
+        ),
+        ConnectTask(**shared, **sink, reads=TopicSourceSettings(topic=(link,)), is_linked=True),
+    )

@@ -1,0 +1,97 @@
+"""The settings of a type, as `rafka connect list TYPE` shows them: read from its class and its docstrings."""
+
+import ast
+import inspect
+from contextlib import suppress
+from datetime import timedelta
+from itertools import pairwise
+from pathlib import Path
+from textwrap import dedent
+from typing import Any, Literal, get_args, get_origin, get_type_hints
+
+from rafka.connect.catalogue import TOPIC, ConnectorRole, connector_types, find_connector, settings_class
+from rafka.connect.errors import SettingError
+from rafka.connect.pipeline.topics import TopicSinkSettings, TopicSourceSettings
+from rafka.connect.pipeline.transforms import TRANSFORMS
+from rafka.connect.records import to_json
+from rafka.connect.settings import suggestion
+from rafka.core.config.security.secret import Secret
+
+ROLES: tuple[ConnectorRole, ...] = ("source", "sink")
+
+
+def type_rows() -> list[tuple[str, str, str]]:
+    """Return the name, the role and the summary of each type, without importing any."""
+    sources, sinks = (
+        [(one.name, role, one.summary) for one in connector_types(role).values()] for role in ROLES
+    )
+    transforms = [(name, "transform", _summary(kind)) for name, kind in TRANSFORMS.items()]
+    return [*sorted(sources), *sorted(transforms), *sorted(sinks)]
+
+
+def settings_of_type(name: str) -> list[tuple[str, ...]]:
+    """Return the role, name, default and meaning of a type's settings. Raises SettingError."""
+    kinds: dict[str, type[Any]] = {"transform": TRANSFORMS[name]} if name in TRANSFORMS else {}
+    if name == TOPIC:
+        kinds = {"source": TopicSourceSettings, "sink": TopicSinkSettings}
+    else:
+        for role in ROLES:
+            if name in connector_types(role):
+                kinds[role] = settings_class(find_connector(name, role, Path()))
+    if not kinds:
+        raise SettingError(
+            (), f"there is no type {name}; {suggestion(name, (row[0] for row in type_rows()))}"
+        )
+    return [(role, *row) for role, kind in kinds.items() for row in _setting_rows(kind)]
+
+
+def _setting_rows(kind: type[Any]) -> list[tuple[str, str, str]]:
+    """Return the name, the default and the meaning of each setting."""
+    texts, hints = _docstrings(kind), get_type_hints(kind)
+    rows = []
+    for name, parameter in inspect.signature(kind).parameters.items():
+        text, hint = texts.get(name, ""), hints[name]
+        for one in (hint, *get_args(hint)):
+            if get_origin(one) is Literal:
+                text += f" One of: {', '.join(map(str, get_args(one)))}."
+            elif one is Secret:
+                text += " A secret."
+        rows.append(
+            (
+                name,
+                "required" if parameter.default is parameter.empty else _shown(parameter.default),
+                text.strip(),
+            )
+        )
+    return rows
+
+
+def _summary(kind: type[Any]) -> str:
+    text = (kind.__doc__ or "").rstrip(".")
+    return text[:1].lower() + text[1:]
+
+
+def _shown(default: object) -> str:
+    if isinstance(default, timedelta):
+        return f'"{default.total_seconds():g}s"'
+    return (
+        to_json(default)
+        if isinstance(default, str | int | float) or (isinstance(default, tuple) and default)
+        else ""
+    )
+
+
+def _docstrings(kind: type[Any]) -> dict[str, str]:
+    texts = {}
+    for base in reversed(kind.__mro__):
+        with suppress(OSError, TypeError):  # a class without source
+            (definition,) = ast.parse(dedent(inspect.getsource(base))).body
+            for field, after in pairwise(getattr(definition, "body", [])):
+                match field, after:
+                    case ast.AnnAssign(target=ast.Name(id=name)), ast.Expr(
+                        value=ast.Constant(value=str(text))
+                    ):
+                        texts[name] = " ".join(text.split())
+                    case _:
+                        pass
+    return texts

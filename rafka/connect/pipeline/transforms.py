@@ -1,0 +1,328 @@
+"""The types of `[[transform]]`. Each class is its own settings, and returns what becomes of one record.
+
+Tombstones pass every filter, and keys that are objects follow renames, casts and masks, so that a deletion still
+finds its row.
+"""
+
+import hmac
+import re
+from collections.abc import Callable, Iterable, Mapping
+from fnmatch import fnmatchcase
+from typing import Any, Literal
+
+import attrs
+from attrs import evolve
+
+from rafka.connect.catalogue import load_object
+from rafka.connect.errors import FatalError, RejectedRecord, RetriableError, SettingError
+from rafka.connect.pipeline.fields import ABSENT, cast, field_at, number_of, text_of_field, with_field
+from rafka.connect.records import ConnectRecord, fields_of
+from rafka.connect.settings import SettingsReader, suggestion
+from rafka.connect.worker.task import RecordTransform
+from rafka.core.config.security.secret import Secret
+
+PLACE = re.compile(r"\{([^{}]+)\}")
+CONDITIONS = ("equals", "one_of", "matches", "above", "below", "exists")
+
+
+def _changed(
+    record: ConnectRecord, change: Callable[[dict[str, Any]], Any], *, key: bool
+) -> list[ConnectRecord]:
+    """Apply a change to the value's fields and, if wanted, to those of the key."""
+    value = None if record.value is None else change(fields_of(record))
+    return [
+        evolve(
+            record,
+            value=value,
+            key=change(record.key) if key and isinstance(record.key, dict) else record.key,
+        )
+    ]
+
+
+def _required(record: ConnectRecord, name: str) -> Any:
+    """Return a field of the value; of a tombstone, that of its key."""
+    fields = record.key if record.value is None else fields_of(record)
+    if (found := field_at(fields, name)) is ABSENT or found is None:
+        raise RejectedRecord(
+            f"{'the key of a tombstone' if record.value is None else 'it'} has no field {name}"
+        )
+    return found
+
+
+@attrs.frozen(kw_only=True)
+class _Filter:
+    """Keeps the records whose field meets all conditions."""
+
+    field: str
+    equals: Any = None
+    """Text and numbers are compared as text, so that 3 equals "3"."""
+    one_of: list[Any] | None = None
+    matches: str | None = None
+    """A regular expression that must occur in the field."""
+    above: float | None = None
+    below: float | None = None
+    exists: bool | None = None
+    """Whether the field is there, and not null."""
+    drop: bool = False
+    """Drops those records instead, and keeps the others."""
+
+    def __attrs_post_init__(self) -> None:
+        if all(getattr(self, name) is None for name in CONDITIONS):
+            raise SettingError("field", f"a filter needs a condition: {', '.join(CONDITIONS)}")
+        try:
+            re.compile(self.matches or "")
+        except re.error as error:
+            raise SettingError("matches", f"this is no regular expression: {error}") from None
+
+    def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
+        is_kept = record.value is None or self._holds(field_at(fields_of(record), self.field)) != self.drop
+        return [record] if is_kept else []
+
+    def _holds(self, content: Any) -> bool:
+        if content is ABSENT or content is None:
+            return self.exists is False
+        text = text_of_field(content)
+        if self.above is not None or self.below is not None:
+            number = cast(self.field, content, "decimal", ".")
+            if number is None or (self.above is not None and number <= number_of(self.above)):
+                return False
+            if self.below is not None and number >= number_of(self.below):
+                return False
+        return (
+            self.exists is not False
+            and (self.equals is None or _is_same(content, self.equals))
+            and (self.one_of is None or any(_is_same(content, one) for one in self.one_of))
+            and (self.matches is None or re.search(self.matches, text) is not None)
+        )
+
+
+def _is_same(one: Any, other: Any) -> bool:
+    return bool(one == other) or text_of_field(one) == text_of_field(other)
+
+
+@attrs.frozen(kw_only=True)
+class _Select:
+    """Keeps some fields, or removes some."""
+
+    fields: tuple[str, ...] = ()
+    """The fields to keep, in this order. One from within an object is named by its last part."""
+    without: tuple[str, ...] = ()
+    """The fields to remove."""
+
+    def __attrs_post_init__(self) -> None:
+        if bool(self.fields) == bool(self.without):
+            raise SettingError("fields", "give either fields or without")
+
+    def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
+        return _changed(record, self._select, key=False)
+
+    def _select(self, fields: dict[str, Any]) -> dict[str, Any]:
+        for name in self.without:
+            fields = with_field(fields, name, ABSENT)
+        found = {n if n in fields else n.rpartition(".")[2]: field_at(fields, n) for n in self.fields}
+        return {name: one for name, one in (found or fields).items() if one is not ABSENT}
+
+
+@attrs.frozen(kw_only=True)
+class _Rename:
+    """Renames fields."""
+
+    fields: dict[str, str]
+    """New names by old ones."""
+
+    def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
+        return _changed(record, self._rename, key=True)
+
+    def _rename(self, fields: dict[str, Any]) -> dict[str, Any]:
+        renamed = {self.fields.get(name, name): content for name, content in fields.items()}
+        if len(renamed) < len(fields):
+            raise RejectedRecord("a rename gives two of its fields the same name")
+        for old, new in self.fields.items():
+            if old not in fields and (content := field_at(renamed, old)) is not ABSENT:
+                renamed = with_field(with_field(renamed, old, ABSENT), new, content)
+        return renamed
+
+
+@attrs.frozen(kw_only=True)
+class _Set:
+    """Sets fields to constants."""
+
+    fields: dict[str, Any]
+
+    def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
+        return _changed(record, self._set, key=False)
+
+    def _set(self, fields: dict[str, Any]) -> dict[str, Any]:
+        for name, content in self.fields.items():
+            fields = with_field(fields, name, content)
+        return fields
+
+
+@attrs.frozen(kw_only=True)
+class _Mask:
+    """Hides the content of fields."""
+
+    fields: tuple[str, ...]
+    text: str = "***"
+    """What stands in their place."""
+    hash_key: Secret | None = None
+    """Replaces each content by its HMAC-SHA256 instead, so that equal contents stay equal."""
+    optional: bool = False
+    """Whether a record may lack the fields. By default it is rejected, so that a misspelt name leaks nothing."""
+
+    def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
+        if record.value is not None and not self.optional:
+            fields = fields_of(record)
+            if missing := [name for name in self.fields if field_at(fields, name) is ABSENT]:
+                raise RejectedRecord(
+                    f"it has no field {missing[0]} to mask; {suggestion(missing[0], fields)}"
+                )
+        if self.hash_key is None and any(field_at(record.key, name) is not ABSENT for name in self.fields):
+            raise FatalError("a masked field is part of the key, so all keys would be equal: set hash_key")
+        return _changed(record, self._mask, key=True)
+
+    def _mask(self, fields: dict[str, Any]) -> dict[str, Any]:
+        for name in self.fields:
+            if (content := field_at(fields, name)) is not ABSENT and content is not None:
+                fields = with_field(fields, name, self._hidden(content))
+        return fields
+
+    def _hidden(self, content: Any) -> str:
+        if self.hash_key is None:
+            return self.text
+        data = text_of_field(content).encode(errors="surrogatepass")
+        return hmac.digest(self.hash_key.reveal().encode(errors="surrogateescape"), data, "sha256").hex()
+
+
+@attrs.frozen(kw_only=True)
+class _Route:
+    """Chooses each record's topic or table."""
+
+    topic: str
+    """{name} in it stands for that field, and {topic} for the present name."""
+
+    def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
+        def fill(place: re.Match[str]) -> str:
+            return record.topic if place[1] == "topic" else text_of_field(_required(record, place[1]))
+
+        return [evolve(record, topic=PLACE.sub(fill, self.topic))]
+
+
+@attrs.frozen(kw_only=True)
+class _Key:
+    """Takes the key from the value."""
+
+    field: str | None = None
+    """The key is this field as text."""
+    fields: tuple[str, ...] = ()
+    """The key is an object of these fields."""
+
+    def __attrs_post_init__(self) -> None:
+        if bool(self.field) == bool(self.fields):
+            raise SettingError("field", "give either field or fields")
+
+    def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
+        if record.value is None and not isinstance(record.key, dict):
+            return [record]
+        if self.field:
+            return [evolve(record, key=text_of_field(_required(record, self.field)))]
+        return [evolve(record, key={name: _required(record, name) for name in self.fields})]
+
+
+@attrs.frozen(kw_only=True)
+class _Cast:
+    """Converts fields, such as the text of a CSV file."""
+
+    fields: dict[str, Literal["int", "float", "decimal", "bool", "text", "json"]]
+    """Types by field. Empty text becomes null."""
+    decimal_mark: Literal[".", ","] = "."
+
+    def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
+        return _changed(record, self._cast, key=True)
+
+    def _cast(self, fields: dict[str, Any]) -> dict[str, Any]:
+        for name, kind in self.fields.items():
+            if (content := field_at(fields, name)) is not ABSENT:
+                fields = with_field(fields, name, cast(name, content, kind, self.decimal_mark))
+        return fields
+
+
+@attrs.frozen
+class _Unwrap:
+    """Makes a plain row of Debezium's envelope, and a tombstone of a deletion."""
+
+    def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
+        if record.value is None:
+            return [record]
+        envelope, key = _payload(fields_of(record)), _payload(record.key)
+        if not isinstance(envelope, dict) or "op" not in envelope:
+            raise RejectedRecord("it is no envelope: it has no field op")
+        return [] if envelope["op"] in ("t", "m") else [evolve(record, key=key, value=envelope.get("after"))]
+
+
+def _payload(content: Any) -> Any:
+    """Remove the schema that Kafka Connect's JSON converter adds."""
+    return (
+        content["payload"]
+        if isinstance(content, dict) and content.keys() == {"schema", "payload"}
+        else content
+    )
+
+
+@attrs.frozen(kw_only=True)
+class _Python:
+    """Calls a function with each record."""
+
+    function: str
+    """As "file.py:name" or "module:name". It returns a record, a new value as a dict, several of these, or None."""
+
+    def load(self, reader: SettingsReader) -> RecordTransform:
+        function = load_object("function", self.function, reader.folder)
+        if not callable(function):
+            raise SettingError("function", "this is not a function")
+
+        def transform(record: ConnectRecord) -> list[ConnectRecord]:
+            try:
+                result = function(record)
+                results = (
+                    [result] if isinstance(result, ConnectRecord | dict | str | bytes) else list(result or ())
+                )
+            except (RejectedRecord, RetriableError, FatalError, MemoryError):
+                raise
+            except (ConnectionError, TimeoutError) as error:
+                raise RetriableError(f"{self.function}: {error}") from error
+            except Exception as error:
+                raise RejectedRecord(f"{self.function} raised {type(error).__name__}: {error}") from error
+            return [
+                evolve(one, origin=record.origin)
+                if isinstance(one, ConnectRecord)
+                else evolve(record, value=one)
+                for one in results
+            ]
+
+        return transform
+
+
+TRANSFORMS: Mapping[str, type[Any]] = {
+    kind.__name__[1:].lower(): kind
+    for kind in (_Filter, _Select, _Rename, _Set, _Mask, _Route, _Key, _Cast, _Unwrap, _Python)
+}
+
+
+@attrs.frozen
+class _Scope:
+    only: tuple[str, ...] = ()
+
+
+def read_transform(name: str, table: dict[str, Any], reader: SettingsReader) -> RecordTransform:
+    """Return a transform. Its setting `only` limits it to some topics, by patterns. Raises SettingError."""
+    if name not in TRANSFORMS:
+        raise SettingError("type", f"there is no such transform; {suggestion(name, TRANSFORMS)}")
+    only = reader.read(_Scope, {"only": table.pop("only", ())}).only
+    settings = reader.read(TRANSFORMS[name], table)
+    transform: RecordTransform = settings.load(reader) if isinstance(settings, _Python) else settings
+
+    def limited(record: ConnectRecord) -> Iterable[ConnectRecord]:
+        return transform(record) if any(fnmatchcase(record.topic, one) for one in only) else [record]
+
+    return limited if only else transform

@@ -1,0 +1,70 @@
+"""The thread that publishes the connectors' statuses. Its troubles never reach a connector."""
+
+import threading
+import time
+from collections.abc import Callable, Sequence
+
+import attrs
+
+from rafka.client.blocking import Producer
+from rafka.client.errors import ClientError
+from rafka.client.reports.pipelines import REPEAT_MS, STATUS_TOPIC, ConnectorStatus
+from rafka.connect.cluster import ConnectCluster, ensure_topic
+
+LOOK_S = 1.0
+RETRY_S = 10.0
+LAST_WORD_S = 5.0
+CONFIGS = {
+    "cleanup.policy": "compact,delete",
+    "retention.ms": str(7 * 86_400_000),
+    "segment.ms": "600000",
+    "segment.bytes": str(1 << 20),
+}
+
+
+class StatusPublisher:
+    """Publishes each status when it has changed, or is due to be repeated, and once more at `close`."""
+
+    def __init__(
+        self, cluster: ConnectCluster, statuses: Sequence[ConnectorStatus], log: Callable[[str], None]
+    ) -> None:
+        self._cluster, self._statuses, self._log = cluster, statuses, log
+        self._sent: dict[bytes, ConnectorStatus] = {}
+        self._closing = threading.Event()
+        self._thread = threading.Thread(target=self._run, daemon=True)
+        self._thread.start()
+
+    def close(self) -> None:
+        self._closing.set()
+        self._thread.join(LAST_WORD_S)
+
+    def _run(self) -> None:
+        has_complained = False
+        while True:
+            try:
+                with self._cluster.admin() as admin:
+                    ensure_topic(admin, STATUS_TOPIC, 1, CONFIGS)
+                with self._cluster.producer(allow_auto_create_topics=False) as producer:
+                    while not self._closing.wait(LOOK_S):
+                        self._publish(producer)
+                    self._publish(producer)
+            except ClientError as error:
+                if not has_complained:
+                    self._log(f"the console will not see these pipelines for now: {error}")
+                has_complained = True
+            if self._closing.wait(RETRY_S):
+                return
+
+    def _publish(self, producer: Producer) -> None:
+        now_ms = time.time_ns() // 1_000_000
+        due = [
+            attrs.evolve(one, reported_ms=now_ms)
+            for one in self._statuses
+            if (last := self._sent.get(one.key)) is None
+            or last != one
+            or abs(now_ms - last.reported_ms) > REPEAT_MS
+        ]
+        deliveries = [producer.enqueue(STATUS_TOPIC, one.encode(), key=one.key, partition=0) for one in due]
+        for status, delivery in zip(due, deliveries, strict=True):
+            producer.confirmed(delivery)
+            self._sent[status.key] = status

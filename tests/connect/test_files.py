@@ -1,0 +1,120 @@
+"""Files as a source and as a sink."""
+
+import json
+import os
+from itertools import count
+
+import pytest
+
+from rafka.connect import FatalError
+from rafka.connect.connectors.files.sink import FileSink
+from rafka.connect.connectors.files.source import FileSource
+from rafka.connect.testing import SinkHarness, SourceHarness, check_sink, check_source
+from tests.connect.support import values
+
+ROWS = [{"id": "1", "name": "Åse"}, {"id": "2", "name": "two\nlines"}, {"id": "3", "name": "c"}]
+
+
+@pytest.fixture(autouse=True)
+def small_batches(monkeypatch):
+    monkeypatch.setattr("rafka.connect.connectors.files.source.BATCH_RECORDS", 2)
+
+
+def append(path, data):
+    with path.open("ab") as file:
+        file.write(data)
+
+
+@pytest.mark.parametrize(
+    ("name", "data"),
+    [
+        ("a.csv", 'id,name\n1,Åse\n2,"two\nlines"\n3,c'.encode()),
+        ("A.CSV", 'Report\r\n\r\nid;name\r\n1;Åse\r\n2;"two\r\nlines"\r\n\r\n3;c\r\n'.encode("utf-8-sig")),
+        ("a.tsv", 'id\tname\n1\tÅse\n2\t"two\nlines"\n3\tc\n'.encode("utf-16")),
+        ("a.json", json.dumps(ROWS, indent=2).encode()),
+        ("a.jsonl", "\r\n".join(map(json.dumps, ROWS)).encode("utf-8-sig")),
+    ],
+)
+def test_a_file_is_read_exactly_once_however_it_was_saved(tmp_path, name, data):
+    (tmp_path / name).write_bytes(data)
+    records = check_source(FileSource, {"path": str(tmp_path / name), "key": "id"})
+    assert values(records) == ROWS
+    assert [one.key for one in records] == [b"1", b"2", b"3"]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le"])
+def test_a_followed_file_is_read_as_it_grows_and_half_a_row_waits(tmp_path, monkeypatch, encoding):
+    monkeypatch.setattr("rafka.connect.connectors.files.reader.QUIET_S", 1000)
+    path = tmp_path / "a.csv"
+    path.write_bytes('\ufeffTitle\n\nid;name\n1;Åse\n2;"two\n'.encode(encoding))
+    harness = SourceHarness(FileSource, {"path": str(tmp_path / "*.csv"), "follow": True})
+    assert values(harness.read(1)) == ROWS[:1]
+    append(path, 'lines"\n3;'.encode(encoding))
+    assert values(harness.read(2)) == ROWS[:2]
+    append(path, "c\n4\n5;e".encode(encoding))
+    assert values(harness.read(3)) == ROWS
+    assert dict(harness.dead_letters[0].headers)["__connect.errors.exception.message"].startswith(
+        b"a.csv:8: the row"
+    )
+    os.utime(path, (0, 0))
+    (tmp_path / "b.csv").write_text("id,name\n6,f\n")
+    assert [one["id"] for one in values(harness.read(5))] == list("12356")
+
+
+def test_a_replaced_file_is_read_anew_and_an_unchanged_one_is_not(tmp_path):
+    (path := tmp_path / "a.log").write_text("one\ntwo\n")
+    harness = SourceHarness(FileSource, {"path": str(path)})
+    assert len(harness.read()) == len(harness.read()) == 2
+    path.write_text("three\nfour\n")
+    assert [one.value for one in harness.read()] == [b"one", b"two", b"three", b"four"]
+
+
+def test_a_bad_line_is_a_dead_letter_and_an_unreadable_file_names_its_cause(tmp_path):
+    (tmp_path / "a.jsonl").write_text('{"a": 1}\n{"a":\n1, 2\n[1, 2]\n')
+    harness = SourceHarness(FileSource, {"path": str(tmp_path / "a.jsonl")})
+    assert values(harness.read()) == [{"a": 1}, [1, 2]]
+    assert [one.value for one in harness.dead_letters] == [b'{"a":', b"1, 2"]
+    (path := tmp_path / "b.csv").write_bytes("id,name\n1,Åse\n".encode("cp1252"))
+    with pytest.raises(
+        FatalError, match=r"b\.csv:2: the text is not UTF-8: name its encoding, such as encoding cp1252"
+    ):
+        SourceHarness(FileSource, {"path": str(path)}).read()
+    assert values(SourceHarness(FileSource, {"path": str(path), "encoding": "cp1252"}).read()) == ROWS[:1]
+    with pytest.raises(FatalError, match=r"did you mean b\.csv"):
+        SourceHarness(FileSource, {"path": str(tmp_path / "c.csv")}).read()
+
+
+@pytest.mark.parametrize("suffix", ["csv", "jsonl"])
+def test_a_file_is_written_exactly_once(tmp_path, suffix):
+    numbers = count()
+    rows = check_sink(
+        FileSink,
+        lambda: {"path": str(tmp_path / f"{next(numbers)}.{suffix}")},
+        ROWS,
+        lambda settings: values(SourceHarness(FileSource, settings).read()),
+    )
+    assert rows == ROWS
+
+
+def test_an_interrupted_append_is_undone_but_a_persons_lines_stay(tmp_path, monkeypatch):
+    (path := tmp_path / "a.txt").write_text("mine")
+    harness, store, crashes = SinkHarness(FileSink, {"path": str(path)}), FileSink._store, [1]
+
+    def crashing(sink, ledger):
+        if crashes and "undo" not in ledger:
+            raise OSError(crashes.pop())
+        store(sink, ledger)
+
+    monkeypatch.setattr(FileSink, "_store", crashing)
+    harness.write(["one"])
+    append(path, b"mine too\n")
+    harness.write(["two"])
+    assert (crashes, path.read_text()) == ([], "mine\none\nmine too\ntwo\n")
+
+
+def test_cells_are_no_formulas_and_a_new_field_is_not_dropped_in_silence(tmp_path):
+    harness = SinkHarness(FileSink, {"path": str(tmp_path / "a.csv")})
+    harness.write([{"=a": "=1+1", "b": -2.5}, {"b": {"c": None}}])
+    harness.write([{"b": 1, "new": 2}, {"=a": "@x"}])
+    assert (tmp_path / "a.csv").read_bytes() == b'\'=a,b\r\n\'=1+1,-2.5\r\n,"{""c"":null}"\r\n\'@x,\r\n'
+    assert values(harness.dead_letters) == [{"b": 1, "new": 2}]

@@ -1,0 +1,68 @@
+"""SQLite as a sink and as a source."""
+
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from rafka.connect import FatalError
+from rafka.connect.connectors.sqlite.sink import SqliteSink
+from rafka.connect.connectors.sqlite.source import SqliteSource
+from rafka.connect.testing import SourceHarness, check_source
+from tests.connect.support import values
+from tests.connect.upserts import UpsertSinkTests
+
+
+class Sqlite:
+    sink = SqliteSink
+
+    def __init__(self, path):
+        self.settings = {"path": str(path)}
+
+    def run(self, statement):
+        with closing(sqlite3.connect(self.settings["path"], isolation_level=None)) as connection:
+            return connection.execute(statement).fetchall()
+
+    def quoted(self, name):
+        return '"' + name.replace('"', '""') + '"'
+
+
+@pytest.fixture
+def database(tmp_path):
+    return Sqlite(tmp_path / "a ?#%.db")
+
+
+class TestSink(UpsertSinkTests):
+    pass
+
+
+def test_new_rows_are_read_exactly_once(database):
+    database.run('CREATE TABLE "my %s" (a, b)')
+    database.run("""INSERT INTO "my %s" VALUES (1, x'00ff'), (2, 1e999), (3, NULL)""")
+    records = check_source(
+        SqliteSource, database.settings | {"table": "my %s", "follow": False, "batch_rows": 2}
+    )
+    assert values(records) == [{"a": 1, "b": "AP8="}, {"a": 2, "b": "inf"}, {"a": 3, "b": None}]
+    assert {one.topic for one in records} == {"my__s"}
+
+
+def test_a_cursor_shows_updates_and_new_columns_and_its_ties_are_kept(database):
+    database.run("CREATE TABLE t (id BLOB PRIMARY KEY, version) WITHOUT ROWID")
+    database.run("INSERT INTO t VALUES (x'01', 1), (x'02', 1), (x'03', 1)")
+    settings = database.settings | {"table": "t", "batch_rows": 2}
+    for wrong, message in [
+        ({}, "set cursor"),
+        ({"cursor": "verison"}, "did you mean version"),
+        ({"table": "tt"}, "did you mean t"),
+    ]:
+        with pytest.raises(FatalError, match=message):
+            SourceHarness(SqliteSource, settings | wrong).read()
+    harness = SourceHarness(SqliteSource, settings | {"cursor": "version"})
+    assert len(harness.read(2)) == 2
+    database.run("ALTER TABLE t ADD COLUMN note")
+    database.run("UPDATE t SET version = 2, note = 'n' WHERE id = x'01'")
+    assert values(harness.read(4))[2:] == [
+        {"id": "Aw==", "version": 1, "note": None},
+        {"id": "AQ==", "version": 2, "note": "n"},
+    ]
+    assert harness.records[-1].key == b'{"id":"AQ=="}'
