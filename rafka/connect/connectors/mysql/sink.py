@@ -67,6 +67,9 @@ class MysqlDatabase:
 
     def __init__(self, access: MysqlAccess) -> None:
         self._connection = pymysql.connect(**access.options())
+        is_mariadb = "MariaDB" in self.execute("SELECT VERSION()").fetchone()[0]
+        self._exact = "utf8mb4_nopad_bin" if is_mariadb else "utf8mb4_0900_bin"
+        """The collation in which letter case and trailing spaces count."""
 
     def execute(self, statement: str, parameters: Sequence[object] = ()) -> Any:
         cursor = self._connection.cursor()
@@ -107,11 +110,7 @@ class MysqlDatabase:
 
     def column_type(self, kind: ColumnKind, *, is_key: bool) -> str:
         if is_key and kind in ("text", "json", "binary"):
-            return (
-                "VARBINARY(255)"
-                if kind == "binary"
-                else "VARCHAR(255) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin"
-            )
+            return "VARBINARY(255)" if kind == "binary" else f"VARCHAR(255) COLLATE {self._exact}"
         return TYPES.get(kind, "LONGTEXT CHARACTER SET utf8mb4")
 
     def before_values(self) -> str:

@@ -1,0 +1,126 @@
+"""The sink for MySQL, against a real server."""
+
+import json
+from contextlib import closing, suppress
+
+import pymysql
+import pytest
+
+from rafka.connect import FatalError
+from rafka.connect.connectors.mysql.sink import MysqlSink
+from tests.connect.services import MARKS, Service, wait_until
+from tests.connect.support import Run, unique
+from tests.connect.upserts import UpsertSinkTests, harness_of, row, rows
+
+pytestmark = MARKS
+PASSWORD = "pass wörd ☃"
+
+
+class Mysql:
+    sink = MysqlSink
+
+    def __init__(self, service):
+        self.service = service
+        self.settings = {"port": service.port, "database": "shop", "user": "rafka", "password": PASSWORD}
+
+    def run(self, statement, database="shop"):
+        socket = str(self.service.folder / "socket")
+        options = {"user": "root", "database": database, "autocommit": True, "ssl_disabled": True}
+        with closing(pymysql.connect(unix_socket=socket, **options)) as connection:
+            cursor = connection.cursor()
+            cursor.execute(statement)
+            return cursor.fetchall()
+
+    def is_up(self):
+        with suppress(pymysql.OperationalError):
+            return self.run("SELECT 1", None)
+        return False
+
+    def quoted(self, name):
+        return "`" + name.replace("`", "``") + "`"
+
+
+@pytest.fixture(scope="module")
+def database():
+    with Service("mysql", "mysql-server") as service:
+        mysqld = [
+            "mysqld",
+            "--no-defaults",
+            f"--datadir={service.folder}/data",
+            "--innodb-redo-log-capacity=8M",
+        ]
+        mysqld += ["--performance-schema=OFF", "--innodb-flush-log-at-trx-commit=2", "--skip-log-bin"]
+        service.run(*mysqld, "--initialize-insecure")
+        places = [f"--port={service.port}", "--bind-address=127.0.0.1", f"--socket={service.folder}/socket"]
+        found = Mysql(service)
+        service.start(
+            *mysqld, *places, "--mysqlx=OFF", "--sql-mode=", "--default-time-zone=+09:00", ready=found.is_up
+        )
+        found.run("CREATE DATABASE shop", None)
+        found.run(f"CREATE USER rafka IDENTIFIED BY '{PASSWORD}'")
+        found.run("GRANT ALL ON shop.* TO rafka")
+        yield found
+
+
+class TestSink(UpsertSinkTests):
+    pass
+
+
+def test_values_are_converted_and_never_cut_off(database):
+    columns = (
+        "id INT PRIMARY KEY, n INT, s VARCHAR(3), ok BOOLEAN, t DATETIME, raw BLOB, j JSON, m DECIMAL(22, 2)"
+    )
+    database.run(f"CREATE TABLE {(table := unique())} ({columns})")
+    harness = harness_of(database, table, sslmode="require")
+    fields = {
+        "ok": True,
+        "t": "2024-02-29T12:00:00+02:00",
+        "raw": "AP8=",
+        "j": "a",
+        "m": "12345678901234567890.10",
+    }
+    harness.write(
+        [row(1, **fields), row(2, n=1.5), row(3, s="long"), row(4, n=1 << 40), row(5, t="soon"), row("1x")]
+    )
+    assert [list(map(str, one)) for one in rows(database, table, "id, ok, t, hex(raw), j, m")] == [
+        ["1", "1", "2024-02-29 10:00:00", "00FF", '"a"', "12345678901234567890.10"]
+    ]
+    assert len(harness.dead_letters) == 5
+
+
+def test_keys_that_differ_in_case_or_spaces_are_different_rows(database):
+    harness_of(database, table := unique()).write([row(key, n=1) for key in ("a", "A", "a ")])
+    assert len(rows(database, table)) == 3
+
+
+def test_what_waiting_cannot_cure_is_refused(database):
+    database.run(f"CREATE TABLE {(table := unique())} (n INT) ENGINE = MyISAM")
+    with pytest.raises(FatalError, match="has no transactions"):
+        harness_of(database, table).write([{"n": 1}])
+    with pytest.raises(FatalError, match="Access denied"):
+        harness_of(database, table, password="wrong").write([{"n": 1}])
+
+
+def test_every_record_is_one_row_although_the_worker_and_the_server_are_killed(database, broker, tmp_path):
+    name, sent = unique(), []
+    (path := tmp_path / f"{name}.toml").write_text(
+        f'source = {{ type = "topic", topic = "{name}" }}\n[sink]\ntype = "mysql"\nport = {database.service.port}\n'
+        'database = "shop"\nuser = "rafka"\npassword.env = "PASSWORD"'
+    )
+    database.run(f"CREATE TABLE {name} (n INT)")
+
+    def send():
+        sent.extend(numbers := range(len(sent), len(sent) + 3000))
+        broker.produce(name, *(json.dumps({"n": n}) for n in numbers))
+        wait_until(lambda: database.run(f"SELECT 1 FROM {name} WHERE n = {numbers[0]}"))
+
+    with Run(broker, path, environment={"PASSWORD": PASSWORD}) as run:
+        send()
+        run.kill_worker("sink")
+        send()
+        database.service.kill()
+        database.service.start()
+        send()
+        wait_until(lambda: database.run(f"SELECT 1 FROM {name} WHERE n = {sent[-1]}"))
+    assert rows(database, name) == [(n,) for n in sent]
+    assert "trying again" in run.log
