@@ -176,7 +176,7 @@ def uses_a_broker(page):
     found = blocks(page)
     starts_one = any(block.kind == "bash background" or "rafka cluster up" in block.code for block in found)
     return not starts_one and any(
-        DOCUMENTED in block.code or re.search(r"rafka (topic|produce|consume|group)", block.code)
+        DOCUMENTED in block.code or re.search(r"rafka (topic|produce|consume|group|connect run)", block.code)
         for block in found
         if block.kind in ("bash", "python")
     )

@@ -7,7 +7,7 @@ from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, get_type_hints
 
-from rafka.connect.connector import Connector, NoSettings, SinkConnector, SourceConnector
+from rafka.connect.connector import ConnectorBase, NoSettings, SinkConnector, SourceConnector
 from rafka.connect.errors import SettingError
 from rafka.connect.settings import suggestion
 
@@ -60,7 +60,7 @@ def connector_types(role: ConnectorRole) -> dict[str, ConnectorType]:
     return installed | {one.name: one for one in BUILT_IN if one.role == role}
 
 
-def find_connector(name: str, role: ConnectorRole, folder: Path) -> type[Connector]:
+def find_connector(name: str, role: ConnectorRole, folder: Path) -> type[ConnectorBase]:
     """Return the class of a type, or of "file.py:Class" or "module:Class". Raises SettingError."""
     known = connector_types(role)
     if ":" not in name and name not in known:
@@ -77,7 +77,7 @@ def find_connector(name: str, role: ConnectorRole, folder: Path) -> type[Connect
     return found
 
 
-def settings_class(kind: type[Connector]) -> type[Any]:
+def settings_class(kind: type[ConnectorBase]) -> type[Any]:
     """Return the class with which a connector has annotated its `settings`."""
     declared: type[Any] = get_type_hints(kind)["settings"]
     return NoSettings if declared is Any else declared

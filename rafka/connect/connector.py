@@ -39,7 +39,7 @@ class NoSettings:
     """The settings of a connector that has none."""
 
 
-class Connector:
+class ConnectorBase:
     """What sources and sinks share. A subclass declares `settings: ItsClass`, an attrs class or a dataclass.
 
     The constructor must not touch the other system: that is for `open`.
@@ -64,7 +64,7 @@ class Connector:
         """Release connections and files, also after an `open` that failed. A crash skips it, so it saves nothing."""
 
 
-class SourceConnector(Connector, ABC):
+class SourceConnector(ConnectorBase, ABC):
     """Reads another system.
 
     One that can be read again from a position is delivered exactly once. A queue has no positions: it is
@@ -89,7 +89,7 @@ class SourceConnector(Connector, ABC):
         return {}
 
 
-class SinkConnector(Connector, ABC):
+class SinkConnector(ConnectorBase, ABC):
     """Writes to another system: at least once, or exactly once if it stores offsets together with the records."""
 
     format: ClassVar[str] = "json"

@@ -15,7 +15,7 @@ from uuid import uuid4
 import attrs
 
 from rafka.connect.catalogue import settings_class
-from rafka.connect.connector import Connector, ConnectorContext, SinkConnector, SourceConnector
+from rafka.connect.connector import ConnectorBase, ConnectorContext, SinkConnector, SourceConnector
 from rafka.connect.errors import RetriableError
 from rafka.connect.pipeline.topics import TopicSinkSettings, TopicSourceSettings
 from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, to_bytes
@@ -64,7 +64,7 @@ class _WatchedRun(TaskRun):
         return False
 
 
-def _task(kind: type[Connector], settings: SettingsTable, pipeline: str, **ends: Any) -> ConnectTask:
+def _task(kind: type[ConnectorBase], settings: SettingsTable, pipeline: str, **ends: Any) -> ConnectTask:
     reader = SettingsReader(takes_plain_secrets=True)
     given = reader.read(settings_class(kind), settings)
     return ConnectTask(

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -34,6 +35,12 @@ def committed(broker, topic):
 
 def values(records):
     return [None if one.value is None else json.loads(one.value) for one in records]
+
+
+def documented(page):
+    """Return the examples of a page that the test of the manual cannot run."""
+    text = (Path(__file__).parents[2] / "docs" / "connect" / page).read_text("utf-8")
+    return re.findall(r"^```text\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
 
 
 def run_of(broker, task):

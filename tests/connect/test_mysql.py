@@ -1,6 +1,7 @@
 """The sink for MySQL, against a real server."""
 
 import json
+import socket
 from contextlib import closing, suppress
 
 import pymysql
@@ -9,7 +10,7 @@ import pytest
 from rafka.connect import FatalError
 from rafka.connect.connectors.mysql.sink import MysqlSink
 from tests.connect.services import MARKS, Service, wait_until
-from tests.connect.support import Run, unique
+from tests.connect.support import Run, documented, unique
 from tests.connect.upserts import UpsertSinkTests, harness_of, row, rows
 
 pytestmark = MARKS
@@ -24,14 +25,17 @@ class Mysql:
         self.settings = {"port": service.port, "database": "shop", "user": "rafka", "password": PASSWORD}
 
     def run(self, statement, database="shop"):
-        socket = str(self.service.folder / "socket")
+        path = str(self.service.folder / "socket")
         options = {"user": "root", "database": database, "autocommit": True, "ssl_disabled": True}
-        with closing(pymysql.connect(unix_socket=socket, **options)) as connection:
+        with closing(pymysql.connect(unix_socket=path, **options)) as connection:
             cursor = connection.cursor()
             cursor.execute(statement)
             return cursor.fetchall()
 
     def is_up(self):
+        with socket.socket(socket.AF_UNIX) as probe:  # PyMySQL leaks a socket that cannot connect
+            if probe.connect_ex(str(self.service.folder / "socket")):
+                return False
         with suppress(pymysql.OperationalError):
             return self.run("SELECT 1", None)
         return False
@@ -102,10 +106,9 @@ def test_what_waiting_cannot_cure_is_refused(database):
 
 
 def test_every_record_is_one_row_although_the_worker_and_the_server_are_killed(database, broker, tmp_path):
-    name, sent = unique(), []
-    (path := tmp_path / f"{name}.toml").write_text(
-        f'source = {{ type = "topic", topic = "{name}" }}\n[sink]\ntype = "mysql"\nport = {database.service.port}\n'
-        'database = "shop"\nuser = "rafka"\npassword.env = "PASSWORD"'
+    name, sent = "payments", []
+    (path := tmp_path / "payments.toml").write_text(
+        documented("mysql.md")[0].replace("3306", str(database.service.port))
     )
     database.run(f"CREATE TABLE {name} (n INT)")
 
@@ -114,7 +117,7 @@ def test_every_record_is_one_row_although_the_worker_and_the_server_are_killed(d
         broker.produce(name, *(json.dumps({"n": n}) for n in numbers))
         wait_until(lambda: database.run(f"SELECT 1 FROM {name} WHERE n = {numbers[0]}"))
 
-    with Run(broker, path, environment={"PASSWORD": PASSWORD}) as run:
+    with Run(broker, path, environment={"SHOP_PASSWORD": PASSWORD}) as run:
         send()
         run.kill_worker("sink")
         send()

@@ -180,6 +180,9 @@ def test_a_masked_key_needs_a_hash(monkeypatch):
     monkeypatch.setenv("KEY", "k")
     (one,) = transformed('type = "mask"\nfields = "id"\nhash_key.env = "KEY"', ROW, {"id": "7"})
     assert one.key["id"] == one.value["id"] != "7"
+    assert (
+        transformed('type = "mask"\nfields = "id"\nhash_key.env = "KEY"', ROW, b"7")[0].key == one.key["id"]
+    )
 
 
 def test_a_python_function_may_split_drop_and_fail(tmp_path, monkeypatch):

@@ -18,7 +18,7 @@ from rafka.connect.connectors.postgres.sink import PostgresSink
 from rafka.connect.connectors.postgres.source import PostgresSource
 from rafka.connect.testing import SinkHarness, SourceHarness, check_source
 from tests.connect.services import MARKS, Service, wait_until
-from tests.connect.support import Run, committed, unique, values
+from tests.connect.support import Run, committed, documented, unique, values
 from tests.connect.upserts import UpsertSinkTests, harness_of, row, rows
 
 pytestmark = MARKS
@@ -371,6 +371,35 @@ def test_a_dry_run_leaves_no_slot_and_no_publication(database, tmp_path):
         )
         == []
     )
+
+
+def test_the_examples_of_the_manual_work(database, broker, tmp_path):
+    text, request = documented("postgres.md")
+    (path := tmp_path / "shop.toml").write_text(text.replace("5432", str(database.service.port)))
+    database.run(
+        "CREATE TABLE orders (id int PRIMARY KEY, total numeric); INSERT INTO orders VALUES (1, 12.50)"
+    )
+    with Run(broker, path, environment={"SHOP_PASSWORD": PASSWORD}):
+        for count, statement in enumerate(
+            ["SELECT 1", request.replace("NAME", "shop"), "DELETE FROM orders"], 1
+        ):
+            database.run(statement)
+            wait_until(lambda count=count: len(committed(broker, "shop.orders")) == count)
+    order = (b'{"id":1}', b'{"id":1,"total":"12.50"}')
+    assert broker.records("shop.orders") == [order, order, (b'{"id":1}', None)]
+
+
+def test_a_plain_user_reads_by_the_owners_publication_and_its_limits(database):
+    table, user = database.table("id int PRIMARY KEY, n int, private text", count=2), unique()
+    database.run(f"CREATE USER {user} REPLICATION PASSWORD 'p'; GRANT SELECT ON {table} TO {user}")
+    with pytest.raises(FatalError, match="permission denied"):
+        database.source(table, user=user, password="p").read(1)
+    database.run(f"CREATE PUBLICATION {user} FOR TABLE {table} (id, n) WHERE (id % 2 = 0)")
+    harness = database.source(table, user=user, password="p", publication=user, pipeline=user)
+    harness.read(1)
+    database.run(f"INSERT INTO {table} VALUES (3, 0), (4, 0)")
+    database.run(f"SELECT pg_logical_emit_message(true, 'rafka.{user}', 'snapshot {table}')")
+    assert values(harness.read(4)) == [{"id": key, "n": 0} for key in (2, 4, 2, 4)]
 
 
 def test_every_change_arrives_once_although_workers_and_the_server_are_killed(database, broker, tmp_path):

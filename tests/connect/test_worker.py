@@ -1,17 +1,25 @@
 """The worker against a real broker: transactions, fencing, dead letters, offsets and outages."""
 
+import json
 import threading
+import time
 
 import attrs
 import pytest
 
+import rafka.testing
 from rafka.client import Producer
 from rafka.client.reports.dead_letters import origin_of
 from rafka.connect import ConnectRecord, FatalError, SourceBatch
+from rafka.connect.connectors.files.sink import FileSink, FileSinkSettings
+from rafka.connect.pipeline.registry import RegistrySettings
 from rafka.connect.pipeline.topics import TopicSinkSettings, TopicSourceSettings
 from rafka.connect.worker.task import ConnectTask
+from rafka.web.clients import ClusterAccess
+from rafka.web.registry.app import registry_app
 from tests.connect.services import wait_until
 from tests.connect.support import Collect, Count, CountSettings, committed, drain, running, unique, values
+from tests.web.support import served
 
 
 def counting(name, up_to, kind=Count, **more):
@@ -146,3 +154,61 @@ def test_a_copy_commits_records_with_their_offsets(broker):
     assert numbers(broker, f"{name}.copy") == [0, 1, 2]
     with pytest.raises(FatalError, match="a topic that it reads"):
         drain(broker, attrs.evolve(task, pipeline=unique(), writes=TopicSinkSettings()))
+
+
+def test_avro_is_written_and_read_by_a_registry(broker):
+    name, rows = unique(), []
+    schema = {"type": "record", "name": "Count", "fields": [{"name": "n", "type": "long"}]}
+    broker.produce(name, b'{"n": 1}', b'{"n": "x"}')
+    with served(registry_app(ClusterAccess(broker.bootstrap))) as client:
+        avro = {"format": "registry", "registry": RegistrySettings(url=str(client.base_url))}
+        writes = TopicSinkSettings(topic=f"{name}.avro", **avro)
+        task = collecting(name, None, None, writes=writes, dead_letters=f"{name}.dlq")
+        with pytest.raises(FatalError, match="Register a schema"):
+            drain(broker, task)
+        client.post(f"/subjects/{name}.avro-value/versions", json={"schema": json.dumps(schema)})
+        assert drain(broker, task).rejected == 1
+        reads = TopicSourceSettings(topic=(f"{name}.avro",), **avro)
+        drain(broker, attrs.evolve(collecting(unique(), rows), reads=reads))
+    assert (broker.records(f"{name}.avro"), rows) == ([(None, b"\0\0\0\0\1\2")], [{"n": 1}])
+
+
+def test_two_instances_share_partitions_and_write_each_record_once(broker, tmp_path):
+    name, path, sent = unique(), tmp_path / "out.txt", []
+    broker.create_topic(name, 2)
+    task = collecting(name, FileSinkSettings(path=path), FileSink)
+
+    def send():
+        for partition in (0, 1):
+            sent.append(str(len(sent)))
+            broker.produce(name, sent[-1], partition=partition)
+        return wait_until(lambda: path.exists() and set(path.read_text().split()) == set(sent))
+
+    with running(broker, task, "0"):
+        send()
+        with running(broker, task, "1") as second:
+            wait_until(lambda: send() and second.progress.written)
+    assert sorted(path.read_text().split()) == sorted(sent)
+
+
+def test_a_source_and_a_sink_outlast_a_crash_of_the_broker(tmp_path):
+    path, allowed = tmp_path / "out.jsonl", [6]
+
+    class Held(Count):
+        def poll(self, timeout_s):
+            return super().poll(timeout_s) if self.next < allowed[0] else time.sleep(0.01)
+
+    def lines():
+        return path.read_text().splitlines() if path.exists() else []
+
+    with (
+        rafka.testing.broker(topics={"n": 1}, settings={"group.initial.rebalance.delay.ms": 0}) as broker,
+        running(broker, counting("n", 30, Held)),
+        running(broker, collecting("n", FileSinkSettings(path=path), FileSink)),
+    ):
+        wait_until(lines)
+        broker.kill()
+        allowed[0] = 30
+        broker.start()
+        wait_until(lambda: len(lines()) >= 30)
+    assert [json.loads(line)["n"] for line in lines()] == list(range(30))

@@ -23,6 +23,7 @@ FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 FILES = click.argument("files", nargs=-1, required=True, type=click.Path(path_type=Path))
 LIVE_RECORDS = 10
 IDLE_S = 5.0
+PROBE_S = 3.0
 
 
 @click.group(cls=CommandGroup, examples=["rafka connect list", "rafka connect run orders.toml"])
@@ -69,6 +70,17 @@ def _without_secrets(task: "ConnectTask") -> Iterator[None]:
     except Exception as error:
         text = str(error) if isinstance(error, RafkaError) else f"{type(error).__name__}: {error}"
         raise RafkaError(f"{task.pipeline} {task.role}: {task.scrub(text)}") from None
+
+
+def _warn_of_absence(bootstrap: str) -> None:
+    """Say at once that no broker answers. The connectors would notice only after their timeouts."""
+    from rafka.cli.network.connection import BrokerConnection
+
+    try:
+        with BrokerConnection(bootstrap, PROBE_S):
+            pass
+    except RafkaError as error:
+        _log(f"warning: {error}")
 
 
 def _address(_ctx: click.Context, _param: click.Parameter, text: str | None) -> tuple[str, int] | None:
@@ -129,6 +141,8 @@ def run(
         stack.enter_context(closing(StatusPublisher(cluster, supervisor.statuses, _log)))
         for number in (signal.SIGINT, signal.SIGTERM):
             stack.callback(signal.signal, number, signal.signal(number, stop))
+        _log(f"running {', '.join(one.name for one in pipelines)}; Ctrl-C stops")
+        _warn_of_absence(bootstrap)
         supervisor.run()
     if failed := [f"{one.pipeline} {one.role}" for one in supervisor.statuses if one.state == "failed"]:
         raise RafkaError(f"failed: {', '.join(failed)}")
@@ -141,8 +155,10 @@ def run(
 @click.option(
     "--connect", "connects", is_flag=True, help="Also try each connector's system, without changing it."
 )
-def validate(files: Sequence[Path], connects: bool) -> None:
+@with_json
+def validate(files: Sequence[Path], connects: bool, as_json: bool) -> None:
     """Check pipeline files: their settings, secrets and libraries."""
+    from rafka.cli.terminal.output import show_json
     from rafka.connect.connector import ConnectorContext
     from rafka.connect.worker.loops import closed_afterwards
 
@@ -155,7 +171,10 @@ def validate(files: Sequence[Path], connects: bool) -> None:
                         connector.check()
         first, last = pipeline.tasks[0], pipeline.tasks[-1]
         source, sink = "topic" if first.reads else first.type_name, "topic" if last.writes else last.type_name
-        click.echo(f"{pipeline.name} is valid: {source} to {sink}")
+        if as_json:
+            show_json({"pipeline": pipeline.name, "source": source, "sink": sink})
+        else:
+            click.echo(f"{pipeline.name} is valid: {source} to {sink}")
 
 
 @connect.command(
@@ -175,6 +194,7 @@ def validate(files: Sequence[Path], connects: bool) -> None:
     type=click.IntRange(min=1),
     help=f"Records to take; by default {LIVE_RECORDS}, or all of --input.",
 )
+@click.option("--json", is_flag=True, expose_value=False, help="Print JSON, as it does anyway.")
 @with_bootstrap
 def test(file: Path, sample: Path | None, expect: Path | None, count: int | None, bootstrap: str) -> None:
     """Print the records that a pipeline would write, and write nothing."""

@@ -140,7 +140,11 @@ def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTa
     link = f"connect-{name}-records"
     return (
         ConnectTask(
-            **shared, **source, writes=TopicSinkSettings(topic=link), is_linked=True, transforms=transforms
+            **shared,
+            **source,
+            writes=TopicSinkSettings(topic=link, partitions=1),
+            is_linked=True,
+            transforms=transforms,
         ),
         ConnectTask(**shared, **sink, reads=TopicSourceSettings(topic=(link,)), is_linked=True),
     )

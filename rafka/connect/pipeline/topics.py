@@ -8,6 +8,7 @@ from typing import Any, Literal
 import attrs
 
 from rafka.connect.errors import RejectedRecord, SettingError
+from rafka.connect.pipeline.registry import RegistryFormat, RegistrySettings, check_registry
 from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, from_json, to_bytes, to_json
 from rafka.connect.settings import ByteSize, check_range
 
@@ -16,7 +17,7 @@ NAME_RULE = "a topic's name has up to 249 letters, digits, '.', '_' and '-'"
 STREAM_HEADER = "rafka.connect.topic"
 """Carries a record's `topic` through the one topic between two connectors."""
 PLACEHOLDER = "{topic}"
-DataFormat = Literal["auto", "bytes", "text", "json"]
+DataFormat = Literal["auto", "bytes", "text", "json", "registry"]
 
 
 @attrs.frozen(kw_only=True)
@@ -29,10 +30,13 @@ class TopicSourceSettings:
     """How values are read; by default as the sink prefers."""
     key_format: DataFormat | None = None
     """How keys are read."""
+    registry: RegistrySettings | None = None
+    """For the format registry: url, and user and password, or token."""
 
     def __attrs_post_init__(self) -> None:
         if not self.topic or not all(map(TOPIC_NAME.fullmatch, self.topic)):
             raise SettingError("topic", NAME_RULE)
+        check_registry(self.registry, self.format, self.key_format)
 
 
 @attrs.frozen(kw_only=True)
@@ -43,6 +47,8 @@ class TopicSinkSettings:
     """How values are written. With auto, bytes and text stay as they are, and the rest is JSON."""
     key_format: DataFormat = "auto"
     """How keys are written."""
+    registry: RegistrySettings | None = None
+    """For the format registry, which writes by the latest schema of TOPIC-value or TOPIC-key."""
     partitions: int | None = None
     """The partitions of a topic that has to be created; by default the broker's num.partitions."""
     compact: bool = False
@@ -55,6 +61,7 @@ class TopicSinkSettings:
             raise SettingError("topic", f"{NAME_RULE}, and may contain {PLACEHOLDER}")
         check_range("partitions", 1 if self.partitions is None else self.partitions, 1, 100_000)
         check_range("max_record", self.max_record, 10_000, 64 << 20)
+        check_registry(self.registry, self.format, self.key_format)
 
 
 def _text(data: bytes) -> str:
@@ -91,8 +98,11 @@ class TopicDecoder:
     """Makes records of what a consumer has read. preferred: the sink's format; is_link: see STREAM_HEADER."""
 
     def __init__(self, settings: TopicSourceSettings, preferred: str, *, is_link: bool = False) -> None:
-        self._value = READERS[settings.format or preferred]
-        self._key = READERS[settings.key_format or ("bytes" if preferred == "bytes" else "auto")]
+        readers = READERS | (
+            {"registry": RegistryFormat(settings.registry).read} if settings.registry else {}
+        )
+        self._value = readers[settings.format or preferred]
+        self._key = readers[settings.key_format or ("bytes" if preferred == "bytes" else "auto")]
         self._is_link = is_link
 
     def __call__(self, read: RecordOrigin) -> ConnectRecord:
@@ -112,8 +122,17 @@ class TopicEncoder:
         self._settings = settings
         self._fallback = fallback
         self._is_link = is_link
-        self._value = _json_bytes if settings.format == "json" else to_bytes
-        self._key = _json_bytes if settings.key_format == "json" else to_bytes
+        self._registry = RegistryFormat(settings.registry) if settings.registry else None
+
+    def _bytes(
+        self, content: object, form: DataFormat, topic: str, part: Literal["key", "value"]
+    ) -> bytes | None:
+        if content is None:
+            return None
+        if form == "registry":
+            assert self._registry is not None
+            return self._registry.write(content, topic, part)
+        return _json_bytes(content) if form == "json" else to_bytes(content)
 
     def __call__(self, record: ConnectRecord) -> EncodedRecord:
         """Raises RejectedRecord."""
@@ -123,8 +142,8 @@ class TopicEncoder:
             raise RejectedRecord(f"{topic[:80]!r} cannot be its topic: {NAME_RULE}")
         if self._is_link:
             headers = (*headers, (STREAM_HEADER, to_bytes(stream)))
-        key = None if record.key is None else self._key(record.key)
-        value = None if record.value is None else self._value(record.value)
+        key = self._bytes(record.key, self._settings.key_format, topic, "key")
+        value = self._bytes(record.value, self._settings.format, topic, "value")
         size = len(key or b"") + len(value or b"") + sum(4 * len(n) + len(v or b"") + 10 for n, v in headers)
         if size > self._settings.max_record:
             raise RejectedRecord(

@@ -177,9 +177,23 @@ class _Mask:
                 raise RejectedRecord(
                     f"it has no field {missing[0]} to mask; {suggestion(missing[0], fields)}"
                 )
-        if self.hash_key is None and any(field_at(record.key, name) is not ABSENT for name in self.fields):
+        plain_key = self._plain_key(record)
+        is_in_key = plain_key is not None or any(
+            field_at(record.key, name) is not ABSENT for name in self.fields
+        )
+        if is_in_key and self.hash_key is None:
             raise FatalError("a masked field is part of the key, so all keys would be equal: set hash_key")
-        return _changed(record, self._mask, key=True)
+        return _changed(
+            record if plain_key is None else evolve(record, key=self._hidden(plain_key)), self._mask, key=True
+        )
+
+    def _plain_key(self, record: ConnectRecord) -> str | None:
+        """Return a key that is the content of a masked field."""
+        key = record.key.decode(errors="replace") if isinstance(record.key, bytes) else record.key
+        if not isinstance(key, str) or record.value is None:
+            return None
+        contents = (field_at(fields_of(record), name) for name in self.fields)
+        return key if any(one is not ABSENT and text_of_field(one) == key for one in contents) else None
 
     def _mask(self, fields: dict[str, Any]) -> dict[str, Any]:
         for name in self.fields:

@@ -178,8 +178,8 @@ class ConnectorProcess:
         status.lag = report["lag"]
         status.last_record_ms = max(status.last_record_ms, report["last_record_ms"])
         if report["state"] in ("running", "waiting"):
-            if report["state"] == "running" != status.state:
-                self._log("running")
+            if report["state"] == "running" and status.error:
+                self._log("running again")
             status.state, status.error = report["state"], report["error"]
 
     def _kill(self, reason: str) -> None:

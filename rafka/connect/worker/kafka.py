@@ -7,7 +7,7 @@ of the group `connect-<pipeline>`, so a restarted worker takes over at once, and
 
 import json
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from typing import Any
 
@@ -130,9 +130,12 @@ class KafkaOutput:
 class KafkaInput:
     """A SinkInput. instance: tells apart the workers that share a pipeline's partitions."""
 
-    def __init__(self, cluster: ConnectCluster, task: ConnectTask, instance: str) -> None:
+    def __init__(
+        self, cluster: ConnectCluster, task: ConnectTask, instance: str, log: Callable[[str], None]
+    ) -> None:
         assert task.reads is not None
         self._cluster, self._task, self._reads, self._instance = cluster, task, task.reads, instance
+        self._log = log
         self._group = f"connect-{task.pipeline}"
         self._stack = ExitStack()
         name = f"{self._group}/{instance}" if task.writes else None
@@ -142,6 +145,8 @@ class KafkaInput:
 
     def join(self, lookup: OffsetLookup) -> None:
         for topic in self._reads.topic:
+            if self._task.is_linked:
+                ensure_topic(self._writer.admin, topic, 1, {})
             try:
                 self._writer.admin.describe_topic(topic)
             except NotThere:
@@ -181,25 +186,28 @@ class KafkaInput:
         """Seek to the sink's offsets, else to the group's, else to where a new pipeline starts."""
         if not partitions:
             return
-        ends = consumer.end_offsets(partitions)
-        starts = consumer.beginning_offsets(partitions)
-        if own is None or self._reads.start == "latest":
-            committed = consumer.committed(partitions)
-            if self._reads.start == "latest" and (
-                new := {p: ends[p] for p in partitions if p not in committed}
-            ):
-                consumer.commit(new)
-                committed |= new
-            starts |= committed
+        firsts, ends, is_late = (
+            consumer.beginning_offsets(partitions),
+            self._ends(partitions),
+            self._reads.start == "latest",
+        )
+        stored = consumer.committed(partitions) if own is None or is_late else {}
+        if is_late and (new := [place for place in partitions if place not in stored]):
+            stored |= consumer.end_offsets(new)
+            consumer.commit(stored)
+        stored |= own or {}
         for place in partitions:
-            if own is not None and place in own:
-                if own[place] > self._writer.admin.list_offsets({place: LATEST})[place].offset:
-                    raise FatalError(
-                        f"the sink has stored offset {own[place]} of {place}, which ends at {ends[place]}:"
-                        " if the topic was made anew, give the pipeline a new name"
-                    )
-                starts[place] = own[place]
-            consumer.seek(place, starts[place])
+            offset = stored.get(place, firsts[place])
+            if offset > ends[place]:
+                raise FatalError(
+                    f"the sink has reached offset {offset} of {place}, which ends at {ends[place]}:"
+                    " if the topic was made anew, give the pipeline a new name"
+                )
+            if offset < firsts[place]:
+                self._log(
+                    f"offsets {offset} to {firsts[place] - 1} of {place} were deleted before they were read"
+                )
+            consumer.seek(place, max(offset, firsts[place]))
 
     def poll(self, timeout_s: float, records_max: int) -> list[RecordOrigin]:
         return self._consumer.poll(timeout_s, records_max)
@@ -222,8 +230,13 @@ class KafkaInput:
     def lag(self) -> int | None:
         if not self._is_assigned:
             return None
-        ends = self._consumer.end_offsets(self._consumer.assignment())
+        ends = self._ends(self._consumer.assignment())
         return sum(max(0, end - self._consumer.position(place)) for place, end in ends.items())
+
+    def _ends(self, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, int]:
+        """Return the high watermarks: the stable offsets pass a transaction only some time after its commit."""
+        found = self._writer.admin.list_offsets(dict.fromkeys(partitions, LATEST)) if partitions else {}
+        return {place: one.offset for place, one in found.items()}
 
     def close(self) -> None:
         self._stack.close()

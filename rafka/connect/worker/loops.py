@@ -9,7 +9,7 @@ import attrs
 
 from rafka.client.errors import ClientError
 from rafka.client.offsets import TopicPartition
-from rafka.connect.connector import Connector, ConnectorContext, SinkConnector, SourceConnector
+from rafka.connect.connector import ConnectorBase, ConnectorContext, SinkConnector, SourceConnector
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError
 from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, SinkBatch
 from rafka.connect.worker.ports import SinkInput, SourceOutput
@@ -52,7 +52,7 @@ class TaskRun:
 
 
 @contextmanager
-def closed_afterwards(connector: Connector) -> Iterator[None]:
+def closed_afterwards(connector: ConnectorBase) -> Iterator[None]:
     """Close a connector after the block, and raise RetriableError for the errors that it calls retriable."""
     try:
         yield

@@ -35,7 +35,7 @@ def run_task(run: TaskRun, instance: str = "0") -> None:
     """Run a task until it ends or is stopped. Raises FatalError, and whatever a connector raises unexpectedly."""
     pause_s = PAUSE_S_MIN
     while not run.context.stopping.is_set():
-        written, turns = run.progress.read, run.turns
+        read, turns = run.progress.read, run.turns
         try:
             _live(run, instance)
         except RetriableError as error:
@@ -47,7 +47,7 @@ def run_task(run: TaskRun, instance: str = "0") -> None:
             problem = f"the cluster: {error}"
         else:
             return
-        if run.progress.read > written or run.turns > turns + 50:
+        if run.progress.read > read or run.turns > turns + 50:
             pause_s = PAUSE_S_MIN
         progress = run.progress
         progress.state, progress.error = "waiting", run.task.scrub(problem)
@@ -64,7 +64,7 @@ def _live(run: TaskRun, instance: str) -> None:
         with closing(KafkaOutput(cluster, task, run.context.stopping)) as output:
             run_source(run, output)
     else:
-        with closing(KafkaInput(cluster, task, instance)) as topics:
+        with closing(KafkaInput(cluster, task, instance, run.context.log)) as topics:
             (run_sink if task.writes is None else run_copy)(run, topics)
 
 

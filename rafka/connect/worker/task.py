@@ -5,7 +5,7 @@ from typing import Any, TypeAlias
 
 import attrs
 
-from rafka.connect.connector import Connector, ConnectorContext, SinkConnector
+from rafka.connect.connector import ConnectorBase, ConnectorContext, SinkConnector
 from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.pipeline.topics import TopicDecoder, TopicEncoder, TopicSinkSettings, TopicSourceSettings
 from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, to_bytes
@@ -23,7 +23,7 @@ class ConnectTask:
     """It reads a topic or its connector, and writes to the other; without a connector it copies topic to topic."""
 
     pipeline: str
-    connector: type[Connector] | None = None
+    connector: type[ConnectorBase] | None = None
     settings: Any = None
     type_name: str = "topic"
     reads: TopicSourceSettings | None = None
@@ -50,7 +50,7 @@ class ConnectTask:
         if self.connector is not None and issubclass(self.connector, SinkConnector):
             preferred = self.connector.format
         else:
-            preferred = "auto" if self.transforms else "bytes"
+            preferred = "auto" if self.transforms or (self.writes and self.writes.registry) else "bytes"
         return TopicDecoder(self.reads, preferred, is_link=self.is_linked)
 
     def encoder(self) -> TopicEncoder:

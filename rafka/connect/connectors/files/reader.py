@@ -141,7 +141,8 @@ class FileRound:
         except InputError as error:
             if not (self._settings.follow and self._is_exhausted):
                 raise FatalError(self._located(error.line, error)) from error
-            self._log(f"{self._located(error.line, error)}; waiting for the file to change")
+            if self.is_settled:
+                self._log(f"{self._located(error.line, error)}; waiting for the file to change")
             return
         if mark.start or mark.records:
             mark.start, mark.records = end, 0

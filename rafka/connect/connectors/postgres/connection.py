@@ -20,7 +20,7 @@ SESSION = {
     "row_security": "off",
 }
 """Values have one form whatever the server's settings, and a policy that would hide rows is an error."""
-PASSING = ("08", "25006", "40", "53", "55006", "55P03", "57", "58", "42P07", "42701")
+PASSING = ("08", "25006", "40", "53", "55006", "55P03", "57", "58", "42P07", "42701", "42710", "23505")
 """By SQLSTATE: a lost connection, a standby, a deadlock, no resources, a slot in use, a lock, a shutdown, a disk's
 error, and a table or a column that another worker has just created."""
 REFUSED_LOGIN = (

@@ -72,7 +72,7 @@ class TableSnapshots:
 
     def open_window(self) -> None:
         """Read the next chunk and write its watermark, unless one is on its way."""
-        if not self.due or self._window is not None or not self._sees_streamed():
+        if not self.due or self._window is not None or not self.sees_streamed():
             return
         table, chunk = self._next()
         rows = {to_json(key_of_row(table, row)): row for row in chunk.rows}
@@ -81,8 +81,11 @@ class TableSnapshots:
             "SELECT pg_logical_emit_message(true, %s::text, %s::bytea)", self.prefix, self._window.watermark
         )
 
-    def _sees_streamed(self) -> bool:
-        """A commit is in the log before queries see it: for a long time, if it waits for a synchronous standby."""
+    def sees_streamed(self) -> bool:
+        """Whether queries see all the transactions that the log has delivered; if so, their ids are forgotten.
+
+        A commit is in the log before queries see it: for a long time, if it waits for a synchronous standby.
+        """
         ((snapshot,),) = self.catalogue.rows("SELECT pg_current_snapshot()::text")
         _, limit, running = snapshot.split(":")
         unseen = {int(xid) & XID_MASK for xid in running.split(",") if xid}

@@ -18,7 +18,7 @@ from rafka.connect.connectors.postgres.pgoutput import parse_message
 from rafka.connect.connectors.postgres.replication import WalKeepalive, WalStream, lsn_of, lsn_text
 from rafka.connect.connectors.postgres.settings import PostgresSourceSettings
 from rafka.connect.connectors.postgres.snapshots import TableSnapshots
-from rafka.connect.connectors.postgres.tables import TableCatalogue
+from rafka.connect.connectors.postgres.tables import CapturedTable, TableCatalogue
 from rafka.connect.errors import FatalError, RetriableError
 from rafka.connect.records import SourceBatch, SourcePositions
 
@@ -64,14 +64,14 @@ class PostgresSource(SourceConnector):
         self._publication = settings.publication or self._slot
         self._stored: dict[str, Any] = positions.get(STREAM, {})
         self._is_direct = self.context.is_dry_run
-        lsn = 0 if self.context.is_dry_run else self._attach()
+        unpublished = self._catalogue.unpublished(self._publication, list(self._tables.values()))
+        lsn = 0 if self.context.is_dry_run else self._attach(unpublished)
         due = {
             label: after for label, after in self._stored.get("snapshot", {}).items() if label in self._tables
         }
         for label, table in self._tables.items():
-            if self._stored.get("tables", {}).get(label) != table.oid and (
-                settings.snapshot or self.context.is_dry_run
-            ):
+            is_new = table in unpublished or self._stored.get("tables", {}).get(label) != table.oid
+            if is_new and (settings.snapshot or self.context.is_dry_run):
                 due[label] = []
         self._snapshots = TableSnapshots(
             self._catalogue, self._tables, due, settings.chunk_rows, f"rafka.{pipeline}"
@@ -82,7 +82,7 @@ class PostgresSource(SourceConnector):
         )
         self._heartbeat_at = 0.0
 
-    def _attach(self) -> int:
+    def _attach(self, unpublished: list[CapturedTable]) -> int:
         """Make the publication and the slot, or check them. Return the position."""
         catalogue, name = self._catalogue, self._slot
         slot = next(iter(catalogue.rows(SLOT, name)), None)
@@ -94,7 +94,8 @@ class PostgresSource(SourceConnector):
             raise FatalError(
                 f"PostgreSQL has removed log that the slot {name} still needed: drop the slot; {ANEW}"
             )
-        catalogue.publish(self._publication, list(self._tables.values()))
+        if unpublished:
+            catalogue.publish(self._publication, unpublished)
         if slot is None:
             lsn, snapshot = self._stream.create_slot(name)
             self._read_as_of(snapshot)
@@ -138,6 +139,7 @@ class PostgresSource(SourceConnector):
         is_due = time.monotonic() >= self._heartbeat_at
         if is_due:
             self._heartbeat_at = time.monotonic() + self.settings.heartbeat.total_seconds()
+            self._snapshots.sees_streamed()  # before the ids wrap around
             if missing := self._catalogue.unpublished(self._publication, list(self._tables.values())):
                 raise RetriableError(
                     f"the table {missing[0].label} was dropped, renamed or taken out of its publication"
@@ -147,10 +149,11 @@ class PostgresSource(SourceConnector):
 
     def _changes(self, timeout_s: float) -> tuple[SourceBatch, bool]:
         """Read what has arrived. Also return whether the server has asked for the position, as it does to shut down."""
-        batch, size, deadline = SourceBatch(), 0, time.monotonic() + timeout_s
+        batch, deadline = SourceBatch(), time.monotonic() + timeout_s
+        size = self._catalogue.reread_bytes = 0
         while (
             len(batch.records) < BATCH_RECORDS
-            and size < BATCH_BYTES
+            and size + self._catalogue.reread_bytes < BATCH_BYTES
             and (left_s := deadline - time.monotonic()) > 0
         ):
             data = self._stream.read(0 if batch.records else left_s)

@@ -67,11 +67,13 @@ class RowChunk(NamedTuple):
 
 
 class TableCatalogue:
-    """The ordinary connection of a source. Its statements have parameters in PostgreSQL's own style, or psycopg's."""
+    """The ordinary connection of a source."""
 
     def __init__(self, connection: psycopg.Connection[Any], *, decimals_are_numbers: bool) -> None:
         self.connection = connection
         self.readers = ValueReaders(connection, decimals_are_numbers=decimals_are_numbers)
+        self.reread_bytes = 0
+        """The size of all that `present` has returned."""
 
     def rows(self, statement: str, *parameters: object) -> list[Any]:
         return self.connection.execute(statement, parameters or None).fetchall()
@@ -109,10 +111,8 @@ class TableCatalogue:
             table.columns, table.row_filter = row.get("attnames"), row.get("rowfilter")
         return [table for table in tables if (table.schema, table.name) not in published]
 
-    def publish(self, publication: str, tables: Sequence[CapturedTable]) -> None:
-        """Create a publication, or add the tables that it lacks."""
-        if not (missing := self.unpublished(publication, tables)):
-            return
+    def publish(self, publication: str, missing: Sequence[CapturedTable]) -> None:
+        """Create a publication of these tables, or add them to it."""
         name, targets = quoted(publication), ", ".join(table.target for table in missing)
         if not self.rows("SELECT FROM pg_publication WHERE pubname = %s", publication):
             self.connection.execute(
@@ -149,6 +149,7 @@ class TableCatalogue:
         found = self._texts(
             table, [name for name in columns if name in existing], condition, list(key.values())
         )
+        self.reread_bytes += sum(len(text or "") for row in found for text in row.values())
         return found[0] if found else {}
 
     def _texts(

@@ -39,12 +39,16 @@ ACTIONS = {
 async def listing(page: PageRequest) -> Response:
     """Show the connectors and their states."""
     found = await _call(page, "GET", "/connectors?expand=status") if page.settings.connect_url else {}
+    now_ms = time.time_ns() // 1_000_000
+    statuses = await page.admin.perform(connector_statuses, CODECS)
+    for status in statuses:
+        status.state = status.state_at(now_ms)
     return page.render(
         "services/connectors.html",
         names=page.listed(sorted(found)),
         connectors=found,
-        pipelines=page.listed(await page.admin.perform(connector_statuses, CODECS), lambda one: one.pipeline),
-        now_ms=time.time_ns() // 1_000_000,
+        pipelines=page.listed(statuses, lambda one: one.pipeline),
+        now_ms=now_ms,
     )
 
 
