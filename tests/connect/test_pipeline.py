@@ -189,10 +189,20 @@ def test_a_python_function_may_split_drop_and_fail(tmp_path, monkeypatch):
     monkeypatch.setattr("sys.path", list(sys.path))
     (tmp_path / "f.py").write_text("def f(record):\n    return [{'n': n} for n in range(record.value['n'])]")
     table = 'type = "python"\nfunction = "f.py:f"'
-    assert [one.value for one in transformed(table, {"n": 2}, folder=tmp_path)] == [{"n": 0}, {"n": 1}]
+    assert [one.value for one in transformed(table, b'{"n": 2}', folder=tmp_path)] == [{"n": 0}, {"n": 1}]
     assert transformed(table, {"n": 0}, folder=tmp_path) == []
     with pytest.raises(RejectedRecord, match="raised KeyError"):
         transformed(table, {}, folder=tmp_path)
+
+
+def test_a_route_begins_at_the_pipelines_name_and_cannot_reach_positions():
+    (task,) = parsed(
+        ENDS.replace('"out"', '"{topic}"') + '[[transform]]\ntype = "route"\ntopic = "{a}{topic}{b}"'
+    ).tasks
+    assert task.encoder()(*task.transformed(ConnectRecord({"a": "x.", "b": ".y"}))).topic == "x.p.y"
+    for a, b, reason in [("connect-", "-offsets", "own state"), ("../", "", "cannot be its topic")]:
+        with pytest.raises(RejectedRecord, match=reason):
+            task.encoder()(*task.transformed(ConnectRecord({"a": a, "b": b})))
 
 
 def test_numbers_keep_their_digits():

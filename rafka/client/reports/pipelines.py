@@ -20,7 +20,7 @@ REPEAT_MS = 10_000
 SILENT_MS = 6 * REPEAT_MS
 ENDED = ("finished", "stopped", "failed")
 OFFSETS_MAX = 20_000
-"""Compaction keeps the topic short. Where it has not, only its end is read."""
+"""Compaction keeps the topic short. Where it has not, this many batches are read of its beginning and of its end."""
 
 
 @attrs.define

@@ -7,6 +7,7 @@ from typing import Any, Literal
 
 import attrs
 
+from rafka.client.reports.pipelines import STATUS_TOPIC
 from rafka.connect.errors import RejectedRecord, SettingError
 from rafka.connect.pipeline.registry import RegistryFormat, RegistrySettings, check_registry
 from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, from_json, to_bytes, to_json
@@ -14,6 +15,7 @@ from rafka.connect.settings import ByteSize, check_range
 
 TOPIC_NAME = re.compile(r"(?!\.\.?$)[\w.-]{1,249}", re.ASCII)
 NAME_RULE = "a topic's name has up to 249 letters, digits, '.', '_' and '-'"
+RESERVED = re.compile(rf"connect-.+-offsets|{STATUS_TOPIC}")
 STREAM_HEADER = "rafka.connect.topic"
 """Carries a record's `topic` through the one topic between two connectors."""
 PLACEHOLDER = "{topic}"
@@ -140,6 +142,8 @@ class TopicEncoder:
         topic = self._settings.topic.replace(PLACEHOLDER, stream)
         if not TOPIC_NAME.fullmatch(topic):
             raise RejectedRecord(f"{topic[:80]!r} cannot be its topic: {NAME_RULE}")
+        if RESERVED.fullmatch(topic):
+            raise RejectedRecord(f"its topic would be {topic}, which holds a pipeline's own state")
         if self._is_link:
             headers = (*headers, (STREAM_HEADER, to_bytes(stream)))
         key = self._bytes(record.key, self._settings.key_format, topic, "key")

@@ -7,6 +7,7 @@ finds its row.
 import hmac
 import re
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from fnmatch import fnmatchcase
 from typing import Any, Literal
 
@@ -296,6 +297,9 @@ class _Python:
             raise SettingError("function", "this is not a function")
 
         def transform(record: ConnectRecord) -> list[ConnectRecord]:
+            if isinstance(record.value, bytes) and record.value.startswith(b"{"):
+                with suppress(RejectedRecord):
+                    record = evolve(record, value=fields_of(record))
             try:
                 result = function(record)
                 results = (

@@ -24,6 +24,8 @@ from rafka.formats.units import counted, size_text
 PAUSE_S_MIN, PAUSE_S_MAX = 0.5, 60.0
 STEADY_S = 60.0
 """After a life this long, the pauses begin anew."""
+IDLE_STOP_S = 3.0
+"""The time to end for a connector that is not running, and so has no batch to finish."""
 LINE_BYTES_MAX = 1 << 20
 COUNTS = ("read", "written", "rejected", "retries")
 
@@ -88,7 +90,8 @@ class ConnectorProcess:
             if not self.has_ended:
                 self.status.state = "stopped"
         elif at_once or self._kill_at is None:
-            self._kill_at = time.monotonic() + (0 if at_once else STOP_S)
+            patience_s = STOP_S if self.status.state == "running" else IDLE_STOP_S
+            self._kill_at = time.monotonic() + (0 if at_once else patience_s)
             self._tell("stop")
 
     def _start(self) -> None:

@@ -59,7 +59,9 @@ class ConnectTask:
 
     def transformed(self, record: ConnectRecord) -> list[ConnectRecord]:
         """Apply all transforms. Raises RejectedRecord."""
-        records = [record]
+        records = [
+            attrs.evolve(record, topic=self.pipeline) if self.transforms and not record.topic else record
+        ]
         for transform in self.transforms:
             records = [result for one in records for result in transform(one)]
         return records
