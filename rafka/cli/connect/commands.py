@@ -26,7 +26,11 @@ IDLE_S = 5.0
 PROBE_S = 3.0
 
 
-@click.group(cls=CommandGroup, examples=["rafka connect list", "rafka connect run orders.toml"])
+@click.group(
+    cls=CommandGroup,
+    short_help="Carry records between topics and other systems.",
+    examples=["rafka connect list", "rafka connect run orders.toml"],
+)
 def connect() -> None:
     """Carry records between topics and other systems."""
 
@@ -93,7 +97,11 @@ def _address(_ctx: click.Context, _param: click.Parameter, text: str | None) -> 
 
 
 @connect.command(
-    examples=["rafka connect run orders.toml", "rafka connect run pipelines/ --metrics-listen 127.0.0.1:9645"]
+    short_help="Run pipelines.",
+    examples=[
+        "rafka connect run orders.toml",
+        "rafka connect run pipelines/ --metrics-listen 127.0.0.1:9645",
+    ],
 )
 @FILES
 @click.option("--once", is_flag=True, help="End a pipeline that reads topics when it has reached their end.")
@@ -149,7 +157,8 @@ def run(
 
 
 @connect.command(
-    examples=["rafka connect validate orders.toml", "rafka connect validate pipelines/ --connect"]
+    short_help="Check pipeline files.",
+    examples=["rafka connect validate orders.toml", "rafka connect validate pipelines/ --connect"],
 )
 @FILES
 @click.option(
@@ -178,10 +187,11 @@ def validate(files: Sequence[Path], connects: bool, as_json: bool) -> None:
 
 
 @connect.command(
+    short_help="Print what a pipeline would write.",
     examples=[
         "rafka connect test orders.toml",
         "rafka connect test orders.toml --input sample.json --expect result.json",
-    ]
+    ],
 )
 @click.argument("file", type=FILE)
 @click.option(
@@ -219,7 +229,11 @@ def test(file: Path, sample: Path | None, expect: Path | None, count: int | None
                 raise RafkaError(f"result {number} differs: {expect} has {expected}")
 
 
-@connect.command("list", examples=["rafka connect list", "rafka connect list postgres"])
+@connect.command(
+    "list",
+    short_help="List connectors and transforms, or their settings.",
+    examples=["rafka connect list", "rafka connect list postgres"],
+)
 @click.argument("name", metavar="[TYPE]", required=False)
 @with_json
 def list_(name: str | None, as_json: bool) -> None:
