@@ -1,0 +1,146 @@
+"""A worker in a thread of the test, against a real broker; and two small connectors."""
+
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import threading
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from uuid import uuid4
+
+import attrs
+
+from rafka.connect import ConnectorContext, ConnectRecord, SinkConnector, SourceBatch, SourceConnector
+from rafka.connect.cluster import ConnectCluster
+from rafka.connect.worker.loops import TaskRun
+from rafka.connect.worker.runner import run_task
+from tests.cli.process import ENVIRONMENT
+from tests.connect.services import wait_until
+
+
+def unique(stem="t"):
+    return f"{stem}_{uuid4().hex[:10]}"
+
+
+def committed(broker, topic):
+    """Return the committed records of a topic; none if it does not exist."""
+    with ConnectCluster(broker.bootstrap).admin() as admin:
+        if topic not in admin.list_topics():
+            return []
+    return broker.records(topic, details=True)
+
+
+def values(records):
+    return [None if one.value is None else json.loads(one.value) for one in records]
+
+
+def documented(page):
+    """Return the examples of a page that the test of the manual cannot run."""
+    text = (Path(__file__).parents[2] / "docs" / "connect" / page).read_text("utf-8")
+    return re.findall(r"^```text\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
+
+
+def run_of(broker, task):
+    return TaskRun(task, ConnectorContext(task.pipeline, ConnectCluster(broker.bootstrap)))
+
+
+def drain(broker, task):
+    """Run a task to the end of its source or its topics; return its progress."""
+    run = run_of(broker, task)
+    run.draining.set()
+    run_task(run)
+    return run.progress
+
+
+@contextmanager
+def running(broker, task, instance="0"):
+    """Run a task during the block, which gets its TaskRun. Its error is raised at the end."""
+    run, errors = run_of(broker, task), []
+
+    def work():
+        try:
+            run_task(run, instance)
+        except BaseException as error:
+            run.progress.state = "failed"
+            errors.append(error)
+
+    thread = threading.Thread(target=work)
+    thread.start()
+    try:
+        yield run
+    finally:
+        run.context.stopping.set()
+        thread.join()
+        if errors:
+            raise errors[0]
+
+
+@attrs.frozen
+class CountSettings:
+    up_to: int
+    step: int = 3
+
+
+class Count(SourceConnector):
+    settings: CountSettings
+
+    def open(self, positions):
+        self.next = positions.get("count", 0)
+
+    def poll(self, timeout_s):
+        numbers = range(self.next, min(self.next + self.settings.step, self.settings.up_to))
+        self.next = numbers.stop
+        records = [ConnectRecord({"n": n}, key=str(n)) for n in numbers]
+        return SourceBatch(records, {"count": self.next}, is_last=self.next == self.settings.up_to)
+
+
+class Collect(SinkConnector):
+    """Appends values to the list that is given as its settings, and rejects those with the field "bad"."""
+
+    def write(self, batch):
+        for record in batch.records:
+            if "bad" in record.value:
+                batch.reject(record, "it is bad")
+            else:
+                self.settings.append(record.value)
+
+
+class Run:
+    """`rafka connect run` in the background. On leaving its block it is stopped, and must end with 0."""
+
+    def __init__(self, broker, path, *words, environment=None):
+        self._log = path.with_suffix(".log")
+        command = [sys.executable, "-m", "rafka", "connect", "run", path, "-b", broker.bootstrap, *words]
+        with self._log.open("w") as log:
+            self.process = subprocess.Popen(command, stderr=log, env=ENVIRONMENT | (environment or {}))
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, error, *_):
+        self.process.terminate()
+        code = self.process.wait(60)
+        print(self.log)
+        assert error or code == 0
+
+    @property
+    def log(self):
+        return self._log.read_text()
+
+    def workers(self, role):
+        """Return the command lines of this run's own processes for a role, by their ids."""
+        pid = self.process.pid
+        children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
+        found = {}
+        for child in children:
+            with suppress(OSError):
+                found[int(child)] = Path(f"/proc/{child}/cmdline").read_text()
+        return {child: line for child, line in found.items() if line.endswith(f"\0{role}\0")}
+
+    def kill_worker(self, role):
+        (pid,) = wait_until(lambda: self.workers(role), f"a {role} process")
+        os.kill(pid, signal.SIGKILL)
+        wait_until(lambda: pid not in self.workers(role))
