@@ -71,6 +71,9 @@ class SourceConnector(ConnectorBase, ABC):
     acknowledged after the commit, and delivered at least once.
     """
 
+    writes_topics: ClassVar[bool] = False
+    """Whether it writes its records by itself, as a mirror must. Its batches then have only positions and `written`."""
+
     def open(self, positions: SourcePositions) -> None:
         """Connect, and go to the committed positions. At the first start there are none."""
 

@@ -48,6 +48,8 @@ class SourceBatch:
     """Whatever the connector needs in `acknowledge`, such as delivery tags."""
     is_last: bool = False
     """Whether the source has ended."""
+    written: int = attrs.field(default=0, kw_only=True)
+    """The records that a source with `writes_topics` has written."""
     rejected: list[tuple[ConnectRecord, str]] = attrs.field(factory=list)
 
     def reject(self, record: ConnectRecord, reason: str) -> None:

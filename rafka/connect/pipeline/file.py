@@ -132,6 +132,11 @@ def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTa
         with _within("transform", index):
             transforms.append(read_transform(*_type_of(table), reader))
     sink = _end("sink", top.sink, reader)
+    if getattr(source.get("connector"), "writes_topics", False):
+        if transforms:
+            raise SettingError(("transform", 0), "this source copies records as they are: transform the copy")
+        if top.sink != {"type": TOPIC}:
+            raise SettingError("sink", 'this source makes its own topics: write only type = "topic"')
     if "reads" in source and top.dead_letters in source["reads"].topic:
         raise SettingError("dead_letters", "the pipeline would read its own dead letters: name another topic")
     shared: dict[str, Any] = {"pipeline": name, "dead_letters": top.dead_letters, "scrub": reader.scrub}

@@ -90,7 +90,8 @@ def run_source(run: TaskRun, output: SourceOutput) -> None:
                         letters.append(task.dead_letter(record, str(error)))
                 if records or letters or batch.positions:
                     output.commit(records + letters, batch.positions)
-                run.count(len(batch.records) + len(batch.rejected), len(records), len(letters))
+                read = len(batch.records) + len(batch.rejected) + batch.written
+                run.count(read, len(records) + batch.written, len(letters))
                 source.acknowledge(batch)
                 if batch.is_last:
                     return
