@@ -45,6 +45,21 @@ BUILT_IN = (
         "postgres", "sink", f"{PACKAGE}.postgres.sink:PostgresSink", "upserts into tables", "postgres"
     ),
     ConnectorType("mysql", "sink", f"{PACKAGE}.mysql.sink:MysqlSink", "upserts into tables", "mysql"),
+    ConnectorType(
+        "mirror", "source", f"{PACKAGE}.mirror.source:MirrorSource", "another Kafka or Rafka cluster"
+    ),
+    ConnectorType("http", "source", f"{PACKAGE}.http.source:WebhookSource", "webhooks"),
+    ConnectorType("http", "sink", f"{PACKAGE}.http.sink:HttpSink", "requests", "http"),
+    ConnectorType("s3", "source", f"{PACKAGE}.s3.source:S3Source", "objects of a bucket", "s3"),
+    ConnectorType("s3", "sink", f"{PACKAGE}.s3.sink:S3Sink", "Parquet or JSON lines", "s3"),
+    ConnectorType("mqtt", "source", f"{PACKAGE}.messaging.mqtt:MqttSource", "messages", "mqtt"),
+    ConnectorType("mqtt", "sink", f"{PACKAGE}.messaging.mqtt:MqttSink", "messages", "mqtt"),
+    ConnectorType("redis", "source", f"{PACKAGE}.messaging.redis_streams:RedisSource", "streams", "redis"),
+    ConnectorType("redis", "sink", f"{PACKAGE}.messaging.redis_streams:RedisSink", "streams", "redis"),
+    ConnectorType("nats", "source", f"{PACKAGE}.messaging.jetstream:NatsSource", "a stream", "nats"),
+    ConnectorType("nats", "sink", f"{PACKAGE}.messaging.jetstream:NatsSink", "streams", "nats"),
+    ConnectorType("rabbitmq", "source", f"{PACKAGE}.messaging.rabbitmq:RabbitSource", "a queue", "rabbitmq"),
+    ConnectorType("rabbitmq", "sink", f"{PACKAGE}.messaging.rabbitmq:RabbitSink", "an exchange", "rabbitmq"),
 )
 """A module is imported only when a pipeline names its type, so it may import its libraries at the top."""
 

@@ -1,0 +1,69 @@
+"""What connectors to servers share: TLS settings, URLs, and the text that their protocols allow."""
+
+import ssl
+from collections.abc import Iterator
+from hashlib import sha256
+from pathlib import Path
+from string import punctuation
+from urllib.parse import quote, urlsplit
+
+import attrs
+
+from rafka.connect.errors import FatalError, SettingError
+from rafka.connect.records import ConnectRecord, SinkBatch
+
+
+@attrs.frozen(kw_only=True)
+class TlsFiles:
+    ca_file: Path | None = None
+    """The authorities to trust, in PEM; by default those of the system."""
+    cert_file: Path | None = None
+    """A certificate to show, in PEM."""
+    key_file: Path | None = None
+    """Its key, unless that is in the same file."""
+
+    def tls_context(self, purpose: ssl.Purpose = ssl.Purpose.SERVER_AUTH) -> ssl.SSLContext:
+        """Return a context with these files; by default a client's. Raises FatalError."""
+        try:
+            context = ssl.create_default_context(purpose, cafile=self.ca_file)
+            if self.cert_file is not None:
+                context.load_cert_chain(self.cert_file, self.key_file, password="")
+        except OSError as error:
+            raise FatalError(f"cannot use ca_file, cert_file or key_file: {error}") from error
+        return context
+
+
+def check_url(setting: str, url: str) -> None:
+    """Raise SettingError unless it is a URL of HTTP without a login. The message never quotes it."""
+    try:
+        parts = urlsplit(url)
+        is_valid = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
+    except ValueError:
+        is_valid = False
+    if not is_valid or not url.isprintable() or " " in url:
+        raise SettingError(setting, "expected http://host[:port][/path], or https://")
+    if "@" in urlsplit(url).netloc:
+        raise SettingError(setting, "a login does not belong in a URL: it has settings of its own")
+
+
+def header_text(content: bytes | str | None) -> str:
+    """Return printable ASCII as it is, and percent-encode any other text or bytes."""
+    data = content.encode(errors="replace") if isinstance(content, str) else content or b""
+    if data.isascii() and (text := data.decode()).isprintable() and text == text.strip():
+        return text
+    return quote(data, safe=punctuation.replace("%", ""))
+
+
+def identified(pipeline: str, batch: SinkBatch) -> Iterator[tuple[str, ConnectRecord]]:
+    """Yield each record with a name that it has in every attempt, and that no other record has.
+
+    The timestamp tells apart the records of a topic that was made anew; the last number, those that a transform
+    has made of one.
+    """
+    previous, index = None, 0
+    for record in batch.records:
+        origin = record.origin
+        assert origin is not None
+        previous, index = origin, index + 1 if origin is previous else 0
+        name = f"{pipeline}:{origin.topic}:{origin.partition}:{origin.offset}:{origin.timestamp}:{index}"
+        yield sha256(name.encode()).hexdigest()[:32], record

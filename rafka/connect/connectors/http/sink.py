@@ -1,0 +1,230 @@
+"""One HTTP request for each record, with an idempotency key that is the same in every attempt."""
+
+import re
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from datetime import UTC, timedelta
+from email.utils import parsedate_to_datetime
+from typing import Literal, NamedTuple
+from zlib import crc32
+
+import attrs
+import httpx2
+
+from rafka.connect import (
+    ConnectorContext,
+    ConnectRecord,
+    FatalError,
+    RejectedRecord,
+    RetriableError,
+    Secret,
+    SettingError,
+    SinkBatch,
+    SinkConnector,
+    to_bytes,
+)
+from rafka.connect.connectors.endpoints import TlsFiles, check_url, header_text, identified
+from rafka.connect.connectors.http.signatures import signing_key, standard_signature
+from rafka.connect.settings import check_range
+
+ATTEMPTS = 5
+"""After as many for one record the worker takes over the waiting, and shows it in the connector's state."""
+PAUSE_S = 0.1
+RETRY_AFTER_S_MAX = 3600.0
+BATCH_S, BATCH_RECORDS_MAX = 5.0, 1000
+ANSWER_BYTES_MAX = 64 << 10
+KEY_BYTES_MAX = 1024
+PASSING = (404, 408, 421, 425, 429)
+"""The statuses below 500 that waiting may cure. A proxy answers 404 while its service is replaced."""
+MISCONFIGURED = (401, 403, 405, 407, 410, 501, 505)
+HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
+
+
+def _revealed(given: str | Secret) -> str:
+    return given if isinstance(given, str) else given.reveal()
+
+
+@attrs.frozen(kw_only=True)
+class HttpSinkSettings(TlsFiles):
+    url: str | Secret
+    """Where records are sent."""
+    method: Literal["POST", "PUT", "PATCH"] = "POST"
+    content_type: str = "application/json"
+    headers: dict[str, str | Secret] = attrs.field(factory=dict)
+    """More headers. Their values may be secrets."""
+    token: Secret | None = None
+    """Sent as a bearer token."""
+    secret: Secret | None = None
+    """Signs requests as Standard Webhooks does."""
+    concurrency: int = 4
+    """Requests at a time. The records of a key, or without keys those of a partition, stay in order."""
+    timeout: timedelta = timedelta(seconds=30)
+    """How long the server may be silent."""
+
+    def __attrs_post_init__(self) -> None:
+        check_url("url", _revealed(self.url))
+        check_range("concurrency", self.concurrency, 1, 64)
+        check_range("timeout", self.timeout.total_seconds(), 0.001, 240)
+        if self.secret is not None:
+            signing_key("standard", self.secret)
+        for name, text in self.fixed_headers().items():
+            if not HEADER_NAME.fullmatch(name) or header_text(text) != text:
+                raise SettingError("headers", f"the name and the value of {name!r} must be printable ASCII")
+        for name, given in self.headers.items():
+            if name.lower() == "authorization" and isinstance(given, str):
+                raise SettingError(
+                    ("headers", name), 'a secret does not belong in the file: write { env = "NAME" }'
+                )
+
+    def fixed_headers(self) -> dict[str, str]:
+        headers = {
+            "content-type": self.content_type,
+            "user-agent": "rafka-connect",
+            "accept-encoding": "identity",
+        }
+        if self.token is not None:
+            headers["authorization"] = f"Bearer {self.token.reveal()}"
+        return headers | {name.lower(): _revealed(given) for name, given in self.headers.items()}
+
+
+class _Outgoing(NamedTuple):
+    record: ConnectRecord
+    headers: dict[str, str]
+    body: bytes
+
+
+def retry_after_s(text: str, now_s: float) -> float | None:
+    """Read a Retry-After header, which has seconds or a date (RFC 9110); None if it has neither."""
+    if text.isascii() and text.isdecimal():
+        return min(float(text), RETRY_AFTER_S_MAX)
+    with suppress(ValueError, OverflowError):
+        when = parsedate_to_datetime(text)
+        return min(max(0, when.replace(tzinfo=when.tzinfo or UTC).timestamp() - now_s), RETRY_AFTER_S_MAX)
+    return None
+
+
+class HttpSink(SinkConnector):
+    settings: HttpSinkSettings
+    format = "bytes"
+
+    def __init__(self, settings: HttpSinkSettings, context: ConnectorContext) -> None:
+        super().__init__(settings, context)
+        self._client: httpx2.Client | None = None
+        self._has_failed = threading.Event()
+        self._rejecting = threading.Lock()
+        self._quiet_until = 0.0
+        """The time before which no request is sent, since the server has asked for a pause."""
+
+    def check(self) -> None:
+        self.settings.tls_context()
+
+    def open(self) -> None:
+        settings = self.settings
+        self._client = httpx2.Client(
+            headers=settings.fixed_headers(),
+            verify=settings.tls_context(),
+            timeout=settings.timeout.total_seconds(),
+            limits=httpx2.Limits(max_keepalive_connections=settings.concurrency),
+            trust_env=False,
+        )
+        self.batch_records = 1
+
+    def write(self, batch: SinkBatch) -> None:
+        began = time.monotonic()
+        lanes: list[list[_Outgoing]] = [[] for _ in range(self.settings.concurrency)]
+        for name, record in identified(self.context.pipeline, batch):
+            assert record.origin is not None
+            try:
+                key, body = to_bytes(record.key), to_bytes(record.value)
+            except RejectedRecord as error:
+                batch.reject(record, str(error))
+                continue
+            headers = {
+                "idempotency-key": name,
+                "rafka-topic": header_text(record.topic),
+                "rafka-partition": str(record.origin.partition),
+                "rafka-offset": str(record.origin.offset),
+            }
+            if key is not None and len(key) <= KEY_BYTES_MAX:
+                headers["rafka-key"] = header_text(key)
+            if body is not None:
+                lane = record.origin.partition if key is None else crc32(key)
+                lanes[lane % len(lanes)].append(_Outgoing(record, headers, body))
+        with ThreadPoolExecutor(len(lanes)) as pool:
+            results = [pool.submit(self._send_all, lane, batch) for lane in lanes if lane]
+        if errors := [error for one in results if (error := one.exception())]:
+            self._wait_for_quiet()
+            raise next((one for one in errors if not isinstance(one, RetriableError)), errors[0])
+        # Batches stay short in time, so a slow server neither stalls the group nor gets many repeats.
+        rate = sum(map(len, batch.offsets.values())) / max(time.monotonic() - began, 0.001)
+        self.batch_records = max(1, min(int(rate * BATCH_S), 2 * self.batch_records, BATCH_RECORDS_MAX))
+
+    def _send_all(self, lane: list[_Outgoing], batch: SinkBatch) -> None:
+        try:
+            for one in lane:
+                if self._has_failed.is_set():
+                    return
+                if reason := self._deliver(one):
+                    with self._rejecting:
+                        batch.reject(one.record, reason)
+        except BaseException:
+            self._has_failed.set()
+            raise
+
+    def _deliver(self, outgoing: _Outgoing) -> str | None:
+        """Send a record until the server takes it, or return why it never will."""
+        problem = ""
+        for attempt in range(ATTEMPTS):
+            if attempt and self.context.stopping.wait(PAUSE_S * 2 ** (attempt - 1)):
+                break
+            if not self._wait_for_quiet():
+                raise RetriableError("stopped while the server wanted a pause")
+            try:
+                response, text = self._send(outgoing)
+            except httpx2.TransportError as error:
+                problem = f"the server cannot be reached: {str(error) or type(error).__name__}"
+                continue
+            if response.is_success:
+                return None
+            status = response.status_code
+            problem = f"the server answers {status} {text}".rstrip()
+            pause_s = retry_after_s(response.headers.get("retry-after", ""), time.time())
+            if status < 400 or (status in MISCONFIGURED and pause_s is None):
+                raise FatalError(f"{problem}: check url, method and credentials; redirects are not followed")
+            if pause_s is not None:
+                self._quiet_until = max(self._quiet_until, time.monotonic() + pause_s)
+            elif status < 500 and status not in PASSING:
+                return problem
+        raise RetriableError(problem)
+
+    def _wait_for_quiet(self) -> bool:
+        """Wait as long as the server has asked; return False if the worker stops first."""
+        while (left_s := self._quiet_until - time.monotonic()) > 0:
+            if self.context.stopping.wait(left_s):
+                return False
+        return True
+
+    def _send(self, outgoing: _Outgoing) -> tuple[httpx2.Response, str]:
+        """Return a response with the beginning of its text."""
+        assert self._client is not None
+        settings, headers = self.settings, dict(outgoing.headers)
+        if settings.secret is not None:
+            name, seconds = headers["idempotency-key"], str(int(time.time()))
+            key = signing_key("standard", settings.secret)
+            signature = standard_signature(key, name.encode(), seconds.encode(), outgoing.body).decode()
+            headers |= {"webhook-id": name, "webhook-timestamp": seconds, "webhook-signature": signature}
+        content, deadline = b"", time.monotonic() + settings.timeout.total_seconds()
+        url = _revealed(settings.url)
+        with self._client.stream(settings.method, url, content=outgoing.body, headers=headers) as response:
+            for chunk in response.iter_raw():
+                content += chunk
+                if len(content) > ANSWER_BYTES_MAX or time.monotonic() > deadline:
+                    break
+        text = " ".join(content[:2000].decode(errors="replace").split())
+        return response, "".join(filter(str.isprintable, text))
+
+    def close(self) -> None:
+        if self._client is not None:
+            self._client.close()

@@ -1,0 +1,229 @@
+"""Webhooks: each POST becomes a record, and is answered once that is committed."""
+
+import hmac
+import socket
+import ssl
+import threading
+import time
+from contextlib import suppress
+from hashlib import sha256
+from http import HTTPStatus
+from ipaddress import ip_address
+
+import attrs
+
+from rafka.connect import (
+    ByteSize,
+    ConnectorContext,
+    ConnectRecord,
+    RetriableError,
+    Secret,
+    SettingError,
+    SourceBatch,
+    SourceConnector,
+    SourcePositions,
+)
+from rafka.connect.connectors.endpoints import TlsFiles
+from rafka.connect.connectors.http.server import WebhookRefusal, WebhookRequest, WebhookServer
+from rafka.connect.connectors.http.signatures import SignatureScheme, is_signed, signing_key
+from rafka.connect.settings import check_range
+from rafka.formats.address import split_address
+
+ID_HEADERS = (b"webhook-id", b"x-github-delivery", b"idempotency-key")
+LINE_TYPES = (b"application/x-ndjson", b"application/jsonl")
+LINES_MAX = 10_000
+COMMIT_S = 30.0
+BATCH_BYTES = 16 << 20
+
+
+@attrs.frozen(kw_only=True)
+class WebhookSettings(TlsFiles):
+    listen: str = "127.0.0.1:8090"
+    """Host and port. With cert_file it serves HTTPS; with ca_file as well, only to that authority's clients."""
+    path: str = "/"
+    """The one path that is served."""
+    token: Secret | None = None
+    """What a request must show in token_header."""
+    token_header: str = "Authorization"
+    """In Authorization, the token follows "Bearer "."""
+    secret: Secret | None = None
+    """The secret with which requests must be signed."""
+    signature: SignatureScheme = "standard"
+    """How they are signed."""
+    key_header: str = ""
+    """The header that becomes a record's key."""
+    headers: tuple[str, ...] = ()
+    """The headers that a record keeps."""
+    max_body: ByteSize = ByteSize(900_000)
+    """A larger body is refused. Raise it together with the topic's max_record."""
+    remember: int = 10_000
+    """The number of recent delivery ids whose repetitions are answered, but not stored again."""
+
+    def __attrs_post_init__(self) -> None:
+        try:
+            host, _ = split_address(self.listen)
+        except ValueError:
+            raise SettingError("listen", 'expected host:port, such as "127.0.0.1:8090"') from None
+        if not self.is_guarded and not _is_loopback(host):
+            raise SettingError("listen", "other machines could write records: set token or secret too")
+        if not self.path.startswith("/"):
+            raise SettingError("path", 'a path begins with "/"')
+        if self.secret is not None:
+            signing_key(self.signature, self.secret)
+        elif self.signature != "standard":
+            raise SettingError("signature", "it needs the setting secret")
+        if self.token is not None:
+            if not self.token.reveal():
+                raise SettingError("token", "it is empty")
+            if self.token_header.lower() in map(str.lower, (self.key_header, *self.headers)):
+                raise SettingError(
+                    "headers", f"{self.token_header} holds the token, which no record may show"
+                )
+        if self.cert_file is None and (self.ca_file or self.key_file):
+            raise SettingError("cert_file", "HTTPS needs the server's certificate")
+        check_range("max_body", self.max_body, 1, 64 << 20)
+        check_range("remember", self.remember, 0, 1_000_000)
+
+    @property
+    def is_guarded(self) -> bool:
+        return not (self.token is None and self.secret is None and self.ca_file is None)
+
+
+def _is_loopback(host: str) -> bool:
+    with suppress(ValueError):
+        return ip_address(host).is_loopback
+    return host == "localhost"
+
+
+@attrs.define(eq=False)
+class _Call:
+    """A request that waits for its commit. name: a digest of its delivery id, if it has one."""
+
+    records: list[ConnectRecord]
+    size_bytes: int
+    name: str | None
+    is_stored: bool = False
+
+
+class WebhookSource(SourceConnector):
+    """Its positions are the recent delivery ids, each with its running number."""
+
+    settings: WebhookSettings
+
+    def __init__(self, settings: WebhookSettings, context: ConnectorContext) -> None:
+        super().__init__(settings, context)
+        self._changed = threading.Condition()
+        self._waiting: list[_Call] = []
+        self._is_closed = False
+        self._server: WebhookServer | None = None
+
+    def check(self) -> None:
+        self._tls()
+
+    def open(self, positions: SourcePositions) -> None:
+        self._recent = dict.fromkeys(sorted(positions, key=positions.__getitem__))
+        self._count = max(positions.values(), default=0)
+        tls, (host, port) = self._tls(), split_address(self.settings.listen)
+        try:
+            listener = socket.create_server(
+                (host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET
+            )
+        except OSError as error:
+            raise RetriableError(f"cannot listen on {self.settings.listen}: {error.strerror}") from error
+        self._server = WebhookServer(listener, tls, self.settings.max_body, self._admit, self._take)
+        self.context.log(
+            f"taking webhooks at http{'s' * bool(tls)}://{self.settings.listen}{self.settings.path}"
+        )
+
+    def _tls(self) -> ssl.SSLContext | None:
+        if self.settings.cert_file is None:
+            return None
+        context = self.settings.tls_context(ssl.Purpose.CLIENT_AUTH)
+        if self.settings.ca_file is not None:
+            context.verify_mode = ssl.CERT_REQUIRED
+        return context
+
+    def _admit(self, request: WebhookRequest) -> None:
+        settings, headers = self.settings, request.headers
+        if request.path != settings.path.encode():
+            raise WebhookRefusal(HTTPStatus.NOT_FOUND, "there is no such path")
+        if request.method != b"POST":
+            raise WebhookRefusal(HTTPStatus.METHOD_NOT_ALLOWED, "a webhook is sent with POST")
+        if not settings.is_guarded and b"origin" in headers:
+            raise WebhookRefusal(HTTPStatus.FORBIDDEN, "web pages may not write records")
+        if settings.token is not None:
+            name = settings.token_header.lower()
+            expected = ("Bearer " if name == "authorization" else "") + settings.token.reveal()
+            if not hmac.compare_digest(headers.get(name.encode(), b""), expected.encode()):
+                raise WebhookRefusal(
+                    HTTPStatus.UNAUTHORIZED, f"{settings.token_header} lacks the right token"
+                )
+        if headers.get(b"content-encoding", b"identity").lower() != b"identity":
+            raise WebhookRefusal(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, "send the body without compression")
+
+    def _take(self, request: WebhookRequest) -> None:
+        scheme, secret = self.settings.signature, self.settings.secret
+        if secret and not is_signed(
+            scheme, signing_key(scheme, secret), request.headers, request.body, time.time()
+        ):
+            raise WebhookRefusal(HTTPStatus.UNAUTHORIZED, "the signature is missing, wrong or too old")
+        delivery = next(filter(None, map(request.headers.get, ID_HEADERS)), None)
+        name = None if delivery is None else sha256(delivery).hexdigest()[:32]
+        call = _Call(self._records(request), len(request.body), name)
+        with self._changed:
+            self._waiting.append(call)
+            self._changed.notify_all()
+            self._changed.wait_for(lambda: call.is_stored or self._is_closed, COMMIT_S)
+            if call in self._waiting:
+                self._waiting.remove(call)
+        if not call.is_stored:
+            raise WebhookRefusal(HTTPStatus.SERVICE_UNAVAILABLE, "it may not be stored: send it again")
+
+    def _records(self, request: WebhookRequest) -> list[ConnectRecord]:
+        given = request.headers
+        key = given.get(self.settings.key_header.lower().encode())
+        found = ((name, given.get(name.lower().encode())) for name in self.settings.headers)
+        headers = tuple((name, content) for name, content in found if content is not None)
+        values = [request.body]
+        if given.get(b"content-type", b"").partition(b";")[0].strip().lower() in LINE_TYPES:
+            values = list(filter(bytes.strip, request.body.splitlines()))
+            if len(values) > LINES_MAX:
+                raise WebhookRefusal(
+                    HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"a body has at most {LINES_MAX} lines"
+                )
+        return [ConnectRecord(value, key, headers=headers) for value in values]
+
+    def poll(self, timeout_s: float) -> SourceBatch | None:
+        batch, size_bytes = SourceBatch(), 0
+        with self._changed:
+            self._changed.wait_for(lambda: self._waiting, timeout_s)
+            while self._waiting and size_bytes < BATCH_BYTES and len(batch.records) < LINES_MAX:
+                call = self._waiting.pop(0)
+                batch.receipts.append(call)
+                if call.name not in self._recent:
+                    batch.records += call.records
+                    size_bytes += call.size_bytes
+                    self._remember(call.name, batch)
+        return batch if batch.receipts else None
+
+    def _remember(self, name: str | None, batch: SourceBatch) -> None:
+        if name is not None:
+            self._count += 1
+            self._recent[name], batch.positions[name] = None, self._count
+        while len(self._recent) > self.settings.remember:
+            oldest = next(iter(self._recent))
+            del self._recent[oldest]
+            batch.positions[oldest] = None
+
+    def acknowledge(self, batch: SourceBatch) -> None:
+        with self._changed:
+            for call in batch.receipts:
+                call.is_stored = True
+            self._changed.notify_all()
+
+    def close(self) -> None:
+        with self._changed:
+            self._is_closed = True
+            self._changed.notify_all()
+        if self._server is not None:
+            self._server.close()

@@ -1,0 +1,122 @@
+"""What the connectors to message brokers share: the server's address, and records as messages."""
+
+import re
+import ssl
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
+
+import attrs
+
+from rafka.connect import ConnectRecord, RejectedRecord, Secret, SettingError, SinkBatch, to_bytes
+from rafka.connect.connectors.endpoints import TlsFiles, header_text, identified
+from rafka.connect.settings import check_range
+
+TIMEOUT_S = 30.0
+"""How long a server may take to answer."""
+BATCH_MESSAGES = 1000
+BATCH_BYTES = 8 << 20
+PLACEHOLDER = re.compile(r"\{(\w*)\}")
+HEADER_BYTES_MAX = 32 << 10
+
+
+@attrs.frozen(kw_only=True)
+class MessagingServer(TlsFiles):
+    host: str = "127.0.0.1"
+    port: int | None = None
+    """By default the protocol's."""
+    user: str | None = None
+    password: Secret | None = None
+    tls: bool = False
+
+    def __attrs_post_init__(self) -> None:
+        if not re.fullmatch(r"[\w.-]+|[\da-fA-F]*:[\da-fA-F]*:[\da-fA-F:.]*", self.host, re.ASCII):
+            raise SettingError("host", "expected a name or an address, without a scheme or a port")
+        check_range("port", 1 if self.port is None else self.port, 1, 65_535)
+        if not self.tls and (self.ca_file or self.cert_file or self.key_file):
+            raise SettingError("tls", "certificates are given: set it to true")
+
+    def client_tls(self) -> ssl.SSLContext | None:
+        return self.tls_context() if self.tls else None
+
+    def plain_password(self) -> str | None:
+        return None if self.password is None else self.password.reveal()
+
+
+class AddressRule(NamedTuple):
+    """A protocol's rule for the place that a message is sent to: an MQTT topic, a subject, a routing key, a stream."""
+
+    forbidden: str
+    """A regular expression for what it must not contain."""
+    separator: str
+    bytes_max: int
+
+    def check(self, setting: str, template: str) -> None:
+        """Raise SettingError unless a template gives valid addresses."""
+        if not {*PLACEHOLDER.findall(template)} <= {"topic", "key"}:
+            raise SettingError(setting, "only {topic} and {key} stand for something")
+        if not self._allows(PLACEHOLDER.sub("x", template)):
+            raise SettingError(
+                setting, "nothing can be sent to this name: it is empty, too long, or has wildcards"
+            )
+
+    def filled(self, template: str, record: ConnectRecord) -> str:
+        """Return a record's address. Raises RejectedRecord.
+
+        A key may span several levels only if it is the whole address: "devices/{key}" cannot reach "devices/a/admin".
+        """
+
+        def part(found: re.Match[str]) -> str:
+            if found[1] == "topic":
+                return record.topic
+            key = (to_bytes(record.key) or b"").decode(errors="surrogateescape")
+            if not key or (self.separator and self.separator in key and found[0] != template):
+                raise RejectedRecord(f"its key is missing, or is not one part of {template}")
+            return key
+
+        if not self._allows(address := PLACEHOLDER.sub(part, template)):
+            raise RejectedRecord(f"nothing can be sent to {address[:80]!a}")
+        return address
+
+    def _allows(self, address: str) -> bool:
+        is_plain = address.isprintable() and not re.search(self.forbidden, address)
+        return is_plain and len(address.encode()) <= self.bytes_max
+
+
+class OutgoingMessage(NamedTuple):
+    """name: the same in every attempt; headers: the record's, as printable text."""
+
+    record: ConnectRecord
+    name: str
+    address: str
+    body: bytes
+    headers: list[tuple[str, str]]
+
+    @property
+    def size_bytes(self) -> int:
+        """At least its size in any of the protocols."""
+        texts = sum(len(name) + len(text) + 6 for name, text in self.headers)
+        return len(self.body) + len(self.address.encode()) + len(self.name) + texts + 64
+
+
+def outgoing_messages(
+    pipeline: str, batch: SinkBatch, address_of: Callable[[ConnectRecord], str], bytes_max: int
+) -> Iterator[OutgoingMessage]:
+    """Yield a batch's records as messages, and reject those that cannot be any. A tombstone has an empty body."""
+    for name, record in identified(pipeline, batch):
+        try:
+            headers = [(header_text(key), header_text(content)) for key, content in record.headers]
+            message = OutgoingMessage(
+                record, name, address_of(record), to_bytes(record.value) or b"", headers
+            )
+            _check_size(message, bytes_max)
+        except RejectedRecord as error:
+            batch.reject(record, str(error))
+        else:
+            yield message
+
+
+def _check_size(message: OutgoingMessage, bytes_max: int) -> None:
+    if message.size_bytes > bytes_max:
+        raise RejectedRecord(f"it is too large for the server, which takes {bytes_max:,} bytes")
+    if message.size_bytes - len(message.body) > HEADER_BYTES_MAX:
+        raise RejectedRecord(f"its headers have more than {HEADER_BYTES_MAX:,} bytes")

@@ -1,0 +1,240 @@
+"""The partitions that a mirror writes. Their logs are the truth about what has been copied.
+
+A transaction's marker would take an offset, so the mirror writes without transactions. It keeps one producer id for
+ever instead, and gives each batch the sequence number of the offset at which it must land. The broker's check for
+idempotence then refuses a batch for any other place, whichever process sends it and however late.
+
+A record whose offset differs from the original's carries that in a header. So the last record says where to resume,
+and a binary search translates any position.
+"""
+
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import TypeVar
+
+import attrs
+
+from rafka.client.blocking import Admin
+from rafka.client.errors import ClientError, Unanswered, check
+from rafka.client.network.network_client import NetworkClient
+from rafka.client.network.offset_lookup import await_metadata
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
+from rafka.client.reports.records import fetch_batches, next_record
+from rafka.client.script import RequestStep, Steps
+from rafka.connect import FatalError, RecordOrigin, RetriableError
+from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.record.builder import Record, build_batch
+from rafka.core.record.compression import CODEC_NAMES
+from rafka.net.compression import Compression
+
+T = TypeVar("T")
+OFFSET_HEADER = "rafka.mirror.offset"
+SEQUENCES = 1 << 31
+BATCH_BYTES = 256 << 10
+RECORD_OVERHEAD_BYTES = 32
+FILLER_MS = 1
+"""The time of the empty records that take the offsets before a log's first, and are deleted at once."""
+FILLER_BYTES = 12
+PRODUCE_TIMEOUT_MS = 15_000
+
+
+@attrs.define
+class PartitionCopy:
+    """next: the original's first offset that is not copied yet; end: the offset that the next record gets here."""
+
+    place: TopicPartition
+    batch_bytes_max: int
+    next: int = 0
+    end: int = 0
+
+
+def _original_offset(record: Record) -> int:
+    has_header = record.headers and record.headers[-1][0] == OFFSET_HEADER
+    return int(record.headers[-1][1] or b"") if has_header else record.offset
+
+
+def _foreign(place: TopicPartition) -> FatalError:
+    return FatalError(
+        f"{place} has records that this mirror did not write: delete that topic, exclude it, or set a prefix"
+    )
+
+
+class CopyWriter:
+    """Reads and appends to copies. The methods raise ClientError, and FatalError if a copy has another writer."""
+
+    def __init__(self, admin: Admin, producer_id: int, compression: str, stopping: threading.Event) -> None:
+        self._admin, self.producer_id, self._stopping = admin, producer_id, stopping
+        self._codec, self._codecs = CODEC_NAMES.index(compression), Compression()
+        self._confirmed: set[TopicPartition] = set()
+
+    def check_own(self, place: TopicPartition) -> None:
+        """Raise FatalError unless a partition is empty, or ends with a record of this mirror."""
+        if (end := self._offset(place, LATEST)) > self._offset(place, EARLIEST):
+            self._last_record(place, end)
+
+    def resume(self, copy: PartitionCopy, first: int, pad_max: int) -> None:
+        """Advance a copy from its committed position to what its log holds. first: the original's first offset."""
+        start, end = self._offset(copy.place, EARLIEST), self._offset(copy.place, LATEST)
+        last = self._last_record(copy.place, end) if end not in (start, copy.end) else None
+        is_padding = last is not None and (last.key, last.value, last.timestamp) == (None, b"", FILLER_MS)
+        if copy.end == 0 and (start == end or is_padding):
+            if end > first:
+                raise _foreign(copy.place)
+            copy.next = copy.end = end
+            if first <= pad_max:
+                self._pad(copy, first)
+            if start < copy.end:
+                self._admin.delete_records({copy.place: copy.end})
+        elif last is not None:
+            copy.next, copy.end = _original_offset(last) + 1, end
+        else:  # each record that was appended since, and is gone, had an offset of its own
+            copy.next, copy.end = copy.next + end - copy.end, end
+
+    def append(self, reads: Sequence[tuple[PartitionCopy, Sequence[RecordOrigin]]]) -> None:
+        """Append the records that were read for each copy, and advance it."""
+        ends = self._admin.list_offsets({copy.place: LATEST for copy, _ in reads})
+        for copy, _ in reads:
+            if ends[copy.place].offset != copy.end:
+                raise RetriableError(f"{copy.place} has changed unexpectedly")
+        queues = [(copy, _chunks(copy, records)) for copy, records in reads]
+        while turn := [(copy, chunk) for copy, chunks in queues if (chunk := next(chunks, None))]:
+            self._write(turn)
+        for copy, records in reads:
+            copy.next = records[-1].offset + 1
+            self._confirm(copy)
+
+    def translate(self, copy: PartitionCopy, offset: int) -> int:
+        """Return the position in a copy after the records that precede an offset of the original."""
+        if offset >= copy.next:
+            return copy.end
+        low, high = max(0, offset - (copy.next - copy.end)), min(offset, copy.end)
+        if low < high:
+            low = min(max(low, self._offset(copy.place, EARLIEST)), high)
+        probe = low  # the answer, unless there is a gap after that offset
+        while low < high:
+            record = self._record_from(copy, probe)
+            if record is None or _original_offset(record) >= offset:
+                high = probe
+            else:
+                low = record.offset + 1
+            probe = (low + high) // 2
+        return low
+
+    def _confirm(self, copy: PartitionCopy) -> None:
+        """Read the first append back: a late batch of the worker before, of the same length, may have won."""
+        if copy.place not in self._confirmed:
+            last = self._record_from(copy, copy.end - 1)
+            if last is not None and _original_offset(last) + 1 != copy.next:
+                raise RetriableError(f"{copy.place} has changed unexpectedly")
+            self._confirmed.add(copy.place)
+
+    def _pad(self, copy: PartitionCopy, first: int) -> None:
+        count_max = max(1, min(copy.batch_bytes_max // 2, BATCH_BYTES) // FILLER_BYTES)
+        while copy.end < first:
+            if self._stopping.is_set():
+                raise RetriableError(f"stopped while advancing {copy.place}")
+            self._write([(copy, [b""] * min(count_max, first - copy.end))])
+        copy.next = copy.end
+
+    def _write(self, turn: Sequence[tuple[PartitionCopy, Sequence[Record] | Sequence[bytes]]]) -> None:
+        batches = {
+            copy.place: build_batch(
+                records,
+                timestamp=FILLER_MS,
+                codec=self._codec,
+                codecs=self._codecs,
+                producer_id=self.producer_id,
+                producer_epoch=0,
+                base_sequence=copy.end % SEQUENCES,
+            )
+            for copy, records in turn
+        }
+        offsets = self._perform(list(batches), lambda topology: _produce(topology, batches))
+        for copy, records in turn:
+            if offsets[copy.place] != copy.end:
+                raise _foreign(copy.place)
+            copy.end += len(records)
+
+    def _last_record(self, place: TopicPartition, end: int) -> Record | None:
+        batches = self._perform([place], lambda topology: fetch_batches(topology, place, end - 1, 1))
+        for one in batches[:1]:
+            header = one.header
+            if (header.producer_id, header.base_sequence) != (
+                self.producer_id,
+                header.base_offset % SEQUENCES,
+            ):
+                raise _foreign(place)
+            for row in one.rows(self._codecs, end - 1, end):
+                return Record(*row)
+        return None
+
+    def _record_from(self, copy: PartitionCopy, offset: int) -> Record | None:
+        row = self._perform(
+            [copy.place], lambda topology: next_record(topology, copy.place, offset, self._codecs)
+        )
+        return None if row is None else Record(*row)
+
+    def _offset(self, place: TopicPartition, which: int) -> int:
+        return self._admin.list_offsets({place: which})[place].offset
+
+    def _perform(self, places: Sequence[TopicPartition], script: Callable[[Topology], Steps[T]]) -> T:
+        def attempt(cluster: NetworkClient) -> Steps[T]:
+            yield from await_metadata(cluster, {place.topic for place in places})
+            try:
+                return (yield from script(cluster.topology))
+            except ClientError:
+                cluster.refresh()
+                raise
+
+        return self._admin.perform(attempt, f"mirroring to {places[0]}")
+
+
+def _chunks(copy: PartitionCopy, reads: Sequence[RecordOrigin]) -> Iterator[list[Record]]:
+    """Yield the records of each batch. They fit the topic's limit even if they do not compress."""
+    chunk: list[Record] = []
+    size, size_max = 0, min(BATCH_BYTES, copy.batch_bytes_max // 2)
+    for offset, read in enumerate(reads, copy.end):
+        headers = read.headers
+        while headers and headers[-1][0] == OFFSET_HEADER:  # the original is a copy itself
+            headers = headers[:-1]
+        if read.offset != offset:
+            headers = (*headers, (OFFSET_HEADER, b"%d" % read.offset))
+        needed = RECORD_OVERHEAD_BYTES + len(read.key or b"") + len(read.value or b"")
+        needed += sum(len(name) + len(content or b"") + 4 for name, content in headers)
+        if chunk and size + needed > size_max:
+            yield chunk
+            chunk, size = [], 0
+        chunk.append(Record(read.key, read.value, headers, read.timestamp))
+        size += needed
+    yield chunk
+
+
+def _produce(
+    topology: Topology, batches: Mapping[TopicPartition, bytearray]
+) -> Steps[dict[TopicPartition, int]]:
+    """Send one batch for each partition, and return their offsets. A repetition gets the same ones."""
+    by_leader: dict[int, dict[str, TopicProduceData]] = {}
+    for place, batch in batches.items():
+        if (leader := topology.leader(*place)) not in topology.addresses:
+            raise Unanswered(f"{place} has no leader now")
+        empty = TopicProduceData(name=place.topic, topic_id=topology.topic_id(place.topic), partition_data=[])
+        topic = by_leader.setdefault(leader, {}).setdefault(place.topic, empty)
+        topic.partition_data.append(PartitionProduceData(index=place.partition, records=batch))
+    answers = yield [
+        RequestStep(
+            ProduceRequest(acks=-1, timeout_ms=PRODUCE_TIMEOUT_MS, topic_data=[*topics.values()]), leader
+        )
+        for leader, topics in by_leader.items()
+    ]
+    offsets = {}
+    for answer in answers:
+        if isinstance(answer, ClientError):
+            raise answer
+        for reported in answer.responses:
+            name = topology.name_of(reported.name, reported.topic_id)
+            for result in reported.partition_responses:
+                place = TopicPartition(name, result.index)
+                check(result.error_code, str(place), result.error_message)
+                offsets[place] = result.base_offset
+    return offsets

@@ -1,0 +1,287 @@
+"""A mirror of another Kafka or Rafka cluster: its records, topic settings, groups' positions and schemas.
+
+The positions that the worker commits hold the mirror's producer id, and a checkpoint for each partition. Both are
+committed before the first record that depends on them is written.
+"""
+
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
+from typing import TYPE_CHECKING, Any
+
+from rafka.client.errors import (
+    AuthenticationFailed,
+    BrokerError,
+    ClientError,
+    CommitFailed,
+    LogTruncated,
+    NotAuthorized,
+    NotThere,
+    Unsupported,
+)
+from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
+from rafka.client.producer.batches import new_identity
+from rafka.connect import (
+    ConnectorContext,
+    ConnectRecord,
+    FatalError,
+    RecordOrigin,
+    RetriableError,
+    SourceBatch,
+    SourceConnector,
+    SourcePositions,
+)
+from rafka.connect.connectors.mirror.copies import CopyWriter, PartitionCopy
+from rafka.connect.connectors.mirror.settings import MirrorSettings, matches
+from rafka.connect.connectors.mirror.topics import MirroredTopic, conform, create_copy
+from rafka.core.errors import ErrorCode
+
+if TYPE_CHECKING:
+    from rafka.connect.connectors.mirror.schemas import SchemaMirror
+
+POLL_RECORDS = 20_000
+PRODUCER = "/producer"
+"""The position that holds the producer id. Those of partitions are named "topic/number"."""
+GROUP_IN_USE = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS)
+
+
+@contextmanager
+def _on_the_source() -> Iterator[None]:
+    """Say which of the two clusters has failed."""
+    try:
+        yield
+    except (AuthenticationFailed, NotAuthorized, Unsupported) as error:
+        raise FatalError(f"the source cluster refuses: {error}") from error
+    except LogTruncated as error:
+        raise FatalError(
+            f"the source cluster has lost records of {error.topic} that were copied: delete the copy, or exclude it"
+        ) from error
+    except ClientError as error:
+        raise RetriableError(f"the source cluster: {error}") from error
+
+
+def _stream(place: TopicPartition) -> str:
+    return f"{place.topic}/{place.partition}"
+
+
+class MirrorSource(SourceConnector):
+    settings: MirrorSettings
+    writes_topics = True
+
+    def __init__(self, settings: MirrorSettings, context: ConnectorContext) -> None:
+        super().__init__(settings, context)
+        self._resources = ExitStack()
+        self._topics: dict[str, MirroredTopic] = {}
+        self._conformed: dict[str, object] = {}
+        self._copies: dict[TopicPartition, PartitionCopy] = {}
+        self._group_offsets: dict[str, dict[TopicPartition, int]] = {}
+        """The positions in the source that need no more copying."""
+        self._schemas: SchemaMirror | None = None
+        self._is_same_cluster = False
+        self._refresh_due = 0.0
+
+    def check(self) -> None:
+        self._connect()
+        self._read_topics()
+        if self._schemas is not None:
+            self._schemas.check()
+
+    def open(self, positions: SourcePositions) -> None:
+        self._connect()
+        self._positions = dict(positions)
+        self._consumer = self.settings.cluster().consumer(
+            auto_offset_reset="earliest" if self.context.is_dry_run else "none",
+            max_poll_records=POLL_RECORDS,
+            fetch_max_bytes=8 << 20,
+        )
+        self._resources.callback(self._consumer.close)
+        if self.context.cluster is None:
+            self._read_topics()
+            self._consumer.assign(self._places())
+            return
+        self._target = self._resources.enter_context(self.context.cluster.admin())
+        with _on_the_source():
+            cluster_id = self._source.describe_cluster().cluster_id
+        self._is_same_cluster = cluster_id == self._target.describe_cluster().cluster_id
+        if self._is_same_cluster and not self.settings.prefix:
+            raise FatalError("the source is the pipeline's own cluster: name another, or set a prefix")
+        if (producer_id := positions.get(PRODUCER)) is None:
+            producer_id, _ = self._target.perform(lambda _: new_identity(), "getting a producer id")
+        self._writer = CopyWriter(self._target, producer_id, self.settings.compression, self.context.stopping)
+
+    def _connect(self) -> None:
+        self._source = self._resources.enter_context(self.settings.cluster().admin())
+        if self.settings.schemas is not None:
+            try:
+                from rafka.connect.connectors.mirror.schemas import SchemaMirror
+            except ImportError as error:
+                raise FatalError("schemas need a library: pip install 'rafka[http]'") from error
+            self._schemas = SchemaMirror(self.settings.schemas)
+            self._resources.callback(self._schemas.close)
+
+    def poll(self, timeout_s: float) -> SourceBatch | None:
+        if self.context.cluster is None:
+            return self._look(timeout_s)
+        if time.monotonic() >= self._refresh_due:
+            if claims := self._claim():
+                self._positions |= claims
+                return SourceBatch(positions=claims)
+            self._refresh()
+            self._refresh_due = time.monotonic() + self.settings.refresh.total_seconds()
+        with _on_the_source():
+            records = self._consumer.poll(timeout_s)
+        return self._copy(records) if records else None
+
+    def _look(self, timeout_s: float) -> SourceBatch:
+        with _on_the_source():
+            reads = self._consumer.poll(timeout_s)
+        return SourceBatch(
+            [ConnectRecord(one.value, one.key, self.settings.prefix + one.topic) for one in reads]
+        )
+
+    def _copy(self, records: list[RecordOrigin]) -> SourceBatch:
+        if self._schemas is not None:
+            self._schemas.copy_for(data for one in records for data in (one.key, one.value))
+        reads: dict[TopicPartition, list[RecordOrigin]] = {}
+        for record in records:
+            reads.setdefault(TopicPartition(record.topic, record.partition), []).append(record)
+        self._writer.append([(self._copies[place], some) for place, some in reads.items()])
+        moved = {}
+        for place in reads:
+            copy = self._copies[place]
+            moved[_stream(place)] = self._positions[_stream(place)] | {"next": copy.next, "end": copy.end}
+        self._positions |= moved
+        return SourceBatch(positions=moved, written=len(records))
+
+    def _read_topics(self) -> None:
+        self._topics = {}
+        with _on_the_source():
+            for name in self._source.list_topics():
+                is_copy = self._is_same_cluster and name.startswith(self.settings.prefix)
+                if self.settings.wants(name) and not is_copy:
+                    with suppress(NotThere):
+                        described = self._source.describe_topic(name)
+                        self._topics[name] = MirroredTopic(described, self._source.describe_configs(name))
+
+    def _places(self) -> list[TopicPartition]:
+        counts = {name: len(one.description.partitions) for name, one in self._topics.items()}
+        return [TopicPartition(name, index) for name, count in counts.items() for index in range(count)]
+
+    def _claim(self) -> dict[str, Any]:
+        """Create the missing copies, and return the positions that must be committed before they are written."""
+        claims: dict[str, Any] = {}
+        if PRODUCER not in self._positions:
+            claims[PRODUCER] = self._writer.producer_id
+        self._read_topics()
+        for name, original in self._topics.items():
+            copy_name = self.settings.prefix + name
+            created = create_copy(self._target, copy_name, original)
+            ids = {"source": original.description.topic_id.hex(), "copy": created.topic_id.hex()}
+            for index in range(len(original.description.partitions)):
+                place = TopicPartition(name, index)
+                known = self._positions.get(_stream(place))
+                if known is None or known["copy"] != ids["copy"]:
+                    claims[_stream(place)] = ids | {"next": 0, "end": 0}
+                    self._copies.pop(place, None)
+                    self._conformed.pop(name, None)
+                    self._group_offsets.clear()
+                elif known["source"] != ids["source"]:
+                    raise FatalError(f"{name} was made anew in the source cluster: delete {copy_name} here")
+        return claims
+
+    def _refresh(self) -> None:
+        places = self._places()
+        self._copies = {place: self._copies[place] for place in places if place in self._copies}
+        if self._schemas is not None:
+            self._schemas.copy()
+        new = [place for place in places if place not in self._copies]
+        with _on_the_source():
+            firsts = self._source.list_offsets(dict.fromkeys(new, EARLIEST))
+            ends = self._source.list_offsets(dict.fromkeys(new, LATEST))
+        for name, original in self._topics.items():
+            if self._conformed.get(name) != (
+                shape := (len(original.description.partitions), original.configs)
+            ):
+                self._check_unused(name)
+                conform(self._target, self.settings.prefix + name, original)
+                self._conformed[name] = shape
+        self._consumer.assign(places)
+        for place in new:
+            self._consumer.seek(place, self._resume(place, firsts[place].offset, ends[place].offset))
+        self._copy_groups()
+
+    def _check_unused(self, name: str) -> None:
+        """Refuse a topic that has another writer, before its settings are changed."""
+        copy_name = self.settings.prefix + name
+        for index in range(len(self._target.describe_topic(copy_name).partitions)):
+            known = self._positions.get(_stream(TopicPartition(name, index)), {"end": 0})
+            if not known["end"]:
+                self._writer.check_own(TopicPartition(copy_name, index))
+
+    def _resume(self, place: TopicPartition, first: int, end: int) -> int:
+        """Find where a partition's copy ends, and return the next offset to read."""
+        original, known = self._topics[place.topic], self._positions[_stream(place)]
+        target = TopicPartition(self.settings.prefix + place.topic, place.partition)
+        copy = PartitionCopy(target, original.batch_bytes_max, known["next"], known["end"])
+        self._writer.resume(copy, first, self.settings.pad_max if original.can_be_padded else 0)
+        if copy.next > end:
+            raise FatalError(
+                f"{place} ends at offset {end} in the source cluster, but was copied up to {copy.next}:"
+                f" delete {target.topic} here, or exclude it"
+            )
+        if copy.next < first and known["end"]:
+            self.context.log(
+                f"offsets {copy.next} to {first - 1} of {place} were deleted before they were copied"
+            )
+        elif copy.next < first:
+            self.context.log(
+                f"{place} begins at offset {first} and its copy at {copy.end}: offsets are translated"
+            )
+        self._copies[place] = copy
+        return max(copy.next, first)
+
+    def _copy_groups(self) -> None:
+        if not self.settings.groups:
+            return
+        with _on_the_source():
+            groups = {
+                one.group_id: self._source.group_offsets(one.group_id)
+                for one in self._source.list_groups()
+                if one.type.lower() != "share" and matches(self.settings.groups, one.group_id)
+            }
+        self._group_offsets = {group: self._group_offsets.get(group, {}) for group in groups}
+        for group, offsets in groups.items():
+            done = self._group_offsets[group]
+            moved = {
+                p: offset for p, offset in offsets.items() if p in self._copies and done.get(p) != offset
+            }
+            if moved and self._advance_group(group, moved):
+                done |= {
+                    place: offset for place, offset in moved.items() if offset <= self._copies[place].next
+                }
+
+    def _advance_group(self, group: str, offsets: Mapping[TopicPartition, int]) -> bool:
+        """Move a group forward, never back; return False while it has members here."""
+        present = self._target.group_offsets(group)
+        copies = ((self._copies[place], offset) for place, offset in offsets.items())
+        wanted = {copy.place: self._writer.translate(copy, offset) for copy, offset in copies}
+        try:
+            if ahead := {
+                place: offset for place, offset in wanted.items() if offset > present.get(place, -1)
+            }:
+                self._target.alter_group_offsets(group, ahead)
+        except (BrokerError, CommitFailed) as error:
+            if isinstance(error, BrokerError) and error.code not in GROUP_IN_USE:
+                raise
+            return False
+        return True
+
+    def lag(self) -> Mapping[str, int]:
+        with _on_the_source():
+            ends = self._consumer.end_offsets(self._copies)
+            return {
+                "records": sum(max(0, end - self._consumer.position(place)) for place, end in ends.items())
+            }
+
+    def close(self) -> None:
+        self._resources.close()

@@ -1,0 +1,69 @@
+"""The creation of a topic's copy, and its settings."""
+
+import re
+from collections.abc import Mapping
+
+import attrs
+
+from rafka.client.blocking import Admin
+from rafka.client.reports.descriptions import ConfigEntry, TopicDescription
+from rafka.connect.cluster import ensure_topic
+
+SET_ON_TOPIC = 1
+ALWAYS_COPIED = ("cleanup.policy", "retention.ms", "retention.bytes", "max.message.bytes")
+"""Copied also where they are the cluster's defaults, since other defaults would lose or refuse records."""
+LOCAL = re.compile(
+    r"min\.insync\.replicas|unclean\..*|.*\.throttled\.replicas|message\.timestamp\..*|message\.format\..*"
+    r"|remote\..*|local\..*|confluent\..*|encryption\..*"
+)
+"""Settings that belong to a cluster rather than to its records. They are neither copied nor reset."""
+ANY_TIME = str((1 << 63) - 1)
+KEEPING_TIMESTAMPS = {
+    "message.timestamp.type": "CreateTime",
+    "message.timestamp.before.max.ms": ANY_TIME,
+    "message.timestamp.after.max.ms": ANY_TIME,
+}
+
+
+@attrs.frozen
+class MirroredTopic:
+    """A topic of the other cluster."""
+
+    description: TopicDescription
+    configs: Mapping[str, ConfigEntry]
+
+    @property
+    def can_be_padded(self) -> bool:
+        """Whether records without keys can be appended and deleted."""
+        return self.configs["cleanup.policy"].value == "delete"
+
+    @property
+    def batch_bytes_max(self) -> int:
+        return int(self.configs["max.message.bytes"].value or 1 << 20)
+
+
+def conform(admin: Admin, name: str, original: MirroredTopic) -> None:
+    """Give a copy the partitions and settings of its original. A setting that this cluster lacks is left out."""
+    count = len(original.description.partitions)
+    if len(admin.describe_topic(name).partitions) < count:
+        admin.create_partitions(name, count)
+    wanted = KEEPING_TIMESTAMPS | {
+        key: one.value
+        for key, one in original.configs.items()
+        if (one.source == SET_ON_TOPIC or key in ALWAYS_COPIED) and not LOCAL.fullmatch(key)
+    }
+    changes: dict[str, str | None] = {}
+    for key, present in admin.describe_configs(name).items():
+        if key in wanted:
+            if wanted[key] != present.value:
+                changes[key] = wanted[key]
+        elif present.source == SET_ON_TOPIC and key in original.configs and not LOCAL.fullmatch(key):
+            changes[key] = None
+    if changes:
+        admin.alter_configs(name, changes)
+
+
+def create_copy(admin: Admin, name: str, original: MirroredTopic) -> TopicDescription:
+    """Return a copy's description, after creating it if need be. One that exists is not changed."""
+    ensure_topic(admin, name, len(original.description.partitions), {})
+    return admin.describe_topic(name)

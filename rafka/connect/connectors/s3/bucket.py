@@ -1,0 +1,109 @@
+"""The way to a bucket. The credentials are always given, so the library never searches for any."""
+
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+import attrs
+from obstore.exceptions import BaseError, NotSupportedError, PermissionDeniedError, UnauthenticatedError
+from obstore.store import S3Store
+
+from rafka.connect import FatalError, RetriableError, Secret, SettingError
+from rafka.connect.connectors.endpoints import check_url
+
+REFUSAL = re.compile(r"status code: (?:301|400|401|403|501)\b|InvalidAccessKeyId|SignatureDoesNotMatch")
+CODE = re.compile(r"<Code>(\w+)</Code>")
+
+
+@attrs.frozen(kw_only=True)
+class BucketSettings:
+    bucket: str
+    prefix: str = ""
+    """A folder of the bucket."""
+    access_key: str | Secret
+    secret_key: Secret
+    session_token: Secret | None = None
+    region: str = "us-east-1"
+    endpoint: str | None = None
+    """The URL of a store other than Amazon's."""
+    ca_file: Path | None = None
+    """One more authority to trust, in PEM."""
+
+    def __attrs_post_init__(self) -> None:
+        if not re.fullmatch(r"[\w.-]{1,255}", self.bucket, re.ASCII):
+            raise SettingError("bucket", "expected the name alone; a folder goes into prefix")
+        parts = self.prefix.strip("/").split("/") if self.prefix.strip("/") else []
+        if not self.prefix.isprintable() or any(part in ("", ".", "..") for part in parts):
+            raise SettingError("prefix", 'expected folders with "/" between them')
+        if not re.fullmatch(r"[\w-]+", self.region, re.ASCII):
+            raise SettingError("region", 'expected a name such as "eu-west-1"')
+        if self.endpoint is not None:
+            check_url("endpoint", self.endpoint)
+        for name, text in self._credentials().items():
+            if not re.fullmatch(r"[ -~]+", text):
+                raise SettingError(
+                    name.removesuffix("_id").replace("secret_access", "secret"), "expected ASCII text"
+                )
+
+    def _credentials(self) -> dict[str, str]:
+        given = {
+            "access_key_id": self.access_key,
+            "secret_access_key": self.secret_key,
+            "session_token": self.session_token,
+        }
+        return {
+            name: one if isinstance(one, str) else one.reveal()
+            for name, one in given.items()
+            if one is not None
+        }
+
+    def store(self) -> S3Store:
+        """Return a client. It retries only briefly, since the worker does the waiting."""
+        config: Any = self._credentials() | {"region": self.region}
+        options: Any = {"timeout": timedelta(minutes=30), "read_timeout": timedelta(seconds=60)}
+        if self.endpoint is not None:
+            config["endpoint"] = self.endpoint.rstrip("/")
+            options["allow_http"] = self.endpoint.startswith("http:")
+        try:
+            if self.ca_file is not None:
+                options["root_certificate"] = self.ca_file.read_bytes()
+            return S3Store(
+                self.bucket,
+                prefix=self.prefix.strip("/") or None,
+                config=config,
+                client_options=options,
+                retry_config={"max_retries": 2, "retry_timeout": timedelta(seconds=10)},
+            )
+        except (OSError, ValueError, BaseError) as error:
+            raise FatalError(f"cannot make a client for the bucket: {_summary(error)}") from error
+
+
+def _summary(error: Exception) -> str:
+    """Return the library's message without its dump of causes, and without an answer's echo of the request."""
+    text, code = str(error), CODE.search(str(error))
+    return " ".join(re.split(r"Debug source:|<\?xml|<Error>", text)[0].split()) + (
+        f" {code[1]}" if code else ""
+    )
+
+
+@contextmanager
+def store_errors() -> Iterator[None]:
+    """Raise FatalError for a refusal of the store, and RetriableError for its other failures."""
+    try:
+        yield
+    except (BaseError, FileNotFoundError) as error:
+        is_refusal = isinstance(error, PermissionDeniedError | UnauthenticatedError | NotSupportedError)
+        if (is_refusal or REFUSAL.search(str(error))) and "RequestTimeout" not in str(error):
+            raise FatalError(
+                f"the store refuses; check the keys and the region: {_summary(error)}"
+            ) from error
+        raise RetriableError(f"the store: {_summary(error)}") from error
+
+
+def check_bucket(settings: BucketSettings) -> None:
+    """List the bucket's first objects. Raises FatalError and RetriableError."""
+    with store_errors():
+        next(iter(settings.store().list(chunk_size=1)), None)

@@ -1,0 +1,95 @@
+"""A partition's manifest: the one object whose replacement commits files together with the next offset.
+
+Files are uploaded under hidden names, committed by a conditional write of the manifest, and only then copied to their
+real names. So a reader that lists the folder sees every record once, and needs no knowledge of manifests. A worker
+that takes over raises the epoch, which makes its predecessor's next commit fail, and finishes the last commit.
+"""
+
+import json
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Any
+from uuid import uuid4
+
+from obstore.exceptions import AlreadyExistsError, PreconditionError
+from obstore.store import S3Store
+
+from rafka.client.offsets import TopicPartition
+from rafka.connect import FatalError, RetriableError
+
+FOLDER = "_rafka"
+"""Spark, Hive, Trino and Arrow skip names that begin with an underscore."""
+
+
+class PartitionManifest:
+    """next_offset: None before the first commit. The methods raise the library's errors and RetriableError."""
+
+    def __init__(self, store: S3Store, pipeline: str, place: TopicPartition) -> None:
+        self._store, self._folder = store, f"{FOLDER}/{pipeline}/{place.topic}+{place.partition}"
+        self._path = f"{self._folder}/manifest"
+        self._tag: str | None = None
+        self._epoch = 0
+        self.next_offset: int | None = None
+
+    def take_over(self) -> None:
+        """Fence the worker before, publish what it has committed, and delete what it has not."""
+        files: dict[str, str] = {}
+        with suppress(FileNotFoundError):
+            found = self._store.get(self._path)
+            self._tag = found.meta["e_tag"]
+            try:
+                content = json.loads(bytes(found.bytes()))
+                self._epoch, self.next_offset, files = (
+                    content["epoch"],
+                    content["next_offset"],
+                    content["files"],
+                )
+            except (ValueError, LookupError, TypeError):
+                raise FatalError(f"{self._path} in the bucket is not a manifest: restore it") from None
+        self._epoch += 1
+        self._replace(self.next_offset, files)
+        for staged, name in files.items():
+            with suppress(FileNotFoundError):  # it is deleted only after its copy
+                self._store.copy(staged, name)
+        for one in self._store.list(f"{self._folder}/staged").collect():
+            epoch = one["path"].rpartition("/")[2].partition("-")[0]
+            if epoch.isdecimal() and int(epoch) < self._epoch:
+                self._delete(one["path"])
+
+    def commit(self, contents: Iterable[tuple[str, bytes]], next_offset: int) -> None:
+        """Store files under their names, all or none."""
+        files = {}
+        for name, data in contents:
+            staged = f"{self._folder}/staged/{self._epoch}-{uuid4().hex}"
+            self._store.put(staged, data, use_multipart=False)
+            files[staged] = name
+        self._replace(next_offset, files)
+        for staged, name in files.items():
+            self._store.copy(staged, name)
+            self._delete(staged)
+
+    def _delete(self, path: str) -> None:
+        with suppress(FileNotFoundError):
+            self._store.delete(path)
+
+    def _replace(self, next_offset: int | None, files: dict[str, str]) -> None:
+        content = json.dumps({"epoch": self._epoch, "next_offset": next_offset, "files": files}).encode()
+        mode: Any = "create" if self._tag is None else {"e_tag": self._tag}
+        try:
+            self._tag = self._store.put(self._path, content, mode=mode)["e_tag"]
+        except (AlreadyExistsError, PreconditionError) as error:
+            raise RetriableError(f"another worker has written {self._path}") from error
+        self.next_offset = next_offset
+
+
+def check_conditions(store: S3Store, pipeline: str) -> None:
+    """Raise FatalError if a store takes a write whose condition is false, as some silently do."""
+    path = f"{FOLDER}/{pipeline}/probe"
+    store.put(path, b"probe")
+    modes: tuple[Any, ...] = ("create", {"e_tag": '"0"'})
+    for mode in modes:
+        with suppress(AlreadyExistsError, PreconditionError):
+            store.put(path, b"probe", mode=mode)
+            raise FatalError(
+                "the store ignores If-Match or If-None-Match, which exactly once needs: upgrade it"
+            )

@@ -1,0 +1,155 @@
+"""Files of Parquet or JSON lines in a bucket, exactly once."""
+
+import gzip
+import re
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from datetime import timedelta
+from typing import Any, Literal
+
+import attrs
+
+from rafka.client.offsets import TopicPartition
+from rafka.connect import (
+    ByteSize,
+    ConnectRecord,
+    RejectedRecord,
+    RetriableError,
+    SettingError,
+    SinkBatch,
+    SinkConnector,
+    fields_of,
+    to_bytes,
+)
+from rafka.connect.connectors.endpoints import header_text
+from rafka.connect.connectors.s3.bucket import BucketSettings, check_bucket, store_errors
+from rafka.connect.connectors.s3.manifest import PartitionManifest, check_conditions
+from rafka.connect.connectors.s3.parquet import EPOCH, ParquetType, parquet_file, typed_row
+from rafka.connect.records import to_json
+from rafka.connect.settings import check_range
+
+FOLDERS = {"none": "", "day": "date=%Y-%m-%d/", "hour": "date=%Y-%m-%d/hour=%H/"}
+TIME_MS_MAX = 253_402_300_799_999
+"""The end of the year 9999."""
+COLUMNS_MAX = 500
+METADATA: dict[str, ParquetType] = {
+    "_key": "text",
+    "_timestamp": "timestamp",
+    "_partition": "integer",
+    "_offset": "integer",
+}
+
+
+@attrs.frozen(kw_only=True)
+class S3SinkSettings(BucketSettings):
+    format: Literal["parquet", "jsonl", "jsonl.gz"] = "parquet"
+    folders: Literal["none", "day", "hour"] = "day"
+    """Folders below each topic's, by the records' timestamps in UTC."""
+    columns: dict[str, ParquetType] = attrs.field(factory=dict)
+    """Parquet: the types of some columns, such as { celsius = "double" }. Those of the others are inferred."""
+    metadata: bool = False
+    """Whether rows get _key, _timestamp, _partition and _offset. Without it, tombstones are skipped."""
+    every: timedelta = timedelta(minutes=1)
+    """The longest time that a record waits for its file."""
+    max_records: int = 100_000
+    """Files are written sooner if this many records wait."""
+    max_bytes: ByteSize = ByteSize(32 << 20)
+    """Or this many bytes."""
+
+    def __attrs_post_init__(self) -> None:
+        super().__attrs_post_init__()
+        check_range("max_records", self.max_records, 1, 10_000_000)
+        check_range("max_bytes", self.max_bytes, 1, 1 << 30)
+        if self.columns and self.format != "parquet":
+            raise SettingError("columns", "only Parquet has columns")
+
+
+class S3Sink(SinkConnector):
+    settings: S3SinkSettings
+
+    def check(self) -> None:
+        check_bucket(self.settings)
+
+    def open(self) -> None:
+        settings = self.settings
+        self.batch_records, self.batch_bytes = settings.max_records, settings.max_bytes
+        self.batch_s = settings.every.total_seconds()
+        self._columns = settings.columns | (METADATA if settings.metadata else {})
+        self._store = settings.store()
+        self._manifests: dict[TopicPartition, PartitionManifest] = {}
+        with store_errors():
+            check_conditions(self._store, self.context.pipeline)
+
+    def stored_offsets(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int]:
+        offsets = {}
+        for place in partitions:
+            manifest = self._manifests[place] = PartitionManifest(self._store, self.context.pipeline, place)
+            with store_errors():
+                manifest.take_over()
+            if manifest.next_offset is not None:
+                offsets[place] = manifest.next_offset
+        return offsets
+
+    def write(self, batch: SinkBatch) -> None:
+        rows: dict[TopicPartition, dict[str, list[Any]]] = {
+            place: defaultdict(list) for place in batch.offsets
+        }
+        names: dict[str, set[str]] = defaultdict(set)
+        for record in batch.records:
+            assert record.origin is not None
+            if record.value is not None or self.settings.metadata:
+                try:
+                    row = self._row(record, names[record.topic])
+                except RejectedRecord as error:
+                    batch.reject(record, str(error))
+                else:
+                    rows[TopicPartition(record.origin.topic, record.origin.partition)][
+                        self._folder(record)
+                    ].append(row)
+        for place, covered in batch.offsets.items():
+            manifest = self._manifests[place]
+            if covered.start < (manifest.next_offset or 0):
+                raise RetriableError(f"another worker has written offset {covered.start} of {place}")
+            stem = f"{self.context.pipeline}+{place.topic}+{place.partition}+{covered.start:020}"
+            files = (
+                (f"{folder}{stem}.{self.settings.format}", self._file(some))
+                for folder, some in rows[place].items()
+            )
+            with store_errors():
+                manifest.commit(files, covered.stop)
+
+    def _folder(self, record: ConnectRecord) -> str:
+        topic = re.sub(r"^[._]|[^\w.-]", "-", record.topic[:249], flags=re.ASCII) or "-"
+        when = EPOCH + timedelta(milliseconds=_time_ms(record))
+        return f"{topic}/{when.strftime(FOLDERS[self.settings.folders])}"
+
+    def _row(self, record: ConnectRecord, names: set[str]) -> Any:
+        """Return a line, or a Parquet row. names: the columns so far. Raises RejectedRecord."""
+        is_parquet, content = self.settings.format == "parquet", record.value
+        if is_parquet or self.settings.metadata:
+            content = {} if content is None else fields_of(record)
+        if self.settings.metadata:
+            assert record.origin is not None
+            key = header_text(record.key) if isinstance(record.key, bytes) else record.key
+            place = (key, _time_ms(record), record.origin.partition, record.origin.offset)
+            content = content | dict(zip(METADATA, place, strict=True))
+        line = to_bytes(to_json(content) + "\n")  # for Parquet it shows that each cell can be written
+        if not is_parquet:
+            return line
+        if not content and not self._columns:
+            raise RejectedRecord("it has no fields")
+        if not names.issuperset(content):
+            if len(names.union(content)) > COLUMNS_MAX:
+                raise RejectedRecord(f"its fields would give a file more than {COLUMNS_MAX} columns")
+            names.update(content)
+        return typed_row(content, self._columns)
+
+    def _file(self, rows: list[Any]) -> bytes:
+        if self.settings.format == "parquet":
+            return parquet_file(rows, self._columns)
+        lines = b"".join(rows)
+        return lines if self.settings.format == "jsonl" else gzip.compress(lines, 6, mtime=0)
+
+
+def _time_ms(record: ConnectRecord) -> int:
+    return min(max(0, record.timestamp or 0), TIME_MS_MAX)

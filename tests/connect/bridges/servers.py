@@ -1,0 +1,186 @@
+"""The servers that these tests start, each on loopback and with a login."""
+
+import json
+import shutil
+import subprocess
+import tempfile
+import urllib.error
+import urllib.request
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import pytest
+
+from rafka.connect.connectors.s3.bucket import BucketSettings
+from rafka.connect.pipeline.file import parse_pipeline
+from rafka.connect.settings import SettingsReader
+from rafka.testing.ports import steady_ports
+from tests.connect.services import CACHE, Service
+from tests.connect.support import unique
+
+PASSWORD = "p@ss/word#1"
+
+
+def task_of(source, sink, tmp_path, **top):
+    """Return the task of a pipeline file with these tables. Secrets go into files beside it."""
+    lines = [f"{name} = {json.dumps(one)}" for name, one in top.items()]
+    for title, table in (("source", source), ("sink", sink)):
+        lines.append(f"[{title}]")
+        for name, one in table.items():
+            if name in ("password", "secret_key", "token", "secret"):
+                (tmp_path / name).write_text(one)
+                lines.append(f'{name} = {{ file = "{name}" }}')
+            else:
+                lines.append(f"{name} = {json.dumps(one)}")
+    (task,) = parse_pipeline(tmp_path / f"{unique('p')}.toml", "\n".join(lines)).tasks
+    return task
+
+
+def topic(name):
+    return {"type": "topic", "topic": name}
+
+
+@contextmanager
+def mosquitto():
+    with Service("mosquitto") as service:
+        service.run("mosquitto_passwd", "-c", "-b", "users", "rafka", PASSWORD)
+        (service.folder / "conf").write_text(
+            f"listener {service.port} 127.0.0.1\npassword_file users\npersistence true\n"
+            "max_queued_messages 0\nmax_packet_size 200000\nset_tcp_nodelay true\n"
+        )
+        service.settings = {"port": service.port, "user": "rafka", "password": PASSWORD}
+        service.start(service.prefix / "sbin/mosquitto", "-c", "conf")
+        yield service
+
+
+@contextmanager
+def redis_server():
+    with Service("redis", "redis-server") as service:
+        service.settings = {"port": service.port, "password": PASSWORD}
+        durable = ["--appendonly", "yes", "--appendfsync", "always"]
+        service.start(
+            "redis-server", "--port", service.port, "--bind", "127.0.0.1", "--requirepass", PASSWORD, *durable
+        )
+        yield service
+
+
+def _nats_program():
+    """conda-forge has no NATS. Take the machine's, or unpack Debian's package."""
+    program = CACHE / "nats/nats-server"
+    if found := shutil.which("nats-server"):
+        return found
+    if not program.exists():
+        if shutil.which("apt-get") is None:
+            pytest.skip("needs nats-server")
+        program.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=program.parent) as folder:
+            done = subprocess.run(
+                ["apt-get", "download", "nats-server"], cwd=folder, capture_output=True, check=False
+            )
+            if done.returncode:
+                pytest.skip("needs nats-server, or `apt-get update`")
+            subprocess.run(["dpkg-deb", "-x", *Path(folder).glob("*.deb"), folder], check=True)
+            Path(folder, "usr/sbin/nats-server").rename(program)
+    return program
+
+
+@contextmanager
+def nats_server():
+    program = _nats_program()
+    with Service("mosquitto") as service:  # only for its folder, port and process
+        service.settings = {"port": service.port, "user": "rafka", "password": PASSWORD}
+        service.start(
+            *(
+                program,
+                "-a",
+                "127.0.0.1",
+                "-p",
+                service.port,
+                "-js",
+                "-sd",
+                ".",
+                "--user",
+                "rafka",
+                "--pass",
+                PASSWORD,
+            )
+        )
+        yield service
+
+
+@contextmanager
+def rabbitmq():
+    with Service("rabbitmq", "rabbitmq-server") as service:
+        folder, (node_port, mapper_port) = service.folder, steady_ports(2)
+        (folder / "rabbitmq.conf").write_text(
+            f"listeners.tcp.1 = 127.0.0.1:{service.port}\ndefault_user = rafka\ndefault_pass = '{PASSWORD}'\n"
+            "distribution.listener.interface = 127.0.0.1\nlog.console = true\n"
+        )
+        (folder / "plugins").write_text("[].")
+        service.environment |= {
+            "RABBITMQ_CONFIG_FILE": str(folder / "rabbitmq.conf"),
+            "RABBITMQ_ENABLED_PLUGINS_FILE": str(folder / "plugins"),
+            "RABBITMQ_MNESIA_BASE": str(folder / "data"),
+            "RABBITMQ_LOG_BASE": str(folder / "log"),
+            "RABBITMQ_NODENAME": "rabbit@localhost",
+            "RABBITMQ_DIST_PORT": str(node_port),
+            "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": "+S 2:2 +sbwt none +sbwtdcpu none +sbwtdio none -start_epmd false",
+            "ERL_EPMD_PORT": str(mapper_port),
+            "ERL_EPMD_ADDRESS": "127.0.0.1",
+        }
+        service.settings = {"port": service.port, "user": "rafka", "password": PASSWORD}
+        with Service("rabbitmq", "rabbitmq-server") as mapper:  # Erlang would leave its own running
+            mapper.port = mapper_port
+            mapper.start("epmd", "-port", mapper_port, "-address", "127.0.0.1")
+            service.start(service.prefix / "lib/rabbitmq/sbin/rabbitmq-server")
+            yield service
+
+
+def store_of(settings):
+    names = ("bucket", "prefix", "endpoint", "access_key", "secret_key")
+    given = {name: settings[name] for name in names if name in settings}
+    return SettingsReader(takes_plain_secrets=True).read(BucketSettings, given).store()
+
+
+@contextmanager
+def seaweedfs():
+    with Service("seaweedfs") as service:
+        login = {"accessKey": "rafka", "secretKey": PASSWORD}
+        identity = {"name": "rafka", "credentials": [login], "actions": ["Admin", "Read", "Write", "List"]}
+        (service.folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
+        names = [
+            "s3.port.grpc",
+            *(f"{one}.port{kind}" for one in ("master", "volume", "filer") for kind in ("", ".grpc")),
+        ]
+        ports = dict(zip(names, steady_ports(len(names)), strict=True))
+        endpoint = f"http://127.0.0.1:{service.port}"
+        service.settings = {
+            "bucket": "lake",
+            "endpoint": endpoint,
+            "access_key": "rafka",
+            "secret_key": PASSWORD,
+        }
+
+        def is_ready():
+            with suppress(Exception):
+                bucket = f"http://127.0.0.1:{ports['filer.port']}/buckets/lake/"
+                with suppress(urllib.error.HTTPError):
+                    urllib.request.urlopen(urllib.request.Request(bucket, method="POST"), timeout=5).close()
+                return store_of(service.settings).put("_ready", b"yes")
+            return False
+
+        service.start(
+            *("weed", "server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false"),
+            *(
+                "-master.peers=none",
+                "-master.volumeSizeLimitMB=64",
+                "-volume.max=30",
+                "-volume.minFreeSpace=1MiB",
+            ),
+            *("-s3", f"-s3.port={service.port}", "-s3.config=s3.json", "-s3.port.iceberg=0"),
+            f"-s3.localSocket={service.folder}/s3.sock",
+            f"-filer.localSocket={service.folder}/filer.sock",
+            *(f"-{name}={port}" for name, port in ports.items()),
+            ready=is_ready,
+        )
+        yield service

@@ -1,0 +1,235 @@
+"""The webhook source and the HTTP sink, on real sockets."""
+
+import hmac
+import socket
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import httpx2
+import pytest
+
+from rafka.connect import ConnectRecord, FatalError, Secret, SettingError
+from rafka.connect.connectors.http import server, sink
+from rafka.connect.connectors.http.signatures import is_signed, signing_key
+from rafka.connect.connectors.http.sink import HttpSink, retry_after_s
+from rafka.connect.connectors.http.source import WebhookSource
+from rafka.connect.testing import SinkHarness, SourceHarness, _Killed, check_sink
+from rafka.testing.ports import steady_port
+from tests.connect.bridges.servers import task_of, topic
+from tests.connect.services import wait_until
+from tests.connect.support import committed, running, unique
+
+SECRET = "whsec_c2VjcmV0IG9mIHRoZSB0ZXN0cw=="
+
+
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+@contextmanager
+def webhooks(**settings):
+    """Yield a running source's harness and a client for it."""
+    port, done = steady_port(), threading.Event()
+    harness = SourceHarness(WebhookSource, {"listen": f"127.0.0.1:{port}"} | settings)
+    harness.port = port
+    with (
+        ThreadPoolExecutor(1) as pool,
+        httpx2.Client(base_url=f"http://127.0.0.1:{port}", timeout=60, verify=False) as client,
+    ):
+        reading = pool.submit(harness.read, done.is_set)
+        try:
+            wait_until(lambda: is_listening(port))
+            yield harness, client
+        finally:
+            done.set()
+            reading.result()
+
+
+def test_bodies_lines_keys_and_headers_become_records():
+    with webhooks(path="/in", key_header="X-Shop", headers=["X-Event", "X-Absent"]) as (harness, client):
+        assert (
+            client.post("/in?x=1", content=b"\xff", headers={"x-shop": "7", "x-event": "paid"}).status_code
+            == 200
+        )
+        assert harness.records[0][1:4] == (b"7", b"\xff", (("X-Event", b"paid"),))
+        chunks = iter([b"1\r\n\n", b"2"])
+        client.post("/in", content=chunks, headers={"content-type": "Application/X-NDJSON; charset=utf-8"})
+        assert [one.value for one in harness.records[1:]] == [b"1", b"2"]
+
+
+def test_bad_requests_are_refused_and_store_nothing():
+    with webhooks(token="sesame", max_body=100) as (harness, client):
+        assert client.post("/", content=b"x").status_code == 401
+        client.headers["authorization"] = "Bearer sesame"
+        assert client.post("/other").status_code == 404
+        assert client.get("/").headers["allow"] == "POST"
+        assert client.post("/", content=b"x" * 2_000_000).status_code == 413
+        assert client.post("/", content=iter([b"x" * 60] * 2)).status_code == 413
+        assert client.post("/", headers={"content-encoding": "gzip"}).status_code == 415
+        with socket.create_connection(("127.0.0.1", harness.port)) as raw:
+            raw.sendall(b"hello\r\n\r\n")
+            assert raw.recv(100).startswith(b"HTTP/1.1 400")
+        assert client.post("/", content=b"x" * 100).status_code == 200
+    assert len(harness.records) == 1
+
+
+def test_silent_connections_and_web_pages_get_nowhere(monkeypatch):
+    monkeypatch.setattr(server, "CONNECTIONS_MAX", 4)
+    monkeypatch.setattr(server, "REQUEST_S", 1000)
+    with webhooks() as (harness, client), ExitStack() as idle:
+        for _ in range(6):
+            idle.enter_context(socket.create_connection(("127.0.0.1", harness.port)))
+        assert client.post("/", headers={"origin": "http://example.test"}).status_code == 403
+        assert client.post("/").status_code == 200
+
+
+@pytest.mark.parametrize("victim", [1, 2])
+def test_a_crash_around_the_commit_gives_503_and_the_repetition_is_stored_once(victim):
+    steps = []
+
+    def step(name):
+        steps.append(name)
+        if len(steps) == victim:
+            raise _Killed
+
+    with webhooks(remember=2) as (harness, client):
+        harness.output.step = step
+
+        def send(name):
+            try:
+                return client.post("/", content=name, headers={"idempotency-key": name}).status_code
+            except httpx2.TransportError:
+                return None
+
+        assert send("a") == 503
+        for name in "aabca":
+            wait_until(lambda: send(name) == 200)  # noqa: B023
+    assert [one.value for one in harness.records] == [b"a", b"b", b"c", b"a"]
+
+
+def test_signatures_follow_their_specifications():
+    body, now = b'{"a": 1}', 1_700_000_000
+    github = {b"x-hub-signature-256": b"sha256=" + hmac.new(b"key", body, "sha256").hexdigest().encode()}
+    signed = hmac.new(b"key", b"1700000000." + body, "sha256").hexdigest()
+    stripe = {b"stripe-signature": f"t={now},v1=older,v1={signed}".encode()}
+    for scheme, headers in (("github", github), ("stripe", stripe)):
+        assert is_signed(scheme, b"key", headers, body, now)
+        assert not is_signed(scheme, b"key", headers, body + b" ", now)
+        assert not is_signed(scheme, b"key", {}, body, now)
+    assert not is_signed("stripe", b"key", stripe, body, now + 301)
+    key = signing_key(
+        "standard", Secret("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw")
+    )  # the specification's example
+    standard = {
+        b"webhook-id": b"msg_p5jXN8AQM9LWM0D4loKWxJek",
+        b"webhook-timestamp": b"1614265330",
+        b"webhook-signature": b"v1,other v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=",
+    }
+    assert is_signed("standard", key, standard, b'{"test": 2432232314}', 1614265330)
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"listen": "0.0.0.0:1"},
+        {"token": ""},
+        {"signature": "github"},
+        {"secret": "?"},
+        {"token": "x", "headers": "authorization"},
+    ],
+)
+def test_unsafe_settings_are_refused(settings):
+    with pytest.raises(SettingError):
+        SourceHarness(WebhookSource, settings)
+
+
+def test_a_signed_sink_waits_for_its_server_and_feeds_it_exactly_once(broker, tmp_path):
+    port, first, second = steady_port(), unique(), unique()
+    broker.produce(first, *map(str, range(20)))
+    sending = task_of(
+        topic(first), {"type": "http", "url": f"http://127.0.0.1:{port}", "secret": SECRET}, tmp_path
+    )
+    taking = task_of(
+        {"type": "http", "listen": f"127.0.0.1:{port}", "secret": SECRET}, topic(second), tmp_path
+    )
+    with running(broker, sending) as run:
+        wait_until(lambda: "cannot be reached" in run.progress.error)
+        with running(broker, taking):
+            wait_until(lambda: len(committed(broker, second)) >= 5)
+        with running(broker, taking):
+            wait_until(lambda: run.progress.written == 20)
+            assert httpx2.post(f"http://127.0.0.1:{port}", verify=False).status_code == 401
+    assert [int(one.value) for one in committed(broker, second)] == list(range(20))
+
+
+@pytest.fixture
+def receiver(monkeypatch):
+    """A server that answers with the statuses in `script`, then with 204."""
+    monkeypatch.setattr(sink, "PAUSE_S", 0)
+    monkeypatch.setattr(
+        sink.HttpSinkSettings, "tls_context", lambda _: False
+    )  # the system's store is slow to load
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self):
+            body = self.rfile.read(int(self.headers["content-length"]))
+            site.requests.append((self.headers, body))
+            status, headers = site.script.pop(0) if site.script else (204, {})
+            self.send_response(status)
+            for pair in headers.items():
+                self.send_header(*pair)
+            self.end_headers()
+
+        def log_message(self, *_):
+            pass
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as site:
+        site.requests, site.script = [], []
+        site.settings = {"url": f"http://127.0.0.1:{site.server_port}/in"}
+        threading.Thread(target=site.serve_forever, args=[0.01]).start()
+        yield site
+        site.shutdown()
+
+
+def test_a_server_that_honours_the_keys_gets_each_record_once(receiver):
+    def anew():
+        receiver.requests.clear()
+        return receiver.settings
+
+    def contents(_):
+        return {headers["idempotency-key"]: body for headers, body in receiver.requests}.values()
+
+    assert check_sink(HttpSink, anew, ["a", "a", None, {"n": 1}], contents) == [b"a", b"a", b'{"n":1}']
+
+
+def test_statuses_decide_between_retry_dead_letter_and_stop(receiver):
+    receiver.script += [(500, {}), (429, {"Retry-After": "0"}), *[(503, {})] * 4, (200, {}), (422, {})]
+    harness = SinkHarness(HttpSink, receiver.settings | {"token": "sesame", "concurrency": 1})
+    harness.write([ConnectRecord("a", key="é\r\nX: 1"), "b", "c"])
+    assert [body for _, body in receiver.requests] == [b"a"] * 7 + [b"b", b"c"]
+    headers = receiver.requests[0][0]
+    assert (headers["authorization"], headers["rafka-key"]) == ("Bearer sesame", "%C3%A9%0D%0AX:%201")
+    assert [one.value for one in harness.dead_letters] == [b"b"]
+    for status in (401, 302):
+        receiver.script.append((status, {}))
+        with pytest.raises(FatalError, match=str(status)):
+            harness.write([] if status == 302 else ["d"])
+
+
+def test_retry_after_is_waited_for(receiver, monkeypatch):
+    pauses = []
+
+    def wait(self):
+        pauses.append(self._quiet_until - time.monotonic())
+        return True
+
+    monkeypatch.setattr(HttpSink, "_wait_for_quiet", wait)
+    receiver.script.append((409, {"Retry-After": "3000"}))
+    SinkHarness(HttpSink, receiver.settings).write(["a"])
+    assert [pause > 2000 for pause in pauses] == [False, True]
+    texts = ["7", "Thu, 01 Jan 1970 00:01:00 GMT", "9" * 400, "soon", "-1"]
+    assert [retry_after_s(text, 20) for text in texts] == [7, 40, 3600, None, None]

@@ -1,0 +1,265 @@
+"""MQTT, Redis, NATS and RabbitMQ, against real servers. Each sink feeds its source."""
+
+import asyncio
+import signal
+
+import nats
+import pytest
+import redis
+
+from rafka.connect import ConnectRecord, FatalError
+from rafka.connect.connectors.messaging.jetstream import NatsSink, NatsSource
+from rafka.connect.connectors.messaging.mqtt import MqttSink, MqttSource
+from rafka.connect.connectors.messaging.rabbitmq import RabbitSink, RabbitSource
+from rafka.connect.connectors.messaging.redis_streams import RedisSink, RedisSource
+from rafka.connect.testing import SinkHarness, SourceHarness, _Killer, check_sink
+from tests.connect.bridges import servers
+from tests.connect.bridges.servers import PASSWORD, task_of, topic
+from tests.connect.services import MARKS, wait_until
+from tests.connect.support import committed, running, unique
+
+pytestmark = MARKS
+NUMBERS = [b"%d" % n for n in range(6)]
+
+
+class Channel:
+    """A new place in a server, with the settings to write and read it."""
+
+    def __init__(self, service):
+        self.service, self.name = service, unique()
+        reading, writing = self.settings()
+        self.reading, self.writing = service.settings | reading, service.settings | writing
+
+    def send(self, records, **settings):
+        (harness := SinkHarness(self.sink, self.writing | settings)).write(records)
+        return harness
+
+    def reader(self, **settings):
+        """Return a source that has already subscribed."""
+        harness = SourceHarness(self.source, self.reading | settings)
+        harness.read(lambda: harness.output.positions or self.source is RabbitSource)
+        return harness
+
+
+class SystemTests:
+    is_exactly_once = True
+    keeps_headers = True
+    stop_signal = signal.SIGKILL
+
+    @pytest.fixture
+    def channel(self, service):
+        return self.channel_class(service)
+
+    def test_values_keys_and_headers_arrive(self, channel):
+        reader = channel.reader()
+        channel.send(
+            [ConnectRecord(b"\xff\0", headers=(("a", b"1"), ("b", b"\r\n\xff"))), {"n": 1}, *["x"] * 1200]
+        )
+        first, second, *rest = reader.read(1202)
+        assert (first.value, second.value, len(rest)) == (b"\xff\0", b'{"n":1}', 1200)
+        if self.keeps_headers:
+            assert {("a", b"1"), ("b", b"%0D%0A%FF")} <= set(first.headers)
+            assert channel.name.encode() in first.key
+
+    def test_nothing_is_acknowledged_before_its_commit(self, service):
+        for victim in (1, 2):  # before and after the commit
+            channel = self.channel_class(service)
+            reader = channel.reader()
+            channel.send(NUMBERS)
+            reader.output.step = killer = _Killer(victim)
+            reader.read(lambda: {one.value for one in reader.records} >= {*NUMBERS})  # noqa: B023
+            channel.send([b"end"])
+            found = [one.value for one in reader.read(lambda: reader.records[-1].value == b"end")]  # noqa: B023
+            assert (found if self.is_exactly_once else list(dict.fromkeys(found))) == [*NUMBERS, b"end"]
+            assert killer.struck
+        channel.send([b"more"])
+        assert len(reader.read(lambda: reader.records[-1].value == b"more")) == len(found) + 1
+
+    def test_a_sink_may_die_at_any_step(self, service):
+        readers = []
+
+        def anew():
+            channel = self.channel_class(service)
+            readers.append((channel, channel.reader()))
+            return channel.writing
+
+        def contents(_):
+            channel, reader = readers[-1]
+            channel.send([b"end"])
+            return [
+                one.value for one in reader.read(lambda: b"end" in (one.value for one in reader.records))
+            ][:-1]
+
+        assert (
+            check_sink(
+                self.channel_class.sink, anew, NUMBERS[:2], contents, at_least_once=not self.is_exactly_once
+            )
+            == NUMBERS[:2]
+        )
+
+    def test_a_wrong_password_is_not_waited_for(self, channel):
+        with pytest.raises(FatalError) as caught:
+            SinkHarness(channel.sink, channel.writing | {"password": "mistaken"}).write(["x"], timeout_s=0)
+        assert "mistaken" not in str(caught.value)
+
+    def test_both_wait_for_a_server_that_restarts(self, channel, broker, tmp_path):
+        first, second, kind = unique(), unique(), {"type": self.channel_class.type}
+        broker.create_topic(first)
+
+        def has(wanted):
+            states = (reading.progress.state, writing.progress.state)
+            return "failed" in states or {one.value for one in committed(broker, second)} >= {*wanted}
+
+        with running(broker, task_of(kind | channel.reading, topic(second), tmp_path)) as reading:
+            wait_until(lambda: reading.turns > 1)
+            with running(broker, task_of(topic(first), kind | channel.writing, tmp_path)) as writing:
+                broker.produce(first, *NUMBERS[:3])
+                wait_until(lambda: has(NUMBERS[:3]))
+                channel.service.kill(self.stop_signal)
+                broker.produce(first, *NUMBERS[3:])
+                wait_until(lambda: {reading.progress.state, writing.progress.state} <= {"waiting", "failed"})
+                assert PASSWORD not in reading.progress.error + writing.progress.error
+                channel.service.start()
+                wait_until(lambda: has(NUMBERS))
+        found = [one.value for one in committed(broker, second)]
+        assert (found if self.is_exactly_once else list(dict.fromkeys(found))) == NUMBERS
+
+
+class MqttChannel(Channel):
+    type, source, sink = "mqtt", MqttSource, MqttSink
+
+    def settings(self):
+        return {"topics": f"{self.name}/#"}, {"topic": f"{self.name}/a"}
+
+
+class TestMqtt(SystemTests):
+    channel_class, is_exactly_once = MqttChannel, False
+    stop_signal = signal.SIGTERM  # Mosquitto saves its sessions only then, and every half hour
+
+    @pytest.fixture(scope="class")
+    @staticmethod
+    def service():
+        with servers.mosquitto() as running_service:
+            yield running_service
+
+    def test_version_3_and_addresses_made_of_keys(self, channel):
+        reader = channel.reader(version="3.1.1")
+        records = [ConnectRecord("x", key) for key in ("#", "a/b", None, "\n", "good")]
+        sink = channel.send(records, version="3.1.1", topic=f"{channel.name}/{{key}}")
+        assert [one.key for one in reader.read(1)] == [f"{channel.name}/good".encode()]
+        assert len(sink.dead_letters) == 4
+
+    def test_a_message_beyond_the_servers_limit_is_a_dead_letter(self, channel):
+        assert len(channel.send(["x" * 200_000, "x"]).dead_letters) == 1
+
+    def test_a_filter_that_is_removed_is_cancelled(self, channel):
+        before = SourceHarness(MqttSource, channel.reading, channel.name)
+        before.read(lambda: before.output.positions)
+        after = SourceHarness(MqttSource, channel.reading | {"topics": f"{channel.name}/b"}, channel.name)
+        after.output = before.output
+        after.read(lambda: after.output.positions["filters"] == [f"{channel.name}/b"])
+        channel.send(["old"])
+        channel.send(["new"], topic=f"{channel.name}/b")
+        assert [one.value for one in after.read(1)] == [b"new"]
+
+
+class RedisChannel(Channel):
+    type, source, sink = "redis", RedisSource, RedisSink
+
+    def settings(self):
+        return {"streams": self.name, "field": "v"}, {"stream": self.name, "field": "v"}
+
+
+class TestRedis(SystemTests):
+    channel_class, keeps_headers = RedisChannel, False
+
+    @pytest.fixture(scope="class")
+    @staticmethod
+    def service():
+        with servers.redis_server() as running_service:
+            yield running_service
+
+    def test_fields_are_those_of_an_object_and_nothing_stays_pending(self, service):
+        name = f"shop:{unique()}"
+        sink = SinkHarness(RedisSink, service.settings | {"stream": name, "key_field": "k"})
+        sink.write([ConnectRecord({"n": 1, "s": "é", "none": None}, "key"), {}, "text"])
+        with redis.Redis(port=service.port, password=PASSWORD) as client:
+            client.xadd(name, {"binary": b"\xff"})
+            reader = SourceHarness(RedisSource, service.settings | {"streams": name, "key_field": "k"})
+            (record,) = reader.read(1)
+            assert record[:3] == (name.replace(":", "."), b"key", '{"n":"1","s":"é","k":"key"}'.encode())
+            assert (len(sink.dead_letters), len(reader.dead_letters)) == (2, 1)
+            assert client.xinfo_groups(name)[0]["pending"] == 0
+            client.set(name, "no stream")
+            with pytest.raises(FatalError, match="is a string"):
+                sink.write([{"n": 2}])
+            client.delete(name)
+            sink.write([])
+            assert client.xlen(name) == 1
+
+
+class NatsChannel(Channel):
+    type, source, sink = "nats", NatsSource, NatsSink
+    options = ()
+
+    def settings(self):
+        async def create():
+            client = await nats.connect(f"127.0.0.1:{self.service.port}", user="rafka", password=PASSWORD)
+            await client.jetstream(timeout=60).add_stream(
+                name=self.name, subjects=[f"{self.name}.>"], **dict(self.options)
+            )
+            await client.close()
+
+        asyncio.run(create())
+        return {"stream": self.name}, {"subject": f"{self.name}.a"}
+
+
+class TestNats(SystemTests):
+    channel_class = NatsChannel
+
+    @pytest.fixture(scope="class")
+    @staticmethod
+    def service():
+        with servers.nats_server() as running_service:
+            yield running_service
+
+    def test_a_work_queue_with_a_limit(self, service):
+        class WorkQueue(NatsChannel):
+            options = (("retention", "workqueue"), ("max_msg_size", 1000))
+
+        channel = WorkQueue(service)
+        sink = channel.send(["x" * 2000, ConnectRecord("a", headers=(("Nats-Rollup", b"all"),))])
+        reader = SourceHarness(NatsSource, channel.reading)
+        reader.read(1)
+        channel.send(["b"])
+        assert ([one.value for one in reader.read(2)], len(sink.dead_letters)) == ([b"a", b"b"], 1)
+
+
+class RabbitChannel(Channel):
+    type, source, sink = "rabbitmq", RabbitSource, RabbitSink
+
+    def settings(self):
+        reading = {"queue": self.name, "exchange": "amq.topic", "routing_keys": f"{self.name}.*"}
+        return reading, {"exchange": "amq.topic", "routing_key": f"{self.name}.a"}
+
+
+class TestRabbit(SystemTests):
+    channel_class, is_exactly_once = RabbitChannel, False
+
+    @pytest.fixture(scope="class")
+    @staticmethod
+    def service():
+        with servers.rabbitmq() as running_service:
+            yield running_service
+
+    def test_a_message_that_no_queue_takes_is_a_dead_letter(self, channel):
+        reader = channel.reader()
+        sink = channel.send(
+            [ConnectRecord("lost", "nowhere"), ConnectRecord("x", channel.name)],
+            exchange="",
+            routing_key="{key}",
+        )
+        assert [[one.value for one in some] for some in (sink.dead_letters, reader.read(1))] == [
+            [b"lost"],
+            [b"x"],
+        ]

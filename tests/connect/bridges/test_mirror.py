@@ -1,0 +1,266 @@
+"""The mirror, between two real brokers."""
+
+import json
+import threading
+from itertools import count
+
+import pytest
+
+import rafka.testing
+from rafka.client import Admin, Consumer, Producer, TopicPartition
+from rafka.client.errors import BrokerError
+from rafka.client.producer.batches import new_identity
+from rafka.connect import FatalError, RecordOrigin
+from rafka.connect.connectors.mirror.copies import OFFSET_HEADER, CopyWriter, PartitionCopy
+from rafka.connect.pipeline.file import PipelineError, parse_pipeline
+from rafka.connect.worker.kafka import KafkaOutput
+from rafka.web.clients import ClusterAccess
+from rafka.web.registry.app import registry_app
+from tests.connect.bridges.servers import task_of
+from tests.connect.services import wait_until
+from tests.connect.support import Run, committed, running, unique
+from tests.web.support import served
+
+SINK = {"type": "topic"}
+
+
+@pytest.fixture(scope="module")
+def source():
+    with rafka.testing.broker(settings={"group.initial.rebalance.delay.ms": 0}) as other:
+        yield other
+
+
+@pytest.fixture
+def name():
+    return unique()
+
+
+@pytest.fixture
+def mirror(source, name, tmp_path):
+    def task(**settings):
+        table = {"type": "mirror", "bootstrap": source.bootstrap, "topics": f"{name}.*", "refresh": "100ms"}
+        return task_of(table | {"groups": f"{name}.*"} | settings, SINK, tmp_path)
+
+    return task
+
+
+def rows(broker, name):
+    found = broker.records(name, details=True)
+    return sorted((r.partition, r.offset, r.timestamp, r.key, r.value, tuple(r.headers)) for r in found)
+
+
+def catch_up(broker, run, name, wanted):
+    wait_until(lambda: len(committed(broker, name)) >= wanted or run.progress.state == "failed", "the copy")
+
+
+def test_records_settings_partitions_and_groups_are_the_same(source, broker, mirror, name):
+    with Admin(source.bootstrap) as there, Admin(broker.bootstrap) as here:
+        there.create_topic(
+            name, 2, configs={"retention.ms": "-1", "segment.ms": "7200000", "min.insync.replicas": "1"}
+        )
+        source.produce(
+            name, ("a", "1"), ("b", None), (None, ""), headers=[("h", b"\xff"), ("h", None)], timestamp=5
+        )
+        source.produce(unique("other"), "not wanted")
+        there.alter_group_offsets(name, {TopicPartition(name, 0): 1})
+        with running(broker, mirror()) as run:
+            catch_up(broker, run, name, 3)
+            assert here.describe_configs(name)["segment.ms"].value == "7200000"
+            there.alter_configs(name, {"segment.ms": None, "max.message.bytes": "50000"})
+            there.create_partitions(name, 3)
+            for _ in range(4):
+                source.produce(name, *["x" * 1000] * 40, partition=2)
+            source.produce(f"{name}.later", "new")
+            there.alter_group_offsets(name, {TopicPartition(name, 2): 77})
+            wait_until(lambda: broker.committed(name) == source.committed(name))
+            catch_up(broker, run, name, 163)
+            catch_up(broker, run, f"{name}.later", 1)
+        assert rows(broker, name) == rows(source, name)
+        configs = here.describe_configs(name)
+        assert (configs["segment.ms"].source != 1, configs["max.message.bytes"].value) == (True, "50000")
+        assert not [one for one in here.list_topics() if one.startswith("other")]
+        assert run.progress.written == 164
+
+
+@pytest.mark.parametrize(("pad_max", "first"), [(30_000, 30_000), (29_999, 0)])
+def test_a_log_that_begins_above_zero(source, broker, mirror, name, pad_max, first):
+    source.create_topic(name)
+    with Admin(source.bootstrap) as there:
+        place = TopicPartition(name, 0)
+        writer = CopyWriter(there, there.perform(lambda _: new_identity(), "")[0], "zstd", threading.Event())
+        writer.resume(PartitionCopy(place, 1 << 20), 30_000, 30_000)
+        assert source.produce(name, "a", "b", "c")[0] == (0, 30_000)
+        there.alter_group_offsets(name, {place: 30_002})
+    with running(broker, mirror(pad_max=pad_max)):
+        wait_until(lambda: broker.committed(name) == {(name, 0): first + 2})
+        wait_until(lambda: len(committed(broker, name)) == 3)
+    assert [(r.offset - first, r.value) for r in committed(broker, name)] == [(0, b"a"), (1, b"b"), (2, b"c")]
+
+
+def test_gaps_are_translated_and_no_crash_repeats_a_record(source, broker, mirror, name, monkeypatch):
+    source.create_topic(name)
+    commit, commits = KafkaOutput.commit, count()
+
+    def failing(self, records, positions):
+        if next(commits) % 2:
+            raise BrokerError(7, "a crash between the records and their checkpoint")
+        commit(self, records, positions)
+
+    monkeypatch.setattr(KafkaOutput, "commit", failing)
+    monkeypatch.setattr("rafka.connect.worker.runner.PAUSE_S_MIN", 0.001)
+    task = mirror()
+    with Producer(source.bootstrap, transactional_id=name) as producer, running(broker, task) as run:
+        for turn in range(4):
+            with pytest.raises(ZeroDivisionError), producer.transaction():
+                producer.send(name, b"aborted")
+                raise ZeroDivisionError
+            with producer.transaction():
+                for n in range(2):
+                    producer.enqueue(name, b"%d" % (2 * turn + n))
+            catch_up(broker, run, name, 2 * turn + 2)
+        originals = [one.offset for one in committed(source, name)]
+        with Admin(source.bootstrap) as there:
+            for offset in range(21):
+                there.alter_group_offsets(f"{name}-{offset}", {TopicPartition(name, 0): offset})
+        for offset in range(21):
+            before = sum(one < offset for one in originals)
+            wait_until(lambda: broker.committed(f"{name}-{offset}") == {(name, 0): before})  # noqa: B023
+    assert run.progress.retries >= 2
+    copied = broker.records(name, details=True, isolation_level="read_uncommitted")
+    assert [(r.offset, int(r.value)) for r in copied] == [(n, n) for n in range(8)]
+    assert [int(dict(r.headers)[OFFSET_HEADER]) for r in copied] == originals
+
+
+def test_a_late_batch_of_an_earlier_worker_is_refused(broker, name):
+    broker.create_topic(name)
+    place = TopicPartition(name, 0)
+    with Admin(broker.bootstrap) as admin:
+        writer = CopyWriter(admin, admin.perform(lambda _: new_identity(), "")[0], "lz4", threading.Event())
+        reads = [RecordOrigin(name, 0, n, 5, None, b"x", ()) for n in range(3)]
+        writer.append([(PartitionCopy(place, 1 << 20), reads)])
+        with pytest.raises(BrokerError, match="OUT_OF_ORDER"):
+            writer._write([(PartitionCopy(place, 1 << 20), [b"x", b"x"])])
+    assert len(broker.records(name)) == 3
+
+
+def test_a_group_with_members_here_is_left_alone_and_none_is_moved_back(source, broker, mirror, name):
+    source.produce(name, *"abcd")
+    place = TopicPartition(name, 0)
+    with running(broker, mirror()) as run, Admin(source.bootstrap) as there:
+        catch_up(broker, run, name, 4)
+        with Consumer(
+            broker.bootstrap, name, group_id=name, auto_offset_reset="earliest", enable_auto_commit=False
+        ) as one:
+            wait_until(lambda: one.poll(0.1))
+            one.commit({place: 1})
+            there.alter_group_offsets(name, {place: 3})
+            there.alter_group_offsets(f"{name}-2", {place: 2})
+            wait_until(lambda: broker.committed(f"{name}-2"))
+            assert broker.committed(name) == {place: 1}
+        wait_until(lambda: broker.committed(name) == {place: 3})
+        there.alter_group_offsets(name, {place: 0})
+        there.alter_group_offsets(f"{name}-2", {place: 4})
+        wait_until(lambda: broker.committed(f"{name}-2") == {place: 4})
+    assert broker.committed(name) == {place: 3}
+
+
+def fails(broker, task, message):
+    with pytest.raises(FatalError, match=message), running(broker, task) as run:
+        wait_until(lambda: run.progress.state == "failed")
+
+
+def test_what_would_mix_two_logs_is_refused(source, broker, mirror, name):
+    source.create_topic(name, retention_ms=600_000)
+    source.produce(name, "a", "b")
+    broker.produce(name, "somebody else's")
+    task = mirror()
+    fails(broker, task, "did not write")
+    with Admin(broker.bootstrap) as here, Admin(source.bootstrap) as there:
+        assert here.describe_configs(name)["retention.ms"].value != "600000"
+        here.delete_topic(name)
+        with running(broker, task) as run:
+            catch_up(broker, run, name, 2)
+        broker.produce(name, "after a failover")
+        fails(broker, task, "did not write")
+        there.delete_topic(name)
+    source.produce(name, *"cdef")
+    fails(broker, task, "made anew")
+    fails(broker, mirror(bootstrap=broker.bootstrap), "own cluster")
+
+
+def test_schemas_keep_their_ids_and_come_before_their_records(name, tmp_path):
+    part = {"type": "record", "name": "Part", "fields": []}
+    whole = {"type": "record", "name": "Whole", "fields": [{"name": "part", "type": "Part"}]}
+    with (
+        rafka.testing.broker() as source,
+        rafka.testing.broker() as target,
+        served(registry_app(ClusterAccess(source.bootstrap))) as there,
+        served(registry_app(ClusterAccess(target.bootstrap))) as here,
+    ):
+
+        def register(subject, schema, **more):
+            return there.post(
+                f"/subjects/{subject}/versions", json={"schema": json.dumps(schema), **more}
+            ).json()["id"]
+
+        register("gone", "long")
+        there.delete("/subjects/gone")
+        there.delete("/subjects/gone?permanent=true")
+        hidden = register("hidden", "int")
+        there.delete("/subjects/hidden")
+        there.put("/config/z%2Fpart", json={"compatibility": "FULL"})
+        register("z%2Fpart", part)
+        source.produce(name, "plain")
+        urls = {"schemas.source.url": str(there.base_url), "schemas.target.url": str(here.base_url)}
+        task = task_of(
+            {"type": "mirror", "bootstrap": source.bootstrap, "refresh": "1h"} | urls, SINK, tmp_path
+        )
+        with running(target, task) as run:
+            catch_up(target, run, name, 1)
+            late = register("a", whole, references=[{"name": "Part", "subject": "z/part", "version": 1}])
+            source.produce(name, late.to_bytes(5))
+            catch_up(target, run, name, 2)
+            assert here.get("/schemas?deleted=true").json() == there.get("/schemas?deleted=true").json()
+        assert (hidden, late, here.get("/subjects").json()) == (2, 4, ["a", "z/part"])
+        assert here.get("/config/z%2Fpart").json()["compatibilityLevel"] == "FULL"
+
+
+@pytest.mark.parametrize(
+    ("lines", "message"),
+    [
+        ('topics = "*"\n[sink]\ntype = "topic"', ":4: source.topics: not a regular expression"),
+        ('security.sasl_password = "x"\n[sink]\ntype = "topic"', "a secret does not belong"),
+        ('[sink]\ntype = "topic"\ntopic = "x"', ":4: sink: this source makes its own topics"),
+        ('[[transform]]\ntype = "unwrap"\n[sink]\ntype = "topic"', ":4: transform: this source copies"),
+    ],
+)
+def test_mistakes_in_the_file(lines, message, tmp_path):
+    with pytest.raises(PipelineError, match=message):
+        parse_pipeline(tmp_path / "m.toml", f'[source]\ntype = "mirror"\nbootstrap = "a:1"\n{lines}')
+
+
+@pytest.mark.services
+def test_killed_workers_and_restarted_brokers_leave_an_equal_copy(name, tmp_path):
+    with rafka.testing.broker(secure=True, topics={name: 3}) as source, rafka.testing.cluster(3) as target:
+        security = source.client_settings()
+        password = security.pop("sasl.password")
+        del security["bootstrap.servers"]
+        lines = [f'security."{key}" = "{text}"' for key, text in security.items()]
+        (path := tmp_path / "copy.toml").write_text(
+            f'[sink]\ntype = "topic"\n[source]\ntype = "mirror"\nbootstrap = "{source.bootstrap}"\ntopics = "{name}"\n'
+            + "\n".join([*lines, 'security.sasl_password = { env = "SECRET" }'])
+        )
+        with Run(target, path, environment={"SECRET": password}) as run:
+            faults = [
+                lambda: run.kill_worker("source"),
+                source.restart,
+                lambda: target.leader(name).restart(),
+            ]
+            for turn, fault in enumerate([*faults, faults[0]]):
+                source.produce(name, *(f"{turn}-{n}" for n in range(3000)))
+                wait_until(lambda: len(committed(target, name)) > 3000 * turn, run.log)  # noqa: B023
+                fault()
+            source.produce(name, "last")
+            wait_until(lambda: len(committed(target, name)) > 12_000)
+        assert rows(target, name) == rows(source, name)
+        assert password not in run.log

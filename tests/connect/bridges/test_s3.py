@@ -1,0 +1,176 @@
+"""The S3 sink and source, against SeaweedFS."""
+
+import gzip
+import io
+import json
+from datetime import UTC, datetime
+from itertools import count
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from rafka.client import TopicPartition
+from rafka.connect import ConnectRecord, FatalError, RetriableError
+from rafka.connect.connectors.s3 import source
+from rafka.connect.connectors.s3.manifest import PartitionManifest
+from rafka.connect.connectors.s3.sink import S3Sink
+from rafka.connect.connectors.s3.source import S3Source
+from rafka.connect.testing import SinkHarness, SourceHarness, check_sink, check_source
+from tests.connect.bridges.servers import seaweedfs, store_of, task_of, topic
+from tests.connect.services import MARKS, wait_until
+from tests.connect.support import running, unique
+
+pytestmark = MARKS
+PLACE = TopicPartition("t", 0)
+
+
+@pytest.fixture(scope="module")
+def s3():
+    with seaweedfs() as service:
+        yield service
+
+
+@pytest.fixture
+def bucket(s3):
+    return s3.settings | {"prefix": unique()}
+
+
+def objects(settings, hidden=False):
+    store = store_of(settings)
+    names = sorted(one["path"] for one in store.list().collect())
+    return {name: bytes(store.get(name).bytes()) for name in names if name.startswith("_") == hidden}
+
+
+def table(data):
+    return pq.read_table(io.BytesIO(data))
+
+
+def rows(settings):
+    return [row for data in objects(settings).values() for row in table(data).to_pylist()]
+
+
+def test_each_record_is_in_one_file_wherever_the_worker_dies(s3):
+    records = [{"n": n} for n in range(6)]
+    assert (
+        check_sink(S3Sink, lambda: s3.settings | {"prefix": unique(), "max_records": 2}, records, rows)
+        == records
+    )
+
+
+def test_a_crash_after_any_request_of_a_commit_leaves_all_or_nothing(s3):
+    class Dying:
+        def __init__(self, store, lives):
+            self.store, self.lives = store, lives
+
+        def __getattr__(self, name):
+            if (lives := self.lives) == 0:
+                raise ZeroDivisionError
+            self.lives = lives - 1
+            return getattr(self.store, name)
+
+    outcomes = []
+    for lives in count():
+        store = store_of(settings := s3.settings | {"prefix": unique()})
+        manifest = PartitionManifest(dying := Dying(store, -1), "p", PLACE)
+        manifest.take_over()
+        dying.lives = lives
+        try:
+            manifest.commit([("a", b"1"), ("b", b"2")], 9)
+            break
+        except ZeroDivisionError:
+            (heir := PartitionManifest(store, "p", PLACE)).take_over()
+        outcomes.append(heir.next_offset)
+        assert objects(settings) == ({} if heir.next_offset is None else {"a": b"1", "b": b"2"})
+        assert list(objects(settings, hidden=True)) == ["_rafka/p/t+0/manifest"]
+    assert outcomes == [None] * 3 + [9] * 4
+
+
+def test_a_worker_that_was_replaced_commits_nothing(bucket):
+    old, new = (PartitionManifest(store_of(bucket), "p", PLACE) for _ in range(2))
+    old.take_over()
+    new.take_over()
+    with pytest.raises(RetriableError, match="another worker"):
+        old.commit([("a", b"old")], 5)
+    new.commit([("b", b"new")], 3)
+    assert objects(bucket) == {"b": b"new"}
+
+
+def test_columns_folders_and_misfits(bucket):
+    harness = SinkHarness(
+        S3Sink, bucket | {"columns": {"at": "timestamp", "c": "double"}, "metadata": True}, "p"
+    )
+    harness.write(
+        [
+            ConnectRecord({"at": "2026-01-02T04:00:00+01:00", "c": 20, "x": 1, "big": 1 << 70}, "k"),
+            {"x": 1.5, "nested": {"a": [1]}, "big": 1},
+            {"c": "warm"},
+            "[1]",
+            ConnectRecord(None, "k", timestamp=86_400_000),
+        ]
+    )
+    files = objects(bucket)
+    assert list(files) == [f"records/date=1970-01-0{day}/p+records+0+{0:020}.parquet" for day in (1, 2)]
+    first, tombstones = map(table, files.values())
+    assert first.select(["at", "c", "x", "big", "nested", "_key", "_offset"]).to_pydict() == {
+        "at": [datetime(2026, 1, 2, 3, tzinfo=UTC), None],
+        "c": [20.0, None],
+        "x": [1.0, 1.5],
+        "big": [str(1 << 70), "1"],
+        "nested": [None, '{"a":[1]}'],
+        "_key": ["k", None],
+        "_offset": [0, 1],
+    }
+    assert (tombstones.schema.field("c").type, tombstones["_offset"].to_pylist()) == (pa.float64(), [4])
+    assert [one.value for one in harness.dead_letters] == [b'{"c":"warm"}', b"[1]"]
+
+
+@pytest.mark.parametrize("kind", ["parquet", "jsonl", "jsonl.gz"])
+def test_the_source_reads_what_the_sink_writes(bucket, kind):
+    records = [{"id": n, "text": "é\n"} for n in range(3)]
+    SinkHarness(S3Sink, bucket | {"format": kind}).write(records)
+    found = SourceHarness(S3Source, bucket | {"follow": False, "key": "id"}).read()
+    assert [(one.key, json.loads(one.value)) for one in found] == [(b"%d" % n, records[n]) for n in range(3)]
+
+
+def test_the_source_goes_on_within_an_object(bucket, monkeypatch):
+    monkeypatch.setattr(source, "BATCH_RECORDS", 2)
+    store_of(bucket).put("a b/Q1%20.CSV", "\ufeffReport\r\n\r\nid;name\r\n1;Zoë\r\n2;Bo\r\n3;Cy\r\n".encode())
+    store_of(bucket).put("b.jsonl.gz", gzip.compress(b'{"id":4}\n'))
+    found = check_source(S3Source, bucket | {"follow": False})
+    assert [int(json.loads(one.value)["id"]) for one in found] == [1, 2, 3, 4]
+
+
+def test_new_and_replaced_objects_are_read_and_damaged_ones_set_aside(bucket):
+    store, harness = store_of(bucket), SourceHarness(S3Source, bucket | {"every": "10ms", "max_object": 1000})
+    damaged = {
+        "1.parquet": b"no",
+        "2.json.gz": b"no",
+        "3.png": b"no",
+        "4.jsonl.gz": gzip.compress(b"1\n" * 600),
+    }
+    for name, data in (damaged | {"5.jsonl": b"1\nno\n2\n", "_tmp/6.jsonl": b"6"}).items():
+        store.put(name, data)
+    harness.read(2)
+    store.put("0.jsonl", b"3")
+    store.put("5.jsonl", b"4")
+    assert [one.value for one in harness.read(4)] == [b"1", b"2", b"3", b"4"]
+    assert [one.value for one in harness.dead_letters] == [*(name.encode() for name in damaged), b"no"]
+
+
+def test_a_wrong_key_is_named_but_not_shown(bucket):
+    with pytest.raises(FatalError, match="check the keys") as caught:
+        SinkHarness(S3Sink, bucket | {"secret_key": "mistaken"}).write([{"n": 1}])
+    assert "mistaken" not in str(caught.value)
+
+
+def test_the_sink_waits_for_the_store(s3, bucket, broker, tmp_path):
+    broker.produce(name := unique(), '{"n": 1}')
+    with running(broker, task_of(topic(name), {"type": "s3", "every": "10ms"} | bucket, tmp_path)) as run:
+        wait_until(lambda: run.progress.written == 1)
+        s3.kill()
+        broker.produce(name, '{"n": 2}')
+        wait_until(lambda: run.progress.state in ("waiting", "failed"))
+        s3.start()
+        wait_until(lambda: run.progress.written == 2 or run.progress.state == "failed")
+    assert rows(bucket) == [{"n": 1}, {"n": 2}]
