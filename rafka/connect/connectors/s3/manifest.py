@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Any
 from uuid import uuid4
 
-from obstore.exceptions import AlreadyExistsError, PreconditionError
+from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
 from obstore.store import S3Store
 
 from rafka.client.offsets import TopicPartition
@@ -49,8 +49,7 @@ class PartitionManifest:
         self._epoch += 1
         self._replace(self.next_offset, files)
         for staged, name in files.items():
-            with suppress(FileNotFoundError):  # it is deleted only after its copy
-                self._store.copy(staged, name)
+            self._publish(staged, name)
         for one in self._store.list(f"{self._folder}/staged").collect():
             epoch = one["path"].rpartition("/")[2].partition("-")[0]
             if epoch.isdecimal() and int(epoch) < self._epoch:
@@ -65,8 +64,23 @@ class PartitionManifest:
             files[staged] = name
         self._replace(next_offset, files)
         for staged, name in files.items():
+            self._publish(staged, name)
+
+    def _publish(self, staged: str, name: str) -> None:
+        """Move a committed file to its name, unless that has been done."""
+        try:
             self._store.copy(staged, name)
-            self._delete(staged)
+        except (BaseError, FileNotFoundError):  # stores differ in their answer to a missing source
+            if self._exists(staged):
+                raise
+        self._delete(staged)
+
+    def _exists(self, path: str) -> bool:
+        try:
+            self._store.head(path)
+        except FileNotFoundError:
+            return False
+        return True
 
     def _delete(self, path: str) -> None:
         with suppress(FileNotFoundError):
