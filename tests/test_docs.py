@@ -4,6 +4,7 @@ The first word after the fence says what a block is:
 
     bash               a script; it must end with 0
     bash background    a command that serves, such as `rafka run`: it goes on while the rest of the page runs
+    bash alongside     any other command that goes on, as in a second terminal; nothing waits for it
     python             a program
     output             what the block before it printed, exactly
     toml, json         a file for --config, which must be accepted; any JSON
@@ -37,8 +38,8 @@ PAGES = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
 FENCE = re.compile(r"^```([\w ]*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 READY = re.compile(r"^Rafka is ready: bootstrap\.servers=(\S+)$", re.MULTILINE)
 DOCUMENTED = "127.0.0.1:9092"
-HTTP_ADDRESSES = ("127.0.0.1:9644", "127.0.0.1:8081", "127.0.0.1:8082")
-"""Where the documents have the metrics, the schema registry and the HTTP API; here they are on free ports."""
+HTTP_ADDRESSES = ("127.0.0.1:9644", "127.0.0.1:8081", "127.0.0.1:8082", "127.0.0.1:7070", "127.0.0.1:7071")
+"""Where the documents have the metrics, the schema registry, the HTTP API, queries and a dashboard; here they are on free ports."""
 NODE_AT = re.compile(r"(?<=127\.0\.0\.1:)97([1-3])([1-3])")
 """A listener of a cluster that a page configures itself: 97, the node, the listener. Here on a free port."""
 
@@ -60,6 +61,7 @@ class Reader:
         self.work.mkdir()
         self.log = place / "log"
         self.background = []
+        self.alongside = []
         self.printed = ""
         self.node_ports = []
         self.bootstrap = DOCUMENTED
@@ -104,6 +106,8 @@ class Reader:
                 self.run(["bash", "-euo", "pipefail", "-c", block.code])
             case ["bash", "background"]:
                 self.serve(block.code)
+            case ["bash", "alongside"]:
+                self.alongside.append(self.start(["bash", "-euo", "pipefail", "-c", block.code], None, None))
             case ["python"]:
                 self.run([sys.executable, "-c", block.code.replace(DOCUMENTED, self.bootstrap)])
             case ["output"]:
@@ -152,6 +156,10 @@ class Reader:
 
     def leave(self):
         """End what was started; a broker that is asked to end does, with success."""
+        for process in self.alongside:
+            assert process.poll() is None, process.args
+            os.killpg(process.pid, signal.SIGTERM)
+            process.wait(60)
         for process in self.background:
             os.killpg(process.pid, signal.SIGTERM)
             assert process.wait(30) in (0, 2, -signal.SIGTERM), (
@@ -166,7 +174,7 @@ def reader(tmp_path):
     try:
         yield reader
     finally:
-        for process in reader.background:
+        for process in (*reader.alongside, *reader.background):
             reader.end(process)
         for state in reader.work.glob("*/cluster.json"):  # its nodes outlive the command that starts them
             rafka("cluster", "down", "--data-dir", state.parent)

@@ -45,6 +45,7 @@ GROUPS = (
         "registry": "rafka.cli.web.apis:registry",
         "http": "rafka.cli.web.apis:http",
         "connect": "rafka.cli.connect.commands:connect",
+        "init": "rafka.cli.init.command:init",
         "streams": "rafka.cli.streams.commands:streams",
     },
     {
