@@ -2,19 +2,26 @@
 
 import json
 import shutil
+import socket
 import subprocess
 import tempfile
 import urllib.error
 import urllib.request
 from contextlib import contextmanager, suppress
+from datetime import UTC, datetime, timedelta
+from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.hashes import SHA256
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from rafka.connect.connectors.s3.bucket import BucketSettings
 from rafka.connect.pipeline.file import parse_pipeline
 from rafka.connect.settings import SettingsReader
-from rafka.testing.ports import steady_ports
+from rafka.testing.ports import steady_port, steady_ports
 from tests.connect.services import CACHE, Service
 from tests.connect.support import unique
 
@@ -40,6 +47,29 @@ def topic(name):
     return {"type": "topic", "topic": name}
 
 
+def is_listening(port):
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
+def certify(folder):
+    """Write a certificate for loopback that is its own authority; return the settings that name it."""
+    key, now = ec.generate_private_key(ec.SECP256R1()), datetime.now(UTC)
+    name = x509.Name.from_rfc4514_string("CN=tests")
+    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, now - timedelta(1), now + timedelta(1))
+    names = x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))])
+    certificate = builder.add_extension(names, critical=False).sign(key, SHA256())
+    (folder / "cert.pem").write_bytes(certificate.public_bytes(Encoding.PEM))
+    (folder / "key.pem").write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
+    return {"ca_file": folder / "cert.pem", "cert_file": folder / "cert.pem", "key_file": folder / "key.pem"}
+
+
+def _offer_tls(service):
+    """Choose a second port, for TLS, and return it."""
+    service.tls = {"tls": True, "port": steady_port(), "ca_file": certify(service.folder)["ca_file"]}
+    return service.tls["port"]
+
+
 @contextmanager
 def mosquitto():
     with Service("mosquitto") as service:
@@ -47,6 +77,7 @@ def mosquitto():
         (service.folder / "conf").write_text(
             f"listener {service.port} 127.0.0.1\npassword_file users\npersistence true\n"
             "max_queued_messages 0\nmax_packet_size 200000\nset_tcp_nodelay true\n"
+            f"listener {_offer_tls(service)} 127.0.0.1\ncertfile cert.pem\nkeyfile key.pem\n"
         )
         service.settings = {"port": service.port, "user": "rafka", "password": PASSWORD}
         service.start(service.prefix / "sbin/mosquitto", "-c", "conf")
@@ -58,8 +89,18 @@ def redis_server():
     with Service("redis", "redis-server") as service:
         service.settings = {"port": service.port, "password": PASSWORD}
         durable = ["--appendonly", "yes", "--appendfsync", "always"]
+        tls = ["--tls-port", _offer_tls(service), "--tls-auth-clients", "no"]
+        tls += ["--tls-cert-file", "cert.pem", "--tls-key-file", "key.pem"]
         service.start(
-            "redis-server", "--port", service.port, "--bind", "127.0.0.1", "--requirepass", PASSWORD, *durable
+            "redis-server",
+            "--port",
+            service.port,
+            "--bind",
+            "127.0.0.1",
+            "--requirepass",
+            PASSWORD,
+            *durable,
+            *tls,
         )
         yield service
 
@@ -85,26 +126,13 @@ def _nats_program():
 
 
 @contextmanager
-def nats_server():
+def nats_server(*options):
     program = _nats_program()
     with Service("mosquitto") as service:  # only for its folder, port and process
         service.settings = {"port": service.port, "user": "rafka", "password": PASSWORD}
-        service.start(
-            *(
-                program,
-                "-a",
-                "127.0.0.1",
-                "-p",
-                service.port,
-                "-js",
-                "-sd",
-                ".",
-                "--user",
-                "rafka",
-                "--pass",
-                PASSWORD,
-            )
-        )
+        service.tls = {"tls": True, "port": service.port, "ca_file": certify(service.folder)["ca_file"]}
+        address, login = ["-a", "127.0.0.1", "-p", service.port], ["--user", "rafka", "--pass", PASSWORD]
+        service.start(program, *address, *login, "-js", "-sd", ".", *options)
         yield service
 
 
@@ -115,6 +143,8 @@ def rabbitmq():
         (folder / "rabbitmq.conf").write_text(
             f"listeners.tcp.1 = 127.0.0.1:{service.port}\ndefault_user = rafka\ndefault_pass = '{PASSWORD}'\n"
             "distribution.listener.interface = 127.0.0.1\nlog.console = true\n"
+            f"listeners.ssl.1 = 127.0.0.1:{_offer_tls(service)}\nssl_options.verify = verify_none\n"
+            f"ssl_options.certfile = {folder}/cert.pem\nssl_options.keyfile = {folder}/key.pem\n"
         )
         (folder / "plugins").write_text("[].")
         service.environment |= {
@@ -132,7 +162,10 @@ def rabbitmq():
         with Service("rabbitmq", "rabbitmq-server") as mapper:  # Erlang would leave its own running
             mapper.port = mapper_port
             mapper.start("epmd", "-port", mapper_port, "-address", "127.0.0.1")
-            service.start(service.prefix / "lib/rabbitmq/sbin/rabbitmq-server")
+            service.start(
+                service.prefix / "lib/rabbitmq/sbin/rabbitmq-server",
+                ready=lambda: is_listening(service.port) and is_listening(service.tls["port"]),
+            )
             yield service
 
 
@@ -178,6 +211,7 @@ def seaweedfs():
                 "-volume.minFreeSpace=1MiB",
             ),
             *("-s3", f"-s3.port={service.port}", "-s3.config=s3.json", "-s3.port.iceberg=0"),
+            *("-master.electionTimeout=200ms", "-master.heartbeatInterval=50ms", "-master.resumeState=false"),
             f"-s3.localSocket={service.folder}/s3.sock",
             f"-filer.localSocket={service.folder}/filer.sock",
             *(f"-{name}={port}" for name, port in ports.items()),

@@ -18,16 +18,11 @@ from rafka.connect.connectors.http.sink import HttpSink, retry_after_s
 from rafka.connect.connectors.http.source import WebhookSource
 from rafka.connect.testing import SinkHarness, SourceHarness, _Killed, check_sink
 from rafka.testing.ports import steady_port
-from tests.connect.bridges.servers import task_of, topic
+from tests.connect.bridges.servers import certify, is_listening, task_of, topic
 from tests.connect.services import wait_until
 from tests.connect.support import committed, running, unique
 
 SECRET = "whsec_c2VjcmV0IG9mIHRoZSB0ZXN0cw=="
-
-
-def is_listening(port):
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 @contextmanager
@@ -80,6 +75,7 @@ def test_bad_requests_are_refused_and_store_nothing():
 def test_silent_connections_and_web_pages_get_nowhere(monkeypatch):
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 4)
     monkeypatch.setattr(server, "REQUEST_S", 1000)
+    monkeypatch.setattr(server, "SILENT_S", 0.2)
     with webhooks() as (harness, client), ExitStack() as idle:
         for _ in range(6):
             idle.enter_context(socket.create_connection(("127.0.0.1", harness.port)))
@@ -147,7 +143,8 @@ def test_unsafe_settings_are_refused(settings):
         SourceHarness(WebhookSource, settings)
 
 
-def test_a_signed_sink_waits_for_its_server_and_feeds_it_exactly_once(broker, tmp_path):
+def test_a_signed_sink_waits_for_its_server_and_feeds_it_exactly_once(broker, tmp_path, monkeypatch):
+    monkeypatch.setattr(sink, "PAUSE_S", 0.01)
     port, first, second = steady_port(), unique(), unique()
     broker.produce(first, *map(str, range(20)))
     sending = task_of(
@@ -164,6 +161,16 @@ def test_a_signed_sink_waits_for_its_server_and_feeds_it_exactly_once(broker, tm
             wait_until(lambda: run.progress.written == 20)
             assert httpx2.post(f"http://127.0.0.1:{port}", verify=False).status_code == 401
     assert [int(one.value) for one in committed(broker, second)] == list(range(20))
+
+
+def test_https_with_a_clients_certificate(tmp_path):
+    files = certify(tmp_path)
+    with webhooks(**files) as (harness, client):
+        url = f"https://127.0.0.1:{harness.port}"
+        with pytest.raises(httpx2.TransportError):
+            client.post(url)
+        SinkHarness(HttpSink, {"url": url} | files).write(["a", "b"])
+    assert [one.value for one in harness.records] == [b"a", b"b"]
 
 
 @pytest.fixture

@@ -1,13 +1,14 @@
 """MQTT, Redis, NATS and RabbitMQ, against real servers. Each sink feeds its source."""
 
 import asyncio
+import gc
 import signal
 
 import nats
 import pytest
 import redis
 
-from rafka.connect import ConnectRecord, FatalError
+from rafka.connect import ConnectRecord, FatalError, RetriableError
 from rafka.connect.connectors.messaging.jetstream import NatsSink, NatsSource
 from rafka.connect.connectors.messaging.mqtt import MqttSink, MqttSource
 from rafka.connect.connectors.messaging.rabbitmq import RabbitSink, RabbitSource
@@ -102,6 +103,15 @@ class SystemTests:
             SinkHarness(channel.sink, channel.writing | {"password": "mistaken"}).write(["x"], timeout_s=0)
         assert "mistaken" not in str(caught.value)
 
+    def test_tls_checks_the_server(self, service):
+        def connect(settings):
+            harness = SinkHarness(self.channel_class.sink, service.settings | settings)
+            harness.write([], timeout_s=0)
+
+        connect(service.tls)
+        with pytest.raises(RetriableError, match="CERTIFICATE_VERIFY_FAILED"):
+            connect({"tls": True, "port": service.tls["port"]})
+
     def test_both_wait_for_a_server_that_restarts(self, channel, broker, tmp_path):
         first, second, kind = unique(), unique(), {"type": self.channel_class.type}
         broker.create_topic(first)
@@ -141,6 +151,11 @@ class TestMqtt(SystemTests):
     def service():
         with servers.mosquitto() as running_service:
             yield running_service
+
+    @pytest.mark.filterwarnings("ignore:unclosed <ssl.SSLSocket")  # paho drops it after a failed handshake
+    def test_tls_checks_the_server(self, service):
+        super().test_tls_checks_the_server(service)
+        gc.collect()
 
     def test_version_3_and_addresses_made_of_keys(self, channel):
         reader = channel.reader(version="3.1.1")
@@ -222,6 +237,16 @@ class TestNats(SystemTests):
     def service():
         with servers.nats_server() as running_service:
             yield running_service
+
+    def test_tls_checks_the_server(self):
+        with servers.nats_server("--tls", "--tlscert", "cert.pem", "--tlskey", "key.pem") as secure:
+            super().test_tls_checks_the_server(secure)
+            with pytest.raises(RetriableError):
+                SinkHarness(NatsSink, secure.settings).write([], timeout_s=0)
+
+    def test_tls_is_not_given_up(self, service):
+        with pytest.raises(RetriableError, match="secure"):
+            SinkHarness(NatsSink, service.settings | service.tls).write([], timeout_s=0)
 
     def test_a_work_queue_with_a_limit(self, service):
         class WorkQueue(NatsChannel):

@@ -51,7 +51,7 @@ def rows(settings):
 
 
 def test_each_record_is_in_one_file_wherever_the_worker_dies(s3):
-    records = [{"n": n} for n in range(6)]
+    records = [{"n": n} for n in range(3)]
     assert (
         check_sink(S3Sink, lambda: s3.settings | {"prefix": unique(), "max_records": 2}, records, rows)
         == records

@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from http import HTTPStatus
+from itertools import islice
 
 import attrs
 import h11
@@ -15,6 +16,8 @@ CONNECTIONS_MAX = 128
 HEAD_BYTES_MAX = 16 << 10
 REQUEST_S = 30.0
 """The time that a connection has to send the whole of its next request."""
+SILENT_S = 1.0
+"""A connection that is silent for longer may have to make room for another."""
 LINGER_S = 2.0
 
 
@@ -50,8 +53,8 @@ class WebhookServer:
         self._admit, self._take = admit, take
         self._lock = threading.Lock()
         self._connections: dict[threading.Thread, socket.socket] = {}
-        self._reading: dict[threading.Thread, None] = {}
-        """The connections that wait for their clients, the longest first."""
+        self._reading: dict[threading.Thread, float] = {}
+        """The connections that wait for their clients, and since when; the longest first."""
         self._is_closed = False
         listener.settimeout(0.1)
         self._acceptor = threading.Thread(target=self._accept, name="rafka-webhooks", daemon=True)
@@ -90,8 +93,9 @@ class WebhookServer:
         with self._lock:
             if len(self._connections) < CONNECTIONS_MAX:
                 return True
-            if self._reading:
-                _stop_reading(self._connections[next(iter(self._reading))])
+            for thread, since in islice(self._reading.items(), 1):
+                if time.monotonic() - since > SILENT_S:
+                    _stop_reading(self._connections[thread])
             return False
 
     def _serve(self, sock: socket.socket) -> None:
@@ -164,7 +168,7 @@ class WebhookServer:
         sock.settimeout(left_s)
         thread = threading.current_thread()
         with self._lock:
-            self._reading[thread] = None
+            self._reading[thread] = time.monotonic()
         try:
             return sock.recv(HEAD_BYTES_MAX)
         finally:

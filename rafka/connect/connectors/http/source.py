@@ -5,6 +5,7 @@ import socket
 import ssl
 import threading
 import time
+from collections import OrderedDict
 from contextlib import suppress
 from hashlib import sha256
 from http import HTTPStatus
@@ -44,7 +45,7 @@ class WebhookSettings(TlsFiles):
     """The one path that is served."""
     token: Secret | None = None
     """What a request must show in token_header."""
-    token_header: str = "Authorization"
+    token_header: str = "Authorization"  # noqa: S105 – a name
     """In Authorization, the token follows "Bearer "."""
     secret: Secret | None = None
     """The secret with which requests must be signed."""
@@ -121,7 +122,7 @@ class WebhookSource(SourceConnector):
         self._tls()
 
     def open(self, positions: SourcePositions) -> None:
-        self._recent = dict.fromkeys(sorted(positions, key=positions.__getitem__))
+        self._recent = OrderedDict.fromkeys(sorted(positions, key=positions.__getitem__))
         self._count = max(positions.values(), default=0)
         tls, (host, port) = self._tls(), split_address(self.settings.listen)
         try:
@@ -211,8 +212,7 @@ class WebhookSource(SourceConnector):
             self._count += 1
             self._recent[name], batch.positions[name] = None, self._count
         while len(self._recent) > self.settings.remember:
-            oldest = next(iter(self._recent))
-            del self._recent[oldest]
+            oldest, _ = self._recent.popitem(last=False)
             batch.positions[oldest] = None
 
     def acknowledge(self, batch: SourceBatch) -> None:

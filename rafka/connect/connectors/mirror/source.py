@@ -261,18 +261,20 @@ class MirrorSource(SourceConnector):
                 }
 
     def _advance_group(self, group: str, offsets: Mapping[TopicPartition, int]) -> bool:
-        """Move a group forward, never back; return False while it has members here."""
-        present = self._target.group_offsets(group)
+        """Move a group forward, never back; return False if it has members here, or is refused."""
         copies = ((self._copies[place], offset) for place, offset in offsets.items())
         wanted = {copy.place: self._writer.translate(copy, offset) for copy, offset in copies}
         try:
+            present = self._target.group_offsets(group)
             if ahead := {
                 place: offset for place, offset in wanted.items() if offset > present.get(place, -1)
             }:
                 self._target.alter_group_offsets(group, ahead)
-        except (BrokerError, CommitFailed) as error:
-            if isinstance(error, BrokerError) and error.code not in GROUP_IN_USE:
-                raise
+        except CommitFailed:
+            return False
+        except BrokerError as error:
+            if error.code not in GROUP_IN_USE:
+                self.context.log(f"the positions of the group {group!r} are not copied: {error}")
             return False
         return True
 

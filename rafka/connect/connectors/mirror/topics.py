@@ -53,12 +53,16 @@ def conform(admin: Admin, name: str, original: MirroredTopic) -> None:
         if (one.source == SET_ON_TOPIC or key in ALWAYS_COPIED) and not LOCAL.fullmatch(key)
     }
     changes: dict[str, str | None] = {}
-    for key, present in admin.describe_configs(name).items():
+    present_configs = admin.describe_configs(name)
+    for key, present in present_configs.items():
         if key in wanted:
             if wanted[key] != present.value:
                 changes[key] = wanted[key]
         elif present.source == SET_ON_TOPIC and key in original.configs and not LOCAL.fullmatch(key):
             changes[key] = None
+    limit = present_configs["max.message.bytes"]
+    if limit.source == SET_ON_TOPIC and int(limit.value or 0) > original.batch_bytes_max:
+        changes.pop(limit.name, None)  # older records, or one with the offset's header, may need the room
     if changes:
         admin.alter_configs(name, changes)
 
