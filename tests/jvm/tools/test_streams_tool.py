@@ -23,6 +23,10 @@ def test_the_tool_shows_its_tasks_and_offsets(java, tmp_path):
         assert "app-lengths-repartition" in tool(*command, "--describe", "--offsets")
 
 
+def counts(app):
+    return [row.value for row in app.query("lengths", 3, timeout_s=120)]
+
+
 def test_it_counts_and_restores_on_apache_kafka(java, tmp_path):
     settings = "transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\ntransaction.state.log.num.partitions=1\n"
     with kafka(tmp_path, settings=settings) as bootstrap, Admin(bootstrap) as admin:
@@ -31,7 +35,4 @@ def test_it_counts_and_restores_on_apache_kafka(java, tmp_path):
             with Producer(bootstrap) as producer:
                 producer.send("lines", b"one")
             with Application(LENGTHS, bootstrap, name="app", state_dir=tmp_path / str(count)) as app:
-                until(
-                    lambda: [row.value for row in app.query("lengths", 3, timeout_s=120)] == [count],
-                    "the count",
-                )  # noqa: B023
+                until(lambda count=count: counts(app) == [count], "the count")

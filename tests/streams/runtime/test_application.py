@@ -62,7 +62,8 @@ class Site:
 
     def count(self, *keys, what=None):
         """Run an instance until it has processed these records."""
-        self.send(*keys)
+        if keys:
+            self.send(*keys)
         with self.app(what):
             self.settle()
 
@@ -108,6 +109,18 @@ def test_a_restart_goes_on_from_the_disk_or_else_from_the_changelog(site, keeps_
         site.send(*KEYS)
         site.settle()
     assert sorted(site.output()) == [(key, count) for key in KEYS for count in (1, 2)]
+
+
+def test_a_changelog_of_many_turns_is_restored_in_several_writes(site):
+    spreading = topology(
+        site.events.process(
+            lambda _, size, context: context.state.update(dict.fromkeys(range(size), 1)), name="wide"
+        )
+    )
+    site.send("a", value="25000")
+    site.count(what=spreading)
+    with site.app(spreading, state_dir=site.folder / "empty", restore_bytes=1 << 20) as app:
+        assert len(app.query("wide", limit=30_000)) == 25_000
 
 
 def test_either_instance_answers_for_every_key_and_a_standby_takes_over(site, admin):
@@ -165,7 +178,7 @@ def test_queries_refuse_mistakes_strangers_and_what_is_not_there_yet(site):
         ]
         assert [get(app, path)[0] for path in paths] == [200, 404, 400, 400, 400]
         assert get(app, "/stores", Host="example.org")[0] == 403
-    with site.app(http=0, http_token="sesame") as app:
+    with site.app(name="guarded", http=0, http_token="sesame") as app:
         assert [get(app, "/stores", Authorization=f"Bearer {token}")[0] for token in ("sesame", "other")] == [
             200,
             401,

@@ -41,6 +41,7 @@ STOP_MS: Final = 15_000
 STANDBY_WRITE_MS: Final = 1_000
 RESTORE_RECORDS: Final = 20_000
 """The changelog records of one turn."""
+LONG_RESTORE_RECORDS: Final = 500
 
 
 class EngineIdentity(NamedTuple):
@@ -103,6 +104,7 @@ class StreamsEngine(ClientMachine):
         self._sealed: list[_SealedTask] = []
         self._recovery: str | None = ""
         """Why a new epoch is needed; "" for the first."""
+        self._was_restoring = False
         self._failures = 0
         """The recoveries since the last commit."""
         self._commit_due = self._punctuation_due = self._standby_due = MonoNs(0)
@@ -145,14 +147,21 @@ class StreamsEngine(ClientMachine):
         self._follow_assignment(now)
         self.member.tick(now)
         if self._stop_due is None:
-            self._restore(now)
-            self._process(now)
+            self._restore_or_process(now)
         if self._writing is None and self._is_commit_due(now):
             self._commit(now)
         if self._stop_due is None:
             self._fetch(now)
             if self._housekeeping.due <= now.mono:
                 self._sweep(now)
+
+    def _restore_or_process(self, now: Now) -> None:
+        """Give a long step of restoration a turn of its own, or its time would pass for that of slow records."""
+        was_restoring = self._was_restoring
+        self._was_restoring = not was_restoring and self._restore(now) >= LONG_RESTORE_RECORDS
+        self._needs_tick |= was_restoring or self._was_restoring
+        if not self._was_restoring:
+            self._process(now)
 
     def _due(self) -> MonoNs | None:
         if self._stop_due is not None:
@@ -265,14 +274,16 @@ class StreamsEngine(ClientMachine):
                 sums[parts[topic], partition] = sums.get((parts[topic], partition), 0) + checkpoint.offset
         return sums
 
-    def _restore(self, now: Now) -> None:
-        """Read changelogs, those of active tasks first."""
-        replicas = sorted(self.replicas.values(), key=lambda one: not one.is_active)
-        copies = [copy for one in replicas for copy in one.restorations]
-        budget = RESTORE_RECORDS
+    def _restore(self, now: Now) -> int:
+        """Read changelogs, and return the number of records.
+
+        Active tasks go first, and then the copy that has gathered most, since a write may touch all its pages.
+        """
+        replicas = list(self.replicas.values())
+        ranks = {copy: (not one.is_active, -copy.size_bytes) for one in replicas for copy in one.restorations}
+        copies, budget = sorted(ranks, key=ranks.__getitem__), RESTORE_RECORDS
         for copy in copies:
             budget -= copy.read(budget)
-        self._needs_tick |= budget <= 0
         if sum(copy.size_bytes for copy in copies) > self.streaming.restore_bytes:
             max(copies, key=lambda copy: copy.size_bytes).write(now.wall)
         standbys = [copy for one in replicas for copy in one.restorations if not one.is_active]
@@ -283,6 +294,7 @@ class StreamsEngine(ClientMachine):
                     copy.write(now.wall)
         for replica in replicas:
             replica.run_if_restored(now.wall)
+        return RESTORE_RECORDS - budget
 
     def _fetch(self, now: Now) -> None:
         self._fetcher.fetch([feed for one in self.replicas.values() for feed in one.feeds], now)
