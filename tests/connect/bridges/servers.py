@@ -5,13 +5,12 @@ import shutil
 import socket
 import subprocess
 import tempfile
-import urllib.error
-import urllib.request
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
 from pathlib import Path
 
+import httpx2
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -177,32 +176,19 @@ def store_of(settings):
 
 @contextmanager
 def seaweedfs():
-    with Service("seaweedfs") as service:
-        login = {"accessKey": "rafka", "secretKey": PASSWORD}
-        identity = {"name": "rafka", "credentials": [login], "actions": ["Admin", "Read", "Write", "List"]}
-        (service.folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
-        names = [
-            "s3.port.grpc",
-            *(f"{one}.port{kind}" for one in ("master", "volume", "filer") for kind in ("", ".grpc")),
-        ]
-        ports = dict(zip(names, steady_ports(len(names)), strict=True))
-        endpoint = f"http://127.0.0.1:{service.port}"
-        service.settings = {
-            "bucket": "lake",
-            "endpoint": endpoint,
-            "access_key": "rafka",
-            "secret_key": PASSWORD,
-        }
+    """Yield the S3 server. The storage behind it is another process, so that this one restarts quickly."""
+    with Service("seaweedfs") as storage, Service("seaweedfs") as gateway:
+        names = [f"{one}.port{kind}" for one in ("master", "volume", "filer") for kind in ("", ".grpc")]
+        *numbers, grpc_port = steady_ports(len(names) + 1)
+        ports = dict(zip(names, numbers, strict=True))
+        filer = f"127.0.0.1:{ports['filer.port']}"
 
-        def is_ready():
-            with suppress(Exception):
-                bucket = f"http://127.0.0.1:{ports['filer.port']}/buckets/lake/"
-                with suppress(urllib.error.HTTPError):
-                    urllib.request.urlopen(urllib.request.Request(bucket, method="POST"), timeout=5).close()
-                return store_of(service.settings).put("_ready", b"yes")
+        def has_bucket():
+            with suppress(httpx2.TransportError):
+                return httpx2.post(f"http://{filer}/buckets/lake/", verify=False, trust_env=False).is_success
             return False
 
-        service.start(
+        storage.start(
             *("weed", "server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false"),
             *(
                 "-master.peers=none",
@@ -210,11 +196,34 @@ def seaweedfs():
                 "-volume.max=30",
                 "-volume.minFreeSpace=1MiB",
             ),
-            *("-s3", f"-s3.port={service.port}", "-s3.config=s3.json", "-s3.port.iceberg=0"),
-            *("-master.electionTimeout=200ms", "-master.heartbeatInterval=50ms", "-master.resumeState=false"),
-            f"-s3.localSocket={service.folder}/s3.sock",
-            f"-filer.localSocket={service.folder}/filer.sock",
+            *("-filer", f"-filer.localSocket={storage.folder}/filer.sock"),
             *(f"-{name}={port}" for name, port in ports.items()),
-            ready=is_ready,
+            ready=has_bucket,
         )
-        yield service
+        login = {"accessKey": "rafka", "secretKey": PASSWORD}
+        identity = {"name": "rafka", "credentials": [login], "actions": ["Admin", "Read", "Write", "List"]}
+        (gateway.folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
+        gateway.start(
+            *(
+                "weed",
+                "s3",
+                f"-filer={filer}.{ports['filer.port.grpc']}",
+                "-ip.bind=127.0.0.1",
+                "-config=s3.json",
+            ),
+            *(f"-port={gateway.port}", f"-port.grpc={grpc_port}", "-port.iceberg=0"),
+            f"-localSocket={gateway.folder}/s3.sock",
+        )
+        endpoint = f"http://127.0.0.1:{gateway.port}"
+        gateway.settings = {
+            "bucket": "lake",
+            "endpoint": endpoint,
+            "access_key": "rafka",
+            "secret_key": PASSWORD,
+        }
+        try:
+            yield gateway
+        finally:
+            for port in (grpc_port, *numbers):  # it leaves a socket for each, outside its folder
+                for path in Path("/tmp").glob(f"seaweedfs-*-{port}.sock"):
+                    path.unlink()

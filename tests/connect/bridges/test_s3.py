@@ -17,18 +17,12 @@ from rafka.connect.connectors.s3.manifest import PartitionManifest
 from rafka.connect.connectors.s3.sink import S3Sink
 from rafka.connect.connectors.s3.source import S3Source
 from rafka.connect.testing import SinkHarness, SourceHarness, check_sink, check_source
-from tests.connect.bridges.servers import seaweedfs, store_of, task_of, topic
+from tests.connect.bridges.servers import store_of, task_of, topic
 from tests.connect.services import MARKS, wait_until
 from tests.connect.support import running, unique
 
 pytestmark = MARKS
 PLACE = TopicPartition("t", 0)
-
-
-@pytest.fixture(scope="module")
-def s3():
-    with seaweedfs() as service:
-        yield service
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ from rafka.connect.testing import SinkHarness, SourceHarness
 from rafka.streams import TestDriver
 from rafka.testing.ports import steady_ports
 from tests.cli.process import ENVIRONMENT
-from tests.connect.bridges.servers import PASSWORD, mosquitto, seaweedfs
+from tests.connect.bridges.servers import PASSWORD, mosquitto
 from tests.connect.bridges.test_s3 import rows
 from tests.connect.services import wait_until
 from tests.connect.support import Run, committed, documented
@@ -117,8 +117,9 @@ def test_orders(server, broker, tmp_path):  # noqa: F811
 
 
 @pytest.mark.services
-def test_sensors(broker, tmp_path):
-    with mosquitto() as mqtt, seaweedfs() as s3:
+def test_sensors(s3, broker, tmp_path):
+    lake = s3.settings | {"prefix": "readings"}
+    with mosquitto() as mqtt:
         login = f'{mqtt.port}\nuser = "rafka"\npassword = {{ env = "S3_SECRET_KEY" }}'
         init(
             tmp_path,
@@ -144,8 +145,8 @@ def test_sensors(broker, tmp_path):
                 b"alerts/boiler",
                 {"condition": "hot", "celsius": 95.5},
             )
-            wait_until(lambda: len(rows(s3.settings)) == 2)
-        assert [(one["device"], one["celsius"]) for one in rows(s3.settings)] == [
+            wait_until(lambda: len(rows(lake)) == 2)
+        assert [(one["device"], one["celsius"]) for one in rows(lake)] == [
             ("boiler", 20),
             ("boiler", 95.5),
         ]

@@ -127,7 +127,7 @@ class WebhookServer:
         body = f"{reason}\n".encode()
         headers = [("Content-Type", "text/plain; charset=utf-8"), ("Content-Length", str(len(body)))]
         if status == HTTPStatus.SERVICE_UNAVAILABLE:
-            headers.append(("Retry-After", "5"))
+            headers.append(("Retry-After", "1"))
         if status == HTTPStatus.METHOD_NOT_ALLOWED:
             headers.append(("Allow", "POST"))
         if parser.their_state is not h11.DONE:
