@@ -28,6 +28,7 @@ except ModuleNotFoundError as error:
 
 T = TypeVar("T")
 PAUSE_MAX_S = 5.0
+UNKNOWN_MAX = 10_000
 _Document = str | Mapping[str, Any]
 
 
@@ -35,15 +36,24 @@ class SchemaRegistry:
     """Makes serdes for any registry with Confluent's API. Each schema is fetched once, when a record needs it.
 
     url: may hold user:password@. token: a bearer token instead. patience_s: how long a registry that is away is
-    waited for. record: a dataclass, an attrs class or a msgspec struct to read values as; by default plain values.
+    waited for. unknown_s: how long an id that it does not know is not asked for again.
+    record: a dataclass, an attrs class or a msgspec struct to read values as; by default plain values.
     The subject of a topic is TOPIC-value or TOPIC-key.
     """
 
     def __init__(
-        self, url: str, *, token: str = "", tls: ssl.SSLContext | None = None, patience_s: float = 30
+        self,
+        url: str,
+        *,
+        token: str = "",
+        tls: ssl.SSLContext | None = None,
+        patience_s: float = 30,
+        unknown_s: float = 0,
     ) -> None:
         self._url, self._token, self._given_tls, self._patience_s = url, token, tls, patience_s
         self._sources: dict[int, SchemaSource] = {}
+        self._unknown_s = unknown_s
+        self._unknown_until: dict[int, float] = {}
 
     def any_format(self, record: type | None = None) -> Serde[Any]:
         """Return the serde that reads each record by its own schema, and writes by the subject's latest."""
@@ -96,11 +106,16 @@ class SchemaRegistry:
         return Serde("registry", _needs_a_topic, decode, lambda subject: partial(encode, subject))
 
     def _source(self, schema_id: int) -> SchemaSource:
+        if self._unknown_until.get(schema_id, 0) > time.monotonic():
+            raise Unreadable(f"the registry has no schema {schema_id}")
         if schema_id not in self._sources:
             try:
                 self._sources[schema_id] = self._ask(lambda client: client.source(schema_id))
             except RegistryError as error:
                 if error.code == RegistryCode.SCHEMA_NOT_FOUND or schema_id >> 31:
+                    if len(self._unknown_until) >= UNKNOWN_MAX:
+                        self._unknown_until.clear()
+                    self._unknown_until[schema_id] = time.monotonic() + self._unknown_s
                     raise Unreadable(f"the registry has no schema {schema_id}") from None
                 raise RegistryUnavailable(f"The registry refuses schema {schema_id}: {error}") from None
         return self._sources[schema_id]

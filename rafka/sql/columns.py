@@ -6,6 +6,8 @@ from typing import Any
 
 FIELDS_MAX = 500
 """An object with more distinct fields is a map of data, not a record."""
+NESTED_MAX = 1000
+"""A column with more fields inside it, at any depth, is one too. DuckDB takes memory for each."""
 DEPTH_MAX = 20
 _PLAIN = {str: "VARCHAR", bool: "BOOLEAN", float: "DOUBLE", date: "DATE", time: "TIME"}
 _NUMBERS = ("BIGINT", "HUGEINT", "DOUBLE")
@@ -41,13 +43,15 @@ def _kind_of(value: Any) -> str:
 class ValueShape:
     """The narrowest type of all values seen at one place. Values of unlike types make it JSON."""
 
-    def __init__(self, depth: int = 0) -> None:
+    def __init__(self, depth: int = 0, column: "ValueShape | None" = None) -> None:
         self.kind: str | None = None
         self.fields: dict[str, ValueShape] = {}
         self.has_more_fields = False
         self._item: ValueShape | None = None
         self._scale = self._digits = 0
         self._depth = depth
+        self._column = column or self
+        self._nested = 0
 
     def add(self, value: Any) -> None:
         if value is None or self.kind == "JSON":
@@ -58,7 +62,7 @@ class ValueShape:
         if self.kind == "STRUCT":
             self._add_fields(value)
         elif self.kind == "LIST":
-            self._item = self._item or ValueShape(self._depth + 1)
+            self._item = self._item or self._inner()
             for one in value:
                 self._item.add(one)
         elif self.kind == _DECIMAL:
@@ -81,8 +85,16 @@ class ValueShape:
                 if len(fields) >= FIELDS_MAX or not is_nameable(name):
                     self.has_more_fields = True
                     continue
-                shape = fields[name] = ValueShape(self._depth + 1)
+                shape = fields[name] = self._inner()
             shape.add(one)
+
+    def _inner(self) -> "ValueShape":
+        if not self._depth:
+            return ValueShape(1)
+        self._column._nested += 1  # noqa: SLF001
+        if self._column._nested > NESTED_MAX:  # noqa: SLF001
+            self._column.kind = "JSON"
+        return ValueShape(self._depth + 1, self._column)
 
     def sql(self) -> str:
         """Return the type. A place that has had only nulls is text."""

@@ -25,6 +25,8 @@ def _as_text(column: str, kind: str) -> str:
 
 
 def _as_json(column: str, kind: str) -> str:
+    if kind == "decimal":  # DuckDB writes .5 if the type has no digit before the point
+        return f"regexp_replace({column}::VARCHAR, '^(-?)[.]', '\\10.')"
     if kind in _EXACT:
         return f"{column}::VARCHAR"
     if kind in _FLOATING:

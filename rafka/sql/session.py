@@ -2,7 +2,7 @@
 
 import os
 from collections.abc import Collection, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from difflib import get_close_matches
 from glob import glob
 from pathlib import Path
@@ -63,8 +63,16 @@ class SqlSession:
 
     def result(self) -> QueryResult:
         """Return the query's result over what the spools hold. It is computed as it is fetched."""
+        with suppress(duckdb.BinderException, UnknownField):
+            return self._bound(has_untyped_nulls=False)
+        return self._bound(
+            has_untyped_nulls=True
+        )  # the query may take such a field for a number or an object
+
+    def _bound(self, *, has_untyped_nulls: bool) -> QueryResult:
         for topic, spool in self.spools.items():
-            self._database.execute(f"CREATE OR REPLACE VIEW {quoted(topic)} AS {spool.select()}")
+            select = spool.select(has_untyped_nulls=has_untyped_nulls)
+            self._database.execute(f"CREATE OR REPLACE VIEW {quoted(topic)} AS {select}")
         try:
             return QueryResult(self._database, self._database.sql(self.statement.text))
         except duckdb.BinderException as error:

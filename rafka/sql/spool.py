@@ -98,8 +98,8 @@ class TopicSpool:
         """Whether some fields have no column, and are only in `_value`."""
         return self._shape.has_more_fields
 
-    def select(self) -> str:
-        """Return the query for the table."""
+    def select(self, *, has_untyped_nulls: bool = False) -> str:
+        """Return the query for the table. has_untyped_nulls: a field that has been only null is not text."""
         columns = dict(_OWN_COLUMNS)
         taken = set(columns)
         if not self._wants_headers:
@@ -111,7 +111,9 @@ class TopicSpool:
             while name.lower() in taken:  # SQL does not tell `id` from `ID`
                 name += "_"
             taken.add(name.lower())
-            columns[name] = _extraction(field, shape.sql())
+            columns[name] = (
+                "NULL" if has_untyped_nulls and shape.kind is None else _extraction(field, shape.sql())
+            )
         return (
             f"SELECT {', '.join(f'{source} AS {quoted(name)}' for name, source in columns.items())} "  # noqa: S608
             f"FROM read_json({literal(str(self._path))}, format = 'newline_delimited', columns = {_LINE}, "

@@ -23,6 +23,15 @@ def _nodes(tree: Any) -> Iterator[dict[str, Any]]:
             yield from _nodes(branch)
 
 
+def _without_end(text: str) -> str:
+    """Return one statement without its semicolons, which DuckDB leaves in a subquery when a comment follows."""
+    data = bytearray(text.encode())
+    for at, _ in duckdb.tokenize(text):
+        if data[at : at + 1] == b";":
+            data[at : at + 1] = b" "
+    return data.decode()
+
+
 class SqlStatement:
     """One query. Anything else is refused with a RafkaError.
 
@@ -31,15 +40,15 @@ class SqlStatement:
 
     def __init__(self, database: duckdb.DuckDBPyConnection, text: str) -> None:
         self._database = database
-        self.text = text
         ((serialized,),) = database.execute("SELECT json_serialize_sql(?)", [text]).fetchall()
         tree = json.loads(serialized)
         if tree["error"]:
-            self._explain_refusal()
+            self._explain_refusal(text)
         if tree["error"] or len(tree["statements"]) != 1:
             raise RafkaError(
                 "give one SELECT, DESCRIBE or SUMMARIZE; a PIVOT needs its values listed with IN"
             )
+        self.text = _without_end(text)
         self._root = tree["statements"][0]["node"]
         self._nodes = list(_nodes(self._root))
         if any(node.get("show_type") == "SHOW_SPECIAL" for node in self._nodes):
@@ -47,11 +56,11 @@ class SqlStatement:
         self.tables = list(dict.fromkeys(self._tables(self._root, frozenset())))
         self.columns = {name.lower() for node in self._nodes for name in node.get("column_names", ())}
 
-    def _explain_refusal(self) -> None:
+    def _explain_refusal(self, text: str) -> None:
         try:
-            self._database.extract_statements(self.text)
+            self._database.extract_statements(text)
         except duckdb.Error as error:
-            found = _HYPHENATED.search(self.text)
+            found = _HYPHENATED.search(text)
             hint = f'\nWrite the topic in double quotes: "{found[1]}"' if found else ""
             raise RafkaError(f"{error}{hint}") from None
 

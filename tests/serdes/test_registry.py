@@ -16,6 +16,7 @@ from rafka.serdes import RegistryUnavailable, SchemaRegistry, Unreadable, Unwrit
 from rafka.streams import TestDriver, stream, table
 from rafka.web.clients import ClusterAccess
 from rafka.web.registry.app import registry_app
+from rafka.web.registry.client import RegistryClient
 from tests.web.support import served
 
 AT = datetime(2026, 1, 2, 3, 4, 5, 6000, UTC)
@@ -125,3 +126,14 @@ def test_a_topology_joins_on_avro_keys_and_writes_avro(url):
     driver.send("ids", True, key=ORDER["id"])
     driver.send("orders", ORDER)
     assert driver.read("known", orders, key=ids) == [(ORDER["id"], Order(**ORDER))]
+
+
+def test_an_unknown_id_is_asked_for_again_only_after_its_pause(url, monkeypatch):
+    asked, source = [], RegistryClient.source
+    monkeypatch.setattr(RegistryClient, "source", lambda *words: (asked.append(1), source(*words))[1])
+    for pause_s, total in ((0, 3), (3600, 4)):
+        serde = SchemaRegistry(url, unknown_s=pause_s).any_format()
+        for _ in range(3):
+            with pytest.raises(Unreadable, match="no schema 65536"):
+                serde.decode(b"\0\0\1\0\0")
+        assert len(asked) == total

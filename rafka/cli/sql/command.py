@@ -143,7 +143,7 @@ def _registry(url: str | None, authority: str | None) -> "Serde[Any] | None":
         return None
     from rafka.serdes.registry import SchemaRegistry
 
-    return SchemaRegistry(url, token=token, tls=tls, patience_s=2).any_format()
+    return SchemaRegistry(url, token=token, tls=tls, patience_s=2, unknown_s=10).any_format()
 
 
 def _run(

@@ -86,14 +86,18 @@ class RecordCursor:
             self.entries.append(Vanished(first, offset - 1, reason))
         self.fetch_offset = max(self.fetch_offset, offset)
 
-    def step(self) -> None:
-        """Add some entries, perhaps none. Raises Refused."""
+    def step(self, *, passes_unreadable: bool = False) -> None:
+        """Add some entries, perhaps none. Raises Refused, also at an unreadable batch unless it is to be passed."""
         work = 0
         try:
             while work < STEP_ITEMS and (self._data or self._runs is not None):
                 work += self._next_batch() if self._runs is None else self._next_run(self._runs)
         except CorruptRecord as error:
             assert self._header is not None
+            if passes_unreadable:
+                self._runs = None
+                self.skip_to(self._header.last_offset + 1, b"UNREADABLE")
+                return
             self._data, self._runs = memoryview(b""), None
             if not self.entries:  # otherwise they are delivered first, and the next fetch ends here
                 after = self._header.last_offset + 1

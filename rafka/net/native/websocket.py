@@ -84,7 +84,7 @@ class WebSocket:
         del self._buffer[:end]
         try:
             request = parser.next_event()
-        except h11.RemoteProtocolError as error:
+        except (h11.RemoteProtocolError, ValueError) as error:  # h11 0.14 calls int() on any Content-Length
             raise self._refusal("400 Bad Request", "the request is not HTTP/1.1") from error
         assert isinstance(request, h11.Request)
         self._accept(request)

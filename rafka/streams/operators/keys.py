@@ -4,9 +4,9 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from rafka.serdes.plain import JSON
-
 K_co = TypeVar("K_co", covariant=True)
+_as_json = msgspec.json.Encoder(order="deterministic").encode
+"""Sorts sets and dicts: the order of a set differs between processes, and a key's partition must not."""
 
 
 class Windowed(msgspec.Struct, Generic[K_co], frozen=True):
@@ -21,7 +21,7 @@ def natural_bytes(key: Any) -> bytes:
     """Return a string as UTF-8, bytes as they are, and any other key as JSON."""
     if type(key) is str:
         return key.encode()
-    return key if type(key) is bytes else JSON.encode(key)
+    return key if type(key) is bytes else _as_json(key)
 
 
 def natural_placing(key: Any) -> bytes:

@@ -10,7 +10,7 @@ from collections import Counter, deque
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from enum import Enum, EnumType
+from enum import Enum, EnumType, Flag
 from functools import cache, reduce
 from typing import Any
 from uuid import UUID
@@ -89,9 +89,10 @@ def _extend(value: Any) -> Any:
     if code := _CODES.get(kind):
         return msgpack.ExtType(code, pack(_EXTENSIONS[code][1](value)))
     address = _address(kind)
-    content = (
-        value.name if isinstance(value, Enum) else {one: getattr(value, one) for one in _fields(kind) or ()}
-    )
+    if isinstance(value, Enum):
+        content = value.value if isinstance(value, Flag) else value.name  # a set of flags is no member
+    else:
+        content = {one: getattr(value, one) for one in _fields(kind) or ()}
     return msgpack.ExtType(_OBJECT, pack([*address, content]))
 
 
@@ -101,7 +102,7 @@ def _restore(code: int, data: bytes) -> Any:
     module, name, content = unpack(data)
     kind = _find(module, name)
     if isinstance(kind, EnumType):
-        return kind[content]
+        return kind[content] if isinstance(content, str) else kind(content)
     fields = _fields(kind) if isinstance(kind, type) else None
     if fields is None:
         raise Unreadable(
@@ -114,12 +115,20 @@ def _restore(code: int, data: bytes) -> Any:
 def _record(kind: Any, fields: tuple[str, ...], content: dict[str, Any]) -> Any:
     """Make a record. A field that its class has lost is left out, and one that it has gained takes its default."""
     known = {name: content[name] for name in fields if name in content}
-    if len(known) < len(fields) or issubclass(kind, msgspec.Struct | tuple):
+    if issubclass(kind, msgspec.Struct | tuple):
         return kind(**known)
-    record = object.__new__(kind)  # converters and __post_init__ have had their turn
-    for name, value in known.items():
+    record = object.__new__(kind) if len(known) == len(fields) else kind(**_arguments(kind, known))
+    for name, value in known.items():  # converters and __post_init__ have had their turn
         object.__setattr__(record, name, value)
     return record
+
+
+def _arguments(kind: Any, known: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields of a dataclass or an attrs class as its constructor takes them."""
+    fields: Any = attrs.fields(kind) if attrs.has(kind) else dataclasses.fields(kind)
+    return {
+        getattr(one, "alias", one.name): known[one.name] for one in fields if one.init and one.name in known
+    }
 
 
 def pack(value: Any) -> bytes:
@@ -145,7 +154,12 @@ def unpack_row(data: bytes) -> tuple[Any, int]:
 
 def pack_key(key: Any) -> bytes:
     """Return the bytes by which keys are compared. Those of a string are its UTF-8."""
-    return key.encode() if type(key) is str else _NOT_TEXT + pack(key)
+    return key.encode() if type(key) is str else _NOT_TEXT + pack(_tupled(key))
+
+
+def _tupled(key: Any) -> Any:
+    """Return lists as tuples. A tuple that is written as JSON is read as a list, and must still be the same key."""
+    return tuple(map(_tupled, key)) if type(key) in (list, tuple) else key
 
 
 def unpack_key(data: bytes) -> Any:

@@ -229,3 +229,21 @@ def test_records_of_a_registry_have_the_types_of_their_schema(cli, sql):
 )
 def test_a_mistake_is_refused_with_advice(sql, words, code, advice):
     assert advice in sql(*words, code=code).stderr
+
+
+def test_a_query_may_end_with_a_comment_behind_its_semicolon(sql):
+    assert sql.rows("SELECT 'é;' AS a FROM orders LIMIT 1; -- done;\n") == [{"a": "é;"}]
+
+
+def test_a_fraction_is_a_json_number(sql):
+    assert sql.rows("SELECT 0.5::DECIMAL(1, 1) AS a, -0.25::DECIMAL(2, 2) AS b") == [{"a": 0.5, "b": -0.25}]
+
+
+def test_a_field_that_has_been_only_null_is_compared_with_anything(cli, sql):
+    fill(cli, "nulls", [{"discount": None}])
+    assert sql.rows("SELECT discount FROM nulls WHERE discount > 10") == []
+
+
+def test_maps_inside_maps_do_not_become_thousands_of_columns(cli, sql):
+    fill(cli, "grid", [{"cells": {f"x{x}": {f"y{y}": y for y in range(100)}}} for x in range(100)])
+    assert sql.rows("SELECT count(cells) AS n FROM grid", "--memory", "250MB") == [{"n": 100}]

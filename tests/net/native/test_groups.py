@@ -1,6 +1,9 @@
 import pytest
 
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest
+from rafka.core.record.batch import Header
+from rafka.core.record.builder import build_batch
+from rafka.core.record.crc32c import crc32c
 from tests.net.native.world import NativeWorld, hash_in, records
 
 
@@ -114,3 +117,12 @@ def test_a_share_group_gets_no_more_than_the_credit(world, worker):
     world.produce("t", [b"x"] * 300)
     assert len(records(worker.say(wait_ms=100))) == 100
     assert records(world.dial().say("i IDLE t/0 SHARE q CREDIT 2", wait_ms=100)) == [100, 101]
+
+
+def test_the_records_behind_an_unreadable_batch_reach_a_share_group(world, worker):
+    batches = [build_batch([value], timestamp=world.now.wall) for value in (b"a", b"bad", b"c")]
+    batches[1][61] += 20
+    batches[1][17:21] = crc32c(memoryview(batches[1])[21:]).to_bytes(4)
+    partition = world.node.partitions.find("t", 0)
+    world.node.partitions.append(partition, [(memoryview(one), Header(one)) for one in batches], world.now)
+    assert deliveries(worker.say(wait_ms=1000)) == [(0, 1), (2, 1)]

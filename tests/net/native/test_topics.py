@@ -78,3 +78,19 @@ def test_an_added_listener_is_protected_like_the_first():
     )
     assert settings.of_listener("NATIVE", "sasl.jaas.config", "PLAIN") == jaas
     assert settings.given["tenant.listeners"].endswith("NATIVE:acme")
+
+
+@pytest.mark.parametrize(
+    ("pattern", "names"),
+    [("ab", ["ab"]), ("a", []), ("a*", ["ab", "aba"]), ("ab*ba", []), ("*b*a", ["aba"]), ("*a*a*a*", [])],
+)
+def test_a_star_in_a_pattern_stands_for_any_text(pattern, names):
+    client = NativeWorld().dial()
+    client.say("a CREATE ab", "b CREATE aba")
+    assert listed(client.ok(f"LIST {pattern}"))[1:] == [f"TOPIC {name}" for name in names]
+
+
+def test_a_topic_named_nil_is_listed_as_a_name():
+    world = NativeWorld()
+    world.create("NIL")
+    assert listed(world.dial().ok("LIST"))[1:] == ['TOPIC "NIL"']

@@ -176,3 +176,14 @@ def test_a_number_as_a_key_against_texts_is_an_error_and_no_silent_miss(join):
     driver = TestDriver(join(stream("left").key_by(lambda value: value)).to("out"))
     with pytest.raises(ProcessingFailed, match="42 is of type int, and the format is text"):
         driver.send("left", 42)
+
+
+def test_a_tuple_finds_the_row_whose_key_is_a_json_array():
+    prices = table("prices", key="json")
+    by_key = stream("sales").key_by(tuple).join(prices, pair).to("by-key", key="json")
+    by_foreign_key = table("sales").join(prices, pair, on=tuple).to("by-foreign-key")
+    driver = TestDriver(by_key + by_foreign_key, partitions=3)
+    driver.send("prices", 7, key=["pear", 2])
+    driver.send("sales", ["pear", 2], key="first")
+    assert driver.read("by-key", key="json") == [(["pear", 2], [["pear", 2], 7])]
+    assert driver.read("by-foreign-key") == [("first", [["pear", 2], 7])]

@@ -15,11 +15,17 @@ import pytest
 
 from rafka.serdes import Unreadable, Unwritable
 from rafka.streams import Windowed
+from rafka.streams.operators.keys import natural_placing
 from rafka.streams.operators.packing import pack, pack_key, unpack, unpack_key
 
 
 class Colour(enum.Enum):
     RED = 1
+
+
+class Seen(enum.Flag):
+    CART = 1
+    PAID = 2
 
 
 @dataclasses.dataclass(frozen=True)
@@ -31,6 +37,13 @@ class Mean:
 @attrs.frozen
 class Doubled:
     _number: int = attrs.field(converter=lambda number: 2 * number)
+
+
+@attrs.frozen
+class Grown:
+    _number: int = attrs.field(converter=lambda number: 2 * number)
+    own: int = attrs.field(init=False, default=0)
+    gained: int = 3
 
 
 class Point(msgspec.Struct):
@@ -52,13 +65,14 @@ VALUES = [
         UUID(int=7),
     ),
     *(Counter("aab"), deque([1], 3), Colour.RED, Mean(1.5, 2), Doubled(2), Point((1, 2)), Pair(Mean(1), ())),
-    Windowed(("a", 1), 0, 5),
+    *(Windowed(("a", 1), 0, 5), Seen(0), Seen.CART, Seen.CART | Seen.PAID),
 ]
 
 
 @pytest.mark.parametrize("value", VALUES, ids=repr)
 def test_a_value_and_a_key_come_back_alike(value):
-    assert repr(unpack(pack(value))) == repr(unpack_key(pack_key(value))) == repr(value)
+    assert repr(unpack(pack(value))) == repr(value)
+    assert isinstance(value, list) or repr(unpack_key(pack_key(value))) == repr(value)
 
 
 def test_the_stored_bytes_stay_as_they_are():
@@ -72,6 +86,7 @@ def stored(module, name, content):
 
 def test_a_class_may_gain_and_lose_fields():
     assert unpack(stored(__name__, "Mean", {"total": 2.0, "gone": 1})) == Mean(2.0, 0)
+    assert attrs.astuple(unpack(stored(__name__, "Grown", {"_number": 4, "own": 1}))) == (4, 1, 3)
 
 
 @pytest.mark.parametrize(
@@ -91,3 +106,12 @@ def test_what_would_not_come_back_is_refused_at_once():
         pack(Local())
     with pytest.raises(Unwritable, match="OrderedDict cannot be kept"):
         pack([OrderedDict()])
+
+
+def test_a_list_as_a_key_is_the_tuple_of_its_items():
+    assert unpack_key(pack_key([1, (2, [3])])) == (1, (2, (3,)))
+
+
+def test_equal_sets_as_keys_have_one_partition():
+    assert list(frozenset([0, 8])) != list(frozenset([8, 0]))
+    assert natural_placing(frozenset([0, 8])) == natural_placing(frozenset([8, 0]))

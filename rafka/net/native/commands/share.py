@@ -167,7 +167,7 @@ class ShareSubscription:
         command.context.feed.add(self)
 
     def _step(self, _: None) -> None:
-        self._cursor.step()
+        self._cursor.step(passes_unreadable=True)  # or the locked records behind it would count as gaps
 
     def _pass(self, offset: int) -> int:
         """Move past a record's offset, and return its number of deliveries; 0 if it is not locked for the client."""

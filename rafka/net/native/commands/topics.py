@@ -1,6 +1,5 @@
 """CREATE, LIST, SELECT and STATUS."""
 
-from fnmatch import fnmatchcase
 from typing import Final
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
@@ -59,7 +58,7 @@ class ListCommand(NativeCommand):
             isinstance(first, str) and first.upper() not in ("SINCE", "FOLLOW")
         )
         pattern = arguments.name("a pattern") if has_pattern else "*"
-        self._pattern = pattern.replace("[", "[[]").replace("?", "[?]")
+        self._pattern = pattern.split("*")
         self._since, self._follows = -1, False
         for option in arguments.options("SINCE", "FOLLOW"):
             if option == "SINCE":
@@ -108,7 +107,7 @@ class ListCommand(NativeCommand):
             work += 2
             if (
                 name.startswith(tenant)
-                and fnmatchcase(name[len(tenant) :], self._pattern)
+                and _matches(name[len(tenant) :], self._pattern)
                 and self._may_see(name)
             ):
                 page.append(name[len(tenant) :])
@@ -131,11 +130,12 @@ class ListCommand(NativeCommand):
 
     def _described(self, response: MetadataResponse) -> None:
         for topic in response.topics:
+            name = f'"{topic.name}"' if str(topic.name).upper() == "NIL" else topic.name
             if not topic.error_code:
                 leaders = " ".join([str(one.leader_id) for one in topic.partitions])
-                self.data(f"TOPIC {topic.name} {uuid_text(topic.topic_id)} ({leaders})".encode())
+                self.data(f"TOPIC {name} {uuid_text(topic.topic_id)} ({leaders})".encode())
             elif topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and not self._is_whole:
-                self.data(f"DELETED {topic.name}".encode())
+                self.data(f"DELETED {name}".encode())
         self._next_page(None)
 
     def _finish(self) -> None:
@@ -148,6 +148,18 @@ class ListCommand(NativeCommand):
         journal.followers[self] = None
         if journal.version > self._since:
             self.topics_changed()
+
+
+def _matches(name: str, parts: list[str]) -> bool:
+    """Match the texts between a pattern's stars. `fnmatch` would compile clients' patterns, and keep 32,768 of them."""
+    if len(parts) == 1:
+        return name == parts[0]
+    at = len(parts[0])
+    for part in parts[1:-1]:
+        if (at := name.find(part, at)) < 0:
+            return False
+        at += len(part)
+    return name.startswith(parts[0]) and name.endswith(parts[-1], at)
 
 
 class SelectCommand(NativeCommand):
