@@ -90,7 +90,8 @@ def _extend(value: Any) -> Any:
         return msgpack.ExtType(code, pack(_EXTENSIONS[code][1](value)))
     address = _address(kind)
     if isinstance(value, Enum):
-        content = value.value if isinstance(value, Flag) else value.name  # a set of flags is no member
+        # A combination of flags is no member, and has no name to look up.
+        content: Any = value.value if isinstance(value, Flag) else value.name
     else:
         content = {one: getattr(value, one) for one in _fields(kind) or ()}
     return msgpack.ExtType(_OBJECT, pack([*address, content]))
