@@ -15,7 +15,7 @@ from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
 from rafka.core.types import MonoNs
 from rafka.native.errors import BrokenProtocol, MaybeStored, WrongHash, code_in
-from rafka.native.machine.encoding import EncodedRecord, partition_atom
+from rafka.native.machine.encoding import RecordText, partition_atom
 from rafka.native.machine.responses import BrokerResponse, number_in
 from rafka.native.machine.routing import CommandAttempts, NativeRouter, code_of_ok, is_passing
 from rafka.native.machine.scheduler import NativeCall, Procedure, ProcedureTask
@@ -36,7 +36,7 @@ APPENDS: Final = "appends"
 class AppendOrder:
     """One call of the application. options: AT and RECEIPT; is_alone: it shares no batch with others."""
 
-    records: list[EncodedRecord]
+    records: list[RecordText]
     size: int
     options: bytes
     is_alone: bool

@@ -14,7 +14,7 @@ _TOPIC: Final = re.compile(r"[A-Za-z0-9._-]{1,249}")
 _QUOTABLE: Final = re.compile(rb"[ !#-\[\]-~]{0,1024}")
 
 
-class EncodedRecord(NamedTuple):
+class RecordText(NamedTuple):
     """A record to append, and its text in the command. items: the number in that text."""
 
     time: int
@@ -59,7 +59,7 @@ def position_atom(position: Position) -> bytes:
     return str(position).encode()
 
 
-def encode_record(given: Appendable, wall_ms: int) -> EncodedRecord:
+def encode_record(given: Appendable, wall_ms: int) -> RecordText:
     """Fix a record's time and text, which a repeat must keep. Raises TypeError or ValueError."""
     record = given if isinstance(given, NewRecord) else NewRecord(given)
     time = wall_ms if record.time is None else whole(record.time, "a record's time")
@@ -75,7 +75,7 @@ def encode_record(given: Appendable, wall_ms: int) -> EncodedRecord:
         listed = b" ".join([b"%b %b" % (_literal(name.encode()), _literal(one)) for name, one in headers])
         parts.append(b" HEADERS (%b)" % listed)
     items = 1 + 2 * (len(parts) + 1 + len(headers))
-    return EncodedRecord(time, key, content, headers, b"".join([*parts, b")"]), items)
+    return RecordText(time, key, content, headers, b"".join([*parts, b")"]), items)
 
 
 def bytes_of(given: object) -> bytes | None:
