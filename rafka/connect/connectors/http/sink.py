@@ -154,7 +154,7 @@ class HttpSink(SinkConnector):
                 lanes[lane % len(lanes)].append(_Outgoing(record, headers, body))
         with ThreadPoolExecutor(len(lanes)) as pool:
             results = [pool.submit(self._send_all, lane, batch) for lane in lanes if lane]
-        if errors := [error for one in results if (error := one.exception())]:
+        if errors := [failure for one in results if (failure := one.exception())]:
             self._wait_for_quiet()
             raise next((one for one in errors if not isinstance(one, RetriableError)), errors[0])
         # Batches stay short in time, so a slow server neither stalls the group nor gets many repeats.

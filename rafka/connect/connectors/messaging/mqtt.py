@@ -6,6 +6,7 @@ import threading
 from contextlib import suppress
 from datetime import timedelta
 from typing import Any, Literal
+from uuid import uuid4
 
 import attrs
 from paho.mqtt.client import Client, MQTTMessage
@@ -41,6 +42,8 @@ TOPIC_RULE = AddressRule(r"[+#]|^\$|^$", "/", 65_535)
 FILTER = re.compile(r"((\+|[^/+#]*)/)*(\+|#|[^/+#]*)")
 PACKET_BYTES_MAX = 268_435_455
 IN_FLIGHT_MAX = 100
+CLOSE_S = 5.0
+PASSING: tuple[type[Exception], ...] = (OSError,)
 REFUSALS = (0x84, 0x85, 0x86, 0x87, 0x8A, 0x8C)
 """The reason codes of a wrong protocol version, client id, login or right."""
 UNFIT = (0x90, 0x99)
@@ -169,6 +172,12 @@ class _Link:
 
     def close(self) -> None:
         self._is_closed.set()
+        if self._has_session and self.client.is_connected():
+            # Once this is answered, the server has seen all acknowledgements, so a restart repeats nothing.
+            self.pop_answers()
+            self.client.unsubscribe(f"rafka/{uuid4().hex}")
+            with suppress(queue.Empty):
+                self._answers.get(timeout=CLOSE_S)
         self.client.disconnect()
         self.client.loop_stop()
         if (sock := self.client.socket()) is not None:
@@ -193,7 +202,7 @@ class MqttSource(SourceConnector):
     """Its one position is the list of its filters, so that it can cancel those that are no longer wanted."""
 
     settings: MqttSourceSettings
-    retriable = (OSError,)
+    retriable = PASSING
     _link: _Link | None = None
 
     def check(self) -> None:
@@ -254,7 +263,7 @@ class MqttSource(SourceConnector):
 class MqttSink(SinkConnector):
     settings: MqttSinkSettings
     format = "bytes"
-    retriable = (OSError,)
+    retriable = PASSING
     _link: _Link | None = None
 
     def check(self) -> None:

@@ -120,7 +120,8 @@ def _for_json(content: Any) -> Any:
             return {name: _for_json(one) for name, one in content.items()}
         case list() | tuple():
             return list(map(_for_json, content))
-    return content
+        case _:
+            return content
 
 
 def _in_microseconds(field: Any) -> Any:
