@@ -12,7 +12,7 @@ from rafka.net.client_warnings import ClientWarnings
 from rafka.net.kafka.session import KafkaProtocol
 from rafka.net.login import ConnectionLogin
 from rafka.net.native.command_reader import CommandReader
-from rafka.net.native.commands.command import CommandContext
+from rafka.net.native.commands.command import CommandContext, NativeCommand
 from rafka.net.native.connection import NativeConnection
 from rafka.net.native.feed import Feed
 from rafka.net.native.login_gate import LoginGate
@@ -33,6 +33,7 @@ class NativeProtocol:
     node: "Node"
     kafka: KafkaProtocol
     journal: TopicJournal
+    members: dict[tuple[str, str], NativeCommand]
     origins: tuple[str, ...] | None
     warnings: ClientWarnings = attrs.field(factory=ClientWarnings)
     outcomes: Counter[tuple[str, str]] = attrs.field(factory=Counter)
@@ -43,7 +44,7 @@ class NativeProtocol:
         reader = CommandReader(frame_bytes_max)
         transport = NativeTransport(reader, None if self.origins is None else WebSocket(self.origins))
         context = CommandContext(
-            connection, transport, Feed(connection), self.journal, self._gate(connection)
+            connection, transport, Feed(connection), self.journal, self.members, self._gate(connection)
         )
         return NativeSession(context, reader)
 
@@ -66,8 +67,11 @@ def native_protocols(node: "Node", kafka: KafkaProtocol) -> dict[str, NativeProt
     """Return the protocol of each native listener of a new node."""
     given, journal = node.settings.given, TopicJournal()
     node.publisher.observers.append(journal.observe)
+    members: dict[tuple[str, str], NativeCommand] = {}
     origins = tuple(entries(given.get(WEBSOCKET_ORIGINS, "").lower()))
     return {
-        name: NativeProtocol(name, node, kafka, journal, origins if kind == WEBSOCKET_LISTENERS else None)
+        name: NativeProtocol(
+            name, node, kafka, journal, members, origins if kind == WEBSOCKET_LISTENERS else None
+        )
         for name, kind in native_listeners(given).items()
     }

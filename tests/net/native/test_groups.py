@@ -69,6 +69,19 @@ def test_a_member_whose_group_was_deleted_is_told_to_join_again(world):
     assert member.say(wait_ms=1500)[-1].startswith("j NO [FENCED] the group has dropped")
 
 
+@pytest.mark.parametrize("is_cut", [True, False])
+def test_a_member_that_comes_back_replaces_its_old_connection(world, is_cut):
+    old, new = world.dial(), world.dial()
+    old.say("j JOIN g (t) MEMBER me", wait_ms=2500)
+    assert assigned(new.say("j JOIN g (t) MEMBER me")) == ["1 (t/0 t/1)"]
+    if is_cut:
+        old.close()
+    assert new.say("s STORE t/0 g 1", wait_ms=3000) == ["s OK"]
+    assert is_cut or old.say()[0].startswith("j NO [FENCED]")
+    new.close()
+    assert not world.server.listener_protocols["NATIVE"].members
+
+
 @pytest.fixture
 def worker(world):
     client = world.dial()

@@ -34,6 +34,8 @@ class CommandContext:
     transport: NativeTransport
     feed: Feed
     journal: TopicJournal
+    members: "dict[tuple[str, str], NativeCommand]"
+    """The standing JOINs of all connections, by stored group and member id."""
     gate: LoginGate | None
 
     @property

@@ -104,6 +104,8 @@ class JoinCommand(_GroupCommand):
     def send(self, _: None) -> None:
         if self.epoch and self.connection.now.mono - self.connection.heard_ns > SILENCE_MS_MAX * MS:
             raise Refused("FENCED", "the member has been silent: send a NOOP every 10 seconds")
+        if self.epoch and self.context.members.get(self._key) is not self:
+            raise Refused("FENCED", "the member has joined again on another connection")
         self._is_asking, self._has_news = True, False
         self.ask(self._heartbeat(self.epoch), self._answered)
 
@@ -118,8 +120,17 @@ class JoinCommand(_GroupCommand):
 
     def ended(self) -> None:
         """See `NativeCommand`."""
-        if self.epoch or self._is_asking:
+        if not (self.epoch or self._is_asking):
+            return
+        if (
+            self.context.members.get(self._key, self) is self
+        ):  # otherwise the member has come back on another connection
+            self.context.members.pop(self._key, None)
             self.connection.tell(self._heartbeat(_LEAVING))
+
+    @property
+    def _key(self) -> tuple[str, str]:
+        return self.connection.client.tenant + self.group, self.member
 
     def _heartbeat(self, epoch: int) -> ConsumerGroupHeartbeatRequest | ShareGroupHeartbeatRequest:
         topics = None if epoch else self._topics
@@ -144,6 +155,8 @@ class JoinCommand(_GroupCommand):
             raise _group_gone()
         if not self.is_coordinated(response.error_code, response.error_message):
             return
+        if not self.epoch:
+            self.context.members[self._key] = self
         self.epoch, self._is_asking = response.member_epoch, False
         self.stand()
         if response.assignment is not None:

@@ -9,7 +9,6 @@ from collections.abc import Sequence
 from typing import Final
 
 from rafka.client.consumer.fetcher import FETCH_GRACE_MS, FETCH_LANE
-from rafka.client.consumer.isolation import BatchFilter
 from rafka.client.errors import RETRIABLE, BrokerError, ClientError
 from rafka.client.network.link import InFlightRequest
 from rafka.client.network.network_client import NetworkClient
@@ -19,6 +18,7 @@ from rafka.core.api.fetch_response import FetchResponse, PartitionData
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.record.batch import LENGTH_OVERHEAD, check, size_at
 from rafka.core.record.compression import Codecs
+from rafka.core.record.isolation import BatchFilter
 from rafka.core.record.reader import RecordRow, rows_of
 from rafka.core.types import MonoNs, Now, Uuid
 
