@@ -115,7 +115,7 @@ def _rows(data: bytes, header: Header, count: int) -> tuple[list[RecordRow], int
         elif (most := data[at + 2]) < 0x80:
             offset, at = (offset & 0x7F | (more & 0x7F) << 7 | most << 14) >> 1, at + 3
         else:
-            offset, at = read_varint(data, at)
+            offset, at = _offset_delta(data, at)
         if (size := data[at]) == NULL:
             key, at = None, at + 1
         elif size > 0x7F:
@@ -170,6 +170,14 @@ def _end(data: bytes, at: int) -> tuple[int, int]:
     if length < 1 or start + length > len(data):
         raise CorruptRecord(at, f"a record of {length} bytes")
     return start + length, start
+
+
+def _offset_delta(data: bytes, at: int) -> tuple[int, int]:
+    """Read a delta of 32 bits. With a wider one, a record's offset might not fit in 64."""
+    delta, end = read_varint(data, at)
+    if not -1 << 31 <= delta < 1 << 31:
+        raise CorruptRecord(at, "an offset delta of more than 32 bits")
+    return delta, end
 
 
 def _bytes(data: bytes, at: int, end: int) -> tuple[bytes | None, int]:

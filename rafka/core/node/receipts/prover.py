@@ -38,6 +38,8 @@ from rafka.core.script import Script, run
 from rafka.core.types import Now, uuid_text
 
 WAIT_MS_MAX: Final = 60_000
+ENCLOSED_BYTES_MAX: Final = 8 << 20
+"""No larger record is enclosed in a receipt, unless its batch is as large: a small batch may unpack to 256 MiB."""
 CHANGED: Final = "batch differs from its leaf"
 NOT_LEADER: Final = "This broker does not lead the partition."
 
@@ -295,7 +297,7 @@ class Prover:
             "head": head,
         }
         receipt["batch"]["signature"] = key.sign(record_statement(receipt))
-        return receipt | {"record": _record(batch.records.rows[offset])} if with_record else receipt
+        return receipt | {"record": _record(batch.records.rows[offset], header)} if with_record else receipt
 
     def _open_batch(self, tree: HashTree, offset: int, budget: CpuBudget) -> Script[_ProvedBatch]:
         """Read the batch with an offset, compare it with its leaf, and build the tree of its records."""
@@ -379,8 +381,12 @@ def _in_hex(hashes: list[bytes]) -> list[str]:
     return [one.hex() for one in hashes]
 
 
-def _record(row: RecordRow) -> ProofDocument:
+def _record(row: RecordRow, header: Header) -> ProofDocument:
     key, value, headers, timestamp, _ = row
+    size = len(key or b"") + len(value or b"") + sum(2 + len(name) + len(one or b"") for name, one in headers)
+    if size > max(ENCLOSED_BYTES_MAX, header.size_bytes):
+        why = f"The record unpacks to {size} bytes, too many to enclose: ask for its receipt without it."
+        raise ProofRefusal(ErrorCode.INVALID_RECORD, why)
     pairs = [[name, _base64(content)] for name, content in headers]
     return {"timestamp": timestamp, "key": _base64(key), "value": _base64(value), "headers": pairs}
 
