@@ -9,6 +9,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from fnmatch import fnmatchcase
+from functools import partial
 from typing import Any, Literal
 
 import attrs
@@ -17,12 +18,14 @@ from attrs import evolve
 from rafka.connect.catalogue import load_object
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError, SettingError
 from rafka.connect.pipeline.fields import ABSENT, cast, field_at, number_of, text_of_field, with_field
-from rafka.connect.records import ConnectRecord, fields_of
+from rafka.connect.records import ConnectRecord, fields_of, from_json
 from rafka.connect.settings import SettingsReader, suggestion
 from rafka.connect.worker.task import RecordTransform
 from rafka.core.config.security.secret import Secret
 
 PLACE = re.compile(r"\{([^{}]+)\}")
+ENVELOPE_PART = re.compile(r"^(?:before|after)\.")
+"""The key of Debezium's envelope has a row's fields without it."""
 CONDITIONS = ("equals", "one_of", "matches", "above", "below", "exists")
 
 
@@ -121,6 +124,8 @@ class _Select:
         for name in self.without:
             fields = with_field(fields, name, ABSENT)
         found = {n if n in fields else n.rpartition(".")[2]: field_at(fields, n) for n in self.fields}
+        if len(found) < len(set(self.fields)):
+            raise RejectedRecord("two selected fields would get the same name: rename one first")
         return {name: one for name, one in (found or fields).items() if one is not ABSENT}
 
 
@@ -139,7 +144,7 @@ class _Rename:
         if len(renamed) < len(fields):
             raise RejectedRecord("a rename gives two of its fields the same name")
         for old, new in self.fields.items():
-            if old not in fields and (content := field_at(renamed, old)) is not ABSENT:
+            if "." in old and old not in fields and (content := field_at(renamed, old)) is not ABSENT:
                 renamed = with_field(with_field(renamed, old, ABSENT), new, content)
         return renamed
 
@@ -170,6 +175,8 @@ class _Mask:
     """Replaces each content by its HMAC-SHA256 instead, so that equal contents stay equal."""
     optional: bool = False
     """Whether a record may lack the fields. By default it is rejected, so that a misspelt name leaks nothing."""
+    plain_keys: Literal["auto", "hash", "keep"] = "auto"
+    """For keys that are no objects. With auto, one that equals a masked field is hashed."""
 
     def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
         if record.value is not None and not self.optional:
@@ -178,26 +185,27 @@ class _Mask:
                 raise RejectedRecord(
                     f"it has no field {missing[0]} to mask; {suggestion(missing[0], fields)}"
                 )
-        plain_key = self._plain_key(record)
-        is_in_key = plain_key is not None or any(
-            field_at(record.key, name) is not ABSENT for name in self.fields
-        )
-        if is_in_key and self.hash_key is None:
-            raise FatalError("a masked field is part of the key, so all keys would be equal: set hash_key")
-        return _changed(
-            record if plain_key is None else evolve(record, key=self._hidden(plain_key)), self._mask, key=True
-        )
+        key, names = _readable(record.key), list({ENVELOPE_PART.sub("", name): None for name in self.fields})
+        is_plain = not isinstance(key, dict | None) and self._hides(text_of_field(key), record)
+        if is_plain or any(field_at(key, name) is not ABSENT for name in names):
+            if self.hash_key is None:
+                raise FatalError("a masked field is part of the key, so all keys would be equal: set hash_key")
+            record = evolve(record, key=self._hidden(key) if is_plain else self._mask(names, key))
+        return _changed(record, partial(self._mask, self.fields), key=False)
 
-    def _plain_key(self, record: ConnectRecord) -> str | None:
-        """Return a key that is the content of a masked field."""
-        key = record.key.decode(errors="replace") if isinstance(record.key, bytes) else record.key
-        if not isinstance(key, str) or record.value is None:
-            return None
-        contents = (field_at(fields_of(record), name) for name in self.fields)
-        return key if any(one is not ABSENT and text_of_field(one) == key for one in contents) else None
+    def _hides(self, key: str, record: ConnectRecord) -> bool:
+        """Return whether a key that is no object must be hashed."""
+        if self.plain_keys != "auto":
+            return self.plain_keys == "hash"
+        if record.value is not None:
+            contents = (field_at(fields_of(record), name) for name in self.fields)
+            return any(one is not ABSENT and text_of_field(one) == key for one in contents)
+        if self.hash_key is not None:
+            raise FatalError('a tombstone\'s key may be a masked field: set plain_keys to "hash" or "keep"')
+        return False
 
-    def _mask(self, fields: dict[str, Any]) -> dict[str, Any]:
-        for name in self.fields:
+    def _mask(self, names: Iterable[str], fields: dict[str, Any]) -> dict[str, Any]:
+        for name in names:
             if (content := field_at(fields, name)) is not ABSENT and content is not None:
                 fields = with_field(fields, name, self._hidden(content))
         return fields
@@ -207,6 +215,15 @@ class _Mask:
             return self.text
         data = text_of_field(content).encode(errors="surrogatepass")
         return hmac.digest(self.hash_key.reveal().encode(errors="surrogateescape"), data, "sha256").hex()
+
+
+def _readable(key: Any) -> Any:
+    """Return a key of bytes or text as the JSON object that it holds, or else as text."""
+    text = key.decode(errors="surrogateescape") if isinstance(key, bytes) else key
+    if isinstance(text, str) and text.startswith("{"):
+        with suppress(RejectedRecord):
+            return from_json(text)
+    return text
 
 
 @attrs.frozen(kw_only=True)

@@ -96,11 +96,12 @@ class ConnectorProcess:
 
     def _start(self) -> None:
         reports, their_end = os.pipe()
+        imports_from_here = not {"", str(Path.cwd())}.isdisjoint(sys.path)
         try:
             self._process = process = subprocess.Popen(  # noqa: S603 – this interpreter, and a fixed module
                 [
                     sys.executable,
-                    "-u",
+                    "-u" if imports_from_here else "-uP",
                     "-m",
                     "rafka.connect.worker.process",
                     self.pipeline.name,

@@ -21,6 +21,7 @@ from rafka.formats.encoding import MARK, UTF8, detect
 
 FORMULA = ("=", "+", "-", "@", "\t", "\r")
 HEADER_BYTES_MAX = 1 << 20
+NAME_MAX = 1000
 
 
 @attrs.frozen(kw_only=True)
@@ -149,7 +150,7 @@ class FileSink(SinkConnector):
         rows = []
         for record in records:
             try:
-                rows.append((record, {_cell(name): one for name, one in fields_of(record).items()}))
+                rows.append((record, self._cells(record)))
             except RejectedRecord as error:
                 batch.reject(record, str(error))
         wanted = list(map(_cell, self.settings.columns))
@@ -162,6 +163,13 @@ class FileSink(SinkConnector):
                 batch.reject(record, f"the file has no column {min(new)}: set columns, or begin a new file")
             else:
                 yield self._row([_cell(fields.get(name)) for name in header])
+
+    def _cells(self, record: ConnectRecord) -> dict[str, Any]:
+        """Return a record's fields by column. Raises RejectedRecord for one that would spoil the header."""
+        fields = fields_of(record)
+        if not self.settings.columns and (not fields or max(map(len, map(str, fields))) > NAME_MAX):
+            raise RejectedRecord(f"it has no field, or one with a name of more than {NAME_MAX:,} characters")
+        return {_cell(name): one for name, one in fields.items()}
 
     def _header(self, head: bytes, wanted: list[str]) -> list[str]:
         path = self.settings.path

@@ -4,6 +4,7 @@ import re
 import time
 from collections.abc import Mapping
 from typing import Any, Literal, NamedTuple
+from zlib import crc32
 
 from rafka.connect.errors import FatalError
 from rafka.connect.pipeline.fields import text_of_field
@@ -14,8 +15,9 @@ OUTBOX_COLUMNS = ("aggregatetype", "aggregateid", "payload")
 
 
 def topic_of_table(name: str) -> str:
-    """Return a name that a topic can have."""
-    return re.sub(r"[^\w.-]", "_", name, flags=re.ASCII)
+    """Return a name that a topic can have. A checksum keeps apart the names that are not ASCII."""
+    topic = re.sub(r"[^\w.-]", "_", name, flags=re.ASCII)
+    return topic if name.isascii() else f"{topic}_{crc32(name.encode(errors='surrogatepass')):08x}"
 
 
 class ChangedRow(NamedTuple):

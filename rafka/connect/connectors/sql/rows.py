@@ -114,6 +114,9 @@ class TableWriter:
 
     def follow(self) -> None:
         """Create the table or add its columns. A field that was always null gets its column later."""
+        if self._new:  # under another spelling of its name, the table may just have got these columns
+            self._adopt(self._database.describe(self._name))
+            self._new = {folded: one for folded, one in self._new.items() if not self._column(folded)}
         if not self._new:
             return
         database, table = self._database, self._database.table(self._name)
@@ -145,9 +148,9 @@ class TableWriter:
         pairs = [(column, one) for name, one in fields.items() if (column := self._column(name))]
         if len(dict(pairs)) < len(pairs):
             raise RejectedRecord("two of its fields differ only in letter case, and would share a column")
-        if shape is None or not (pairs or is_deletion):
+        row = {column: one for column, one in pairs if shape and shape.columns[column] != "generated"}
+        if shape is None or not (row or is_deletion):
             raise RejectedRecord(f"none of its fields is a column of {self._name}")
-        row = {column: one for column, one in pairs if shape.columns[column] != "generated"}
         key = tuple(self._column(name) or name for name in settings.key) or shape.key
         if settings.mode == "insert" or not (is_deletion or settings.key or row.keys() & key):
             key = ()  # the database gives the row its key
