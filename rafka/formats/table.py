@@ -61,6 +61,8 @@ class TableFormat(NamedTuple):
     null: str | None
     misfit: Callable[[InputError, list[str]], InputRecord] | None = None
     """Returns what stands for a row of the wrong width, given its cells. By default such a row is an error."""
+    settle: Callable[[CsvLayout], CsvLayout] | None = None
+    """Returns the layout to use, given the detected one. A file that is read in parts must keep that of its first."""
 
     def entries(self, text: Iterable[bytes], notify: Callable[[str], None]) -> Iterator[InputRecord]:
         """Yield a record for each row that is not empty. Raises InputError."""
@@ -75,6 +77,8 @@ class TableFormat(NamedTuple):
                 break
         if layout is None:
             return
+        if self.settle is not None:
+            layout = self.settle(layout)
         if layout.header_line > len(head):
             raise InputError(len(head), f"the input ends before --header-line {layout.header_line}")
         if self.header_line is None and any(map(bytes.strip, head[: layout.header_line - 1])):

@@ -9,9 +9,10 @@ import pytest
 from rafka.connect import ConnectRecord, FatalError, RejectedRecord
 from rafka.connect.cluster import ConnectCluster
 from rafka.connect.connectors.files.sink import FileSink
+from rafka.connect.connectors.files.source import FileSource
 from rafka.connect.connectors.sql.changes import topic_of_table
 from rafka.connect.supervisor.child import ConnectorProcess, RunSettings
-from rafka.connect.testing import SinkHarness
+from rafka.connect.testing import SinkHarness, SourceHarness
 from tests.cli.process import ENVIRONMENT, until
 from tests.connect.support import values
 from tests.connect.test_pipeline import ENDS, parsed, transformed
@@ -67,6 +68,21 @@ def test_a_first_record_does_not_spoil_a_csv_file(tmp_path, first):
         harness.write([row])
     assert (tmp_path / "a.csv").read_bytes() == b"a\r\n1\r\n2\r\n"
     assert values(harness.dead_letters) == [first]
+
+
+@pytest.mark.parametrize(
+    ("first", "added", "rows"),
+    [
+        ("name\nAda\n", "Bo;Cy\nDi;Ed\n", [{"name": "Bo;Cy"}, {"name": "Di;Ed"}]),
+        ("id;net, EUR\n1;2\n", "3;4,5\n", [{"id": "3", "net, EUR": "4,5"}]),
+    ],
+)
+def test_rows_that_are_added_to_a_csv_file_are_read_like_its_first(tmp_path, first, added, rows):
+    (path := tmp_path / "a.csv").write_text(first)
+    harness = SourceHarness(FileSource, {"path": str(path)})
+    harness.read()
+    path.write_text(first + added)
+    assert values(harness.read())[1:] == rows
 
 
 def test_two_spellings_of_a_table_share_it_where_the_database_ignores_letter_case(tmp_path):

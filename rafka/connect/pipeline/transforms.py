@@ -189,7 +189,9 @@ class _Mask:
         is_plain = not isinstance(key, dict | None) and self._hides(text_of_field(key), record)
         if is_plain or any(field_at(key, name) is not ABSENT for name in names):
             if self.hash_key is None:
-                raise FatalError("a masked field is part of the key, so all keys would be equal: set hash_key")
+                raise FatalError(
+                    "a masked field is part of the key, so all keys would be equal: set hash_key"
+                )
             record = evolve(record, key=self._hidden(key) if is_plain else self._mask(names, key))
         return _changed(record, partial(self._mask, self.fields), key=False)
 

@@ -8,7 +8,7 @@ import re
 import time
 from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
-from typing import BinaryIO, Literal, NamedTuple
+from typing import Any, BinaryIO, Literal, NamedTuple
 
 import attrs
 
@@ -17,7 +17,7 @@ from rafka.core.record.builder import Record
 from rafka.formats.documents import documents, element
 from rafka.formats.encoding import SAMPLE_BYTES, UTF8, detect
 from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, split, text_of, without_marks
-from rafka.formats.table import TableFormat
+from rafka.formats.table import CsvLayout, TableFormat
 
 FileFormat = Literal["csv", "json", "jsonl", "lines"]
 FORMATS: dict[str, FileFormat] = {
@@ -80,6 +80,8 @@ class FileMark:
     header_lines: int = 0
     lines: int = 0
     """The lines between the header and `start`."""
+    layout: list[Any] | None = None
+    """The CsvLayout by which the first rows were read. Later rows alone might suggest another."""
 
 
 class FileEntry(NamedTuple):
@@ -196,6 +198,7 @@ class FileRound:
                 lambda error, cells: _misfit(
                     error.line, error, json.dumps(cells, ensure_ascii=False).encode()
                 ),
+                self._settled,
             )
             yield from table.entries(text, self._notify)
         elif kind == "json":
@@ -207,6 +210,16 @@ class FileRound:
         else:
             for first, lines in split(text):
                 yield from (self._line(number, one) for number, one in enumerate(lines, first) if one.strip())
+
+    def _settled(self, detected: CsvLayout) -> CsvLayout:
+        mark, settings = self.mark, self._settings
+        if mark.layout is None or not (mark.start or mark.records):
+            mark.layout = list(detected)
+        kept = CsvLayout(*mark.layout)
+        return kept._replace(
+            separator=settings.separator or kept.separator,
+            header_line=settings.header_line or kept.header_line,
+        )
 
     def _line(self, number: int, line: bytes) -> InputRecord:
         if self._format == "lines":
