@@ -76,7 +76,7 @@ ERRORS = Metric(
 )  # fmt: skip
 NATIVE_COMMANDS = Metric(
     "rafka_native_commands_total", COUNTER, "Completed commands of the native protocol: OK, BAD or the code of NO.",
-    ("listener", "command", "outcome"),
+    ("listener", "command", "result"),
 )  # fmt: skip
 
 SYNCS = Metric("rafka_sync_duration_seconds", HISTOGRAM, "Duration of fsync and fdatasync calls.", ("kind",))

@@ -1,5 +1,6 @@
 import pytest
 
+from rafka.core.api.consumer_group_heartbeat_request import ConsumerGroupHeartbeatRequest
 from rafka.core.api.delete_groups_request import DeleteGroupsRequest
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest
 from rafka.core.record.batch import Header
@@ -61,10 +62,9 @@ def test_a_member_takes_its_own_place_after_a_restart(world):
 
 
 def test_a_member_whose_group_was_deleted_is_told_to_join_again(world):
-    former, member = world.dial(), world.dial()
-    former.say("j JOIN g (t) MEMBER me", wait_ms=2500)
-    member.say("j JOIN g (t) MEMBER me", wait_ms=10)
-    former.close()  # leaves for both
+    member = world.dial()
+    member.say("j JOIN g (t) MEMBER me", wait_ms=2500)
+    world.connect().ask(ConsumerGroupHeartbeatRequest(group_id="g", member_id="me", member_epoch=-1))
     assert world.connect().ask(DeleteGroupsRequest(groups_names=["g"]), 2).results[0].error_code == 0
     assert member.say(wait_ms=1500)[-1].startswith("j NO [FENCED] the group has dropped")
 

@@ -120,11 +120,9 @@ class JoinCommand(_GroupCommand):
 
     def ended(self) -> None:
         """See `NativeCommand`."""
-        if not (self.epoch or self._is_asking):
-            return
-        if (
-            self.context.members.get(self._key, self) is self
-        ):  # otherwise the member has come back on another connection
+        has_joined = self.epoch or self._is_asking
+        # A member that has come back on another connection stays in the group.
+        if has_joined and self.context.members.get(self._key, self) is self:
             self.context.members.pop(self._key, None)
             self.connection.tell(self._heartbeat(_LEAVING))
 
