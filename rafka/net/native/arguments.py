@@ -54,16 +54,16 @@ class Arguments:
 
     def end(self) -> None:
         """Check that nothing is left."""
-        if self:
+        if self._at < len(self._items):
             _expected("no more", self.peek())
 
     def peek(self) -> Item:
         """Return the next item without taking it; None at the end."""
-        return self._items[self._at] if self else None
+        return self._items[self._at] if self._at < len(self._items) else None
 
     def item(self, what: str) -> Item:
         """Take any item. what: its description, for errors."""
-        if not self:
+        if self._at == len(self._items):
             raise BadCommand(f"{what} is missing")
         self._at += 1
         return self._items[self._at - 1]
@@ -83,8 +83,9 @@ class Arguments:
     def options(self, *keywords: str) -> Iterator[str]:
         """Take keywords in any order, each at most once, for as long as there are any."""
         left = list(keywords)
-        while found := next(filter(self.has, left), None):
+        while isinstance(item := self.peek(), str) and (found := item.upper()) in left:
             left.remove(found)
+            self._at += 1
             yield found
 
     def inner(self, what: str) -> "Arguments":
@@ -134,7 +135,7 @@ class Arguments:
         """Take a time, and return it in milliseconds since 1970."""
         what = "a time in milliseconds, or such as 2026-01-31T12:00:00Z,"
         text = self.atom(what)
-        found = _DATE_TIME.fullmatch(text)
+        found = None if text.isdecimal() else _DATE_TIME.fullmatch(text)
         if found is None:
             return number_of(text, what, 0, INT64_MAX)
         year, month, day, *clock = map(int, found.groups()[:6])
@@ -148,9 +149,8 @@ class Arguments:
 
 def number_of(text: str, what: str, low: int = 0, high: int = INT64_MAX) -> int:
     """Read a number within bounds."""
-    if not (text.isdecimal() and len(text) <= 19):
-        _expected(what, text)
-    return int(text) if low <= int(text) <= high else _expected(f"{what} from {low} to {high}", text)
+    number = int(text) if text.isdecimal() and len(text) <= 19 else _expected(what, text)
+    return number if low <= number <= high else _expected(f"{what} from {low} to {high}", text)
 
 
 def text_of(data: bytes, what: str) -> str:

@@ -23,7 +23,7 @@ from rafka.net.native.commands.command import CommandContext, NativeCommand
 from rafka.net.native.commands.table import BEFORE_LOGIN, COMMANDS
 from rafka.net.native.login_gate import EARLY_COMMANDS_MAX
 from rafka.net.native.plain_append import PlainAppender
-from rafka.net.native.syntax import TAG, sentence
+from rafka.net.native.syntax import TAG, Item, sentence
 from rafka.net.session import ClientRequest
 
 WORK_MAX: Final = 2_000
@@ -188,9 +188,8 @@ class NativeSession:
         connection, command = self._connection, self._next
         if command is None or (not command.items and connection.on_line is not None):
             return True
-        name = command.items[1] if len(command.items) > 1 else None
-        return not connection.others and (
-            not connection.appends or (isinstance(name, str) and name.upper() == "APPEND")
+        return not (
+            connection.others or (connection.appends and _atom_at(command.items, 1).upper() != "APPEND")
         )
 
     def _start(self, command: ParsedCommand) -> None:
@@ -202,12 +201,9 @@ class NativeSession:
         is_shut = gate is not None and not gate.is_open
         if is_shut and connection.commands > EARLY_COMMANDS_MAX:
             raise RemoteProtocolError(f"more than {EARLY_COMMANDS_MAX} commands came before the login")
-        if items and isinstance(items[0], str) and items[0].upper() == "HOST:":
-            raise RemoteProtocolError(
-                "this is not HTTP"
-            )  # or a web page could send commands in a request's body
-        tag, name = (one if isinstance(one, str) else "" for one in [*items[:2], None, None][:2])
-        name = name.upper()
+        tag, name = _atom_at(items, 0), _atom_at(items, 1).upper()
+        if tag.upper() == "HOST:":  # or a web page could send commands in the body of a request
+            raise RemoteProtocolError("this is not HTTP")
         if tag.upper() == "DONE" and len(items) == 1:
             for standing in list(connection.standing.values()):
                 standing.stop()
@@ -225,6 +221,11 @@ class NativeSession:
 
     def _say(self, line: str) -> None:
         self._connection.output.append(sentence(line) + b"\r\n")
+
+
+def _atom_at(items: list[Item], index: int) -> str:
+    item = items[index] if index < len(items) else None
+    return item if isinstance(item, str) else ""
 
 
 def _unknown(tag: str, name: str) -> str:

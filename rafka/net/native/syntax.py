@@ -13,6 +13,7 @@ TAG: Final = rb"(?!(?i:OK|NO|BAD|BYE|DONE)(?![\w.-]))[\w.-]{1,32}"
 _TOKEN: Final = re.compile(
     rb'[ \t]*+(?:([^\x00-\x20"()\[\\\]{}\x7f-\xff]++)|"((?:[^\0\r"\\]++|\\["\\])*+)"|(.))', re.DOTALL
 )
+_CLOSING: Final = b"", b"", b")"
 _ESCAPE: Final = re.compile(rb"\\(.)")
 _is_quotable: Final = re.compile(rb"[ !#-\[\]-~]{0,200}").fullmatch
 _UNPRINTABLE: Final = re.compile(r"[\x00-\x1f\x7f]")
@@ -34,32 +35,38 @@ class ItemParser:
 
     def add_line(self, line: bytes) -> None:
         """Add the items of a line, without its end and its literal's announcement. Raises BadCommand."""
-        for token in _TOKEN.finditer(line.rstrip(b" \t")):
-            atom, quoted, other = token.groups()
+        tokens: list[tuple[bytes, bytes, bytes]] = _TOKEN.findall(line.rstrip(b" \t"))
+        items = self._open[-1]
+        for atom, quoted, other in tokens:
             if atom:
-                self.add(None if atom.upper() == b"NIL" else atom.decode())
-            elif quoted is not None:
-                self.add(_ESCAPE.sub(rb"\1", quoted) if b"\\" in quoted else quoted)
+                items.append(None if len(atom) == 3 and atom.upper() == b"NIL" else atom.decode())
+            elif not other:
+                items.append(_ESCAPE.sub(rb"\1", quoted) if b"\\" in quoted else quoted)
             elif other == b"(" and len(self._open) <= DEPTH_MAX:
                 inner: list[Item] = []
-                self.add(inner)
-                self._open.append(inner)
+                items.append(inner)
+                self._open.append(items := inner)
             elif other == b")" and len(self._open) > 1:
                 self._open.pop()
+                items = self._open[-1]
             else:
                 raise BadCommand(_misplaced(other))
+        self._count(len(tokens) - tokens.count(_CLOSING))
 
-    def add(self, item: Item) -> None:
-        """Add one item. Raises BadCommand."""
-        self.count += 1
-        if self.count > ITEMS_MAX:
-            raise BadCommand(f"a command has at most {ITEMS_MAX} items: split it")
-        self._open[-1].append(item)
+    def add(self, literal: bytes) -> None:
+        """Add a literal. Raises BadCommand."""
+        self._open[-1].append(literal)
+        self._count(1)
 
     def end(self) -> None:
         """Check that the command is whole. Raises BadCommand."""
         if len(self._open) > 1:
             raise BadCommand("a list lacks its )")
+
+    def _count(self, more: int) -> None:
+        self.count += more
+        if self.count > ITEMS_MAX:
+            raise BadCommand(f"a command has at most {ITEMS_MAX} items: split it")
 
 
 def _misplaced(character: bytes) -> str:
