@@ -54,7 +54,9 @@ def main():
         admin.create_topic(CHANGELOG, partitions=PARTITIONS, configs={"cleanup.policy": "compact"})
         admin.alter_group_offsets("bench", {TopicPartition("keys", at): 0 for at in range(PARTITIONS)})
         write(bootstrap, CHANGELOG, changelog(count))
-        write(bootstrap, "keys", batches_of((b"new-%d" % number, 1, 0) for number in range(100)))
+        write(
+            bootstrap, "keys", batches_of((b"new-%d" % at, 1, time.time_ns() // 10**6) for at in range(100))
+        )
         began = time.monotonic()
         with started([sys.executable, "-m", "rafka", *run, "-b", bootstrap], folder / "log") as process:
             await_commits(admin, "keys", process, stall_s=3600)

@@ -32,5 +32,7 @@ def run_seed(seed, *, brokers=None, every_effect=False):
         failure = f"{case.__name__}: {error}"
     except Exception:  # noqa: BLE001 – a bug of the engine or the broker
         failure = f"{case.__name__}: seed {seed}\n{traceback.format_exc()}"
+    if seed % 20 == 0:
+        gc.collect()  # a world is one large cycle
     counts["CPU-seconds"] = time.process_time() - began
     return counts, failure

@@ -262,6 +262,15 @@ def test_a_store_that_would_be_read_as_something_else_is_refused(site):
         upgrade(summing, site.broker.bootstrap, name=site.name)
 
 
+def test_records_that_were_deleted_unread_are_named_and_leave_no_lag(site, admin, caplog):
+    site.count("a")
+    site.send("a", "a")
+    admin.delete_records({TopicPartition(site.source, 0): 3})
+    with caplog.at_level(logging.WARNING, "rafka.streams"), site.app():
+        until(lambda: site.broker.committed(site.name)[site.source, 0] == 3, "the gap is committed")
+    assert "offsets 1 to 2 were deleted before they were read" in caplog.text
+
+
 def test_processed_records_of_a_repartition_topic_are_deleted(site, admin):
     site.send(*KEYS)
     with site.app(site.events.key_by(lambda _: "a").count(name="all").to(site.sink), purge_interval_ms=20):

@@ -89,6 +89,8 @@ class TaskReplica:
     @property
     def is_dirty(self) -> bool:
         """Whether it may have something to commit."""
+        if self.task is None:
+            return False
         return self.is_touched or any(feed.position != self._sealed[feed.place] for feed in self.inputs)
 
     def status(self) -> TaskStatus:
@@ -133,12 +135,12 @@ class TaskReplica:
         for place in sorted(found.inputs, key=lambda place: place.topic not in self.plan.table_topics):
             topic_id, start, end = found.inputs[place]
             offset = found.committed[place].offset if place in found.committed else start
+            self.committed[place] = self._sealed[place] = offset
             if offset < start:
                 self._around.note(
                     f"{place}: offsets {offset} to {start - 1} were deleted before they were read"
                 )
             self.inputs.append(PartitionFeed(place, topic_id, max(offset, start), end, self._around.codecs))
-        self.committed = self._sealed = {feed.place: feed.position for feed in self.inputs}
 
     def _open_store(self, store: StorePlan, found: TaskOpening, wall_ms: int) -> None:
         place, storage = TopicPartition(store.changelog_topic, self.partition), self._around.storage
