@@ -1,0 +1,214 @@
+"""The worker against a real broker: transactions, fencing, dead letters, offsets and outages."""
+
+import json
+import threading
+import time
+
+import attrs
+import pytest
+
+import rafka.testing
+from rafka.client import Producer
+from rafka.client.reports.dead_letters import origin_of
+from rafka.connect import ConnectRecord, FatalError, SourceBatch
+from rafka.connect.connectors.files.sink import FileSink, FileSinkSettings
+from rafka.connect.pipeline.registry import RegistrySettings
+from rafka.connect.pipeline.topics import TopicSinkSettings, TopicSourceSettings
+from rafka.connect.worker.task import ConnectTask
+from rafka.web.clients import ClusterAccess
+from rafka.web.registry.app import registry_app
+from tests.connect.services import wait_until
+from tests.connect.support import Collect, Count, CountSettings, committed, drain, running, unique, values
+from tests.web.support import served
+
+
+def counting(name, up_to, kind=Count, **more):
+    writes = TopicSinkSettings(topic=name)
+    return ConnectTask(pipeline=name, connector=kind, settings=CountSettings(up_to), writes=writes, **more)
+
+
+def collecting(name, into, kind=Collect, start="earliest", **more):
+    reads = TopicSourceSettings(topic=(name,), start=start)
+    return ConnectTask(pipeline=name, connector=kind, settings=into, reads=reads, **more)
+
+
+def numbers(broker, topic):
+    return [one["n"] for one in values(committed(broker, topic))]
+
+
+def test_a_source_resumes_at_positions_that_are_stored_as_kafka_connect_does(broker):
+    name = unique()
+    assert drain(broker, counting(name, 4)).written == 4
+    assert drain(broker, counting(name, 9)).written == 5
+    assert numbers(broker, name) == list(range(9))
+    last = committed(broker, f"connect-{name}-offsets")[-1]
+    assert (last.key, last.value) == (b'["%s",{"stream":"count"}]' % name.encode(), b"9")
+
+
+def test_a_zombie_source_is_fenced(broker):
+    name, frozen, thawed = unique(), threading.Event(), threading.Event()
+
+    class Zombie(Count):
+        def poll(self, timeout_s):
+            if self.next:
+                frozen.set()
+                thawed.wait(60)
+            return super().poll(timeout_s)
+
+    with pytest.raises(FatalError, match="taken over"), running(broker, counting(name, 9, Zombie)) as zombie:
+        frozen.wait(60)
+        drain(broker, counting(name, 9))
+        thawed.set()
+        wait_until(lambda: zombie.progress.state == "failed")
+    assert numbers(broker, name) == list(range(9))
+
+
+def test_a_source_that_goes_away_is_waited_for(broker):
+    name, outages = unique(), [3, 6]
+
+    class Flaky(Count):
+        def poll(self, timeout_s):
+            batch = super().poll(timeout_s)
+            if self.next in outages:
+                outages.remove(self.next)
+                raise ConnectionResetError("gone")
+            return batch
+
+    assert drain(broker, counting(name, 9, Flaky)).retries == 2
+    assert numbers(broker, name) == list(range(9))
+
+
+def test_a_record_that_is_too_large_becomes_a_shortened_dead_letter(broker):
+    class Large(Count):
+        def poll(self, timeout_s):
+            return SourceBatch([ConnectRecord(b"x" * 3_000_000), ConnectRecord({"n": 1})], is_last=True)
+
+    name = unique()
+    with pytest.raises(FatalError, match=r"more than max_record .* set dead_letters"):
+        drain(broker, counting(name, 0, Large))
+    drain(broker, counting(name, 0, Large, dead_letters=f"{name}.dlq"))
+    assert numbers(broker, name) == [1]
+    (letter,) = committed(broker, f"{name}.dlq")
+    assert dict(letter.headers)["__connect.errors.truncated.from"] == b"3000000"
+
+
+def test_a_sink_reads_only_committed_records_and_resumes_with_its_group(broker):
+    name, rows = unique(), []
+    broker.create_topic(name)
+    with Producer(broker.bootstrap, transactional_id=name) as producer:
+        with pytest.raises(KeyError), producer.transaction():
+            producer.send(name, b'{"n": "aborted"}')
+            raise KeyError
+        with producer.transaction():
+            producer.send(name, b'{"n": 1}')
+    drain(broker, collecting(name, rows))
+    broker.produce(name, b'{"n": 2}')
+    assert drain(broker, collecting(name, rows)).lag == {"records": 0}
+    assert rows == [{"n": 1}, {"n": 2}]
+
+
+def test_a_sink_sets_aside_what_it_cannot_read_or_write(broker):
+    name, rows = unique(), []
+    broker.produce(name, b'{"n": 0}', b"{", b'{"bad": 2}', b'{"n": 3}')
+    with pytest.raises(FatalError, match=f"offset 1 of {name}-0 is rejected: it is not JSON"):
+        drain(broker, collecting(name, rows))
+    progress = drain(broker, collecting(name, rows, dead_letters=f"{name}.dlq"))
+    assert (progress.read, progress.written, progress.rejected) == (4, 2, 2)
+    assert rows == [{"n": 0}, {"n": 3}]
+    letters = committed(broker, f"{name}.dlq")
+    assert [(one.value, origin_of(one.headers).offset) for one in letters] == [(b"{", 1), (b'{"bad": 2}', 2)]
+
+
+def test_a_sinks_own_offsets_beat_the_groups(broker):
+    name, rows, stored = unique(), [], [2]
+
+    class Keeper(Collect):
+        def stored_offsets(self, partitions):
+            return dict.fromkeys(partitions, stored[0])
+
+    broker.produce(name, *(b'{"n": %d}' % n for n in range(3)))
+    drain(broker, collecting(name, []))
+    drain(broker, collecting(name, rows, Keeper))
+    assert rows == [{"n": 2}]
+    stored[0] = 50
+    with pytest.raises(FatalError, match="made anew"):
+        drain(broker, collecting(name, rows, Keeper))
+
+
+def test_a_sink_that_starts_at_the_end_misses_nothing_while_it_is_down(broker):
+    name, rows = unique(), []
+    broker.produce(name, b'{"n": 0}')
+    drain(broker, collecting(name, rows, start="latest"))
+    broker.produce(name, b'{"n": 1}')
+    drain(broker, collecting(name, rows, start="latest"))
+    assert rows == [{"n": 1}]
+
+
+def test_a_copy_commits_records_with_their_offsets(broker):
+    name = unique()
+    broker.produce(name, b'{"n": 0}', b'{"n": 1}')
+    task = collecting(name, None, None, writes=TopicSinkSettings(topic="{topic}.copy"))
+    drain(broker, task)
+    broker.produce(name, b'{"n": 2}')
+    drain(broker, task)
+    assert numbers(broker, f"{name}.copy") == [0, 1, 2]
+    with pytest.raises(FatalError, match="a topic that it reads"):
+        drain(broker, attrs.evolve(task, pipeline=unique(), writes=TopicSinkSettings()))
+
+
+def test_avro_is_written_and_read_by_a_registry(broker):
+    name, rows = unique(), []
+    schema = {"type": "record", "name": "Count", "fields": [{"name": "n", "type": "long"}]}
+    broker.produce(name, b'{"n": 1}', b'{"n": "x"}')
+    with served(registry_app(ClusterAccess(broker.bootstrap))) as client:
+        avro = {"format": "registry", "registry": RegistrySettings(url=str(client.base_url))}
+        writes = TopicSinkSettings(topic=f"{name}.avro", **avro)
+        task = collecting(name, None, None, writes=writes, dead_letters=f"{name}.dlq")
+        with pytest.raises(FatalError, match="Register a schema"):
+            drain(broker, task)
+        client.post(f"/subjects/{name}.avro-value/versions", json={"schema": json.dumps(schema)})
+        assert drain(broker, task).rejected == 1
+        reads = TopicSourceSettings(topic=(f"{name}.avro",), **avro)
+        drain(broker, attrs.evolve(collecting(unique(), rows), reads=reads))
+    assert (broker.records(f"{name}.avro"), rows) == ([(None, b"\0\0\0\0\1\2")], [{"n": 1}])
+
+
+def test_two_instances_share_partitions_and_write_each_record_once(broker, tmp_path):
+    name, path, sent = unique(), tmp_path / "out.txt", []
+    broker.create_topic(name, 2)
+    task = collecting(name, FileSinkSettings(path=path), FileSink)
+
+    def send():
+        for partition in (0, 1):
+            sent.append(str(len(sent)))
+            broker.produce(name, sent[-1], partition=partition)
+        return wait_until(lambda: path.exists() and set(path.read_text().split()) == set(sent))
+
+    with running(broker, task, "0"):
+        send()
+        with running(broker, task, "1") as second:
+            wait_until(lambda: send() and second.progress.written)
+    assert sorted(path.read_text().split()) == sorted(sent)
+
+
+def test_a_source_and_a_sink_outlast_a_crash_of_the_broker(tmp_path):
+    path, allowed = tmp_path / "out.jsonl", [6]
+
+    class Held(Count):
+        def poll(self, timeout_s):
+            return super().poll(timeout_s) if self.next < allowed[0] else time.sleep(0.01)
+
+    def lines():
+        return path.read_text().splitlines() if path.exists() else []
+
+    with (
+        rafka.testing.broker(topics={"n": 1}, settings={"group.initial.rebalance.delay.ms": 0}) as broker,
+        running(broker, counting("n", 30, Held)),
+        running(broker, collecting("n", FileSinkSettings(path=path), FileSink)),
+    ):
+        wait_until(lines)
+        broker.kill()
+        allowed[0] = 30
+        broker.start()
+        wait_until(lambda: len(lines()) >= 30)
+    assert [json.loads(line)["n"] for line in lines()] == list(range(30))
