@@ -8,6 +8,8 @@ The first word after the fence says what a block is:
     output             what the block before it printed, exactly
     toml, json         a file for --config, which must be accepted; any JSON
     java, c, go, js    a client's example, which tests/matrix/test_client_pages.py runs; csharp is not run
+    sql, yaml, properties, python flink, python spark
+                       a file for another engine, which tests/jvm/engines runs
     transcript         a session of the native protocol, which tests/net/native/test_transcripts.py replays
     text, abnf         none of these
 
@@ -116,6 +118,8 @@ class Reader:
                 (self.work / "rafka.toml").write_text(block.code, "utf-8")
                 Settings.from_pairs(read_config(str(self.work / "rafka.toml")))
             case ["transcript", *_] | ["abnf" | "java" | "c" | "go" | "js" | "csharp"]:
+                pass
+            case ["sql" | "yaml" | "properties"] | ["python", "flink" | "spark"]:
                 pass
             case other:
                 assert other == ["text"], "a fence says bash, python, output, toml, json or text"

@@ -44,7 +44,7 @@ def made(name: str, *made_from: Path, cache: Path = CACHE) -> Iterator[tuple[Pat
 def jars(kind: str) -> Path:
     """The directory of what `kind`.xml depends on, fetched from Maven Central if it is not here yet."""
     pom = HERE / f"{kind}.xml"
-    with made(kind, pom) as (directory, empty):
+    with made(pom.stem, pom) as (directory, empty):
         if empty:
             goal = [
                 "dependency:copy-dependencies",
@@ -53,7 +53,7 @@ def jars(kind: str) -> Path:
             ]
             done = run(["mvn", "-q", "-B", "-f", str(pom), *goal], seconds=500)
             assert done.returncode == 0, done.stdout + done.stderr
-        assert any(directory.glob("kafka-clients-*.jar")), directory
+        assert any(directory.glob("*kafka*.jar")), directory
     return directory
 
 
