@@ -82,13 +82,13 @@ class Shop:
 
         engine.until(is_ahead, "a transaction has results")
 
-    def close_and_compare(self, engine):
+    def close_and_compare(self, engine, arranged=list):
         """Close all windows by later orders in every partition, and compare each customer's results."""
         self._time += 600_000
         self._sell(CUSTOMERS, least=1)
         engine.until(lambda: self._read() or set(self.committed) >= set(self.expected) or self._is_wrong(), "the end")
         assert {partition for partition, _, _ in self.expected} == set(range(PARTITIONS["totals"]))
-        assert by_place(self.committed) == by_place(self.expected)
+        assert by_place(arranged(self.committed)) == by_place(arranged(self.expected))
 
     def _is_wrong(self):
         return not set(self.committed) <= set(self.expected)
@@ -114,7 +114,7 @@ def kill_and_resume_flink(shop, folder, *command):
         with (folder / "config.yaml").open("a") as config:
             config.writelines(f"{line}\n" for line in lines)
 
-    configure("rest.bind-address: 127.0.0.1", "rest.bind-port: 0", "jobmanager.bind-host: 127.0.0.1")
+    configure("rest.bind-address: 127.0.0.1", "jobmanager.bind-host: 127.0.0.1")
     with until_killed(folder, *command, FLINK_CONF_DIR=folder) as flink:
         shop.advance(flink)
         shop.get_ahead_of_the_commits(flink)
@@ -128,7 +128,7 @@ def kill_and_resume_flink(shop, folder, *command):
 
 def test_flink_sql_commits_each_result_once_although_it_is_killed(shop, tmp_path):
     client = ["java", "-cp", f"{jars('engines/flink')}/*", "org.apache.flink.table.client.SqlClient"]
-    options = ["-i", "tables.sql", "-f", "totals.sql", "--history", "history"]
+    options = ["-i", "tables.sql", "-f", "totals.sql", "--history", tmp_path / "history"]
     kill_and_resume_flink(shop, tmp_path, *client, *options)
 
 
@@ -154,4 +154,4 @@ def test_spark_writes_the_same_results(shop, tmp_path):
     command += ["--driver-memory", "600m", "--conf", "spark.ui.enabled=false", "totals_spark.py"]
     with until_killed(tmp_path, *command, PYSPARK_PYTHON=python, SPARK_LOCAL_IP="127.0.0.1") as spark:
         shop.advance(spark)
-        shop.close_and_compare(spark)
+        shop.close_and_compare(spark, sorted)  # a batch has its windows in no order
