@@ -148,3 +148,25 @@ def transactions(wire, random, name):
 def test_transactional_requests_get_kafkas_answers(apache, bootstrap, seed):
     steps = compare(transactions, seed, apache, bootstrap)
     assert ("commit", ErrorCode.NONE) in [step[1:3] for step in steps[2:]]
+
+
+def resumed_commits(wire, _random, name):
+    """Flink commits a checkpoint's transactions again when it resumes, by a producer that knows only protocol 1."""
+    create(wire.address, name, retention_ms=-1)
+    producer = RawProducer(wire.ask, name, name, 2)
+    wire.find_coordinator(name, 1)
+    for was_committed in (False, True):
+        assert restart(producer) == ErrorCode.NONE
+        producer.send(0, b"%d" % was_committed)
+        resumed = copy(producer)
+        resumed.protocol = 1
+        if was_committed:
+            assert producer.end(True, 5) == ErrorCode.NONE
+        for _ in range(2):
+            settled(producer)
+            yield resumed.end(True, 4), settled(producer), read_committed(wire.ask, name, 0)
+
+
+def test_a_commit_that_flink_repeats_gets_kafkas_answers(apache, bootstrap):
+    codes = [code for code, *_ in compare(resumed_commits, 0, apache, bootstrap)]
+    assert codes == [ErrorCode.NONE] * 2 + [ErrorCode.PRODUCER_FENCED] * 2

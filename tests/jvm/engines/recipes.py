@@ -12,7 +12,7 @@ from tests.clients.support import until
 from tests.jvm.support import FLAGS, LOGGING, made, run
 from tests.test_docs import ROOT, blocks
 
-JAVA_OPTIONS = [*FLAGS, "-Xmx512m", LOGGING]
+JAVA_OPTIONS = [*FLAGS, "-Xmx512m", LOGGING]  # the last size wins
 PATIENCE_S = 300
 FILE_NAME = re.compile(r"(?:#|--|//) (\w+\.\w+)\n")
 

@@ -142,7 +142,10 @@ def test_kafka_streams_writes_the_same_results(shop, tmp_path):
 @pytest.mark.timeout(1800)
 def test_pyflink_commits_each_result_once_although_it_is_killed(shop, tmp_path):
     (connector,) = jars("engines/flink").glob("flink-sql-connector-kafka-*.jar")
-    kill_and_resume_flink(shop, tmp_path, environment_of("apache-flink==2.2.1"), "totals_flink.py", connector)
+    python, config = environment_of("apache-flink==2.2.1"), tmp_path / "config.yaml"
+    (original,) = python.parents[1].glob("lib/*/site-packages/pyflink/conf/config.yaml")
+    config.write_text(f"{original.read_text()}\n{config.read_text()}")
+    kill_and_resume_flink(shop, tmp_path, python, "totals_flink.py", connector)
 
 
 @pytest.mark.engines
