@@ -9,6 +9,7 @@
     authentication default, with SASL between nodes and clients that log in: see authentication/client.py
     streams        default, with a streams group in place of most other clients: see streams/oracle.py
     tenants        default, with two tenants that are deleted and created again: see tenants/oracle.py
+    native         default, with clients of the native protocol on the same topics: see native/oracle.py
     acls           default, with users whose rights change while they work: see acls/oracle.py
     transactions   default, with transactional producers in place of most other clients: see transactions/oracle.py
     beyond-budget  everything, and disks that lie about syncs
@@ -16,7 +17,7 @@
     pipeline       default, with rafka.client's transactions and new groups: see pipeline/oracle.py
     share          default, with the consumers of a share group: see share/oracle.py
     encryption     default, with encrypted topics and disks that damage bytes: see encryption/oracle.py
-    receipts       default, with hash trees and disks that damage bytes or are replaced: see receipts/oracle.py
+    receipts       default, with hash trees and disks that damage bytes: see receipts/oracle.py
     exhaustive     every crash of a small run, with every resulting disk state: see runs/crash_enumeration.py
 
 A TOML file may start from one of these:
@@ -117,6 +118,22 @@ PROFILES: Mapping[str, Profile] = {
         flush_os=0.0,
         knobs={"tenant_clients": 2, "producers": 1, "readers": 0, "groups": 0, "has_admin": False},
     ),
+    "native": Profile(
+        "native",
+        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        flush_os=0.0,
+        knobs={
+            "native_clients": 2,
+            "producers": 1,
+            "readers": 1,
+            "groups": 0,
+            "topics": 1,
+            "compacts": False,
+            "retention_ms": -1,
+            "retention_bytes": -1,
+            "offsets_retention_minutes": 1_000_000,
+        },
+    ),
     "acls": Profile(
         "acls",
         _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
@@ -184,7 +201,7 @@ PROFILES: Mapping[str, Profile] = {
     "encryption": Profile("encryption", _swarm(*ALL, without=LYING + REPLACING), knobs={"encrypts": True}),
     "receipts": Profile(
         "receipts",
-        _swarm(*ALL, without=LYING),
+        _swarm(*ALL, without=LYING + REPLACING),
         knobs={
             "provers": 2,
             "producers": 1,

@@ -1,7 +1,8 @@
 """One query with its database and its spools. What does not fit into memory goes to one directory."""
 
+import os
 from collections.abc import Collection, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from difflib import get_close_matches
 from glob import glob
 from pathlib import Path
@@ -17,6 +18,8 @@ from rafka.sql.results import QueryResult
 from rafka.sql.spool import TopicSpool
 from rafka.sql.statement import SqlStatement
 
+THREAD_BYTES = 250_000_000
+"""The memory that one of DuckDB's threads needs to read and sort, however little data there is."""
 _UNKNOWN_FIELD = (
     "Referenced column",
     "does not have a column named",
@@ -60,8 +63,16 @@ class SqlSession:
 
     def result(self) -> QueryResult:
         """Return the query's result over what the spools hold. It is computed as it is fetched."""
+        with suppress(duckdb.BinderException, UnknownField):
+            return self._bound(has_untyped_nulls=False)
+        return self._bound(
+            has_untyped_nulls=True
+        )  # the query may take such a field for a number or an object
+
+    def _bound(self, *, has_untyped_nulls: bool) -> QueryResult:
         for topic, spool in self.spools.items():
-            self._database.execute(f"CREATE OR REPLACE VIEW {quoted(topic)} AS {spool.select()}")
+            select = spool.select(has_untyped_nulls=has_untyped_nulls)
+            self._database.execute(f"CREATE OR REPLACE VIEW {quoted(topic)} AS {select}")
         try:
             return QueryResult(self._database, self._database.sql(self.statement.text))
         except duckdb.BinderException as error:
@@ -86,6 +97,7 @@ def sql_session(text: str, memory_bytes: int) -> Iterator[SqlSession]:
         settings: dict[str, Any] = {
             "memory_limit": f"{memory_bytes}B",
             "temp_directory": str(Path(directory, "overflow")),
+            "threads": max(1, min(os.cpu_count() or 1, memory_bytes // THREAD_BYTES)),
             "autoinstall_known_extensions": False,
             "python_enable_replacements": False,
         }
@@ -97,3 +109,7 @@ def sql_session(text: str, memory_bytes: int) -> Iterator[SqlSession]:
             raise RafkaError("the query needs more memory: raise --memory, or read fewer records") from None
         except duckdb.Error as error:
             raise RafkaError(str(error)) from None
+        except RuntimeError as error:
+            if str(error) == "Query interrupted":  # all that DuckDB tells of a signal
+                raise KeyboardInterrupt from None
+            raise

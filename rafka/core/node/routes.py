@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Protocol
 
 from rafka.core.api_rules import RULES, Family
 from rafka.core.config.settings import Settings
-from rafka.core.coordinator.group.shard import GroupShard
 from rafka.core.node.config.local_resources import CONFIG_APIS, LocalResources
 from rafka.core.node.coordinators.runtime import CoordinatorRuntime
 from rafka.core.node.coordinators.table import Coordinators
@@ -26,6 +25,7 @@ from rafka.core.node.share.routes import ShareRoutes
 from rafka.core.node.transactions.routes import TransactionRoutes
 
 if TYPE_CHECKING:
+    from rafka.core.coordinator.group.shard import GroupShard
     from rafka.core.node.cluster.membership import ClusterMembership
 
 
@@ -40,7 +40,7 @@ class RoutedParts(Protocol):
     queries: PartitionQueries
     events: PartitionEvents
     coordinators: Coordinators
-    groups: CoordinatorRuntime[GroupShard]
+    groups: "CoordinatorRuntime[GroupShard]"
     telemetry: TelemetryHandler
     control: ControllerRuntime
     quorum: RaftManager

@@ -14,7 +14,7 @@ cut off and disconnect it, like a ScriptedClient.
 from collections.abc import Callable, Generator
 from typing import Any, Protocol, TypeAlias
 
-from rafka.client.machine import ClientMachine
+from rafka.client.machine import DrivenMachine
 from rafka.client.outputs import Dial, FetchToken, HangUp, Pending, Settled, Transmit
 from rafka.core.machine import Address
 from rafka.core.shape import value
@@ -56,7 +56,7 @@ class LibraryClient:
     def __init__(
         self,
         name: str,
-        machine: ClientMachine,
+        machine: DrivenMachine,
         user: Callable[[], User],
         world: LibraryEnvironment,
         chance: RandomStream,
@@ -143,6 +143,10 @@ class LibraryClient:
     def sleep(self, duration_ns: int) -> None:
         """Pause the client's process. Events that arrive meanwhile are handled afterwards."""
         self.sleeps_until = max(self.sleeps_until, self._world.time_ns + duration_ns)
+
+    def hurry(self) -> None:
+        """Give the machine a turn, after a call from outside its user code."""
+        self._world.at(self._world.time_ns, self._schedule_turn, None)
 
     def _is_asleep(self, action: Callable[[Any], None], subject: object) -> bool:
         """Return whether the process is paused or dead. If it is paused, schedule `action` for its resumption."""

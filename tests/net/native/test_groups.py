@@ -1,6 +1,10 @@
 import pytest
 
+from rafka.core.api.delete_groups_request import DeleteGroupsRequest
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest
+from rafka.core.record.batch import Header
+from rafka.core.record.builder import build_batch
+from rafka.core.record.crc32c import crc32c
 from tests.net.native.world import NativeWorld, hash_in, records
 
 
@@ -56,6 +60,28 @@ def test_a_member_takes_its_own_place_after_a_restart(world):
     assert assigned(world.dial().say("j JOIN g (t) MEMBER me", wait_ms=500)) == ["1 (t/0 t/1)"]
 
 
+def test_a_member_whose_group_was_deleted_is_told_to_join_again(world):
+    former, member = world.dial(), world.dial()
+    former.say("j JOIN g (t) MEMBER me", wait_ms=2500)
+    member.say("j JOIN g (t) MEMBER me", wait_ms=10)
+    former.close()  # leaves for both
+    assert world.connect().ask(DeleteGroupsRequest(groups_names=["g"]), 2).results[0].error_code == 0
+    assert member.say(wait_ms=1500)[-1].startswith("j NO [FENCED] the group has dropped")
+
+
+@pytest.mark.parametrize("is_cut", [True, False])
+def test_a_member_that_comes_back_replaces_its_old_connection(world, is_cut):
+    old, new = world.dial(), world.dial()
+    old.say("j JOIN g (t) MEMBER me", wait_ms=2500)
+    assert assigned(new.say("j JOIN g (t) MEMBER me")) == ["1 (t/0 t/1)"]
+    if is_cut:
+        old.close()
+    assert new.say("s STORE t/0 g 1", wait_ms=3000) == ["s OK"]
+    assert is_cut or old.say()[0].startswith("j NO [FENCED]")
+    new.close()
+    assert not world.server.listener_protocols["NATIVE"].members
+
+
 @pytest.fixture
 def worker(world):
     client = world.dial()
@@ -81,6 +107,26 @@ def test_records_are_accepted_released_and_rejected_by_their_hashes(world, worke
     assert deliveries(worker.say(wait_ms=15_000)) == [(2, 3)]
 
 
+def test_a_record_that_another_member_has_accepted_is_not_held(world, worker):
+    world.produce("t", [b"x"] * 100)  # uses up the credit
+    digest = hash_in(worker.say(wait_ms=100)[0])
+    other = world.dial()
+    for _ in range(2):
+        worker.say("n NOOP", wait_ms=16_000)
+    lines = other.say("i IDLE t/0 SHARE q CREDIT 1", wait_ms=100)
+    assert (deliveries(lines), other.code(f"ACK i {digest}", 100)) == ([(0, 2)], "OK")
+    assert worker.code(f"ACK i {digest}", 100) == "NO NOTHELD"
+
+
+def test_a_record_that_is_accepted_while_it_waits_for_credit_is_not_pushed_again(world, worker):
+    world.produce("t", [b"x" * 100_000, b"y"])
+    small = hash_in(worker.say(wait_ms=100)[1])  # leaves a credit of 1
+    worker.say("c CREDIT 1", wait_ms=16_000)
+    assert deliveries(worker.say("n NOOP", wait_ms=16_000)) == [(0, 2)]
+    assert worker.code(f"ACK i {small}", 100) == "OK"
+    assert deliveries(worker.say("c CREDIT 500", wait_ms=100)) == []
+
+
 def test_the_end_of_an_idle_releases_its_records(world, worker):
     world.produce("t", [b"a"])
     assert records(worker.say(wait_ms=100)) == [0]
@@ -94,3 +140,12 @@ def test_a_share_group_gets_no_more_than_the_credit(world, worker):
     world.produce("t", [b"x"] * 300)
     assert len(records(worker.say(wait_ms=100))) == 100
     assert records(world.dial().say("i IDLE t/0 SHARE q CREDIT 2", wait_ms=100)) == [100, 101]
+
+
+def test_the_records_behind_an_unreadable_batch_reach_a_share_group(world, worker):
+    batches = [build_batch([value], timestamp=world.now.wall) for value in (b"a", b"bad", b"c")]
+    batches[1][61] += 20
+    batches[1][17:21] = crc32c(memoryview(batches[1])[21:]).to_bytes(4)
+    partition = world.node.partitions.find("t", 0)
+    world.node.partitions.append(partition, [(memoryview(one), Header(one)) for one in batches], world.now)
+    assert deliveries(worker.say(wait_ms=1000)) == [(0, 1), (2, 1)]

@@ -104,6 +104,8 @@ class JoinCommand(_GroupCommand):
     def send(self, _: None) -> None:
         if self.epoch and self.connection.now.mono - self.connection.heard_ns > SILENCE_MS_MAX * MS:
             raise Refused("FENCED", "the member has been silent: send a NOOP every 10 seconds")
+        if self.epoch and self.context.members.get(self._key) is not self:
+            raise Refused("FENCED", "the member has joined again on another connection")
         self._is_asking, self._has_news = True, False
         self.ask(self._heartbeat(self.epoch), self._answered)
 
@@ -118,8 +120,17 @@ class JoinCommand(_GroupCommand):
 
     def ended(self) -> None:
         """See `NativeCommand`."""
-        if self.epoch or self._is_asking:
+        if not (self.epoch or self._is_asking):
+            return
+        if (
+            self.context.members.get(self._key, self) is self
+        ):  # otherwise the member has come back on another connection
+            self.context.members.pop(self._key, None)
             self.connection.tell(self._heartbeat(_LEAVING))
+
+    @property
+    def _key(self) -> tuple[str, str]:
+        return self.connection.client.tenant + self.group, self.member
 
     def _heartbeat(self, epoch: int) -> ConsumerGroupHeartbeatRequest | ShareGroupHeartbeatRequest:
         topics = None if epoch else self._topics
@@ -140,8 +151,12 @@ class JoinCommand(_GroupCommand):
         )
 
     def _answered(self, response: ConsumerGroupHeartbeatResponse | ShareGroupHeartbeatResponse) -> None:
+        if self.epoch and response.error_code == ErrorCode.GROUP_ID_NOT_FOUND:
+            raise _group_gone()
         if not self.is_coordinated(response.error_code, response.error_message):
             return
+        if not self.epoch:
+            self.context.members[self._key] = self
         self.epoch, self._is_asking = response.member_epoch, False
         self.stand()
         if response.assignment is not None:
@@ -209,6 +224,8 @@ class StoreCommand(_GroupCommand):
 
     def _answered(self, is_member: bool, response: OffsetCommitResponse) -> None:
         code = only(only(response.topics).partitions).error_code
+        if is_member and code == ErrorCode.GROUP_ID_NOT_FOUND:
+            raise _group_gone()
         if is_member and code == ErrorCode.STALE_MEMBER_EPOCH:
             self.retry(code)  # a heartbeat is bringing the new epoch
         elif self.is_coordinated(code):
@@ -238,3 +255,7 @@ class PositionCommand(_GroupCommand):
             offset, stored = found.committed_offset, _STORED_HASH.fullmatch(found.metadata or "")
             position = HashedPosition(offset, bytes.fromhex(stored[1]) if stored and offset else b"")
             self.complete(f"OK [POSITION {'NIL' if offset < 0 else position}]")
+
+
+def _group_gone() -> Refused:
+    return Refused("FENCED", "the group has dropped this member, and was then deleted: JOIN it again")
