@@ -40,7 +40,10 @@ def plugins():
     (artifact,) = re.findall(r"-Dartifact=(\S+)", (ROOT / "docs" / PAGE).read_text("utf-8"))
     with made(f"debezium-{artifact.split(':')[2]}") as (directory, empty):
         for name in ("postgres", "jdbc") if empty else ():
-            options = [f"-Dartifact={artifact.replace('$name', name)}", f"-DoutputDirectory={directory}/plugins"]
+            options = [
+                f"-Dartifact={artifact.replace('$name', name)}",
+                f"-DoutputDirectory={directory}/plugins",
+            ]
             options.append(f"-DmarkersDirectory={directory}/markers")
             done = run(["mvn", "-q", "-B", "dependency:unpack", *options], seconds=500)
             assert done.returncode == 0, done.stdout + done.stderr
@@ -54,14 +57,26 @@ def database(java):
         def connect():
             with suppress(psycopg.OperationalError):
                 address = {"host": "127.0.0.1", "port": service.port}
-                return psycopg.connect(**address, user="rafka", password="secret", dbname="postgres", autocommit=True)
+                return psycopg.connect(
+                    **address, user="rafka", password="secret", dbname="postgres", autocommit=True
+                )
 
         def is_up():
             return (connection := connect()) is not None and connection.close() is None
 
         (service.folder / "password").write_text("secret")
         service.run("initdb", "-D", "data", "-U", "rafka", "-N", "--pwfile=password", "--auth=scram-sha-256")
-        options = ["-p", service.port, "-h", "127.0.0.1", "-k", service.folder, "-F", "-c", "wal_level=logical"]
+        options = [
+            "-p",
+            service.port,
+            "-h",
+            "127.0.0.1",
+            "-k",
+            service.folder,
+            "-F",
+            "-c",
+            "wal_level=logical",
+        ]
         service.start("postgres", "-D", "data", *options, ready=is_up)
         with connect() as connection:
             yield connection
@@ -89,7 +104,9 @@ class Orders:
 
     def rows(self, table):
         with suppress(psycopg.errors.UndefinedTable):
-            return self._database.execute(f"SELECT id, item, total, placed FROM {table} ORDER BY id").fetchall()
+            return self._database.execute(
+                f"SELECT id, item, total, placed FROM {table} ORDER BY id"
+            ).fetchall()
         return []
 
     def is_copied(self):
@@ -120,7 +137,9 @@ def events_of(messages):
 
 def test_changed_rows_arrive_in_another_table_although_the_worker_is_killed(broker, database, tmp_path):
     address = f"127.0.0.1:{steady_port()}"
-    page = shown(PAGE, {"127.0.0.1:9092": broker.address, "127.0.0.1:8083": address, "5432": database.info.port})
+    page = shown(
+        PAGE, {"127.0.0.1:9092": broker.address, "127.0.0.1:8083": address, "5432": database.info.port}
+    )
     save(page, tmp_path)
     source, sink = (json.loads(block.code) for block in page if block.kind == "json")
     (tmp_path / "plugins").symlink_to(plugins())
@@ -149,5 +168,7 @@ def test_changed_rows_arrive_in_another_table_although_the_worker_is_killed(brok
         )
         assert events == orders.events
         with urlopen(f"{url}?expand=status", timeout=60) as response:
-            states = [task["state"] for one in json.load(response).values() for task in one["status"]["tasks"]]
+            states = [
+                task["state"] for one in json.load(response).values() for task in one["status"]["tasks"]
+            ]
         assert states == ["RUNNING", "RUNNING"]

@@ -3,6 +3,7 @@
 import json
 import random
 import runpy
+import sys
 import time
 from collections import defaultdict
 from contextlib import ExitStack, closing
@@ -30,6 +31,7 @@ class Shop:
     def __init__(self, bootstrap, topology, resources):
         for topic, count in PARTITIONS.items():
             create(bootstrap, topic, count)
+        self.bootstrap = bootstrap
         self.expected, self.committed, self.written = [], [], []
         self._driver = TestDriver(topology, partitions=PARTITIONS)
         self._random = random.Random(1)
@@ -86,7 +88,9 @@ class Shop:
         """Close all windows by later orders in every partition, and compare each customer's results."""
         self._time += 600_000
         self._sell(CUSTOMERS, least=1)
-        engine.until(lambda: self._read() or set(self.committed) >= set(self.expected) or self._is_wrong(), "the end")
+        engine.until(
+            lambda: self._read() or set(self.committed) >= set(self.expected) or self._is_wrong(), "the end"
+        )
         assert {partition for partition, _, _ in self.expected} == set(range(PARTITIONS["totals"]))
         assert by_place(arranged(self.committed)) == by_place(arranged(self.expected))
 
@@ -109,19 +113,26 @@ def shop(broker, tmp_path):
         yield Shop(broker.address, runpy.run_path(str(tmp_path / "topology.py"))["topology"], resources)
 
 
-def kill_and_resume_flink(shop, folder, *command):
+def test_rafka_streams_writes_the_results_that_the_others_are_held_to(shop, tmp_path):
+    command = [sys.executable, "-m", "rafka", "streams", "run", "topology.py:topology", "-b", shop.bootstrap]
+    with until_killed(tmp_path, *command) as streams:
+        shop.advance(streams)
+        shop.close_and_compare(streams)
+
+
+def kill_and_resume_flink(shop, folder, *command, **environment):
     def configure(*lines):
         with (folder / "config.yaml").open("a") as config:
             config.writelines(f"{line}\n" for line in lines)
 
     configure("rest.bind-address: 127.0.0.1", "jobmanager.bind-host: 127.0.0.1")
-    with until_killed(folder, *command, FLINK_CONF_DIR=folder) as flink:
+    with until_killed(folder, *command, **environment) as flink:
         shop.advance(flink)
         shop.get_ahead_of_the_commits(flink)
     complete = [path.parent for path in folder.glob("checkpoints/*/chk-*/_metadata")]
     newest = max(complete, key=lambda path: int(path.name.removeprefix("chk-")))
     configure(f"execution.state-recovery.path: {newest.as_uri()}")
-    with until_killed(folder, *command, FLINK_CONF_DIR=folder) as flink:
+    with until_killed(folder, *command, **environment) as flink:
         shop.advance(flink)
         shop.close_and_compare(flink)
 
@@ -129,7 +140,7 @@ def kill_and_resume_flink(shop, folder, *command):
 def test_flink_sql_commits_each_result_once_although_it_is_killed(shop, tmp_path):
     client = ["java", "-cp", f"{jars('engines/flink')}/*", "org.apache.flink.table.client.SqlClient"]
     options = ["-i", "tables.sql", "-f", "totals.sql", "--history", tmp_path / "history"]
-    kill_and_resume_flink(shop, tmp_path, *client, *options)
+    kill_and_resume_flink(shop, tmp_path, *client, *options, FLINK_CONF_DIR=tmp_path)
 
 
 def test_kafka_streams_writes_the_same_results(shop, tmp_path):
@@ -142,10 +153,7 @@ def test_kafka_streams_writes_the_same_results(shop, tmp_path):
 @pytest.mark.timeout(1800)
 def test_pyflink_commits_each_result_once_although_it_is_killed(shop, tmp_path):
     (connector,) = jars("engines/flink").glob("flink-sql-connector-kafka-*.jar")
-    python, config = environment_of("apache-flink==2.2.1"), tmp_path / "config.yaml"
-    (original,) = python.parents[1].glob("lib/*/site-packages/pyflink/conf/config.yaml")
-    config.write_text(f"{original.read_text()}\n{config.read_text()}")
-    kill_and_resume_flink(shop, tmp_path, python, "totals_flink.py", connector)
+    kill_and_resume_flink(shop, tmp_path, environment_of("apache-flink==2.2.1"), "totals_flink.py", connector)
 
 
 @pytest.mark.engines
