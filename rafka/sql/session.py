@@ -65,9 +65,8 @@ class SqlSession:
         """Return the query's result over what the spools hold. It is computed as it is fetched."""
         with suppress(duckdb.BinderException, UnknownField):
             return self._bound(has_untyped_nulls=False)
-        return self._bound(
-            has_untyped_nulls=True
-        )  # the query may take such a field for a number or an object
+        # The query may take such a field for a number or an object.
+        return self._bound(has_untyped_nulls=True)
 
     def _bound(self, *, has_untyped_nulls: bool) -> QueryResult:
         for topic, spool in self.spools.items():

@@ -217,9 +217,8 @@ class SaslAuthenticator:
         self._close_after(0, now)
 
     def _time_out(self, now: Now) -> None:
-        if (
-            self.login.subject is not None and self.session.unanswered
-        ):  # the client's next step waits behind a long poll
+        if self.login.subject is not None and self.session.unanswered:
+            # The client's next step waits behind a long poll.
             self._deadline = NEVER
             self._arm(self._await_responses, now.mono + POLL_NS)
             return

@@ -178,9 +178,8 @@ class RabbitSource(SourceConnector):
         exchange = None if self.context.is_dry_run else settings.exchange
         if exchange is not None:
             assert link.connection is not None
-            with suppress(
-                ChannelPreconditionFailed
-            ):  # it exists, with other arguments; that closes the channel
+            with suppress(ChannelPreconditionFailed):
+                # It exists, with other arguments; that closes the channel.
                 async with link.connection.channel() as spare:
                     await spare.declare_queue(settings.queue, durable=True)
         self._queue = await link.channel.get_queue(settings.queue)

@@ -78,9 +78,8 @@ class SchemaMirror:
         """Import the versions that the target lacks, and hide those that the source has hidden."""
         wanted, present = self._source.versions(deleted=True), self._target.versions(deleted=True)
         importing: set[str] = set()
-        for (subject, version), one in sorted(
-            wanted.items(), key=lambda item: item[1]["id"]
-        ):  # references first
+        # References first.
+        for (subject, version), one in sorted(wanted.items(), key=lambda item: item[1]["id"]):
             if (known := present.get((subject, version))) is None:
                 if subject not in importing:
                     self._prepare(subject)

@@ -119,9 +119,8 @@ class TableCatalogue:
                 f"CREATE PUBLICATION {name} FOR TABLE {targets} WITH (publish_via_partition_root)"
             )
             return
-        with (
-            self.connection.transaction()
-        ):  # a write that began earlier would be neither in the log nor in a snapshot
+        with self.connection.transaction():
+            # A write that began earlier would be neither in the log nor in a snapshot.
             self.connection.execute(f"SET LOCAL lock_timeout = '2s'; LOCK TABLE {targets} IN SHARE MODE")
             self.connection.execute(f"ALTER PUBLICATION {name} ADD TABLE {targets}")
 

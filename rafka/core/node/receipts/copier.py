@@ -212,9 +212,8 @@ class TreeCopier:
             and not has_news
             and answer.tree_end >= keeper.log.log_start_offset == keeper.log.log_end_offset
         ):
-            keeper.need_no_leaves(
-                tree.end
-            )  # the log starts inside the next batch, which the leader will send whole
+            # The log starts inside the next batch, which the leader will send whole.
+            keeper.need_no_leaves(tree.end)
         if not (keeper.is_blocked and has_news):
             return False
         leaves = list(ENTRY.iter_unpack(answer.leaves))

@@ -319,9 +319,8 @@ class Prover:
         if offset in records.hashes and len(hashes) <= header.last_offset_delta:
             reader = KeptHashReader(tree.layout, keeper.kept)
             hashes = yield from paced(log, budget, reader.hashes_in((yield from reader.entries(header))))
-        if (
-            offset not in records.hashes or not hashes
-        ):  # without hashes: another replica has dropped the batch
+        if offset not in records.hashes or not hashes:
+            # Without hashes: another replica has dropped the batch.
             raise _removed(offset)
         if not header.is_intact and any(
             hashes[at - header.base_offset] != one for at, one in records.hashes.items()

@@ -54,9 +54,8 @@ class LogReader:
             self.command.find_offset(self.partition, EARLIEST, bind(self._out_of_range, then))
         elif self.command.is_served(self.partition, data.error_code):
             if self.fetched_bytes and self._current_leadership() != self._leadership:
-                check(
-                    ErrorCode.FENCED_LEADER_EPOCH
-                )  # it may be another log now, which the client's hash will show
+                # It may be another log now, which the client's hash will show.
+                check(ErrorCode.FENCED_LEADER_EPOCH)
             self._leadership = self._current_leadership()
             self.end = data.last_stable_offset
             self.cursor.load(data.records, data.aborted_transactions)

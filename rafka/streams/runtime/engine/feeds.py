@@ -151,9 +151,8 @@ class FeedFetcher:
 
     def _fetch_from(self, node: int, feeds: list[PartitionFeed], share: int, wait_ms: int, now: Now) -> None:
         self._count += 1
-        first = self._count % len(
-            feeds
-        )  # a broker sends a batch above the limit only for the first partition
+        # A broker sends a batch above the limit only for the first partition.
+        first = self._count % len(feeds)
         topics: dict[str, FetchTopic] = {}
         for feed in feeds[first:] + feeds[:first]:
             name, index = feed.place

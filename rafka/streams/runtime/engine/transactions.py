@@ -130,9 +130,8 @@ class TransactionWriter:
         yield from self._ask(partial(requests.end, commits=True))
         if requests.version > 1:
             self._sequences = {}
-        elif (
-            self._has_doubts
-        ):  # version 1 keeps its epoch, so a delayed EndTxn could end the next transaction
+        elif self._has_doubts:
+            # Version 1 keeps its epoch, so a delayed EndTxn could end the next transaction.
             yield from self._renewing()
         return ends
 
