@@ -1,5 +1,6 @@
 """A query's result, a page at a time: as cells, JSON lines or CSV; or as a Parquet file. DuckDB spells every value."""
 
+import re
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
 from typing import TypeVar
@@ -15,6 +16,7 @@ _INTEGERS = ("tinyint", "smallint", "integer", "bigint", "hugeint")
 _EXACT = frozenset({"decimal", "bignum", *_INTEGERS, *(f"u{one}" for one in _INTEGERS)})
 _FLOATING = frozenset({"float", "double"})
 _FORMULA_STARTS = ("=", "+", "-", "@")
+_STRING_OR_NOT_FINITE = re.compile(r'("(?:[^"\\]++|\\.)*+")|NaN|-?Infinity')
 _ISO = "strftime({}, '%Y-%m-%dT%H:%M:%S.%gZ')"
 
 TextRow = Sequence[str | None]
@@ -89,7 +91,9 @@ class QueryResult:
 
         def line(row: TextRow) -> str:
             fields = (f"{label}:{cell or 'null'}" for label, cell in zip(labels, row, strict=True))
-            return "{" + ",".join(fields) + "}\n"
+            text = "{" + ",".join(fields) + "}\n"
+            is_suspect = "NaN" in text or "Infinity" in text  # as DuckDB writes them inside lists and structs
+            return _STRING_OR_NOT_FINITE.sub(lambda found: found[1] or "null", text) if is_suspect else text
 
         return (list(map(line, page)) for page in self._pages(_as_json))
 

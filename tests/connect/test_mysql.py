@@ -97,6 +97,15 @@ def test_keys_that_differ_in_case_or_spaces_are_different_rows(database):
     assert len(rows(database, table)) == 3
 
 
+def test_a_key_needs_a_unique_index(database):
+    database.run(f"CREATE TABLE {(table := unique())} (id INT, n INT, INDEX (id))")
+    with pytest.raises(FatalError, match="no unique index on ID"):
+        harness_of(database, table, key=["ID"]).write([{"id": 1, "n": 1}])
+    database.run(f"CREATE UNIQUE INDEX one ON {table} (id)")
+    harness_of(database, table, key=["ID"]).write([{"id": 1, "n": 1}, {"id": 1, "n": 2}])
+    assert rows(database, table) == [(1, 2)]
+
+
 def test_what_waiting_cannot_cure_is_refused(database):
     database.run(f"CREATE TABLE {(table := unique())} (n INT) ENGINE = MyISAM")
     with pytest.raises(FatalError, match="has no transactions"):

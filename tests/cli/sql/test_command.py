@@ -96,6 +96,11 @@ def test_no_field_is_lost_to_its_name_or_to_the_types_of_others(cli, sql):
     assert list(row)[1:4] == ["id", "ID_", "_key_"]
 
 
+def test_numbers_that_json_lacks_are_null_at_any_depth(sql):
+    query = "SELECT ['nan'::DOUBLE, '-inf'::DOUBLE, 1] AS l, 'a\"NaN' AS s FROM orders LIMIT 1"
+    assert sql.rows(query) == [{"l": [None, None, 1], "s": 'a"NaN'}]
+
+
 @pytest.mark.parametrize(
     ("options", "amounts"),
     [

@@ -177,12 +177,14 @@ class MysqlDatabase:
             else next((KINDS[end] for end in KINDS if declared.endswith(end)), "text")
             for column, declared, expression in rows
         }
-        key = self.execute(
-            f"SELECT column_name FROM information_schema.statistics {WHERE} AND index_name = 'PRIMARY'"
+        indexes: dict[str, list[str]] = {}
+        for index, column in self.execute(
+            f"SELECT index_name, column_name FROM information_schema.statistics {WHERE} AND non_unique = 0"
             " ORDER BY seq_in_index",
             [name],
-        )
-        return TableShape(columns, tuple(column for (column,) in key))
+        ):
+            indexes.setdefault(index, []).append(column)
+        return TableShape(columns, tuple(indexes.get("PRIMARY", ())), list(map(set, indexes.values())))
 
     def column_type(self, kind: ColumnKind, *, is_key: bool) -> str:
         if is_key and kind in ("text", "json", "binary"):

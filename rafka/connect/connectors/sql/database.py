@@ -28,6 +28,8 @@ class UpsertSettings:
 class TableShape(NamedTuple):
     columns: Mapping[str, ColumnKind]
     key: tuple[str, ...]
+    unique: Sequence[set[str]] | None = None
+    """The columns of each unique index, if the database would insert where an upsert's key has none."""
 
 
 class SqlDatabase(Protocol):

@@ -111,6 +111,10 @@ class TableWriter:
                 raise FatalError(
                     f"the table {self._name} has no key column {name}; {suggestion(name, self._columns.values())}"
                 )
+        key = self._settings.key if self._settings.mode == "upsert" else ()
+        unique = self._shape.unique if self._shape and key else None
+        if unique is not None and set(map(self._column, key)) not in unique:
+            raise FatalError(f"the table {self._name} has no unique index on {', '.join(key)}: create one")
 
     def follow(self) -> None:
         """Create the table or add its columns. A field that was always null gets its column later."""
