@@ -6,11 +6,14 @@ from itertools import count
 import pytest
 
 import rafka.streams
+from rafka.client.offsets import TopicPartition
 from rafka.streams import stream
 from rafka.streams.runtime.engine.machine import StreamsEngine
 from rafka.streams.runtime.engine.restoration import StoreRestoration
 from rafka.streams.runtime.engine.storage import StateUpdate
 from rafka.streams.runtime.engine.transactions import TransactionWriter
+from rafka.streams.simulation.journal import JOURNAL_TOPIC
+from rafka.streams.simulation.oracle import ExactlyOnceOracle
 from rafka.streams.simulation.run import SimulationFailed, StreamsSchedule
 from rafka.streams.simulation.seeds import ScheduleSearch
 from tools.streams_seeds.catalogue import CASES, folds
@@ -46,6 +49,28 @@ def test_a_seed_is_one_history():
     first, second = (ScheduleSearch(folds).check(StreamsSchedule(3)) for _ in range(2))
     assert first.faults
     assert first.runs[0].world.trace.digest == second.runs[0].world.trace.digest
+
+
+def test_the_oracle_notices_a_lost_a_repeated_and_a_moved_record_and_wrong_state():
+    apps = []
+    ScheduleSearch(lambda simulate: apps.append(sent(simulate(COUNTING, partitions=1)))).check(
+        StreamsSchedule(1, ())
+    )
+    run, contents = apps[0].run, apps[0]._contents
+    (store,) = run.scenario.plan.stores.values()
+    for topic, spoil, kind in [
+        ("counts", lambda rows: rows[:-1], "output"),
+        ("counts", lambda rows: rows + rows[-1:], "output"),
+        ("counts", lambda rows: rows[::-1], "output"),
+        (JOURNAL_TOPIC, lambda rows: rows[:-1], "input"),
+        (JOURNAL_TOPIC, lambda rows: rows + rows[-1:], "input"),
+        (store.changelog_topic, lambda rows: rows[:-1], "state"),
+        (store.changelog_topic, lambda rows: [*rows, (b"rghost", b"1", (), 0, 99)], "state"),
+    ]:
+        place = TopicPartition(topic, 0)
+        with pytest.raises(SimulationFailed) as caught:
+            ExactlyOnceOracle(run, contents | {place: spoil(contents[place])})
+        assert caught.value.kind == kind
 
 
 def test_a_topology_that_is_not_deterministic_fails_without_any_fault():
