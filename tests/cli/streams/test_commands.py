@@ -10,10 +10,13 @@ import threading
 from collections import Counter
 
 import pytest
+from click.testing import CliRunner
 
 from rafka import testing
+from rafka.cli.streams import commands
 from rafka.client import Admin
 from rafka.core.errors import RafkaError
+from rafka.streams.runtime import workers
 from rafka.streams.runtime.loading import load_topology
 from tests.cli.process import Background, rafka, until
 
@@ -132,3 +135,19 @@ def test_a_target_that_is_no_topology_is_explained(tmp_path, monkeypatch, name, 
     del sys.modules["some"]
     with pytest.raises(RafkaError, match=words):
         load_topology(target)
+
+
+def test_only_a_setting_that_is_a_number_is_read_as_one(monkeypatch):
+    given = {}
+    monkeypatch.setattr(commands, "_load", lambda *_: (None, "app"))
+    monkeypatch.setattr(workers, "log_to_stderr", lambda: None)
+    monkeypatch.setattr(workers, "run_workers", lambda *_, **options: given.update(options))
+    pairs = ["sasl.password=0123", "commit.interval.ms=5", "request_timeout_ms=7"]
+    assert CliRunner().invoke(commands.run, ["app.py", *(f"--set={pair}" for pair in pairs)]).exit_code == 0
+    assert (given["sasl_password"], given["commit_interval_ms"], given["request_timeout_ms"]) == (
+        "0123",
+        5,
+        7,
+    )
+    refused = CliRunner().invoke(commands.run, ["app.py", "--set=bootstrap.servers=there:1"])
+    assert (refused.exit_code, "has an option of its own" in refused.output) == (2, True)
