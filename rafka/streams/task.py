@@ -8,6 +8,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping
 
 from rafka.core.record.reader import RecordRow
+from rafka.serdes.errors import RegistryUnavailable
 from rafka.streams.errors import ProcessingFailed
 from rafka.streams.operators.operation import Operation, OutputRow, Push, TaskContext, Wiring, discard
 from rafka.streams.operators.state import CachedStore
@@ -71,6 +72,8 @@ class StreamTask:
         try:
             for punctuate in self._context.on_tick:
                 punctuate(wall_ms)
+        except RegistryUnavailable:
+            raise
         except Exception as error:
             raise ProcessingFailed(f"A punctuation failed: {type(error).__name__}: {error}") from error
 

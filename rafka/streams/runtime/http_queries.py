@@ -2,6 +2,7 @@
 
 import hmac
 import ipaddress
+import re
 import socket
 import socketserver
 import threading
@@ -12,6 +13,7 @@ from http.server import BaseHTTPRequestHandler
 from typing import Any, ClassVar, Final
 from urllib.parse import parse_qsl, unquote, urlsplit
 
+from rafka.core.config.security.secret import HIDDEN
 from rafka.core.errors import ConfigError, RafkaError
 from rafka.formats.address import split_address
 from rafka.serdes.plain import JSON
@@ -55,6 +57,10 @@ class QueryServer(socketserver.ThreadingTCPServer):
         host, port = address
         if not token and not _is_loopback(host):
             raise ConfigError("http", host, "other machines could read all state", "set http_token too")
+        if token and not re.fullmatch(r"[!-~]+", token):
+            raise ConfigError(
+                "http_token", HIDDEN, "no header can hold it", "ASCII without spaces or line ends"
+            )
         self.token = token
         self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
         try:
@@ -136,12 +142,15 @@ class _QueryHandler(BaseHTTPRequestHandler):
             raise _Refusal(HTTPStatus.FORBIDDEN, "without a token, only loopback addresses are served")
 
     def _post(self) -> bytes:
-        if self.path != FORWARD_PATH or self.headers.get("Content-Type") != FORWARD_TYPE:
+        if not self.path.startswith(FORWARD_PATH) or self.headers.get("Content-Type") != FORWARD_TYPE:
             raise _Refusal(HTTPStatus.METHOD_NOT_ALLOWED, "state is read with GET")
         size = int(self.headers.get("Content-Length", 0))
         if not 0 < size <= BODY_BYTES_MAX:
             raise _Refusal(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"a query has 1 to {BODY_BYTES_MAX} bytes")
-        return self.server.router.answer_forwarded(self.rfile.read(size))
+        body = self.rfile.read(size)
+        if self.path != self.server.router.forward_path:
+            raise _Refusal(HTTPStatus.MISDIRECTED_REQUEST, "this is another application")
+        return self.server.router.answer_forwarded(body)
 
     def _get(self) -> object:
         target, router = urlsplit(self.path), self.server.router

@@ -5,19 +5,22 @@ commits its offsets again. Meanwhile a second group holds them, so an upgrade th
 """
 
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
 import attrs
 
 from rafka.client.blocking import Admin
-from rafka.client.errors import BrokerError, NotThere, check
+from rafka.client.errors import BrokerError, ClientError, NotThere, check
 from rafka.client.group.coordinator import CoordinatorClient
+from rafka.client.group.requests import commit_request
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.network_client import NetworkClient
-from rafka.client.offsets import LATEST, TopicPartition
+from rafka.client.offsets import LATEST, Position, TopicPartition
+from rafka.client.reports.groups import describe_any_group
 from rafka.client.script import Steps, call
+from rafka.core.api.offset_commit_response import OffsetCommitResponse
 from rafka.core.api.streams_group_describe_request import StreamsGroupDescribeRequest
 from rafka.core.api.streams_group_describe_response import StreamsGroupDescribeResponse
 from rafka.core.errors import ErrorCode, RafkaError
@@ -25,7 +28,7 @@ from rafka.formats.units import counted
 from rafka.streams.changes import StoreFate, compare
 from rafka.streams.dsl.topology import StreamTopology
 from rafka.streams.plan import TopologyPlan
-from rafka.streams.runtime.engine.offsets import StampedOffset, stable_offsets
+from rafka.streams.runtime.engine.offsets import StampedOffset, metadata_of, stable_offsets
 from rafka.streams.runtime.state_directory import DEFAULT_STATE_DIR, remove_state
 
 
@@ -63,11 +66,9 @@ def reset(
     """
     plan = topology.plan(name)
     with Admin(bootstrap_servers, **options) as admin:
-        found = _deployed(admin, name)
+        found = _deployed(admin, plan)
         internal = {*found.changelogs, *found.repartitions, *_needed_partitions(plan, {})}
-        topics = sorted(
-            topic for topic in internal if topic in found.partitions and topic.startswith(f"{name}-")
-        )
+        topics = sorted(_own(plan, internal & found.partitions.keys()))
         if execute:
             if found.members:
                 raise RafkaError(_still_running(name, found.members))
@@ -87,25 +88,54 @@ def upgrade(
     """Let a changed topology take over the offsets, and the stores that it can keep. Raises RafkaError."""
     plan = topology.plan(name)
     with Admin(bootstrap_servers, **options) as admin:
-        found = _deployed(admin, name)
+        found = _deployed(admin, plan)
         report = _report(admin, plan, found)
         if execute:
             if report.obstacles:
                 raise RafkaError("\n".join(report.obstacles))
-            offsets = admin.group_offsets(_holder(name)) | {
-                at: one.offset for at, one in found.offsets.items()
-            }
-            inputs = {topic for part in plan.subtopologies for topic in part.input_topics} - {
-                *report.deleted_topics
-            }
-            offsets = {place: offset for place, offset in offsets.items() if place.topic in inputs}
-            if offsets:
-                admin.alter_group_offsets(_holder(name), offsets)
+            offsets = _kept_offsets(plan, found, report)
+            _commit(admin, _holder(name), offsets)
             _delete(admin, report.deleted_topics, [name])
-            if offsets:
-                admin.alter_group_offsets(name, offsets)
+            _commit(admin, name, offsets)
             _delete(admin, [], [_holder(name)])
     return report
+
+
+def _kept_offsets(
+    plan: TopologyPlan, found: _Deployed, report: UpgradeReport
+) -> dict[TopicPartition, StampedOffset]:
+    """Return the offsets of the inputs that stay, each with the stamps of those stores that its task keeps."""
+    kept = {one.store for one in report.stores if one.fate == "kept"}
+    stores = {
+        topic: kept & {store.name for store in part.stores}
+        for part in plan.subtopologies
+        for topic in part.input_topics
+        if topic not in report.deleted_topics
+    }
+    return {
+        place: StampedOffset(offset, {name: stamps[name] for name in stamps if name in stores[place.topic]})
+        for place, (offset, stamps) in found.offsets.items()
+        if place.topic in stores
+    }
+
+
+def _commit(admin: Admin, group_id: str, offsets: dict[TopicPartition, StampedOffset]) -> None:
+    """Commit offsets with their stamps, for a group without members."""
+
+    def attempt(cluster: NetworkClient) -> Steps[None]:
+        positions = {place: Position(one.offset) for place, one in offsets.items()}
+        request = commit_request(cluster.topology, group_id, positions, "", -1)
+        for topic in request.topics:
+            for one in topic.partitions:
+                place = TopicPartition(topic.name, one.partition_index)
+                one.committed_metadata = metadata_of(offsets[place].stamps)
+        node = yield from CoordinatorClient(cluster, group_id).coordinator()
+        answer = yield from call(request, OffsetCommitResponse, node=node)
+        for code in (one.error_code for topic in answer.topics for one in topic.partitions):
+            check(code, f"group {group_id}", None, group_id)
+
+    if offsets:
+        admin.perform(attempt, f"committing the offsets of group {group_id}")
 
 
 def _report(admin: Admin, plan: TopologyPlan, found: _Deployed) -> UpgradeReport:
@@ -163,7 +193,29 @@ def _has_lag(admin: Admin, topic: str, found: _Deployed) -> bool:
     )
 
 
-def _deployed(admin: Admin, name: str) -> _Deployed:
+def _own(plan: TopologyPlan, topics: Iterable[str]) -> list[str]:
+    """Return the topics that may be deleted. A group's topology can name any topic as a changelog."""
+    users = {topic for part in plan.subtopologies for topic in (*part.source_topics, *part.sink_topics)}
+    return [topic for topic in topics if topic.startswith(f"{plan.application}-") and topic not in users]
+
+
+def _check_group(plan: TopologyPlan, node: int, offsets: Collection[TopicPartition]) -> Steps[None]:
+    """Refuse a group that is no streams group, unless it only holds offsets for this topology."""
+    group = yield from describe_any_group(node, plan.application)
+    if group is None or group.type == "streams":
+        return
+    inputs = {topic for part in plan.subtopologies for topic in part.input_topics}
+    is_unrelated = bool(offsets) and not any(place.topic in inputs for place in offsets)
+    if group.type != "classic" or group.protocol_type or is_unrelated:
+        raise ClientError(
+            f"the group {plan.application} is one of consumers, not that of this application: "
+            "choose another name, or see `rafka group delete`"
+        )
+
+
+def _deployed(admin: Admin, plan: TopologyPlan) -> _Deployed:
+    name = plan.application
+
     def look_up(cluster: NetworkClient) -> Steps[_Deployed]:
         group = CoordinatorClient(cluster, name)
         metadata = yield from fetch_metadata(None, cluster.topology)
@@ -172,11 +224,13 @@ def _deployed(admin: Admin, name: str) -> _Deployed:
         if found.error_code != ErrorCode.GROUP_ID_NOT_FOUND:
             check(found.error_code, f"group {name}", found.error_message, name)
         parts = (found.topology.subtopologies if found.topology else None) or []
+        offsets = yield from stable_offsets(group, None)
+        yield from _check_group(plan, node, offsets)
         return _Deployed(
             len(found.members),
-            [topic.name for part in parts for topic in part.state_changelog_topics],
-            [topic.name for part in parts for topic in part.repartition_source_topics],
-            (yield from stable_offsets(group, None)),
+            _own(plan, (topic.name for part in parts for topic in part.state_changelog_topics)),
+            _own(plan, (topic.name for part in parts for topic in part.repartition_source_topics)),
+            (yield from stable_offsets(CoordinatorClient(cluster, _holder(name)), None)) | offsets,
             {topic.name: len(topic.partitions) for topic in metadata.topics if topic.name},
         )
 

@@ -19,7 +19,8 @@ from rafka.streams.runtime.engine.machine import StreamsEngine
 from rafka.streams.runtime.engine.storage import TransactionalStore
 
 T = TypeVar("T")
-FORWARD_PATH: Final = "/partition"
+FORWARD_PATH: Final = "/partition/"
+"""The application's name follows: another application may have taken an instance's port."""
 FORWARD_TYPE: Final = "application/vnd.rafka.streams"
 """No web page can send this content type to another origin."""
 FORWARD_TIMEOUT_S: Final = 5.0
@@ -48,6 +49,7 @@ class QueryRouter:
         self, engine: StreamsEngine, lock: AbstractContextManager[object], token: str | None
     ) -> None:
         self.stores = {name: store for name, store in engine.plan.stores.items() if store.layout != "private"}
+        self.forward_path = FORWARD_PATH + engine.plan.application
         self._engine, self._lock, self._token = engine, lock, token
         self._inputs = {part.id: part.input_topics for part in engine.plan.subtopologies}
 
@@ -124,7 +126,7 @@ class QueryRouter:
         )
         try:
             with closing(http.client.HTTPConnection(*owner, timeout=FORWARD_TIMEOUT_S)) as connection:
-                connection.request("POST", FORWARD_PATH, pack(list(question)), headers)
+                connection.request("POST", self.forward_path, pack(list(question)), headers)
                 response = connection.getresponse()
                 body = response.read()
         except (OSError, http.client.HTTPException) as error:

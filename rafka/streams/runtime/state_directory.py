@@ -32,9 +32,9 @@ def claim_storage(directory: str | os.PathLike[str], application: str) -> tuple[
 
 
 def remove_state(directory: str | os.PathLike[str], application: str) -> None:
-    """Delete the files that no instance has locked."""
+    """Delete the numbered files that no instance has locked. Others in the folder are the user's."""
     for path in sorted(Path(directory, application).glob("*.sqlite")):
-        if (storage := _open(path)) is not None:
+        if path.stem.isdecimal() and (storage := _open(path)) is not None:
             storage.close()
             _remove(path)
 

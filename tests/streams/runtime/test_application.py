@@ -11,12 +11,14 @@ import attrs
 import pytest
 
 import rafka.testing
-from rafka.client import Admin
+from rafka.client import Admin, Consumer
 from rafka.client.offsets import EARLIEST, TopicPartition
 from rafka.core.errors import ConfigError, RafkaError
-from rafka.streams import Application, ProcessingFailed, reset, stream, topology, tumbling, upgrade
+from rafka.serdes import JSON, RegistryUnavailable, Serde
+from rafka.streams import Application, ProcessingFailed, every, reset, stream, topology, tumbling, upgrade
+from rafka.streams.runtime import maintenance
 from rafka.streams.runtime.engine.errors import StateUnusable, TopologyChanged
-from rafka.streams.runtime.queries import StateUnavailable
+from rafka.streams.runtime.queries import PartitionQuery, StateUnavailable
 from tests.cli.process import until
 
 QUICK = {
@@ -244,10 +246,8 @@ def test_an_upgrade_keeps_offsets_and_the_stores_that_mean_the_same(site, monkey
     assert {one.store: one.fate for one in report.stores} == {"counts": "kept", "new": "new", "old": "unused"}
     if is_interrupted:
         with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
-            real = Admin.alter_group_offsets
-            patch.setattr(
-                Admin, "alter_group_offsets", lambda *words: 1 / (words[1] != site.name) and real(*words)
-            )
+            real = maintenance._commit
+            patch.setattr(maintenance, "_commit", lambda *words: 1 / (words[1] != site.name) and real(*words))
             upgrade(changed, site.broker.bootstrap, name=site.name)
     upgrade(changed, site.broker.bootstrap, name=site.name)
     site.count("a", what=changed)
@@ -260,6 +260,109 @@ def test_a_store_that_would_be_read_as_something_else_is_refused(site):
     assert "would be read as 'sum" in str(site.failure(TopologyChanged, summing))
     with pytest.raises(RafkaError, match="the store counts holds count"):
         upgrade(summing, site.broker.bootstrap, name=site.name)
+
+
+def test_an_upgrade_does_not_forget_what_a_store_holds(site, admin):
+    site.count(*KEYS)
+    for _ in range(2):
+        upgrade(site.counting, site.broker.bootstrap, name=site.name)
+    with pytest.raises(RafkaError, match="the store counts holds count"):
+        upgrade(site.events.sum(name="counts").to(site.sink), site.broker.bootstrap, name=site.name)
+    admin.delete_topic(f"{site.name}-counts-changelog")
+    assert "was deleted" in str(site.failure(StateUnusable))
+
+
+def test_a_store_that_an_upgrade_has_removed_can_come_back_empty(site):
+    site.count("a")
+    for changed in (site.events.to(site.sink), site.counting):
+        upgrade(changed, site.broker.bootstrap, name=site.name)
+    site.count("a")
+    assert site.output() == [("a", 1), ("a", 1)]
+
+
+@pytest.mark.parametrize("command", [reset, upgrade])
+@pytest.mark.parametrize("subscribes", [True, False])
+def test_a_consumer_group_of_the_same_name_keeps_its_offsets(site, admin, command, subscribes):
+    site.send("a")
+    offsets = {TopicPartition(site.source, 0): 1}
+    if subscribes:
+        options = {"group_id": site.name, "auto_offset_reset": "earliest"}
+        with Consumer(site.broker.bootstrap, site.source, **options) as consumer:
+            until(lambda: consumer.poll(0.1), "it has the record")
+            consumer.commit()
+    else:
+        admin.alter_group_offsets(site.name, offsets)
+    with pytest.raises(RafkaError, match="not that of this application"):
+        command(
+            site.counting if subscribes else stream("other").to("out"), site.broker.bootstrap, name=site.name
+        )
+    assert admin.group_offsets(site.name).items() >= offsets.items()
+
+
+def test_a_former_internal_topic_that_is_now_an_input_is_not_deleted(site):
+    site.count("a")
+    salvaging = stream(f"{site.name}-counts-changelog", "bytes").to(site.sink)
+    assert upgrade(salvaging, site.broker.bootstrap, name=site.name, execute=False).deleted_topics == []
+    assert reset(salvaging, site.broker.bootstrap, name=site.name, execute=False) == []
+
+
+@pytest.mark.parametrize("needed_for", ["reading", "writing", "a punctuation"])
+def test_an_outage_of_the_registry_loses_and_repeats_nothing(site, needed_for):
+    away = [True]
+
+    def asking(convert):
+        def ask(given):
+            if away and given in (b"7", 3):  # the third record, after two have changed the state
+                raise RegistryUnavailable("it is away")
+            return convert(given)
+
+        return ask
+
+    def total(context):
+        if context.state.get("a") == 3:
+            yield "a", context.state.pop("a")
+
+    def tally(key, _, context):
+        context.state[key] = context.state.get(key, 0) + 1
+
+    form = Serde("registry", asking(JSON.encode), asking(JSON.decode))
+    events = stream(site.source, form if needed_for == "reading" else JSON, dead_letters=site.sink)
+    counts, expected = events.count(), [("a", 1), ("a", 2), ("a", 3)]
+    if needed_for == "a punctuation":
+        counts, expected = events.process(tally, every("10ms", total, clock="wall")), [("a", 3)]
+    site.broker.produce(site.source, ("a", "1"), ("a", "1"), ("a", "7"))
+    with site.app(counts.to(site.sink, value=JSON if needed_for == "reading" else form)) as app:
+        until(lambda: app.wait(0) or app.status().recoveries >= 2, "it has tried again")
+        away.clear()
+        site.broker.wait_for(site.sink, len(expected), timeout_s=30)
+    assert site.output() == expected
+
+
+def test_a_running_task_takes_a_partition_that_the_smaller_of_its_inputs_gains(site, admin):
+    small = f"{site.name}.small"
+    admin.create_topic(small, partitions=1)
+    merging = site.events.merge(stream(small)).to(site.sink)
+    with site.app(merging, metadata_max_age_ms=50, purge_interval_ms=20) as app:
+        until(lambda: states(app) == ["running"] * 2, "it runs")
+        admin.create_partitions(small, 2)
+        site.broker.produce(small, ("a", "1"), partition=1)
+        site.broker.wait_for(site.sink, 1, timeout_s=20)
+
+
+def test_another_application_on_an_instances_port_does_not_answer_for_it(site):
+    site.send("a")
+    with site.app(http=0) as other, site.app(name="asking", http=0) as app:
+        until(lambda: other.query("counts", "a"), "it has state")
+        address = "127.0.0.1", int(other.url.rpartition(":")[2])
+        with pytest.raises(StateUnavailable, match="another application"):
+            app._parts()[2]._forward(address, PartitionQuery("counts", 0, "a", 0, 1, 1))
+
+
+@pytest.mark.parametrize("token", ["sesame\n", "ses\name", "sésame"])
+def test_a_token_that_no_header_can_hold_is_refused_unseen(site, token):
+    with pytest.raises(ConfigError, match="http_token") as caught, site.app(http=0, http_token=token):
+        pass
+    assert "ame" not in str(caught.value)
 
 
 def test_records_that_were_deleted_unread_are_named_and_leave_no_lag(site, admin, caplog):

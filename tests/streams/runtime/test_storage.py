@@ -8,9 +8,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from rafka.client.offsets import TopicPartition
+from rafka.core.api.fetch_response import PartitionData
+from rafka.core.types import Now
 from rafka.streams.runtime.engine.errors import StateUnusable
+from rafka.streams.runtime.engine.feeds import TOMBSTONE_MS, FeedFetcher, PartitionFeed
 from rafka.streams.runtime.engine.opening import PartitionExtent
-from rafka.streams.runtime.engine.restoration import TOMBSTONE_MS, is_usable
+from rafka.streams.runtime.engine.restoration import StoreRestoration, is_usable
 from rafka.streams.runtime.engine.storage import ChangelogCheckpoint, StateUpdate, TransactionalStore
 from rafka.streams.runtime.sqlite import SqliteStorage
 from rafka.streams.runtime.state_directory import claim_storage, remove_state
@@ -105,6 +108,15 @@ def test_each_instance_locks_a_file_whose_id_stays_with_it_but_not_with_a_copy(t
     assert again_id == first_id not in (second_id, copy_id)
 
 
+def test_removing_the_state_spares_other_databases_in_its_folder(tmp_path):
+    claim_storage(tmp_path, "shop")[0].close()
+    (tmp_path / "shop/customers.sqlite").write_bytes(b"theirs" * 500)
+    remove_state(tmp_path, "shop")
+    assert [(path.name, path.stat().st_size) for path in (tmp_path / "shop").iterdir()] == [
+        ("customers.sqlite", 3000)
+    ]
+
+
 def test_a_damaged_file_is_replaced_and_an_unusable_directory_is_named(tmp_path):
     (tmp_path / "app").mkdir()
     (tmp_path / "app/0.sqlite").write_bytes(b"no database" * 500)
@@ -127,3 +139,15 @@ def test_a_damaged_file_is_replaced_and_an_unusable_directory_is_named(tmp_path)
 )
 def test_a_copy_is_stale_if_its_topic_is_another_or_it_may_have_missed_something(log, age_ms, expected):
     assert is_usable(AT_7, PartitionExtent(*log), age_ms) is expected
+
+
+@pytest.mark.parametrize("silent_ms", [TOMBSTONE_MS - 1, TOMBSTONE_MS])
+def test_a_standby_that_has_heard_nothing_for_a_day_is_stale_however_it_wakes(silent_ms):
+    feed, is_fresh = PartitionFeed(LOG, ID, 7, 7, None), silent_ms < TOMBSTONE_MS
+    with closing(SqliteStorage(":memory:")) as storage:
+        copy = StoreRestoration(storage, feed, 7, 1)
+        copy.write()
+        FeedFetcher(None, 1, 1)._take(feed, PartitionData(last_stable_offset=7), Now(0, 1 + silent_ms))
+        assert bool(feed.break_reason) is not is_fresh
+        copy.write()
+        assert is_usable(storage.checkpoints[LOG], PartitionExtent(ID, 0, 20), silent_ms + 5) is is_fresh

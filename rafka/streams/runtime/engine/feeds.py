@@ -26,6 +26,8 @@ READ_COMMITTED: Final = 1
 PARTITION_BYTES_MAX: Final = 2 << 20
 BRIEF_WAIT_MS: Final = 10
 """The wait of a fetch that leaves out a full feed, which will soon want the connection."""
+TOMBSTONE_MS: Final = 86_400_000
+"""The default of delete.retention.ms. A copy that is older may never see that a key was deleted."""
 TIME: Final = 3
 OFFSET: Final = 4
 """Fields of a RecordRow."""
@@ -44,6 +46,8 @@ class PartitionFeed:
         self.buffered_bytes = 0
         self.break_reason = ""
         """Why the feed cannot go on from its position; "" while it can."""
+        self.heard_ms = 0
+        """For a changelog, the wall-clock time at which the broker last told its end; 0 for an input."""
         self.failures = 0
         self.retry_at = MonoNs(0)
         self._codecs = codecs
@@ -198,7 +202,10 @@ class FeedFetcher:
             self._failed(feed, now)
         elif data.error_code:
             self.error = BrokerError(data.error_code, str(feed.place), resource=feed.place.topic)
+        elif feed.heard_ms and now.wall - feed.heard_ms >= TOMBSTONE_MS:
+            feed.break_reason = f"{feed.place} was not read for a day"
         else:
+            feed.heard_ms = feed.heard_ms and now.wall
             try:
                 feed.add(data)
             except CorruptRecord as error:

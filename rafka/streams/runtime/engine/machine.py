@@ -57,6 +57,7 @@ class _SealedTask(NamedTuple):
     replica: TaskReplica
     offsets: dict[TopicPartition, int]
     changes: dict[TopicPartition, Changes]
+    wall_ms: int
 
 
 class StreamsEngine(ClientMachine):
@@ -139,7 +140,7 @@ class StreamsEngine(ClientMachine):
             self._wind_down(self._stop_due, now)
 
     def _work(self, now: Now) -> None:
-        self._take_result(now)
+        self._take_result()
         if self.failure is None:
             self._check_refusals()
         if self._recovery is not None:
@@ -212,20 +213,20 @@ class StreamsEngine(ClientMachine):
         if self._writing is not None:
             self.scripts.stop(self._writing, Closed(reason))
         for task in [task for task, one in self.replicas.items() if one.is_active]:
-            self._close(task, now)
+            self._close(task)
         self._recovery, self._sealed = None, []
         self._writing = self.scripts.run(renew(self._writer.restart()), now, "getting a producer epoch")
 
     def _wind_down(self, due: MonoNs, now: Now) -> None:
         is_settled = self._writing is None and self._recovery is None
         if self._leaving is None and (is_settled or (not self._sealed and not self.member.target)):
-            self._leaving = self.scripts.run(self._leave(now), now, "leaving the group")
+            self._leaving = self.scripts.run(self._leave(), now, "leaving the group")
         if due <= now.mono or (self._leaving is not None and self._leaving.is_done):
             self.abandon()
 
-    def _leave(self, now: Now) -> Steps[None]:
+    def _leave(self) -> Steps[None]:
         for task in list(self.replicas):
-            self._close(task, now)
+            self._close(task)
         if self.member.group.node is not None or self.member.epoch:
             yield from self.member.leave()
 
@@ -240,7 +241,7 @@ class StreamsEngine(ClientMachine):
                 and not replica.is_dirty
                 and all(one.replica is not replica for one in self._sealed)
             ):
-                self._close(task, now)
+                self._close(task)
                 self.member.report_soon()
         has_epoch = self._writing is None or bool(self._sealed)
         for task, role in target.items() if self._stop_due is None else ():
@@ -252,12 +253,12 @@ class StreamsEngine(ClientMachine):
             if replica.opening is not None and replica.opening.is_done:
                 replica.open(replica.opening.result(), now.wall)
 
-    def _close(self, task: TaskId, now: Now) -> None:
+    def _close(self, task: TaskId) -> None:
         replica = self.replicas.pop(task)
         if replica.opening is not None:
             self.scripts.stop(replica.opening, Closed("the task was closed"))
         for copy in replica.restorations:
-            copy.write(now.wall)
+            copy.write()
 
     def _running(self) -> list[TaskReplica]:
         """Return the tasks that may take more records."""
@@ -285,15 +286,15 @@ class StreamsEngine(ClientMachine):
         for copy in copies:
             budget -= copy.read(budget)
         if sum(copy.size_bytes for copy in copies) > self.streaming.restore_bytes:
-            max(copies, key=lambda copy: copy.size_bytes).write(now.wall)
+            max(copies, key=lambda copy: copy.size_bytes).write()
         standbys = [copy for one in replicas for copy in one.restorations if not one.is_active]
         if self._standby_due <= now.mono:
             self._standby_due = MonoNs(now.mono + STANDBY_WRITE_MS * MS)
             for copy in standbys:
                 if not copy.is_written and copy.is_complete:
-                    copy.write(now.wall)
+                    copy.write()
         for replica in replicas:
-            replica.run_if_restored(now.wall)
+            replica.run_if_restored()
         return RESTORE_RECORDS - budget
 
     def _fetch(self, now: Now) -> None:
@@ -302,13 +303,15 @@ class StreamsEngine(ClientMachine):
             if reason := next((feed.break_reason for feed in replica.feeds if feed.break_reason), ""):
                 self._needs_tick = True
                 if replica.task is None:
-                    self._close(task, now)
+                    self._close(task)
                 else:
                     self._request_recovery(reason)
 
     def _sweep(self, now: Now) -> None:
         internal = {one.topic for part in self._parts.values() for one in part.repartition_sources}
         replicas = self.replicas.values()
+        if any(one.lacks_an_input(self.cluster.topology.counts(one.plan.source_topics)) for one in replicas):
+            self._request_recovery("a source topic has more partitions")
         processed = {
             at: offset for one in replicas for at, offset in one.committed.items() if at.topic in internal
         }
@@ -364,7 +367,7 @@ class StreamsEngine(ClientMachine):
 
     def _commit(self, now: Now) -> None:
         self._commit_due = MonoNs(now.mono + self.streaming.commit_interval_ms * MS)
-        parts = [_SealedTask(one, *one.seal()) for one in self.replicas.values() if one.is_dirty]
+        parts = [_SealedTask(one, *one.seal(), now.wall) for one in self.replicas.values() if one.is_dirty]
         self._sealed = [part for part in parts if part.offsets]
         self._needs_tick = True
         if not self._sealed:
@@ -384,7 +387,7 @@ class StreamsEngine(ClientMachine):
         texts = {place: part.replica.metadata(ends) for part in sealed for place in part.offsets}
         return ConsumedOffsets(self.plan.application, offsets, epoch, self.member.member_id, metadata=texts)
 
-    def _take_result(self, now: Now) -> None:
+    def _take_result(self) -> None:
         """Write the state of a committed transaction to the disk, or plan the recovery from a failed one."""
         if self._writing is None or not self._writing.is_done:
             return
@@ -401,7 +404,7 @@ class StreamsEngine(ClientMachine):
         self.storage.write(
             [
                 StateUpdate(
-                    at, changes, self.storage.checkpoints[at]._replace(offset=ends[at], wall_ms=now.wall)
+                    at, changes, self.storage.checkpoints[at]._replace(offset=ends[at], wall_ms=part.wall_ms)
                 )
                 for part in sealed
                 for at, changes in part.changes.items()

@@ -93,6 +93,12 @@ class TaskReplica:
             return False
         return self.is_touched or any(feed.position != self._sealed[feed.place] for feed in self.inputs)
 
+    def lacks_an_input(self, counts: Mapping[str, int]) -> bool:
+        """Return whether an input has gained this task's partition since the task was opened."""
+        return self.task is not None and any(
+            self._partitions[name] <= self.partition < counts.get(name, 0) for name in self.plan.source_topics
+        )
+
     def status(self) -> TaskStatus:
         """Return how far it is."""
         state: TaskState = "running" if self.task else "restoring" if self.is_active else "standby"
@@ -157,13 +163,13 @@ class TaskReplica:
             self._around.note(f"task {self.name}: the local copy of {place} is stale, and is built again")
             storage.drop(place)
         feed = PartitionFeed(place, topic_id, position, extent.end, self._around.codecs)
-        self.restorations.append(StoreRestoration(storage, feed, goal))
+        self.restorations.append(StoreRestoration(storage, feed, goal, wall_ms))
 
     def _has_state(self) -> bool:
         storage, places = self._around.storage, (one.feed.place for one in self.restorations)
         return any(place in storage.checkpoints and storage.range(place, b"", b"\xff", 1) for place in places)
 
-    def run_if_restored(self, wall_ms: int) -> None:
+    def run_if_restored(self) -> None:
         """Start an active task whose stores are complete."""
         if (
             self.task
@@ -173,7 +179,7 @@ class TaskReplica:
         ):
             return
         for one in self.restorations:
-            one.write(wall_ms)
+            one.write()
         if self._has_no_offsets and self._has_state():
             self.restorations[0].feed.break_reason = "the offsets must be looked up again, after the state"
             return

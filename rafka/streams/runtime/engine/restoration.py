@@ -2,12 +2,10 @@
 
 from typing import Final
 
-from rafka.streams.runtime.engine.feeds import PartitionFeed
+from rafka.streams.runtime.engine.feeds import TOMBSTONE_MS, PartitionFeed
 from rafka.streams.runtime.engine.opening import PartitionExtent
 from rafka.streams.runtime.engine.storage import ENTRY_BYTES, ChangelogCheckpoint, StateStorage, StateUpdate
 
-TOMBSTONE_MS: Final = 86_400_000
-"""The default of delete.retention.ms. A copy that is older may never see that a key was deleted."""
 _ALL: Final = 1 << 31
 
 
@@ -21,8 +19,9 @@ def is_usable(checkpoint: ChangelogCheckpoint, log: PartitionExtent, wall_ms: in
 class StoreRestoration:
     """Gathers a feed's records and writes them in large steps. goal: the offset at which the store is complete."""
 
-    def __init__(self, storage: StateStorage, feed: PartitionFeed, goal: int) -> None:
+    def __init__(self, storage: StateStorage, feed: PartitionFeed, goal: int, wall_ms: int) -> None:
         self.feed = feed
+        feed.heard_ms = wall_ms
         self.start, self.goal = feed.position, goal
         self.size_bytes = 0
         self._storage = storage
@@ -51,9 +50,9 @@ class StoreRestoration:
             count += len(rows)
         return count
 
-    def write(self, wall_ms: int) -> None:
-        """Write what was read, with the offset that it reaches."""
-        feed = self.feed
+    def write(self) -> None:
+        """Write what was read, with the offset that it reaches. It is as old as the broker's last answer."""
+        feed, wall_ms = self.feed, self.feed.heard_ms
         before = self._storage.checkpoints.get(feed.place)
         if before is not None and feed.position < feed.end:
             wall_ms = before.wall_ms
