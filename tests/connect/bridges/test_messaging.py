@@ -3,16 +3,18 @@
 import asyncio
 import gc
 import signal
+from contextlib import closing
 
 import nats
 import pytest
 import redis
 
-from rafka.connect import ConnectRecord, FatalError, RetriableError
+from rafka.connect import ConnectorContext, ConnectRecord, FatalError, RetriableError
 from rafka.connect.connectors.messaging.jetstream import NatsSink, NatsSource
 from rafka.connect.connectors.messaging.mqtt import MqttSink, MqttSource
 from rafka.connect.connectors.messaging.rabbitmq import RabbitSink, RabbitSource
-from rafka.connect.connectors.messaging.redis_streams import RedisSink, RedisSource
+from rafka.connect.connectors.messaging.redis_streams import RedisSink, RedisSource, RedisSourceSettings
+from rafka.connect.settings import SettingsReader
 from rafka.connect.testing import SinkHarness, SourceHarness, _Killer, check_sink
 from tests.connect.bridges import servers
 from tests.connect.bridges.servers import PASSWORD, task_of, topic
@@ -167,6 +169,15 @@ class TestMqtt(SystemTests):
     def test_a_message_beyond_the_servers_limit_is_a_dead_letter(self, channel):
         assert len(channel.send(["x" * 200_000, "x"]).dead_letters) == 1
 
+    @pytest.mark.parametrize("version", ["5", "3.1.1"])
+    def test_a_session_that_a_crash_left_without_its_filters_gets_them(self, channel, version):
+        settings = channel.reading | {"version": version, "client_id": channel.name}
+        other = SourceHarness(MqttSource, settings | {"topics": unique()})
+        other.read(lambda: other.output.positions)
+        reader = SourceHarness(MqttSource, settings)
+        reader.output.positions["filters"] = [f"{channel.name}/#"]
+        assert reader.read(lambda: channel.send(["x"]) and reader.records, timeout_s=20)
+
     def test_a_filter_that_is_removed_is_cancelled(self, channel):
         before = SourceHarness(MqttSource, channel.reading, channel.name)
         before.read(lambda: before.output.positions)
@@ -193,6 +204,19 @@ class TestRedis(SystemTests):
     def service():
         with servers.redis_server() as running_service:
             yield running_service
+
+    def test_a_worker_that_was_replaced_takes_nothing_from_its_successor(self, channel):
+        settings = SettingsReader(takes_plain_secrets=True).read(RedisSourceSettings, channel.reading)
+        context = ConnectorContext(channel.name)
+        with closing(RedisSource(settings, context)) as old, closing(RedisSource(settings, context)) as new:
+            old.open({})
+            new.open({})
+            channel.send(["a", "b"])
+            old.poll(0.01)  # its commit would be refused
+            batch = new.poll(0.01)
+            assert ([one.value for one in batch.records], new.lag()) == ([b"a", b"b"], {"records": 2})
+            new.acknowledge(batch)
+            assert new.lag() == {"records": 0}
 
     def test_fields_are_those_of_an_object_and_nothing_stays_pending(self, service):
         name = f"shop:{unique()}"
@@ -247,6 +271,19 @@ class TestNats(SystemTests):
     def test_tls_is_not_given_up(self, service):
         with pytest.raises(RetriableError, match="secure"):
             SinkHarness(NatsSink, service.settings | service.tls).write([], timeout_s=0)
+
+    def test_a_header_named_status_is_only_a_header(self, channel):
+        statuses = ["paid", "404", "100"]
+
+        async def publish():
+            client = await nats.connect(f"127.0.0.1:{channel.service.port}", user="rafka", password=PASSWORD)
+            for status in statuses:
+                await client.jetstream(timeout=60).publish(f"{channel.name}.a", headers={"Status": status})
+            await client.close()
+
+        asyncio.run(publish())
+        found = SourceHarness(NatsSource, channel.reading).read(3, timeout_s=20)
+        assert [dict(one.headers)["Status"].decode() for one in found] == statuses
 
     def test_a_work_queue_with_a_limit(self, service):
         class WorkQueue(NatsChannel):

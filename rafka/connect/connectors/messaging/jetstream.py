@@ -1,6 +1,7 @@
 """Streams of NATS JetStream."""
 
 import asyncio
+import json
 import re
 from collections.abc import Coroutine, Mapping
 from contextlib import suppress
@@ -40,7 +41,10 @@ SUBJECT_RULE = AddressRule(r"[ *>]|^[$.]|^_INBOX\.|\.\.|\.$|^$", ".", 2048)
 HEADER_NAME = re.compile(r"(?!nats-|status$|description$)[\w!#$%&'*+.^`|~-]+", re.ASCII | re.IGNORECASE)
 """The names that a message may have. The others would be commands to the server, or statuses to a client."""
 FETCH_MESSAGES = 200
-"""With the usual largest message of 1 MiB, they fit the library's buffer."""
+BUFFER_BYTES = 256 << 20
+"""With the usual largest message of 1 MiB, a whole fetch fits."""
+FETCH_ENDS = ("404", "408")
+"""The statuses of a fetch that has found no more messages in its time."""
 TOO_LARGE = (10054, 10097)
 """JetStream's codes for a message and a header beyond the stream's limits."""
 
@@ -181,15 +185,30 @@ class NatsSource(SourceConnector):
             raise FatalError(
                 f"a look at {stream} would take messages from its consumers: give a file of samples"
             )
-        consumer = await streams.add_consumer(stream, config)
-        self._subscription = await streams.pull_subscribe_bind(consumer.name, stream)
+        self._consumer = (await streams.add_consumer(stream, config)).name
+        self._inbox = await link.client.subscribe(link.client.new_inbox(), pending_bytes_limit=BUFFER_BYTES)
 
     async def _fetch(self, link: _Link, timeout_s: float) -> list[Msg]:
+        """Pull without the library's `fetch`, which takes any message with a header Status for the server's."""
+        api = "$JS.API" if self.settings.domain is None else f"$JS.{self.settings.domain}.API"
+        await link.client.publish(
+            f"{api}.CONSUMER.MSG.NEXT.{self.settings.stream}.{self._consumer}",
+            json.dumps({"batch": FETCH_MESSAGES, "expires": int(timeout_s * 1e9)}).encode(),
+            self._inbox.subject,
+        )
+        messages: list[Msg] = []
         with suppress(TimeoutError):
-            return await self._subscription.fetch(FETCH_MESSAGES, timeout_s)
+            while len(messages) < FETCH_MESSAGES:
+                message = await self._inbox.next_msg(timeout_s + 1)
+                if message.reply:
+                    messages.append(message)
+                elif (status := (message.headers or {}).get("Status")) in FETCH_ENDS:
+                    break
+                else:
+                    raise RetriableError(f"the consumer in NATS is gone or has moved: status {status}")
         if not link.client.is_connected:
             raise ConnectionError("the connection to NATS is lost")
-        return []
+        return messages
 
     def poll(self, timeout_s: float) -> SourceBatch | None:
         assert self._link is not None
@@ -223,7 +242,8 @@ class NatsSource(SourceConnector):
 
     def lag(self) -> Mapping[str, int]:
         assert self._link is not None
-        return {"records": self._link.run(self._subscription.consumer_info()).num_pending or 0}
+        info = self._link.run(self._link.streams.consumer_info(self.settings.stream, self._consumer))
+        return {"records": info.num_pending or 0}
 
     def close(self) -> None:
         if self._link is not None:

@@ -220,14 +220,13 @@ class MqttSource(SourceConnector):
         before = positions.get("filters", [])
         if stale := [one for one in before if one not in filters]:
             link.client.unsubscribe(stale)
+        # It subscribes at each start, since a crash may have left a session without its filters.
+        # Quality 2 would not do: the library confirms such a message before handing it over.
+        options = SubscribeOptions(qos=1, retainHandling=SubscribeOptions.RETAIN_SEND_IF_NEW_SUB)
+        wanted: Any = [(one, options if link.is_v5 else 1) for one in filters]
+        link.client.subscribe(wanted)
         # The answers come behind the session's backlog, so `poll` looks at them.
-        self._is_subscribed = had_session and before == filters
-        self._answers_due = 0 if self._is_subscribed else 1 + bool(stale)
-        if not self._is_subscribed:
-            # Quality 2 would not do: the library confirms such a message before handing it over.
-            options = SubscribeOptions(qos=1, retainHandling=SubscribeOptions.RETAIN_SEND_IF_NEW_SUB)
-            wanted: Any = [(one, options if link.is_v5 else 1) for one in filters]
-            link.client.subscribe(wanted)
+        self._answers_due = 1 + bool(stale)
 
     def poll(self, timeout_s: float) -> SourceBatch | None:
         assert self._link is not None

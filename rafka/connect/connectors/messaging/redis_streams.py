@@ -122,7 +122,10 @@ def _ping(server: RedisServer) -> None:
 
 
 class RedisSource(SourceConnector):
-    """A stream's position is its last entry's id. The group rafka-PIPELINE shows Redis what is committed."""
+    """A stream's position is its last entry's id. The group rafka-PIPELINE shows Redis what is committed.
+
+    Entries are not read through that group: a worker that was replaced would take some from its successor.
+    """
 
     settings: RedisSourceSettings
     _client: Any = None
@@ -146,32 +149,25 @@ class RedisSource(SourceConnector):
         return str(newest[0][0].decode()) if newest else "0-0"
 
     def _rewind(self, stream: str, last: str) -> None:
-        """Put the group at the committed position, and acknowledge what a crash has left pending before it."""
+        """Put the group at the committed position."""
         try:
             self._client.xgroup_create(stream, self._group, last, mkstream=True)
         except ResponseError as error:
             if "BUSYGROUP" not in str(error):
                 raise
             self._client.xgroup_setid(stream, self._group, last)
-        while pending := self._client.xpending_range(stream, self._group, "-", last, BATCH_MESSAGES):
-            self._client.xack(stream, self._group, *(one["message_id"] for one in pending))
 
     def poll(self, timeout_s: float) -> SourceBatch | None:
         batch = SourceBatch(positions=self._unsaved)
-        self._unsaved, limits = {}, {"count": BATCH_MESSAGES, "block": max(1, int(timeout_s * 1000))}
+        self._unsaved = {}
         with _redis_errors():
-            if self.context.is_dry_run:
-                found = self._client.xread(self._last, **limits)
-            else:
-                found = self._client.xreadgroup(
-                    self._group, "rafka", dict.fromkeys(self._last, ">"), **limits
-                )
+            found = self._client.xread(self._last, BATCH_MESSAGES, max(1, int(timeout_s * 1000)))
         for key, entries in found:
             stream = key.decode()
             for entry_id, fields in entries:
                 self._add(batch, stream, entry_id, fields)
                 self._last[stream] = batch.positions[stream] = entry_id.decode()
-            batch.receipts.append((stream, [entry_id for entry_id, _ in entries]))
+            batch.receipts.append((stream, len(entries)))
         return batch if batch.positions else None
 
     def _add(self, batch: SourceBatch, stream: str, entry_id: bytes, fields: dict[bytes, bytes]) -> None:
@@ -198,9 +194,12 @@ class RedisSource(SourceConnector):
 
     def acknowledge(self, batch: SourceBatch) -> None:
         with _redis_errors():
-            for stream, ids in batch.receipts:
-                if ids:
-                    self._client.xack(stream, self._group, *ids)
+            for stream, count in batch.receipts:
+                # Redis knows the lag of a group that reads, but not of one that is only set.
+                found = self._client.xreadgroup(self._group, "rafka", {stream: ">"}, count, noack=True)
+                passed = [entry_id.decode() for _, entries in found for entry_id, _ in entries]
+                if passed[-1:] != [last := batch.positions[stream]]:
+                    self._client.xgroup_setid(stream, self._group, last)
 
     def lag(self) -> Mapping[str, int]:
         with _redis_errors():
