@@ -72,6 +72,13 @@ def test_bad_requests_are_refused_and_store_nothing():
     assert len(harness.records) == 1
 
 
+def test_a_small_body_cannot_multiply_its_headers_without_bound():
+    with webhooks(key_header="X-Shop") as (harness, client):
+        headers = {"content-type": "application/x-ndjson", "x-shop": "x" * 10_000}
+        assert client.post("/", content=b"1\n" * 10_000, headers=headers).status_code == 413
+    assert not harness.records
+
+
 def test_silent_connections_and_web_pages_get_nowhere(monkeypatch):
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 4)
     monkeypatch.setattr(server, "REQUEST_S", 1000)
@@ -190,6 +197,8 @@ def receiver(monkeypatch):
             for pair in headers.items():
                 self.send_header(*pair)
             self.end_headers()
+            if status == 400:
+                self.wfile.write(f"Cannot POST {self.path} as {self.headers['x-key'].split()[1]}".encode())
 
         def log_message(self, *_):
             pass
@@ -225,6 +234,14 @@ def test_statuses_decide_between_retry_dead_letter_and_stop(receiver):
         receiver.script.append((status, {}))
         with pytest.raises(FatalError, match=str(status)):
             harness.write([] if status == 302 else ["d"])
+
+
+def test_an_answer_that_echoes_a_part_of_a_secret_does_not_show_it(receiver):
+    receiver.script.append((400, {}))
+    url, key = Secret(receiver.settings["url"] + "/hushhush?sig=quietquiet"), Secret("Key mumsmums")
+    (harness := SinkHarness(HttpSink, {"url": url, "headers": {"x-key": key}})).write(["a"])
+    shown = str(harness.dead_letters)
+    assert [word in shown for word in ("Cannot POST /in", "hush", "quiet", "mums")] == [True] + [False] * 3
 
 
 def test_retry_after_is_waited_for(receiver, monkeypatch):

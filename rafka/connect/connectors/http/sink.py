@@ -28,6 +28,7 @@ from rafka.connect import (
 from rafka.connect.connectors.endpoints import TlsFiles, check_url, header_text, identified
 from rafka.connect.connectors.http.signatures import signing_key, standard_signature
 from rafka.connect.settings import check_range
+from rafka.core.config.security.secret import HIDDEN
 
 ATTEMPTS = 5
 """After as many for one record the worker takes over the waiting, and shows it in the connector's state."""
@@ -40,6 +41,7 @@ PASSING = (404, 408, 421, 425, 429)
 """The statuses below 500 that waiting may cure. A proxy answers 404 while its service is replaced."""
 MISCONFIGURED = (401, 403, 405, 407, 410, 501, 505)
 HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
+SECRET_PART = re.compile(r"[^\s/?&=#]{8,}")
 
 
 def _revealed(given: str | Secret) -> str:
@@ -87,6 +89,14 @@ class HttpSinkSettings(TlsFiles):
         if self.token is not None:
             headers["authorization"] = f"Bearer {self.token.reveal()}"
         return headers | {name.lower(): _revealed(given) for name, given in self.headers.items()}
+
+    def without_secrets(self, text: str) -> str:
+        """Hide also the parts of secrets, such as a URL's path, since servers echo them in their errors."""
+        secrets = [one for one in (self.url, self.token, *self.headers.values()) if isinstance(one, Secret)]
+        parts = [part for one in secrets for part in SECRET_PART.findall(one.reveal())]
+        for part in sorted(parts, key=len, reverse=True):
+            text = text.replace(part, HIDDEN)
+        return text
 
 
 class _Outgoing(NamedTuple):
@@ -222,7 +232,8 @@ class HttpSink(SinkConnector):
                 content += chunk
                 if len(content) > ANSWER_BYTES_MAX or time.monotonic() > deadline:
                     break
-        text = " ".join(content[:2000].decode(errors="replace").split())
+        text = "" if response.is_success else settings.without_secrets(content.decode(errors="replace"))
+        text = " ".join(text[:2000].split())
         return response, "".join(filter(str.isprintable, text))
 
     def close(self) -> None:

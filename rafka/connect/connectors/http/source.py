@@ -96,6 +96,10 @@ def _is_loopback(host: str) -> bool:
     return host == "localhost"
 
 
+def _shared_bytes(record: ConnectRecord) -> int:
+    return len(record.key or b"") + sum(len(name) + len(content or b"") for name, content in record.headers)
+
+
 @attrs.define(eq=False)
 class _Call:
     """A request that waits for its commit. name: a digest of its delivery id, if it has one."""
@@ -170,7 +174,12 @@ class WebhookSource(SourceConnector):
             raise WebhookRefusal(HTTPStatus.UNAUTHORIZED, "the signature is missing, wrong or too old")
         delivery = next(filter(None, map(request.headers.get, ID_HEADERS)), None)
         name = None if delivery is None else sha256(delivery).hexdigest()[:32]
-        call = _Call(self._records(request), len(request.body), name)
+        records = self._records(request)
+        repeated_bytes = len(records) * _shared_bytes(records[0]) if records else 0
+        if repeated_bytes > BATCH_BYTES:
+            why = "each line would get this key and these headers: send fewer lines"
+            raise WebhookRefusal(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, why)
+        call = _Call(records, len(request.body) + repeated_bytes, name)
         with self._changed:
             self._waiting.append(call)
             self._changed.notify_all()
