@@ -3,8 +3,11 @@
 import gzip
 import io
 import json
+import threading
 from datetime import UTC, datetime
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from itertools import count
+from uuid import UUID
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -14,9 +17,11 @@ from rafka.client import TopicPartition
 from rafka.connect import ConnectRecord, FatalError, RetriableError
 from rafka.connect.connectors.s3 import source
 from rafka.connect.connectors.s3.manifest import PartitionManifest
+from rafka.connect.connectors.s3.parquet import parquet_file, typed_row
 from rafka.connect.connectors.s3.sink import S3Sink
 from rafka.connect.connectors.s3.source import S3Source
 from rafka.connect.testing import SinkHarness, SourceHarness, check_sink, check_source
+from rafka.testing.ports import steady_port
 from tests.connect.bridges.servers import store_of, task_of, topic
 from tests.connect.services import MARKS, wait_until
 from tests.connect.support import running, unique
@@ -119,6 +124,13 @@ def test_columns_folders_and_misfits(bucket):
     assert [one.value for one in harness.dead_letters] == [b'{"c":"warm"}', b"[1]"]
 
 
+def test_a_transforms_times_and_ids_become_text_without_quotes():
+    columns, cells = {"declared": "text"}, {"declared": UUID(int=1), "at": datetime(2026, 1, 2, tzinfo=UTC)}
+    assert table(parquet_file([typed_row(cells, columns)], columns)).to_pylist() == [
+        {"declared": str(UUID(int=1)), "at": "2026-01-02T00:00:00+00:00"}
+    ]
+
+
 @pytest.mark.parametrize("kind", ["parquet", "jsonl", "jsonl.gz"])
 def test_the_source_reads_what_the_sink_writes(bucket, kind):
     records = [{"id": n, "text": "é\n"} for n in range(3)]
@@ -156,6 +168,28 @@ def test_a_wrong_key_is_named_but_not_shown(bucket):
     with pytest.raises(FatalError, match="check the keys") as caught:
         SinkHarness(S3Sink, bucket | {"secret_key": "mistaken"}).write([{"n": 1}])
     assert "mistaken" not in str(caught.value)
+
+
+def test_the_environment_does_not_redirect_an_endpoint(bucket, monkeypatch):
+    monkeypatch.setenv("AWS_ENDPOINT_URL_S3", f"http://127.0.0.1:{steady_port()}")
+    SinkHarness(S3Sink, bucket).write([{"n": 1}], timeout_s=20)
+    assert rows(bucket) == [{"n": 1}]
+
+
+def test_a_name_that_cannot_be_listed_is_not_waited_for():
+    entry = "<Key>a//b</Key><Size>1</Size><LastModified>2020-01-01T00:00:00Z</LastModified>"
+
+    class Handler(BaseHTTPRequestHandler):  # SeaweedFS cannot store such a name
+        def do_GET(self):
+            self.send_response_only(200)
+            self.end_headers()
+            self.wfile.write(f"<ListBucketResult><Contents>{entry}</Contents></ListBucketResult>".encode())
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as site:
+        threading.Thread(target=site.handle_request, daemon=True).start()
+        settings = {"bucket": "b", "access_key": "a", "secret_key": "s"}
+        with pytest.raises(FatalError, match=r"a//b.*rename"):
+            SourceHarness(S3Source, settings | {"endpoint": f"http://127.0.0.1:{site.server_port}"}).read()
 
 
 def test_the_sink_waits_for_the_store(s3, bucket, broker, tmp_path):

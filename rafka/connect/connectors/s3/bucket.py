@@ -8,7 +8,13 @@ from pathlib import Path
 from typing import Any
 
 import attrs
-from obstore.exceptions import BaseError, NotSupportedError, PermissionDeniedError, UnauthenticatedError
+from obstore.exceptions import (
+    BaseError,
+    InvalidPathError,
+    NotSupportedError,
+    PermissionDeniedError,
+    UnauthenticatedError,
+)
 from obstore.store import S3Store
 
 from rafka.connect import FatalError, RetriableError, Secret, SettingError
@@ -65,7 +71,8 @@ class BucketSettings:
         config: Any = self._credentials() | {"region": self.region}
         options: Any = {"timeout": timedelta(minutes=30), "read_timeout": timedelta(seconds=60)}
         if self.endpoint is not None:
-            config["endpoint"] = self.endpoint.rstrip("/")
+            # The second is the variable of the environment that would win over the first.
+            config["endpoint"] = config["aws_endpoint_url_s3"] = self.endpoint.rstrip("/")
             options["allow_http"] = self.endpoint.startswith("http:")
         try:
             if self.ca_file is not None:
@@ -94,6 +101,8 @@ def store_errors() -> Iterator[None]:
     """Raise FatalError for a refusal of the store, and RetriableError for its other failures."""
     try:
         yield
+    except InvalidPathError as error:
+        raise FatalError(f"{_summary(error)}: rename that object, or set a prefix without it") from error
     except (BaseError, FileNotFoundError) as error:
         is_refusal = isinstance(error, PermissionDeniedError | UnauthenticatedError | NotSupportedError)
         if (is_refusal or REFUSAL.search(str(error))) and "RequestTimeout" not in str(error):

@@ -45,7 +45,9 @@ def _double(content: Any) -> float:
 def _text(content: Any) -> str:
     if isinstance(content, str):
         return content
-    return str(content) if isinstance(content, Decimal) else to_json(content)
+    if isinstance(content, Decimal):
+        return str(content)
+    return to_json(content).strip('"')  # JSON quotes times, UUIDs and base64
 
 
 def _timestamp(content: Any) -> datetime:
