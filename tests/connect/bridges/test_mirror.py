@@ -26,7 +26,8 @@ SINK = {"type": "topic"}
 
 @pytest.fixture(scope="module")
 def source():
-    with rafka.testing.broker(settings={"group.initial.rebalance.delay.ms": 0}) as other:
+    settings = {"group.initial.rebalance.delay.ms": 0, "log.cleaner.backoff.ms": 50}
+    with rafka.testing.broker(settings=settings) as other:
         yield other
 
 
@@ -129,6 +130,42 @@ def test_gaps_are_translated_and_no_crash_repeats_a_record(source, broker, mirro
     copied = broker.records(name, details=True, isolation_level="read_uncommitted")
     assert [(r.offset, int(r.value)) for r in copied] == [(n, n) for n in range(8)]
     assert [int(dict(r.headers)[OFFSET_HEADER]) for r in copied] == originals
+
+
+def test_positions_are_translated_where_compaction_has_left_gaps_in_both_logs(source, mirror, name):
+    copy, place = f"copy.{name}", TopicPartition(name, 0)
+    source.create_topic(name, cleanup_policy="compact", segment_ms=1, min_cleanable_dirty_ratio=0)
+
+    def is_compacted(topic, wanted):
+        source.produce(name, ("roll", "-"))  # the cleaner leaves the newest segment alone
+        return [one.value for one in source.records(topic, details=True) if one.key != b"roll"] == wanted
+
+    source.produce(name, *((key, str(offset)) for offset, key in enumerate("aabbbcdde")))
+    wait_until(lambda: is_compacted(name, [b"1", b"4", b"5", b"7", b"8"]))
+    with running(source, mirror(prefix="copy.")) as run, Admin(source.bootstrap) as admin:
+        catch_up(source, run, copy, 5)
+        source.produce(name, ("b", "new"), ("d", "new"))
+        wait_until(lambda: is_compacted(copy, [b"1", b"5", b"8", b"new", b"new"]))
+        for offset in range(10):
+            admin.alter_group_offsets(f"{name}-{offset}", {place: offset})
+        wait_until(lambda: all((copy, 0) in source.committed(f"{name}-{offset}") for offset in range(10)))
+    kept = [one for one in source.records(copy, details=True) if one.value.isdigit()]
+    assert [(one.offset, dict(one.headers)[OFFSET_HEADER]) for one in kept] == [
+        (0, b"1"),
+        (2, b"5"),
+        (4, b"8"),
+    ]
+    for offset in range(10):
+        position = source.committed(f"{name}-{offset}")[copy, 0]
+        assert [one.offset >= position for one in kept] == [int(one.value) >= offset for one in kept]
+
+
+def test_a_mirror_waits_for_its_first_topic(source, broker, mirror, name):
+    with running(broker, mirror()) as run:
+        wait_until(lambda: run.turns > 1 or run.progress.error)
+        source.produce(name, "a")
+        catch_up(broker, run, name, 1)
+    assert (run.progress.written, run.progress.retries) == (1, 0)
 
 
 def test_a_late_batch_of_an_earlier_worker_is_refused(broker, name):
