@@ -41,6 +41,18 @@ def check_a_forgotten_producer_is_replaced(kit: Kit) -> None:
     _append_through(kit, {6: _forget_the_producer})
 
 
+def check_a_new_producer_waits_for_its_first_answer(kit: Kit) -> None:
+    partition, batches = Partition(), _batches(8)
+
+    def script(broker: ScriptedBroker) -> None:
+        for burst in broker.bursts("APPEND"):
+            require(partition.records or len(burst) == 1, "a new producer has several APPENDs open")
+            for command in burst:
+                command.complete(partition.append(command))
+
+    _require_stored(partition, batches, kit.client(script).append(*batches))
+
+
 def check_a_referral_is_followed(kit: Kit) -> None:
     partition, batches = Partition(), _batches(12)
     leader = kit.broker(_serving(partition))

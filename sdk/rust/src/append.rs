@@ -172,11 +172,14 @@ pub(crate) struct Appender {
     open: VecDeque<Request>,
     /// The sequence of the next new call. It is none if a gap may have spoilt the producer.
     next: Option<Sequence>,
+    /// A broker takes any number from a producer that it does not know, so until then a call could overtake the first.
+    is_known: bool,
 }
 
 impl Appender {
     pub fn new(pool: Arc<Pool>, trust: Arc<Trust>, partition: Partition, inbox: mpsc::UnboundedReceiver<Call>) -> Self {
-        Appender { pool, trust, partition, inbox, calls: VecDeque::new(), open: VecDeque::new(), next: None }
+        let (calls, open) = (VecDeque::new(), VecDeque::new());
+        Appender { pool, trust, partition, inbox, calls, open, next: None, is_known: false }
     }
 
     /// Runs until the inbox is closed and every call has its outcome.
@@ -228,9 +231,11 @@ impl Appender {
             let mut code = connection.send(&Command::new("PRODUCER")).reply().await?.code;
             self.next =
                 Some(Sequence { producer: code.after("PRODUCER")?.offset()?, epoch: code.offset()?, number: 0 });
+            self.is_known = false;
         }
+        let window = if self.is_known { OPEN_MAX } else { 1 };
         loop {
-            for call in self.calls.iter_mut().skip(self.open.len()) {
+            for call in self.calls.iter_mut().take(window).skip(self.open.len()) {
                 if let (None, Some(next)) = (call.sequence, &mut self.next) {
                     call.sequence = Some(*next);
                     next.number = (next.number + call.append.records.len()) % (1 << 31);
@@ -242,6 +247,7 @@ impl Appender {
                 biased;
                 reply = self.open[0].reply() => {
                     self.open.pop_front();
+                    self.is_known |= reply.is_ok();
                     return reply;
                 }
                 Some(call) = self.inbox.recv(), if self.calls.len() < OPEN_MAX => self.calls.push_back(call),

@@ -61,6 +61,8 @@ public final class Appender {
     private Connection connection;
     /** The sequence of the next new call; null if a gap may have spoilt the producer. */
     private Sequence next;
+    /** A broker takes any number from a producer that it does not know, so a call could overtake the first. */
+    private boolean isKnown;
 
     public Appender(Pool pool, Proofs proofs, Partition partition) {
         this.pool = pool;
@@ -116,6 +118,7 @@ public final class Appender {
                         (reply, error) -> {
                             calls.removeFirst();
                             if (error == null) {
+                                isKnown = true;
                                 acknowledge(oldest, reply);
                             } else {
                                 fail(oldest, Loop.errorOf(error));
@@ -135,6 +138,7 @@ public final class Appender {
                 }
                 next = new Sequence(
                         reply.code().after("PRODUCER").offset(), reply.code().offset(), 0);
+                isKnown = false;
                 return attempt(oldest, chosen, attempts);
             });
         }
@@ -162,7 +166,8 @@ public final class Appender {
     /** Sends those of the five oldest calls that are not open yet. */
     private void fill() {
         Iterator<Call> oldestFirst = calls.iterator();
-        for (int place = 0; place < OPEN_MAX && oldestFirst.hasNext() && connection != null; place++) {
+        int window = isKnown ? OPEN_MAX : 1;
+        for (int place = 0; place < window && oldestFirst.hasNext() && connection != null; place++) {
             Call call = oldestFirst.next();
             if (call.sequence == null && next != null) {
                 call.sequence = next;
