@@ -68,6 +68,14 @@ class MaybeStored(ClientError):
         self.cause = cause
 
 
+class RepeatConflict(Conflict, MaybeStored):
+    """A conditional append has met a conflict after an attempt whose outcome is unknown, such as a referral."""
+
+    def __init__(self, cause: Conflict) -> None:
+        super().__init__(cause.code, cause.sentence, cause.details)
+        self.cause = cause
+
+
 class Unproven(ClientError):
     """The records are stored, at the offsets from `first` to `last`, but there is no receipt."""
 

@@ -1,5 +1,6 @@
 """The machine against a broker played by hand, in virtual time. The conformance kit and the simulator do the rest."""
 
+import json
 import re
 
 import pytest
@@ -9,10 +10,12 @@ from rafka.client.outputs import Dial, Transmit
 from rafka.client.settings import ClientSettings
 from rafka.core.record.hashing import record_hash
 from rafka.core.types import Now
-from rafka.native import MaybeStored, NewRecord, Refused, WrongHash
+from rafka.native import Conflict, MaybeStored, NewRecord, Refused, Unproven, WrongHash
 from rafka.native.machine.client import NativeMachine
 from rafka.native.settings import NativeClientSettings
 from rafka.sim.random_streams import RandomStream
+from sdk.conformance.notary import Notary
+from sdk.conformance.records import numbered, stored
 
 WALL = 1_000
 
@@ -170,6 +173,27 @@ def test_a_refused_repeat_is_reported_as_perhaps_stored_and_never_renumbered(ans
     play.turn(200)
     play.complete("APPEND", answer)
     assert (type(result.error), play.appends()) == (MaybeStored, [])
+
+
+def test_a_conflict_after_a_referral_is_still_a_conflict():
+    play = Play()
+    result = play.machine.writer.append("t", ["a"], 0, 3)
+    play.complete("APPEND", "NO [REFERRAL 2 b 2] not here")
+    play.complete("APPEND", "NO [CONFLICT 4] the log ends at 4")
+    with pytest.raises(Conflict, match="may or may not be stored: the log ends at 4") as caught:
+        result.result()
+    assert (caught.value.end, isinstance(caught.value, MaybeStored)) == (4, True)
+
+
+def test_closing_before_a_receipt_is_checked_says_that_the_records_are_stored():
+    play = writing()
+    result = play.machine.writer.append("t", ["a"], 0, receipt=True)
+    receipt = json.dumps(Notary().receipt([stored(numbered(1))], 0, 0))
+    play.data("APPEND", f"RECEIPT {{{len(receipt)}}}\r\n{receipt}")
+    play.acknowledge(1, b"a")
+    assert play.texts("KEYS") == ["KEYS"]
+    play.machine.abandon()
+    assert (type(result.error), result.error.first) == (Unproven, 1)
 
 
 def test_only_an_append_that_was_sent_is_perhaps_stored_after_its_timeout():

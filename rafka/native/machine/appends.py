@@ -14,7 +14,7 @@ from rafka.client.errors import AuthenticationFailed, ClientError, TimedOut
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
 from rafka.core.types import MonoNs
-from rafka.native.errors import BrokenProtocol, MaybeStored, WrongHash, code_in
+from rafka.native.errors import BrokenProtocol, Conflict, MaybeStored, RepeatConflict, WrongHash, code_in
 from rafka.native.machine.encoding import RecordText, partition_atom
 from rafka.native.machine.responses import BrokerResponse, number_in
 from rafka.native.machine.routing import CommandAttempts, NativeRouter, code_of_ok, is_passing
@@ -226,7 +226,8 @@ class PartitionAppends:
                 None if self._is_known else self._scheduler.after(self._context.settings.backoff_ms)
             )
         elif batch.may_be_stored:
-            self._fail(batch.orders, MaybeStored(error))  # the batches behind it may be stored, too: ask
+            unknown = RepeatConflict(error) if isinstance(error, Conflict) else MaybeStored(error)
+            self._fail(batch.orders, unknown)  # the batches behind it may be stored, too: ask
         elif len(batch.orders) > 1:
             for order in batch.orders:
                 order.is_alone = True  # to find the one that is refused

@@ -50,7 +50,8 @@ class NativeWriter:
         self._producers = ProducerSupply(router)
         self._topics: dict[str, _Topic] = {}
         self._partitions: dict[TopicPartition, PartitionAppends] = {}
-        self._open: dict[AppendOrder, None] = {}
+        self._open: dict[AppendOrder, Appended | None] = {}
+        """The orders without a result; one that waits for the check of its receipt has where it is stored."""
         self._bytes = 0
         self._room: Pending[None] | None = None
         self._flushes: list[tuple[set[AppendOrder], Pending[None]]] = []
@@ -109,8 +110,8 @@ class NativeWriter:
         """Fail all appends."""
         for partition in self._partitions.values():
             partition.abandon(error)
-        for order in list(self._open):
-            self._settle(order, error)
+        for order, stored in list(self._open.items()):
+            self._settle(order, error if stored is None else Unproven(str(error), stored.first, stored.last))
 
     # ---- partitions ----------------------------------------------------------------------------------
 
@@ -151,6 +152,7 @@ class NativeWriter:
 
     def _on_end(self, order: AppendOrder, result: Appended | ClientError, data: list[BrokerResponse]) -> None:
         if isinstance(result, Appended) and order.options.endswith(b" RECEIPT"):
+            self._open[order] = result
             left_ms = max(order.deadline - self._scheduler.now.mono, 0) // MS + 1
             task = self._scheduler.start(self._with_receipt(result, data), left_ms)
             task.on_end = lambda: self._settle(order, task.pending.error or task.pending.result())

@@ -116,7 +116,5 @@ def race(actor: NativeActor) -> User:
 def _check_failure(actor: NativeActor, error: ClientError) -> None:
     cause = error.cause if isinstance(error, MaybeStored) else error
     actor.shared.ledger.count(f"native: {type(error).__name__}")
-    if isinstance(error, MaybeStored) and isinstance(cause, Conflict):
-        return
     if actor.is_patient or not isinstance(cause, TimedOut):
         raise Violation("LB1", f"{actor.name}: {error}")
