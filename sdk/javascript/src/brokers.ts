@@ -98,22 +98,24 @@ export class Brokers {
     }
   }
 
-  /** Keeps a standing command running until `stop`. Each new start has the whole timeout. */
+  /** Keeps a standing command running until `stop`. Each new start waits for `onEnd`, and has the whole timeout. */
   async keep(
     subject: string,
     stop: AbortSignal,
     start: (connection: Connection) => Promise<Standing>,
-    onEnd: () => void = () => {},
+    onEnd: () => unknown,
   ): Promise<never> {
     for (;;) {
       const standing = await this.call(subject, start, { signal: stop, repeatAfter: ["FENCED"] });
+      let mayStart: unknown;
       try {
         await abortable(standing.ended, stop);
       } catch (error) {
         if (!this.#reroute(subject, standing.connection, error) && !hasCode(error, "FENCED")) throw error;
       } finally {
-        onEnd();
+        mayStart = onEnd();
       }
+      await abortable(Promise.resolve(mayStart), stop);
       await sleep(PAUSE_MIN_MS, stop);
     }
   }

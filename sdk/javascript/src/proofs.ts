@@ -56,16 +56,21 @@ export interface Consistency {
 const EMPTY_ROOT = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"?|-?\d[\d.eE+-]*/gs;
 
-/** `JSON.parse`, with large integers as bigints. */
+/** `JSON.parse`, with large integers as bigints. It refuses a repeated field, of which a person may read the other. */
 export function parseDocument(text: string): unknown {
   const marked = text
     .replace(/^\ufeff/, "")
     .replace(STRING_OR_NUMBER, (token) =>
       /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token)) ? `{"$bigint":"${token}"}` : token,
     );
-  return JSON.parse(marked, (_, value) =>
-    typeof value?.$bigint === "string" ? BigInt(value.$bigint) : value,
-  );
+  let kept = 0;
+  const document = JSON.parse(marked, (_, value) => {
+    if (value && typeof value === "object" && !Array.isArray(value)) kept += Object.keys(value).length;
+    return typeof value?.$bigint === "string" ? BigInt(value.$bigint) : value;
+  });
+  const written = marked.replace(STRING_OR_NUMBER, "").split(":").length - 1;
+  demand(written === kept, "an object of the document has a field twice");
+  return document;
 }
 
 /** `JSON.stringify`, which would throw for a bigint. */

@@ -86,6 +86,12 @@ export class Inbox {
     onTaken: (position: string) => void,
     onReady?: () => void,
   ): void {
+    let untaken = 0;
+    let drained: Deferred<void> | undefined;
+    const take = (position: string) => {
+      onTaken(position);
+      if (--untaken === 0) drained?.resolve();
+    };
     const start = (connection: Connection) =>
       this.idle(connection, [cursor.name, cursor.position], source, (data) => {
         if (data.name === "READY") {
@@ -98,9 +104,15 @@ export class Inbox {
         if (!isOfTheLog(data)) return undefined;
         const record = cursor.advance(data);
         const { position } = cursor;
-        return { record, source, onTaken: () => onTaken(position) };
+        untaken++;
+        return { record, source, onTaken: () => take(position) };
       });
-    this.supervise(this.brokers.keep(cursor.name, source, start), source);
+    // A new connection has new credit, so the lines of the last one must be taken first.
+    const onEnd = () => {
+      drained = untaken ? new Deferred() : undefined;
+      return drained?.promise;
+    };
+    this.supervise(this.brokers.keep(cursor.name, source, start, onEnd), source);
   }
 
   /** Ends the reader if a task fails before its source is aborted. */

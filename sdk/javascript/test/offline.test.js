@@ -1,6 +1,8 @@
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:net";
 import { test } from "node:test";
-import { connect, parseDocument, stringifyDocument, verifyHead, verifyReceipt } from "rafka";
+import { connect, parseDocument, recordHash, stringifyDocument, verifyHead, verifyReceipt } from "rafka";
 import { scram } from "../dist/sasl.js";
 import { sibling } from "../dist/transport.js";
 
@@ -11,6 +13,36 @@ test("documents keep large integers, and leave text alone", () => {
   assert.equal(document.offset, 9007199254740993n);
   assert.deepEqual(document.small, [-1, 0.5]);
   assert.equal(stringifyDocument(document), text);
+});
+
+test("a document with a field twice is refused", () => {
+  assert.deepEqual(parseDocument('{"a": "\\":", "b": [{"a": 1}]}'), { a: '":', b: [{ a: 1 }] });
+  assert.throws(() => parseDocument('{"b": [{"a": 1, "\\u0061": 2}]}'), /a field twice/);
+});
+
+test("cuts do not fill a reader that is not read", async (context) => {
+  const hash = await recordHash(0n, { time: 1 });
+  const seen = [];
+  const broker = createServer((socket) => {
+    socket.on("error", () => {});
+    socket.write("* OK [CAPABILITY RAFKA1] ready\r\n");
+    socket.on("data", (chunk) => {
+      const [, tag, position] = /(\w+) IDLE t\/0 (\S+)/.exec(chunk) ?? [];
+      if (position === "0") socket.end(`* ${tag} READY 0\r\n* ${tag} RECORD 0 1 ${hash} NIL NIL ()\r\n`);
+      else if (position) broker.emit("resumed", seen.push("resumed"));
+    });
+  });
+  await once(broker.listen(0, "127.0.0.1"), "listening");
+  const client = await connect(`127.0.0.1:${broker.address().port}`);
+  context.after(() => client.close().then(() => broker.close()));
+  const resumed = once(broker, "resumed");
+  const subscription = await client.subscribe("t");
+  // A slow machine can only hide a resume that comes too early.
+  await once(AbortSignal.timeout(200), "abort");
+  seen.push("taken");
+  await subscription.receive();
+  await resumed;
+  assert.deepEqual(seen, ["taken", "resumed"]);
 });
 
 test("anything but a document is not valid", async () => {
