@@ -165,9 +165,10 @@ def test_a_signed_sink_waits_for_its_server_and_feeds_it_exactly_once(broker, tm
         with running(broker, taking):
             wait_until(lambda: len(committed(broker, second)) >= 5)
         with running(broker, taking):
-            wait_until(lambda: run.progress.written == 20)
+            broker.produce(first, "20")  # the first server may have taken all others
+            wait_until(lambda: run.progress.written == 21)
             assert httpx2.post(f"http://127.0.0.1:{port}", verify=False).status_code == 401
-    assert [int(one.value) for one in committed(broker, second)] == list(range(20))
+    assert [int(one.value) for one in committed(broker, second)] == list(range(21))
 
 
 def test_https_with_a_clients_certificate(tmp_path):
