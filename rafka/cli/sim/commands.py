@@ -57,6 +57,7 @@ Profiles:
   tenants          two tenants that come and go
   pipeline         an exactly-once application
   receipts         hash trees under compaction, retention and moves
+  native           clients of the native protocol beside Kafka's
   FILE.toml        your own profile
 """
 OF_ONE = ("only", "history_file", "timeline", "out", "shrink", "curve")
