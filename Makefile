@@ -112,7 +112,7 @@ OTHER = .peers/venv-$(shell $(PYTHON) -c 'import platform; print(platform.python
 TESTS ?= tests/core tests/net tests/testing
 test-python: setup
 	$(PYTHON) -m venv $(OTHER)
-	$(OTHER)/bin/python -m pip install --quiet --editable '.[web,otel,test]'
+	$(OTHER)/bin/python -m pip install --quiet --editable '.[web,otel,test,streams,sql,postgres,mysql,http,s3,mqtt,redis,nats,rabbitmq]'
 	$(OTHER)/bin/python -m compileall -q rafka
 	REFERENCE_PYTHON=$(abspath $(BIN))/python $(OTHER)/bin/python -m pytest -q -n 2 -m 'not ($(NEEDS_PEERS))' \
 		tests/package/test_interpreter.py $(TESTS)

@@ -4,6 +4,7 @@ import json
 import re
 import shutil
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -130,9 +131,28 @@ def test_kafka_metadata_shell_walks_a_snapshot_of_the_cluster(
     until(is_listed, "the shell lists the first topic in the newest snapshot")
 
 
-def test_kafka_dump_log_decodes_the_metadata_of_every_node(cluster: Cluster, name: str) -> None:
+def copy_of(log: Path, target: Path) -> Path | None:
+    """Copy the metadata of a running node; None if a new snapshot has replaced files meanwhile."""
+    shutil.rmtree(target, ignore_errors=True)
+    names = sorted(log.iterdir())
+    with suppress(OSError):
+        shutil.copytree(log, target)
+        return target if sorted(log.iterdir()) == names else None
+    return None
+
+
+def test_kafka_dump_log_decodes_the_metadata_of_every_node(cluster: Cluster, name: str, tmp_path) -> None:
     cluster.create(name, 1)
-    logs = [cluster.directory / f"node-{node}" / METADATA for node in (1, 2, 3)]
+    logs = []
+    for node in (1, 2, 3):
+        log, target = cluster.directory / f"node-{node}" / METADATA, tmp_path / str(node) / METADATA
+
+        def has_topic(log=log, target=target):
+            copy = copy_of(log, target)
+            return copy and any(name.encode() in one.read_bytes() for one in copy.iterdir())
+
+        until(has_topic, "a copy has the topic")
+        logs.append(target)
     found = []
     for log in logs:
         snapshot = max(log.glob("*.checkpoint"))  # what the log has no more
