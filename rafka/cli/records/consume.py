@@ -47,6 +47,17 @@ def read_partitions(_ctx: click.Context, _param: click.Parameter, texts: tuple[s
     return ranges
 
 
+with_partitions = click.option(
+    "-p",
+    "--partition",
+    "partitions",
+    multiple=True,
+    callback=read_partitions,
+    metavar="LIST",
+    help="Read only these partitions, such as 0 or 0,2-4.",
+)
+
+
 class Window(NamedTuple):
     """The options that say where reading starts and stops."""
 
@@ -98,15 +109,7 @@ class Window(NamedTuple):
 @click.command(cls=Command, examples=EXAMPLES, short_help="Print the records of topics.")
 @click.argument("topics", nargs=-1, required=True, metavar="TOPIC...", shell_complete=suggested("topics"))
 @click.option("-r", "--regex", is_flag=True, help="Take each TOPIC as a regular expression for whole names.")
-@click.option(
-    "-p",
-    "--partition",
-    "partitions",
-    multiple=True,
-    callback=read_partitions,
-    metavar="LIST",
-    help="Read only these partitions, such as 0 or 0,2-4.",
-)
+@with_partitions
 @click.option(
     "-g",
     "--group",

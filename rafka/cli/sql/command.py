@@ -10,7 +10,7 @@ import click
 from rafka.cli.command import Command
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.options import refuse_idle, with_broker
-from rafka.cli.records.consume import read_partitions
+from rafka.cli.records.consume import with_partitions
 from rafka.cli.terminal.signals import exit_on_sigterm
 from rafka.cli.timestamps import read_moment
 from rafka.cli.web.options import registry_login, with_registry
@@ -42,15 +42,7 @@ def read_memory(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
 
 @click.command(cls=Command, examples=EXAMPLES, short_help="Query topics with SQL.")
 @click.argument("query")
-@click.option(
-    "-p",
-    "--partition",
-    "partitions",
-    multiple=True,
-    callback=read_partitions,
-    metavar="LIST",
-    help="Read only these partitions, such as 0 or 0,2-4.",
-)
+@with_partitions
 @click.option(
     "--since",
     callback=read_moment,

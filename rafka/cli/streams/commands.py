@@ -82,15 +82,13 @@ def streams() -> None:
 def run(*, target: str, name: str | None, pairs: tuple[str, ...], bootstrap: str, **options: Any) -> None:
     """Run a topology, exactly once. All instances of one name share its tasks, on any number of machines."""
     _, name = _load(target, name)
+    from rafka.cli.node.run import read_pairs
     from rafka.client.settings import NUMBERS
     from rafka.streams.runtime.engine.settings import STREAMS_OPTIONS
     from rafka.streams.runtime.workers import log_to_stderr, run_workers
 
     settings: dict[str, int | str] = {}
-    for pair in pairs:
-        key, equals, text = pair.partition("=")
-        if not equals:
-            raise click.BadParameter(f"{pair!r} is not KEY=VALUE", param_hint="--set")
+    for key, text in read_pairs(pairs, "--set"):
         setting = key.strip().replace(".", "_").replace("-", "_")
         if setting in (*options, "name", "target", "topology", "bootstrap_servers"):
             raise click.BadParameter(f"{key} has an option of its own: see --help", param_hint="--set")

@@ -5,10 +5,9 @@ from calendar import monthrange, timegm
 from collections.abc import Iterator
 from typing import Final, NamedTuple, NoReturn
 
-from rafka.core.config.setting import INT32_MAX
+from rafka.core.config.setting import INT32_MAX, INT64_MAX
 from rafka.net.native.syntax import BadCommand, Item
 
-INT64_MAX: Final = (1 << 63) - 1
 NAME_BYTES_MAX: Final = 1000
 _PARTITION: Final = re.compile(r"([\w.-]{1,249})/(\d{1,9})", re.ASCII)
 _POSITION: Final = re.compile(r"(\d{1,18})(?:@([0-9a-fA-F]{64}))?")

@@ -6,7 +6,7 @@ from rafka.core.api.describe_producers_response import DescribeProducersResponse
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.init_producer_id_response import InitProducerIdResponse
 from rafka.core.api.produce_response import ProduceResponse
-from rafka.core.config.setting import INT32_MAX
+from rafka.core.config.setting import INT32_MAX, INT64_MAX
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import bind
 from rafka.core.plain_produce import PlainProduce
@@ -15,7 +15,7 @@ from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.hashing import record_hash
 from rafka.core.record.reader import Headers
-from rafka.net.native.arguments import INT64_MAX, Arguments, HashedPosition, PartitionName, text_of
+from rafka.net.native.arguments import Arguments, HashedPosition, PartitionName, text_of
 from rafka.net.native.commands.command import CommandContext, NativeCommand
 from rafka.net.native.commands.proofs import document_of, proof_request
 from rafka.net.native.commands.reading import LogReader

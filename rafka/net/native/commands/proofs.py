@@ -2,8 +2,9 @@
 
 from rafka.core.api.describe_producers_request import DescribeProducersRequest, TopicRequest
 from rafka.core.api.describe_producers_response import DescribeProducersResponse
+from rafka.core.config.setting import INT64_MAX
 from rafka.core.receipts.documents import ProofKind
-from rafka.net.native.arguments import INT64_MAX, Arguments, PartitionName
+from rafka.net.native.arguments import Arguments, PartitionName
 from rafka.net.native.commands.command import NativeCommand
 from rafka.net.native.refusals import MOVED, Refused, check, only
 from rafka.net.native.syntax import string

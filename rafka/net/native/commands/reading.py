@@ -3,10 +3,10 @@
 from typing import Final
 
 from rafka.core.api.fetch_response import FetchResponse, PartitionData
+from rafka.core.config.setting import INT64_MAX
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import bind
 from rafka.net.native.arguments import (
-    INT64_MAX,
     Arguments,
     HashedPosition,
     PartitionName,

@@ -6,11 +6,12 @@ from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicC
 from rafka.core.api.create_topics_response import CreateTopicsResponse
 from rafka.core.api.list_offsets_response import ListOffsetsResponse
 from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.config.setting import INT64_MAX
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import bind
 from rafka.core.node.security.authorization import rights
 from rafka.core.types import uuid_text
-from rafka.net.native.arguments import INT64_MAX, Arguments, PartitionName, number_of, partition_of
+from rafka.net.native.arguments import Arguments, PartitionName, number_of, partition_of
 from rafka.net.native.commands.command import (
     EARLIEST,
     LATEST,
