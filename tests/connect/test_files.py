@@ -43,8 +43,7 @@ def test_a_file_is_read_exactly_once_however_it_was_saved(tmp_path, name, data):
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le"])
-def test_a_followed_file_is_read_as_it_grows_and_half_a_row_waits(tmp_path, monkeypatch, encoding):
-    monkeypatch.setattr("rafka.connect.connectors.files.reader.QUIET_S", 1000)
+def test_a_followed_file_is_read_as_it_grows_and_half_a_row_waits(tmp_path, encoding):
     path = tmp_path / "a.csv"
     path.write_bytes('\ufeffTitle\n\nid;name\n1;Åse\n2;"two\n'.encode(encoding))
     harness = SourceHarness(FileSource, {"path": str(tmp_path / "*.csv"), "follow": True})
@@ -56,9 +55,50 @@ def test_a_followed_file_is_read_as_it_grows_and_half_a_row_waits(tmp_path, monk
     assert dict(harness.dead_letters[0].headers)["__connect.errors.exception.message"].startswith(
         b"a.csv:8: the row"
     )
-    os.utime(path, (0, 0))
+    append(path, "\n".encode(encoding))
     (tmp_path / "b.csv").write_text("id,name\n6,f\n")
     assert [one["id"] for one in values(harness.read(5))] == list("12356")
+
+
+def followed(path, **settings):
+    """Return a function that appends to a file, makes it look old, and returns all values after one more life."""
+    harness = SourceHarness(FileSource, {"path": str(path), "follow": True} | settings)
+
+    def after(data):
+        append(path, data)
+        os.utime(path, (0, 0))
+        polls = count(1)
+        return [one.value for one in harness.read(lambda: next(polls) == 3)]
+
+    return after
+
+
+@pytest.mark.parametrize("length", [1, 300_000])
+def test_a_slow_writers_line_is_never_split(tmp_path, caplog, length):
+    caplog.set_level("INFO", "rafka.connect")
+    after = followed(tmp_path / "a.log")
+    assert after(b"one\n" + b"t" * length) == [b"one"]
+    assert "the last line of a.log waits for its line end" in caplog.text
+    assert after(b"wo\n") == [b"one", b"t" * length + b"wo"]
+
+
+@pytest.mark.parametrize(
+    ("name", "first", "second"),
+    [
+        ("a.jsonl", '{"n":"1"}\n{"n":"}', '"}'),
+        ("a.json", '[{"n":"1"},\n{"n":"}', '"}]'),
+        ("a.csv", "n\r1\r", "}\r"),
+    ],
+)
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-be"])
+def test_a_last_record_is_read_as_soon_as_it_is_certainly_whole(tmp_path, name, first, second, encoding):
+    after = followed(tmp_path / name)
+    assert after(f"\ufeff{first}".encode(encoding)) == [b'{"n":"1"}']
+    assert after(second.encode(encoding)) == after("\n".encode(encoding)) == [b'{"n":"1"}', b'{"n":"}"}']
+
+
+def test_a_file_that_is_said_to_be_complete_needs_no_last_line_end(tmp_path):
+    assert followed(tmp_path / "a.log", complete_after="1m")(b"one\ntwo") == [b"one", b"two"]
 
 
 def test_a_replaced_file_is_read_anew_and_an_unchanged_one_is_not(tmp_path):

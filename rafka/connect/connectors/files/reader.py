@@ -6,8 +6,10 @@ import json
 import os
 import re
 import time
-from collections.abc import Callable, Generator, Iterator
-from pathlib import Path
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from datetime import timedelta
+from pathlib import Path, PurePath
 from typing import Any, BinaryIO, Literal, NamedTuple
 
 import attrs
@@ -27,13 +29,12 @@ FORMATS: dict[str, FileFormat] = {
     ".jsonl": "jsonl",
     ".ndjson": "jsonl",
 }
-PACKED = (".xlsx", ".xls", ".ods", ".gz", ".zip", ".parquet")
 MISFIT = "misfit"
 """The header of a Record that stands for unreadable input. It holds the reason."""
 OPTION = re.compile(r"--(?:csv-)?([a-z]+(?:-line)?)")
 EDGE_BYTES = 1024
 QUIET_S = 5.0
-"""A followed file's last line needs no line end once the file has not changed for this long."""
+"""A last line that has waited this long for its line end is mentioned in the log."""
 
 
 @attrs.frozen(kw_only=True)
@@ -44,6 +45,8 @@ class FileSourceSettings:
     """By default the file's extension tells."""
     follow: bool = False
     """Whether to wait for more lines and more files, instead of ending."""
+    complete_after: timedelta | None = None
+    """A followed file that has not changed for this long is complete: its last line needs no line end."""
     key: str | None = None
     """The column or field that is the key."""
     encoding: str | None = None
@@ -58,6 +61,8 @@ class FileSourceSettings:
     def __attrs_post_init__(self) -> None:
         if self.separator is not None and (len(self.separator) != 1 or self.separator in '"\r\n'):
             raise SettingError("separator", 'expected one character, such as ";" or "\\t"')
+        if self.complete_after is not None and not self.follow:
+            raise SettingError("complete_after", "it needs follow = true; otherwise every file is complete")
         if self.header_line is not None and self.header_line < 1:
             raise SettingError("header_line", "the first line is 1")
         try:
@@ -106,27 +111,24 @@ class FileRound:
     """One pass over the unread part of a file. It moves the mark with each entry that it yields."""
 
     def __init__(
-        self, path: Path, settings: FileSourceSettings, mark: FileMark, log: Callable[[str], None]
+        self, name: str, settings: FileSourceSettings, mark: FileMark, log: Callable[[str], None]
     ) -> None:
-        self._path, self._settings, self._log = path, settings, log
+        self._name, self._settings, self._log = name, settings, log
         self.mark = mark
         self.is_settled = True
         """False if the file must be read again even if it does not change."""
-        self._format = settings.format or FORMATS.get(path.suffix.lower(), "lines")
+        self._format = settings.format or FORMATS.get(PurePath(name).suffix.lower(), "lines")
         self._line_ends = 0
         self._is_exhausted = False
 
-    def entries(self) -> Generator[FileEntry, None, None]:
+    def entries(self, file: BinaryIO) -> Iterator[FileEntry]:
         """Raises FatalError and OSError."""
-        if self._settings.format is None and self._path.suffix.lower() in PACKED:
-            raise FatalError(f"{self._path} is a workbook or an archive: export or unpack it as CSV")
-        with self._path.open("rb") as file:
-            if self.mark.seen and _digest(file, self.mark.seen) != self.mark.digest:
-                self._log(f"{self._path.name} was replaced, and is read from its beginning")
-                self.mark = FileMark()
-            codec = self._codec(file)
-            if (end := self._end(file, codec)) > self.mark.start:
-                yield from self._round(file, codec, end)
+        if self.mark.seen and _digest(file, self.mark.seen) != self.mark.digest:
+            self._log(f"{self._name} was replaced, and is read from its beginning")
+            self.mark = FileMark()
+        codec = self._codec(file)
+        if (end := self._end(file, codec)) > self.mark.start:
+            yield from self._round(file, codec, end)
 
     def _round(self, file: BinaryIO, codec: str, end: int) -> Iterator[FileEntry]:
         mark = self.mark
@@ -151,7 +153,7 @@ class FileRound:
             mark.lines += self._line_ends - mark.header_lines
 
     def _located(self, line: int, problem: object) -> str:
-        return f"{self._path.name}:{line + self.mark.lines}: {in_settings_words(problem)}"
+        return f"{self._name}:{line + self.mark.lines}: {in_settings_words(problem)}"
 
     def _codec(self, file: BinaryIO) -> str:
         """Return an encoding that needs no byte-order mark, so that it also fits the middle of the file."""
@@ -161,15 +163,32 @@ class FileRound:
 
     def _end(self, file: BinaryIO, codec: str) -> int:
         """Return the file's size, without a last line that may still be written."""
-        status, line_end = os.fstat(file.fileno()), "\n".encode(codec)
-        if not self._settings.follow or abs(time.time() - status.st_mtime) > QUIET_S:
-            return status.st_size
-        start = file.seek(max(self.mark.start, (status.st_size - CHUNK_BYTES) // 4 * 4))
-        tail = file.read(max(0, status.st_size - start))
-        found = tail.rfind(line_end)
-        end = start + found + len(line_end) if found >= 0 and found % len(line_end) == 0 else self.mark.start
-        self.is_settled = end == status.st_size
+        status, patience = os.fstat(file.fileno()), self._settings.complete_after
+        size, quiet_s = status.st_size, abs(time.time() - status.st_mtime)
+        if not self._settings.follow or (patience is not None and quiet_s >= patience.total_seconds()):
+            return size
+        end = _after_last_line(file, codec, self.mark.seen, size)
+        if end == size or self._ends_with_document(file, codec, end, size):
+            return size
+        self.is_settled = patience is None and quiet_s >= QUIET_S
+        if self.is_settled:
+            self._log(
+                f"the last line of {self._name} waits for its line end; if files come without, set complete_after"
+            )
         return end
+
+    def _ends_with_document(self, file: BinaryIO, codec: str, start: int, size: int) -> bool:
+        """Whether a last line closes an object or an array of JSON, which no more text could change."""
+        closers = ("}".encode(codec), "]".encode(codec))
+        last = os.pread(file.fileno(), len(closers[0]), max(start, size - len(closers[0])))
+        if self._format not in ("json", "jsonl") or last not in closers:
+            return False
+        if self._format == "json":  # a document that is still open makes the round wait
+            return True
+        with suppress(ValueError, RecursionError):
+            json.loads(os.pread(file.fileno(), size - start, start).decode(codec).lstrip("\ufeff"))
+            return True
+        return False
 
     def _chunks(self, file: BinaryIO, header: bytes, end: int) -> Iterator[bytes]:
         file.seek(self.mark.start)
@@ -234,13 +253,29 @@ class FileRound:
 
     def _notify(self, message: str) -> None:
         if not self.mark.start:
-            self._log(f"{self._path.name}: {in_settings_words(message)}")
+            self._log(f"{self._name}: {in_settings_words(message)}")
 
 
 def _digest(file: BinaryIO, size: int) -> str:
     edge = min(size, EDGE_BYTES)
     ends = os.pread(file.fileno(), edge, 0) + os.pread(file.fileno(), edge, size - edge)
     return hashlib.sha256(ends).hexdigest()[:16]
+
+
+def _after_last_line(file: BinaryIO, codec: str, start: int, size: int) -> int:
+    """Return the byte after the last line end between two bytes; else `start`."""
+    cr, lf = "\r".encode(codec), "\n".encode(codec)
+    head = os.pread(file.fileno(), SAMPLE_BYTES, 0)
+    line_end, width = (cr if cr in head[: -len(lf)] and lf not in head else lf), len(lf)
+    for stop in range(size - size % width, start, -CHUNK_BYTES):
+        first = max(start, stop - CHUNK_BYTES)
+        chunk = os.pread(file.fileno(), stop - first, first)
+        found = chunk.rfind(line_end)
+        while found > 0 and (first + found) % width:  # the bytes of two other characters
+            found = chunk.rfind(line_end, 0, found + width - 1)
+        if found >= 0:
+            return first + found + width
+    return start
 
 
 def _first_lines(file: BinaryIO, codec: str, count: int) -> bytes:

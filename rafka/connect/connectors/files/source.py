@@ -16,6 +16,7 @@ from rafka.connect.settings import suggestion
 
 BATCH_RECORDS = 5000
 BATCH_BYTES = 8 << 20
+PACKED = (".xlsx", ".xls", ".ods", ".gz", ".zip", ".parquet")
 
 
 class FileSource(SourceConnector):
@@ -66,8 +67,8 @@ class FileSource(SourceConnector):
         path, batch = self._due[0], SourceBatch()
         before = attrs.asdict(mark := self._marks.get(path.name, FileMark()))
         if self._entries is None:
-            self._round = FileRound(path, self.settings, mark, self.context.log)
-            self._entries = self._round.entries()
+            self._round = FileRound(path.name, self.settings, mark, self.context.log)
+            self._entries = self._entries_of(path)
         try:
             if not self._fill(batch, self._entries, path):
                 self._entries = None
@@ -83,6 +84,12 @@ class FileSource(SourceConnector):
         if (after := attrs.asdict(self._round.mark)) != before:
             batch.positions[path.name] = after
         return batch
+
+    def _entries_of(self, path: Path) -> Generator[FileEntry, None, None]:
+        if self.settings.format is None and path.suffix.lower() in PACKED:
+            raise FatalError(f"{path} is a workbook or an archive: export or unpack it as CSV")
+        with path.open("rb") as file:
+            yield from self._round.entries(file)
 
     def _fill(self, batch: SourceBatch, entries: Generator[FileEntry, None, None], path: Path) -> bool:
         """Add entries to a batch; return whether there may be more."""

@@ -4,8 +4,7 @@ import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
-from pathlib import Path
-from typing import Any, Literal
+from typing import Any, BinaryIO, Literal
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -131,10 +130,10 @@ def _in_microseconds(field: Any) -> Any:
     return field.with_type(pa.timestamp("us", field.type.tz)) if is_finer else field
 
 
-def parquet_rows(path: Path) -> Iterator[dict[str, Any]]:
+def parquet_rows(source: BinaryIO) -> Iterator[dict[str, Any]]:
     """Yield a file's rows as JSON can hold them. Raises RejectedRecord."""
     try:
-        with pq.ParquetFile(path) as file:
+        with pq.ParquetFile(source) as file:
             schema = pa.schema(map(_in_microseconds, file.schema_arrow))
             for batch in file.iter_batches(READ_ROWS, use_threads=False):
                 yield from map(_for_json, batch.cast(schema, safe=False).to_pylist())

@@ -1,4 +1,7 @@
-"""The objects of a bucket as records. Each is downloaded to a temporary file, and read like any file."""
+"""The objects of a bucket as records. Each is downloaded, and read like any file.
+
+The temporary file has no name, so the system frees it even when the process is killed.
+"""
 
 import gzip
 import time
@@ -9,8 +12,8 @@ from datetime import timedelta
 from fnmatch import fnmatchcase
 from itertools import islice
 from pathlib import Path, PurePosixPath
-from tempfile import TemporaryDirectory
-from typing import Any, Literal
+from tempfile import TemporaryFile
+from typing import Any, BinaryIO, Literal
 
 import attrs
 from obstore.exceptions import PreconditionError
@@ -137,48 +140,43 @@ class S3Source(SourceConnector):
         kind = settings.format or ("parquet" if suffix == ".parquet" else FORMATS.get(suffix))
         if kind is None:
             raise RejectedRecord("its extension names no format: set format, or match")
-        with TemporaryDirectory(prefix="rafka-s3-") as folder:
-            local = Path(folder, "packed")
-            self._download(path, tag, local)
+        with TemporaryFile() as file:
             if name.endswith(".gz"):
-                local = self._unpacked(local)
-            local = local.rename(Path(folder, "object"))
+                with TemporaryFile() as packed:
+                    self._download(path, tag, packed)
+                    self._unpack(packed, file)
+            else:
+                self._download(path, tag, file)
             if kind == "parquet":
-                yield from (self._entry(path, row) for row in parquet_rows(local))
+                yield from (self._entry(path, row) for row in parquet_rows(file))
                 return
             reading = FileSourceSettings(
-                path=local, format=kind, key=settings.key, encoding=settings.encoding
+                path=Path(), format=kind, key=settings.key, encoding=settings.encoding
             )
             try:
-                for entry in FileRound(local, reading, FileMark(), self.context.log).entries():
-                    yield (
-                        entry._replace(problem=entry.problem.replace(local.name, path, 1))
-                        if entry.problem
-                        else entry
-                    )
+                yield from FileRound(path, reading, FileMark(), self.context.log).entries(file)
             except FatalError as error:
-                raise RejectedRecord(str(error).replace(f"{local.name}:", "line ", 1)) from error
+                raise RejectedRecord(str(error).replace(f"{path}:", "line ", 1)) from error
 
-    def _download(self, path: str, tag: str, local: Path) -> None:
+    def _download(self, path: str, tag: str, file: BinaryIO) -> None:
         try:
             found = self._store.get(path, options={"if_match": tag})
         except PreconditionError as error:
             raise FileNotFoundError(f"{path} has changed since it was listed") from error
         self._check_size(found.meta["size"])
-        with local.open("wb") as file:
-            for chunk in found.stream(CHUNK_BYTES):
-                file.write(chunk)
+        file.writelines(found.stream(CHUNK_BYTES))
+        file.flush()
 
-    def _unpacked(self, packed: Path) -> Path:
-        unpacked = packed.with_name("unpacked")
+    def _unpack(self, packed: BinaryIO, file: BinaryIO) -> None:
+        packed.seek(0)
         try:
-            with gzip.open(packed) as source, unpacked.open("wb") as file:
+            with gzip.open(packed) as source:
                 while chunk := source.read(CHUNK_BYTES):
                     self._check_size(file.tell() + len(chunk))
                     file.write(chunk)
         except (gzip.BadGzipFile, EOFError, zlib.error) as error:
             raise RejectedRecord(f"it cannot be unpacked: {error}") from error
-        return unpacked
+        file.flush()
 
     def _check_size(self, size: int) -> None:
         if size > self.settings.max_object:
