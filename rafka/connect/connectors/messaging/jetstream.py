@@ -11,7 +11,7 @@ import attrs
 from nats.aio.client import Client
 from nats.aio.msg import Msg
 from nats.errors import Error as NatsError
-from nats.js.api import AckPolicy, ConsumerConfig, DeliverPolicy, RetentionPolicy
+from nats.js.api import AckPolicy, ConsumerConfig, DeliverPolicy, RetentionPolicy, StreamInfo
 from nats.js.errors import APIError, BadRequestError, NoStreamResponseError, NotFoundError
 
 from rafka.connect import (
@@ -47,6 +47,8 @@ FETCH_ENDS = ("404", "408")
 """The statuses of a fetch that has found no more messages in its time."""
 TOO_LARGE = (10054, 10097)
 """JetStream's codes for a message and a header beyond the stream's limits."""
+ROUNDING_S = 0.001
+"""The library rounds the same time of a message in different ways."""
 
 
 @attrs.frozen(kw_only=True)
@@ -137,7 +139,9 @@ class _Link:
 
 
 class NatsSource(SourceConnector):
-    """Its position is a stream's last sequence. At each start the consumer is made anew, just behind that.
+    """Its position is a stream's last sequence, and the server's time by which that message was stored.
+
+    At each start the consumer is made anew, just behind the position.
 
     A work queue, or a stream that keeps messages for its consumers' interest, would forget messages then. There the
     consumer stays, and delivers again what a crash has left unacknowledged.
@@ -157,19 +161,24 @@ class NatsSource(SourceConnector):
         self._unsaved = self.settings.stream not in positions
         link.run(self._bind(link, positions.get(self.settings.stream)))
 
-    async def _bind(self, link: _Link, last: int | None) -> None:
+    async def _bind(self, link: _Link, position: Mapping[str, Any] | None) -> None:
         stream, streams = self.settings.stream, link.streams
         try:
             info = await streams.stream_info(stream)
         except NotFoundError:
             raise RetriableError(f"the stream {stream} does not exist yet") from None
         self._can_replay = info.config.retention in (None, RetentionPolicy.LIMITS)
-        if last is None:
+        if position is None:
             last = info.state.last_seq if self.settings.start == "latest" else 0
+        elif self._can_replay and await self._is_made_anew(link, info, position):
+            self.context.log(f"the stream {stream} was made anew, and is read from its beginning")
+            last, self._unsaved = 0, True
+        else:
+            last = position["sequence"]
         if self._can_replay and last > info.state.last_seq:
             raise FatalError(
                 f"the stream {stream} ends at {info.state.last_seq}, but was read up to {last}:"
-                " if it was made anew, give the pipeline a new name"
+                " to read what is left of it again, give the pipeline a new name"
             )
         self._last, self._delivered = last, 0
         name = "rafka-" + self.context.pipeline.replace(".", "~")
@@ -185,8 +194,24 @@ class NatsSource(SourceConnector):
             raise FatalError(
                 f"a look at {stream} would take messages from its consumers: give a file of samples"
             )
-        self._consumer = (await streams.add_consumer(stream, config)).name
+        consumer = await streams.add_consumer(stream, config)
+        self._consumer, self._stored_by = consumer.name, consumer.created
         self._inbox = await link.client.subscribe(link.client.new_inbox(), pending_bytes_limit=BUFFER_BYTES)
+
+    async def _is_made_anew(self, link: _Link, info: StreamInfo, position: Mapping[str, Any]) -> bool:
+        """Whether the position's sequence belongs to an earlier stream of the same name.
+
+        The time of creation does not tell alone: some servers move it when a stream is changed after a restart.
+        """
+        state, stored_by = info.state, position["time"] + ROUNDING_S
+        if info.created is not None and info.created.timestamp() <= stored_by:
+            return False
+        if not state.messages:
+            return bool(state.last_seq < position["sequence"])
+        if state.first_seq > position["sequence"]:
+            return False  # either way, nothing lies before the position
+        first = await link.streams.get_msg(self.settings.stream, state.first_seq)
+        return first.time is not None and bool(first.time.timestamp() > stored_by)
 
     async def _fetch(self, link: _Link, timeout_s: float) -> list[Msg]:
         """Pull without the library's `fetch`, which takes any message with a header Status for the server's."""
@@ -221,13 +246,14 @@ class NatsSource(SourceConnector):
                     raise RetriableError("a delivery of NATS has gone missing")
                 if sequence.stream <= self._last:
                     continue
-            self._last = sequence.stream
+            self._last, self._stored_by = sequence.stream, message.metadata.timestamp
             given = ((name, text.encode(errors="replace")) for name, text in (message.headers or {}).items())
             headers = (*given, ("nats.sequence", b"%d" % sequence.stream))
             batch.records.append(ConnectRecord(message.data, message.subject, headers=headers))
         if not batch.receipts and not self._unsaved:
             return None
-        batch.positions[self.settings.stream], self._unsaved = self._last, False
+        batch.positions[self.settings.stream] = {"sequence": self._last, "time": self._stored_by.timestamp()}
+        self._unsaved = False
         return batch
 
     def acknowledge(self, batch: SourceBatch) -> None:
