@@ -2,9 +2,11 @@
 
 import argparse
 import json
+import re
 from contextlib import suppress
 from html import escape
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from ipaddress import ip_address
 from urllib.request import ProxyHandler, build_opener
 
 PAGE = """<!doctype html><html lang="en"><meta charset="utf-8"><meta http-equiv="refresh" content="1">
@@ -30,10 +32,18 @@ def products_table(url: str) -> str:
     return f"<table><tr><th>product<th>orders<th>revenue<td>\n{rows}</table>"
 
 
+def is_served(host: str, names: list[str]) -> bool:
+    """Another site could point its name at this machine, but it cannot own an address, or a name without a dot."""
+    name = re.sub(r":\d+$", "", host).strip("[]").lower()
+    with suppress(ValueError):
+        return bool(ip_address(name))
+    return "." not in name or name in map(str.lower, names)
+
+
 class _Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        if self.headers.get("Host", "").partition(":")[0] not in (host, "localhost"):
-            self.send_error(403)  # another site's name, pointed at this machine
+        if not is_served(self.headers.get("Host", ""), [host, *options.allow_host]):
+            self.send_error(403, explain="To serve this name, start the dashboard with --allow-host NAME")
             return
         page = PAGE.format(products_table(options.application)).encode()
         self.send_response(200)
@@ -49,6 +59,7 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--listen", default="127.0.0.1:7071")
     parser.add_argument("--application", default="http://127.0.0.1:7070")
+    parser.add_argument("--allow-host", action="append", default=[], help="a DNS name of this machine")
     options = parser.parse_args()
     host, _, port = options.listen.rpartition(":")
     with ThreadingHTTPServer((host, int(port)), _Handler) as server, suppress(KeyboardInterrupt):
