@@ -2,7 +2,6 @@
 
 import sys
 from importlib import import_module
-from importlib.metadata import entry_points
 from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
 from typing import Any, Literal, NamedTuple, get_type_hints
@@ -62,26 +61,45 @@ BUILT_IN = (
     ConnectorType("rabbitmq", "sink", f"{PACKAGE}.messaging.rabbitmq:RabbitSink", "an exchange", "rabbitmq"),
 )
 """A module is imported only when a pipeline names its type, so it may import its libraries at the top."""
+OTHER_NAMES = {
+    **dict.fromkeys(("csv", "json", "jsonl"), "file"),
+    **dict.fromkeys(("kafka", "rafka"), TOPIC),
+    **dict.fromkeys(("minio", "parquet"), "s3"),
+    "amqp": "rabbitmq",
+    "jetstream": "nats",
+    "mariadb": "mysql",
+    "webhook": "http",
+}
+"""Words that people try for a type, and that no likeness of spelling would lead to it."""
 
 
 def connector_types(role: ConnectorRole) -> dict[str, ConnectorType]:
     """Return the built-in types, and those of the entry points `rafka.sources` or `rafka.sinks`."""
+    from importlib.metadata import entry_points
+
     installed = {
         one.name: ConnectorType(
             one.name, role, one.value, f"from {one.dist.name if one.dist else one.module}"
         )
         for one in entry_points(group=f"rafka.{role}s")
     }
-    return installed | {one.name: one for one in BUILT_IN if one.role == role}
+    return installed | _built_in(role)
+
+
+def _built_in(role: ConnectorRole) -> dict[str, ConnectorType]:
+    return {one.name: one for one in BUILT_IN if one.role == role}
 
 
 def find_connector(name: str, role: ConnectorRole, folder: Path) -> type[ConnectorBase]:
     """Return the class of a type, or of "file.py:Class" or "module:Class". Raises SettingError."""
-    known = connector_types(role)
+    known = _built_in(role)
+    if ":" not in name and name not in known:
+        known = connector_types(role)  # it reads the metadata of every installed package
     if ":" not in name and name not in known:
         if name in connector_types("sink" if role == "source" else "source"):
             raise SettingError("type", f"{name} cannot be a {role}")
-        raise SettingError("type", f"there is no {role} of this type; {suggestion(name, known)}")
+        hint = suggestion(OTHER_NAMES.get(name.lower(), name), known)
+        raise SettingError("type", f"there is no {role} of this type; {hint}")
     row = known.get(name) or ConnectorType(name, role, name, "")
     found = load_object("type", row.target, folder, row.extra)
     base = SourceConnector if role == "source" else SinkConnector

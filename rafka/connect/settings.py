@@ -40,7 +40,9 @@ WANTED: dict[object, str] = {
     ByteSize: 'a size, such as "64MiB"',
     Secret: '{ env = "NAME" } or { file = "path" }',
 }
+UNKNOWN = "there is no such setting"
 VARIABLE = re.compile(r"[A-Za-z_]\w*", re.ASCII)
+HOST = re.compile(r"[\w.-]+|[\da-fA-F]*:[\da-fA-F]*:[\da-fA-F:.]*(?:%\w+)?", re.ASCII)
 REFERENCED_BYTES_MAX = 1 << 20
 
 
@@ -67,7 +69,7 @@ class SettingsReader:
         parameters, hints = inspect.signature(kind).parameters, get_type_hints(kind)
         for name in table:
             if name not in parameters:
-                raise SettingError(name, f"there is no such setting; {suggestion(name, parameters)}")
+                raise SettingError(name, f"{UNKNOWN}; {suggestion(name, parameters)}")
         given = {name: self._member(name, hints[name], content) for name, content in table.items()}
         for name, parameter in parameters.items():
             if name not in table and parameter.default is parameter.empty:
@@ -172,6 +174,12 @@ class SettingsReader:
                     why = error.strerror if isinstance(error, OSError) else error
                     raise SettingError((), f"cannot read the file {name}: {why}") from None
         raise SettingError((), f"a reference is {WANTED[Secret]}")
+
+
+def check_host(host: str) -> None:
+    """Raise SettingError unless the setting `host` is a host. A URL's password would show in every failure."""
+    if not HOST.fullmatch(host):
+        raise SettingError("host", "expected a name or an address, without a scheme, a login or a port")
 
 
 def check_range(name: str, number: float, lowest: float, highest: float) -> None:

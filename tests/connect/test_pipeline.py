@@ -38,6 +38,17 @@ def transformed(table, value, key=None, folder=Path()):
         ),
         (ENDS.replace('topic = "in"', ""), "1: source.topic: this setting is required"),
         (ENDS.replace('"out"', "“out”"), '6: this is not TOML: invalid value; text needs "straight quotes"'),
+        (ENDS.replace("type", "Typ", 1), "2: source.Typ: there is no such setting; did you mean type?"),
+        (
+            ENDS.replace('"topic"', '"CSV"', 1),
+            "2: source.type: there is no source of this type; did you mean file?",
+        ),
+        (ENDS + 'dead_letters = "x"', "7: sink.dead_letters: this setting belongs above the first table"),
+        (ENDS + r'path = "C:\data"', "7: this is not TOML: unescaped '\\' in a string; a backslash stays"),
+        (
+            'source = { type = "topic", topic = "in" }\nsink = { type = "sqlite", path = "a", table = "{tpoic}" }',
+            "2: sink.table: only {topic} can be filled in",
+        ),
         ('memory = "1MB"\n' + ENDS, '1: memory: a connector needs at least "64MiB"'),
         ('dead_letters = "in"\n' + ENDS, "1: dead_letters: the pipeline would read its own"),
         (
@@ -84,6 +95,14 @@ def test_secrets_come_from_outside_and_never_show(tmp_path, monkeypatch):
         assert task.transforms[0].hash_key.reveal() == "s3 cr@t"
         assert task.scrub("s3 cr@t at //me:s3%20cr%40t@host") == "[hidden] at //me:[hidden]@host"
         assert "cr@t" not in repr(task.transforms)
+
+
+@pytest.mark.parametrize("kind", ["postgres", "mysql"])
+def test_a_url_in_place_of_a_host_is_refused_without_showing_its_password(kind):
+    sink = f'type = "{kind}"\nhost = "{kind}://me:s3cret@db/shop"\ndatabase = "shop"\nuser = "me"'
+    with pytest.raises(PipelineError, match=r":6: sink\.host: expected a name") as raised:
+        parsed(ENDS.replace('type = "topic"\ntopic = "out"', sink))
+    assert "s3cret" not in str(raised.value)
 
 
 def test_two_connectors_are_linked_by_a_topic_behind_the_transforms():

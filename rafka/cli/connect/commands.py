@@ -208,10 +208,21 @@ def validate(files: Sequence[Path], connects: bool, as_json: bool) -> None:
 @with_bootstrap
 def test(file: Path, sample: Path | None, expect: Path | None, count: int | None, bootstrap: str) -> None:
     """Print the records that a pipeline would write, and write nothing."""
-    from rafka.connect.pipeline.dry_run import json_documents, live_records, outcomes, sample_records
+    import attrs
+
+    from rafka.connect.pipeline.dry_run import (
+        WatchedTransform,
+        json_documents,
+        live_records,
+        outcomes,
+        sample_records,
+    )
+    from rafka.connect.pipeline.lines import line_of
     from rafka.connect.records import from_json, to_json
 
-    task, found = _pipelines([file])[0].tasks[0], []
+    pipeline, found = _pipelines([file])[0], []
+    watched = [WatchedTransform(one) for one in pipeline.tasks[0].transforms]
+    task = attrs.evolve(pipeline.tasks[0], transforms=watched)
     records = (
         sample_records(sample, task)
         if sample
@@ -222,6 +233,9 @@ def test(file: Path, sample: Path | None, expect: Path | None, count: int | None
             for line in map(to_json, outcomes(task, record)):
                 click.echo(task.scrub(line).encode(errors="backslashreplace"))
                 found += [from_json(line)] if expect else []
+    for index, transform in enumerate(watched):
+        for doubt in transform.doubts():
+            _log(task.scrub(f"warning: {file}:{line_of(pipeline.text, ('transform', index))}: {doubt}"))
     if expect is not None:
         for number, (one, other) in enumerate(zip_longest(found, json_documents(expect)), 1):
             if one != other:

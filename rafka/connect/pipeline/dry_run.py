@@ -1,20 +1,26 @@
 """A pipeline's records as its sink would get them. Nothing is written, committed or acknowledged."""
 
 import time
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
 from rafka.connect.cluster import ConnectCluster
 from rafka.connect.connector import ConnectorContext, SourceConnector
 from rafka.connect.errors import FatalError, RejectedRecord
-from rafka.connect.records import ConnectRecord, from_json
+from rafka.connect.pipeline.fields import ABSENT, field_at
+from rafka.connect.pipeline.transforms import sought_fields
+from rafka.connect.records import ConnectRecord, fields_of, from_json
+from rafka.connect.settings import suggestion
 from rafka.connect.worker.loops import POLL_S, closed_afterwards
-from rafka.connect.worker.task import ConnectTask
+from rafka.connect.worker.task import ConnectTask, RecordTransform
 from rafka.formats.documents import documents
 from rafka.formats.stream import InputError, chunks_of, text_of, without_marks
 
 PARTS = {"topic", "key", "value"}
+NAMES_MAX = 100
 
 
 def json_documents(path: Path) -> Iterator[Any]:
@@ -69,6 +75,31 @@ def _topic_records(task: ConnectTask, cluster: ConnectCluster) -> Iterator[Conne
                     yield decode(read)
                 except RejectedRecord as error:
                     yield error
+
+
+class WatchedTransform:
+    """A transform that notes which of the fields that it names no record has: they may be misspelt."""
+
+    def __init__(self, transform: RecordTransform) -> None:
+        self._transform = transform
+        self._unseen = list(sought_fields(transform))
+        self._others: dict[str, None] = {}
+
+    def __call__(self, record: ConnectRecord) -> Iterable[ConnectRecord]:
+        with suppress(RejectedRecord):
+            if self._unseen and record.value is not None:
+                fields = fields_of(record)
+                self._unseen = [name for name in self._unseen if field_at(fields, name) is ABSENT]
+                self._others |= dict.fromkeys(islice(fields, max(0, NAMES_MAX - len(self._others))))
+        return self._transform(record)
+
+    def doubts(self) -> list[str]:
+        """Return a sentence for each such field."""
+        return [
+            f"no record had the field {name}; {suggestion(name, self._others)}"
+            for name in self._unseen
+            if self._others
+        ]
 
 
 def outcomes(task: ConnectTask, record: ConnectRecord | RejectedRecord) -> list[dict[str, object]]:

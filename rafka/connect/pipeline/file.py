@@ -4,6 +4,7 @@ import re
 import tomllib
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
 
@@ -14,7 +15,7 @@ from rafka.connect.errors import SettingError
 from rafka.connect.pipeline.lines import line_of
 from rafka.connect.pipeline.topics import NAME_RULE, TOPIC_NAME, TopicSinkSettings, TopicSourceSettings
 from rafka.connect.pipeline.transforms import read_transform
-from rafka.connect.settings import ByteSize, SettingsReader
+from rafka.connect.settings import UNKNOWN, ByteSize, SettingsReader
 from rafka.connect.worker.task import ConnectTask, RecordTransform
 from rafka.core.errors import RafkaError
 from rafka.formats.encoding import EncodingError, decode
@@ -22,6 +23,10 @@ from rafka.formats.encoding import EncodingError, decode
 FILE_BYTES_MAX = 1 << 20
 PIPELINE_NAME = re.compile(r"[A-Za-z0-9][\w.-]{0,99}", re.ASCII)
 SYNTAX_ERROR = re.compile(r"(.*) \(at (?:line (\d+), column \d+|end of document)\)", re.DOTALL)
+SYNTAX_HINTS = {
+    "Invalid value": '; text needs "straight quotes", and true and false are in lower case',
+    "Unescaped '\\' in a string": "; a backslash stays as it is in 'single quotes'",
+}
 
 
 class PipelineError(RafkaError):
@@ -77,7 +82,7 @@ def parse_pipeline(path: Path, text: str) -> ConnectPipeline:
     except tomllib.TOMLDecodeError as error:
         found = SYNTAX_ERROR.fullmatch(str(error))
         problem, line = (found[1], found[2] or len(text.splitlines())) if found else (str(error), 1)
-        hint = '; text needs "straight quotes"' if problem == "Invalid value" else ""
+        hint = SYNTAX_HINTS.get(problem, "")
         raise PipelineError(
             f"{path}:{line}: this is not TOML: {problem[:1].lower()}{problem[1:]}{hint}"
         ) from None
@@ -99,12 +104,21 @@ def _within(*tables: str | int) -> Iterator[None]:
     try:
         yield
     except SettingError as error:
+        if (
+            len(error.path) == 1
+            and error.path[0] in attrs.fields_dict(_TopLevel)
+            and UNKNOWN in error.problem
+        ):
+            raise SettingError((*tables, *error.path), "this setting belongs above the first table") from None
         raise error.within(*tables) from None
 
 
 def _type_of(table: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
     rest = dict(table)
     if not isinstance(name := rest.pop("type", None), str):
+        for other in rest:
+            if get_close_matches(other.lower(), ["type"], cutoff=0.7):
+                raise SettingError(other, f"{UNKNOWN}; did you mean type?")
         raise SettingError("type", "this setting is required; `rafka connect list` shows the types")
     return name, rest
 

@@ -351,6 +351,19 @@ class _Scope:
     only: tuple[str, ...] = ()
 
 
+def sought_fields(transform: RecordTransform) -> Iterable[str]:
+    """Return the fields that a transform looks for, and whose absence it passes over in silence."""
+    match transform:
+        case _Filter(exists=None):
+            return [transform.field]
+        case _Select():
+            return (*transform.fields, *transform.without)
+        case _Rename() | _Cast():
+            return transform.fields
+        case _:
+            return ()
+
+
 def read_transform(name: str, table: dict[str, Any], reader: SettingsReader) -> RecordTransform:
     """Return a transform. Its setting `only` limits it to some topics, by patterns. Raises SettingError."""
     if name not in TRANSFORMS:

@@ -9,7 +9,7 @@ import attrs
 
 from rafka.connect import ConnectRecord, RejectedRecord, Secret, SettingError, SinkBatch, to_bytes
 from rafka.connect.connectors.endpoints import TlsFiles, header_text, identified
-from rafka.connect.settings import check_range
+from rafka.connect.settings import check_host, check_range
 
 TIMEOUT_S = 30.0
 """How long a server may take to answer."""
@@ -29,8 +29,7 @@ class MessagingServer(TlsFiles):
     tls: bool = False
 
     def __attrs_post_init__(self) -> None:
-        if not re.fullmatch(r"[\w.-]+|[\da-fA-F]*:[\da-fA-F]*:[\da-fA-F:.]*", self.host, re.ASCII):
-            raise SettingError("host", "expected a name or an address, without a scheme or a port")
+        check_host(self.host)
         check_range("port", 1 if self.port is None else self.port, 1, 65_535)
         if not self.tls and (self.ca_file or self.cert_file or self.key_file):
             raise SettingError("tls", "certificates are given: set it to true")

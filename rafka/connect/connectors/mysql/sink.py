@@ -1,7 +1,7 @@
 """The sink `mysql`. Its session is strict, so the server refuses what it would otherwise cut off."""
 
 import ssl
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
@@ -15,7 +15,7 @@ from rafka.connect.connectors.sql.sink import UpsertSink
 from rafka.connect.errors import FatalError
 from rafka.connect.pipeline.fields import number_of, text_of_field
 from rafka.connect.records import to_json
-from rafka.connect.settings import check_range
+from rafka.connect.settings import check_host, check_range
 from rafka.core.config.security.secret import Secret
 
 TYPES: dict[ColumnKind, str] = {
@@ -94,6 +94,7 @@ class MysqlSinkSettings(UpsertSettings):
     """The certificate of the authority that the server's must come from."""
 
     def __attrs_post_init__(self) -> None:
+        check_host(self.host)
         check_range("port", self.port, 1, 65_535)
 
     def options(self) -> dict[str, Any]:
@@ -143,8 +144,8 @@ class MysqlDatabase:
 
     def __init__(self, settings: MysqlSinkSettings) -> None:
         self._connection = pymysql.connect(**settings.options())
-        is_mariadb = "MariaDB" in self.execute("SELECT VERSION()").fetchone()[0]
-        self._exact = "utf8mb4_nopad_bin" if is_mariadb else "utf8mb4_0900_bin"
+        self._is_mariadb = "MariaDB" in self.execute("SELECT VERSION()").fetchone()[0]
+        self._exact = "utf8mb4_nopad_bin" if self._is_mariadb else "utf8mb4_0900_bin"
         """The collation in which letter case and trailing spaces count."""
 
     def execute(self, statement: str, parameters: Sequence[object] = ()) -> Any:
@@ -177,6 +178,8 @@ class MysqlDatabase:
             else next((KINDS[end] for end in KINDS if declared.endswith(end)), "text")
             for column, declared, expression in rows
         }
+        for column in self._checked_as_json(name, columns):
+            columns[column] = "json"
         indexes: dict[str, list[str]] = {}
         for index, column in self.execute(
             f"SELECT index_name, column_name FROM information_schema.statistics {WHERE} AND non_unique = 0"
@@ -185,6 +188,19 @@ class MysqlDatabase:
         ):
             indexes.setdefault(index, []).append(column)
         return TableShape(columns, tuple(indexes.get("PRIMARY", ())), list(map(set, indexes.values())))
+
+    def _checked_as_json(self, table: str, columns: Mapping[str, ColumnKind]) -> list[str]:
+        """Return the columns of MariaDB's type JSON, which it describes as text with a check."""
+        if not self._is_mariadb:
+            return []
+        rows = self.execute(
+            "SELECT check_clause FROM information_schema.check_constraints"
+            " WHERE constraint_schema = DATABASE() AND table_name = %s",
+            [table],
+        )
+        clauses = {clause for (clause,) in rows}
+        texts = (name for name, kind in columns.items() if kind == "text")
+        return [name for name in texts if f"json_valid(`{name.replace('`', '``')}`)" in clauses]
 
     def column_type(self, kind: ColumnKind, *, is_key: bool) -> str:
         if is_key and kind in ("text", "json", "binary"):

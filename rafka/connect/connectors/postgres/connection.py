@@ -6,7 +6,7 @@ from typing import Any, Literal
 import attrs
 import psycopg
 
-from rafka.connect.settings import check_range
+from rafka.connect.settings import check_host, check_range
 from rafka.core.config.security.secret import Secret
 
 SESSION = {
@@ -46,6 +46,9 @@ class PostgresAccess:
     """The certificate of the authority that the server's must come from."""
 
     def __attrs_post_init__(self) -> None:
+        for host in self.host.split(","):  # libpq also takes several, and the folder of a socket
+            if not host.startswith(("/", "@")):
+                check_host(host)
         check_range("port", self.port, 1, 65_535)
 
     def connect(self, pipeline: str, **more: Any) -> psycopg.Connection[Any]:

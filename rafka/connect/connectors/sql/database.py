@@ -5,15 +5,22 @@ from typing import Any, Literal, NamedTuple, Protocol
 
 import attrs
 
+from rafka.connect.errors import SettingError
+
 ColumnKind = Literal[
     "bool", "integer", "float", "decimal", "text", "json", "binary", "array", "time", "generated"
 ]
 OFFSETS_TABLE = "rafka_offsets"
 
 
+def _check_table(_settings: object, _field: object, table: str) -> None:
+    if "{" in table.replace("{topic}", ""):
+        raise SettingError("table", "only {topic} can be filled in; the transform route sets it from fields")
+
+
 @attrs.frozen(kw_only=True, slots=False)
 class UpsertSettings:
-    table: str = "{topic}"
+    table: str = attrs.field(default="{topic}", validator=_check_table)
     """The table. {topic} in it stands for each record's topic."""
     key: tuple[str, ...] = ()
     """The columns that identify a row. By default the table's primary key; for a new table, the fields of the key."""
