@@ -12,7 +12,6 @@ from prometheus_client.parser import text_string_to_metric_families
 import rafka.testing
 from rafka.cli.main import rafka as command
 from rafka.client.reports.pipelines import STATUS_TOPIC, ConnectorStatus
-from tests.cli.process import rafka as run_command
 from tests.connect.services import wait_until
 from tests.connect.support import Run, committed, unique, values
 from tests.web.console.support import console_of
@@ -64,13 +63,13 @@ def invoke(*words):
 def test_a_pipeline_between_two_connectors_runs_to_its_end_on_a_secure_cluster(tmp_path):
     (tmp_path / "people.csv").write_text("id;name\n1;Ada\n2;Bo\nx;Cy\n1;Di\n")
     (path := tmp_path / "people.toml").write_text('dead_letters = "people.dlq"' + CSV_TO_SQLITE)
-    with rafka.testing.broker(secure=True, settings={"group.initial.rebalance.delay.ms": 0}) as broker:
+    with rafka.testing.broker(secure=True) as broker:
         properties = "".join(f"{name}={one}\n" for name, one in broker.client_settings().items())
         (tmp_path / "client.properties").write_text(properties)
-        done = run_command("connect", "run", path, "--command-config", tmp_path / "client.properties")
-        assert done.returncode == 0, done.stderr
-        assert "people source: finished: 3 records written, 1 rejected" in done.stderr
-        assert broker.records("people.dlq") == [(None, b'{"id":"x","name":"Cy"}')]
+        code, output = invoke("run", path, "--command-config", tmp_path / "client.properties")
+        assert code == 0, output
+        assert "people source: finished: 3 records written, 1 rejected" in output
+        assert broker.wait_for("people.dlq", timeout_s=60) == [(None, b'{"id":"x","name":"Cy"}')]
     with closing(sqlite3.connect(tmp_path / "people.db")) as database:
         assert database.execute("SELECT * FROM people ORDER BY id").fetchall() == [(1, "Di"), (2, "Bo")]
 
@@ -91,6 +90,7 @@ def test_a_connector_that_crashes_or_swells_is_restarted_and_its_secret_never_sh
                 (one.name, one.labels.get("state")): one.value for each in families for one in each.samples
             }
 
+        wait_until(lambda: len(committed(broker, name)) >= 3)
         wait_until(
             lambda: (
                 (found := metrics())["rafka_connect_restarts_total", None] == 2
@@ -104,7 +104,8 @@ def test_a_connector_that_crashes_or_swells_is_restarted_and_its_secret_never_sh
     assert secret not in run.log + str(broker.records(STATUS_TOPIC))
     with console_of(broker) as console:
         (row,) = console.go("/connectors", q=name).rows
-    assert (row[:3], row[-2]) == ([name, "trouble.py:Trouble source", "stopped"], "2")
+    assert row[:3] == [name, "trouble.py:Trouble source", "stopped"]
+    assert row[3].endswith("2 restarts")
 
 
 def test_a_failed_pipeline_leaves_the_others_alone_and_sets_the_exit_code(broker, tmp_path):
@@ -117,7 +118,7 @@ def test_a_failed_pipeline_leaves_the_others_alone_and_sets_the_exit_code(broker
     code, output = invoke("run", tmp_path, "-b", broker.bootstrap)
     assert (code, output.splitlines()[-1]) == (1, f"Error: failed: {bad} source")
     assert "did you mean a.txt?" in output
-    assert broker.records(good) == [(None, b"line")]
+    assert broker.wait_for(good, timeout_s=60) == [(None, b"line")]
 
 
 def test_the_console_shows_any_status_as_text_and_tells_a_silent_one(broker):
@@ -128,7 +129,8 @@ def test_the_console_shows_any_status_as_text_and_tells_a_silent_one(broker):
     broker.produce(STATUS_TOPIC, (status.key, status.encode()), (fresh.key, fresh.encode()), *junk)
     with console_of(broker) as console:
         first, second = console.go("/connectors", q=name).rows
-    assert (first[2], second[2], second[6], second[-1]) == ("waiting", "silent", "1,200 records", "<marquee>")
+    assert (first[2], second[2]) == ("waiting", "silent")
+    assert second[3] == "0 read, 0 written, lag 1,200 records No record yet <marquee>"
 
 
 def test_validate_and_test_change_nothing(tmp_path):
@@ -143,6 +145,8 @@ def test_validate_and_test_change_nothing(tmp_path):
     (sample := tmp_path / "sample.json").write_text('[{"id": "1", "name": "Ada"}, {"id": "y"}]')
     assert invoke("test", path, "--input", sample, "--expect", expected)[0] == 0
     assert "result 2 differs" in invoke("test", path, "--input", sample, "--expect", expected, "-n", 1)[1]
+    path.write_text(CSV_TO_SQLITE.replace("{ id =", "{ idd ="))
+    assert invoke("test", path)[1].endswith("people.toml:5: no record had the field idd; did you mean id?\n")
     assert not (tmp_path / "people.db").exists()
 
 

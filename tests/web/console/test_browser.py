@@ -5,6 +5,7 @@ With --rewrite the tests renew the pictures of docs/console.md. CONSOLE_PICTURES
 
 import os
 import re
+import time
 from itertools import count
 from pathlib import Path
 
@@ -12,6 +13,7 @@ import pytest
 
 import rafka.testing
 from rafka.client import ClientSecurity
+from rafka.client.reports.pipelines import STATUS_TOPIC, ConnectorStatus
 from rafka.web.clients import ClusterAccess
 from rafka.web.console.records import query
 from rafka.web.registry.app import registry_app
@@ -223,6 +225,28 @@ def test_a_cluster_shows_its_rates_and_then_a_lost_broker(person, request):
         person.open(console, "/")
         person.sees("Partitions with lagging replicas")
         person.inspect("degraded")
+        person.tab.close()
+
+
+def test_connectors_show_their_states_as_they_change_and_their_names_as_text(person):
+    def report(*statuses):
+        for one in statuses:
+            one.reported_ms = one.last_record_ms = time.time_ns() // 1_000_000
+        broker.produce(STATUS_TOPIC, *((one.key, one.encode()) for one in statuses))
+
+    error = "the database refuses: " + "no such host " * 10 + "h" * 200
+    orders = ConnectorStatus("orders", "source", "postgres", "0", "running", 1_204_311, lag={"bytes": 81_920})
+    failing = ConnectorStatus("payments", "sink", "mysql", "0", "waiting", restarts=2, error=error)
+    odd = ConnectorStatus(MARKUP + "w" * 100, MARKUP, MARKUP, MARKUP, MARKUP, lag={MARKUP: 1}, error=MARKUP)
+    with rafka.testing.broker() as broker, console_of(broker) as console:
+        report(orders, failing, odd)
+        person.open(console, "/connectors")
+        person.inspect("pipelines")
+        assert MARKUP in person.tab.locator("#connectors td").first.inner_text()
+        assert person.tab.locator("#connectors .scroll").evaluate("one => one.scrollWidth <= one.clientWidth")
+        orders.state, orders.error = "failed", "the slot is gone"
+        report(orders)
+        person.sees("the slot is gone")
         person.tab.close()
 
 
