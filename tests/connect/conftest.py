@@ -1,4 +1,4 @@
-"""A broker for each test of connectors: the manual's examples and the templates use the same names."""
+"""What the tests of connectors share. No two of them share a broker: examples and templates use the same names."""
 
 import pytest
 
@@ -7,5 +7,18 @@ import rafka.testing
 
 @pytest.fixture
 def broker():
-    with rafka.testing.broker(settings={"group.initial.rebalance.delay.ms": 0}) as running:
+    with rafka.testing.broker() as running:
         yield running
+
+
+@pytest.fixture(autouse=True)
+def _short_waits(monkeypatch):
+    """Shorten the idle waits of workers in this process. Those of `rafka connect run` keep their own."""
+    for name, wait in {
+        "loops.POLL_S": 0.04,
+        "runner.PAUSE_S_MIN": 0.02,
+        "runner.PAUSE_S_MAX": 0.5,
+        "kafka.FETCH_WAIT_MS": 40,
+        "kafka.HEARTBEAT_MS": 200,
+    }.items():
+        monkeypatch.setattr(f"rafka.connect.worker.{name}", wait)

@@ -13,8 +13,11 @@ from uuid import uuid4
 
 import attrs
 
+from rafka.client import Admin
+from rafka.client.errors import NotThere
 from rafka.connect import ConnectorContext, ConnectRecord, SinkConnector, SourceBatch, SourceConnector
 from rafka.connect.cluster import ConnectCluster
+from rafka.connect.pipeline.file import parse_pipeline
 from rafka.connect.worker.loops import TaskRun
 from rafka.connect.worker.runner import run_task
 from tests.cli.process import ENVIRONMENT
@@ -27,10 +30,15 @@ def unique(stem="t"):
 
 def committed(broker, topic):
     """Return the committed records of a topic; none if it does not exist."""
-    with ConnectCluster(broker.bootstrap).admin() as admin:
-        if topic not in admin.list_topics():
-            return []
-    return broker.records(topic, details=True)
+    with suppress(NotThere):
+        return broker.records(topic, details=True)
+    return []
+
+
+def await_markers(broker):
+    """Wait until readers see every transaction that has ended. A commit returns before its markers are written."""
+    with Admin(broker.bootstrap) as admin:
+        wait_until(lambda: not any(one.state.startswith("Prepare") for one in admin.list_transactions()))
 
 
 def values(records):
@@ -43,6 +51,16 @@ def documented(page):
     return re.findall(r"^```text\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
 
 
+def example(page, number, folder, changes):
+    """Return the task of one of those examples, with the addresses that a user would put in."""
+    text = documented(page)[number]
+    for old, new in changes.items():
+        assert old in text
+        text = text.replace(old, new)
+    (task,) = parse_pipeline(folder / "example.toml", text).tasks
+    return task
+
+
 def run_of(broker, task):
     return TaskRun(task, ConnectorContext(task.pipeline, ConnectCluster(broker.bootstrap)))
 
@@ -52,6 +70,8 @@ def drain(broker, task):
     run = run_of(broker, task)
     run.draining.set()
     run_task(run)
+    if task.writes:
+        await_markers(broker)
     return run.progress
 
 
@@ -76,6 +96,8 @@ def running(broker, task, instance="0"):
         thread.join()
         if errors:
             raise errors[0]
+    if task.writes:
+        await_markers(broker)
 
 
 @attrs.frozen
@@ -112,7 +134,7 @@ class Run:
     """`rafka connect run` in the background. On leaving its block it is stopped, and must end with 0."""
 
     def __init__(self, broker, path, *words, environment=None):
-        self._log = path.with_suffix(".log")
+        self._broker, self._log = broker, path.with_suffix(".log")
         command = [sys.executable, "-m", "rafka", "connect", "run", path, "-b", broker.bootstrap, *words]
         with self._log.open("w") as log:
             self.process = subprocess.Popen(command, stderr=log, env=ENVIRONMENT | (environment or {}))
@@ -124,7 +146,9 @@ class Run:
         self.process.terminate()
         code = self.process.wait(60)
         print(self.log)
-        assert error or code == 0
+        if not error:
+            assert code == 0
+            await_markers(self._broker)
 
     @property
     def log(self):

@@ -59,7 +59,9 @@ class Postgres:
         return name
 
     def source(self, *tables, pipeline="", **more):
-        return SourceHarness(PostgresSource, self.settings | {"tables": tables} | more, pipeline)
+        """Return a source without heartbeats, so that a test fails if a change has to wait for one."""
+        settings = self.settings | {"tables": tables, "heartbeat": "1h"} | more
+        return SourceHarness(PostgresSource, settings, pipeline)
 
     def drop_slots(self):
         def are_gone():

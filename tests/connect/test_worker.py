@@ -18,7 +18,17 @@ from rafka.connect.worker.task import ConnectTask
 from rafka.web.clients import ClusterAccess
 from rafka.web.registry.app import registry_app
 from tests.connect.services import wait_until
-from tests.connect.support import Collect, Count, CountSettings, committed, drain, running, unique, values
+from tests.connect.support import (
+    Collect,
+    Count,
+    CountSettings,
+    await_markers,
+    committed,
+    drain,
+    running,
+    unique,
+    values,
+)
 from tests.web.support import served
 
 
@@ -101,6 +111,7 @@ def test_a_sink_reads_only_committed_records_and_resumes_with_its_group(broker):
             raise KeyError
         with producer.transaction():
             producer.send(name, b'{"n": 1}')
+    await_markers(broker)
     drain(broker, collecting(name, rows))
     broker.produce(name, b'{"n": 2}')
     assert drain(broker, collecting(name, rows)).lag == {"records": 0}
@@ -202,7 +213,7 @@ def test_a_source_and_a_sink_outlast_a_crash_of_the_broker(tmp_path):
         return path.read_text().splitlines() if path.exists() else []
 
     with (
-        rafka.testing.broker(topics={"n": 1}, settings={"group.initial.rebalance.delay.ms": 0}) as broker,
+        rafka.testing.broker(topics={"n": 1}) as broker,
         running(broker, counting("n", 30, Held)),
         running(broker, collecting("n", FileSinkSettings(path=path), FileSink)),
     ):

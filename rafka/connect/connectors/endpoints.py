@@ -32,6 +32,11 @@ class TlsFiles:
             raise FatalError(f"cannot use ca_file, cert_file or key_file: {error}") from error
         return context
 
+    def tls_context_for(self, url: str) -> ssl.SSLContext:
+        """Return a client's context. For plain HTTP it trusts nobody, since the system's store is slow to load."""
+        is_plain = urlsplit(url).scheme == "http" and self.ca_file is None and self.cert_file is None
+        return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT) if is_plain else self.tls_context()
+
 
 def check_url(setting: str, url: str) -> None:
     """Raise SettingError unless it is a URL of HTTP without a login. The message never quotes it."""

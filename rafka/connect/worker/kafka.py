@@ -26,6 +26,9 @@ OVERHEAD_BYTES = 40_000
 """Room for a batch's header and a dead letter's headers."""
 POSITIONS_TOPIC = {"cleanup.policy": "compact", "segment.bytes": str(16 << 20)}
 DELIVERY_TIMEOUT_MS = 45_000
+FETCH_WAIT_MS = 200
+HEARTBEAT_MS = 1000
+"""A sink learns this soon that another instance wants a share of its partitions."""
 
 
 def _discard(client: Producer | Consumer) -> None:
@@ -169,7 +172,8 @@ class KafkaInput:
             auto_offset_reset="earliest",  # records that retention has removed must not take the rest along
             max_poll_records=100_000,
             fetch_max_bytes=8 << 20,
-            fetch_max_wait_ms=200,
+            fetch_max_wait_ms=FETCH_WAIT_MS,
+            heartbeat_interval_ms=HEARTBEAT_MS,
             on_assign=assigned,
             on_revoke=withdrawn,
             on_lost=withdrawn,

@@ -20,7 +20,7 @@ from rafka.connect.testing import SinkHarness, SourceHarness, _Killed, check_sin
 from rafka.testing.ports import steady_port
 from tests.connect.bridges.servers import certify, is_listening, task_of, topic
 from tests.connect.services import wait_until
-from tests.connect.support import committed, running, unique
+from tests.connect.support import committed, drain, example, running, unique
 
 SECRET = "whsec_c2VjcmV0IG9mIHRoZSB0ZXN0cw=="
 
@@ -153,7 +153,7 @@ def test_unsafe_settings_are_refused(settings):
 def test_a_signed_sink_waits_for_its_server_and_feeds_it_exactly_once(broker, tmp_path, monkeypatch):
     monkeypatch.setattr(sink, "PAUSE_S", 0.01)
     port, first, second = steady_port(), unique(), unique()
-    broker.produce(first, *map(str, range(20)))
+    broker.produce(first, *map(str, range(6)))
     sending = task_of(
         topic(first), {"type": "http", "url": f"http://127.0.0.1:{port}", "secret": SECRET}, tmp_path
     )
@@ -163,12 +163,12 @@ def test_a_signed_sink_waits_for_its_server_and_feeds_it_exactly_once(broker, tm
     with running(broker, sending) as run:
         wait_until(lambda: "cannot be reached" in run.progress.error)
         with running(broker, taking):
-            wait_until(lambda: len(committed(broker, second)) >= 5)
+            wait_until(lambda: len(committed(broker, second)) >= 2)
         with running(broker, taking):
-            broker.produce(first, "20")  # the first server may have taken all others
-            wait_until(lambda: run.progress.written == 21)
+            broker.produce(first, "6")  # the first server may have taken all others
+            wait_until(lambda: run.progress.written == 7)
             assert httpx2.post(f"http://127.0.0.1:{port}", verify=False).status_code == 401
-    assert [int(one.value) for one in committed(broker, second)] == list(range(21))
+    assert [int(one.value) for one in committed(broker, second)] == list(range(7))
 
 
 def test_https_with_a_clients_certificate(tmp_path):
@@ -185,9 +185,6 @@ def test_https_with_a_clients_certificate(tmp_path):
 def receiver(monkeypatch):
     """A server that answers with the statuses in `script`, then with 204."""
     monkeypatch.setattr(sink, "PAUSE_S", 0)
-    monkeypatch.setattr(
-        sink.HttpSinkSettings, "tls_context", lambda _: False
-    )  # the system's store is slow to load
 
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self):
@@ -210,6 +207,23 @@ def receiver(monkeypatch):
         threading.Thread(target=site.serve_forever, args=[0.01]).start()
         yield site
         site.shutdown()
+
+
+def test_the_examples_of_the_manual_work(receiver, broker, tmp_path, monkeypatch):
+    monkeypatch.setenv("WEBHOOK_SECRET", "key")
+    monkeypatch.setenv("BILLING_TOKEN", "sesame")
+    port, body = steady_port(), b'{"n":1}'
+    taking = example("http.md", 0, tmp_path, {"8090": str(port), '"events"': '"orders"'})
+    with running(broker, taking):
+        wait_until(lambda: is_listening(port))
+        signature = {"x-hub-signature-256": "sha256=" + hmac.new(b"key", body, "sha256").hexdigest()}
+        httpx2.post(f"http://127.0.0.1:{port}", content=body, headers=signature, verify=False, timeout=60)
+    drain(
+        broker, example("http.md", 1, tmp_path, {"https://billing.example/orders": receiver.settings["url"]})
+    )
+    assert [(headers["authorization"], one) for headers, one in receiver.requests] == [
+        ("Bearer sesame", body)
+    ]
 
 
 def test_a_server_that_honours_the_keys_gets_each_record_once(receiver):

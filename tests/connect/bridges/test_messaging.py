@@ -8,6 +8,7 @@ from contextlib import closing
 import nats
 import pytest
 import redis
+from nats.js.api import StreamInfo
 
 from rafka.connect import ConnectorContext, ConnectRecord, FatalError, RetriableError
 from rafka.connect.connectors.messaging.jetstream import NatsSink, NatsSource
@@ -19,7 +20,7 @@ from rafka.connect.testing import SinkHarness, SourceHarness, _Killer, check_sin
 from tests.connect.bridges import servers
 from tests.connect.bridges.servers import PASSWORD, task_of, topic
 from tests.connect.services import MARKS, wait_until
-from tests.connect.support import committed, running, unique
+from tests.connect.support import committed, example, running, unique
 
 pytestmark = MARKS
 NUMBERS = [b"%d" % n for n in range(6)]
@@ -114,6 +115,14 @@ class SystemTests:
         with pytest.raises(RetriableError, match="CERTIFICATE_VERIFY_FAILED"):
             connect({"tls": True, "port": service.tls["port"]})
 
+    @pytest.fixture
+    def manual(self, service, broker, tmp_path, monkeypatch):
+        """Return a function that runs the manual's example of this system during a block."""
+        monkeypatch.setenv("PASSWORD", PASSWORD)
+        kind, user = f'type = "{self.channel_class.type}"', 'user = "rafka"' * ("user" in service.settings)
+        changes = {kind: f'{kind}\nport = {service.port}\npassword.env = "PASSWORD"\n{user}'}
+        return lambda number: running(broker, example("messaging.md", number, tmp_path, changes))
+
     def test_both_wait_for_a_server_that_restarts(self, channel, broker, tmp_path):
         first, second, kind = unique(), unique(), {"type": self.channel_class.type}
         broker.create_topic(first)
@@ -158,6 +167,12 @@ class TestMqtt(SystemTests):
     def test_tls_checks_the_server(self, service):
         super().test_tls_checks_the_server(service)
         gc.collect()
+
+    def test_the_manuals_example(self, channel, broker, manual):
+        with manual(0) as run:
+            wait_until(lambda: run.turns > 1)
+            channel.send(["21"], topic="sensors/hall/temperature")
+            assert broker.wait_for("temperatures", timeout_s=60) == [(b"sensors/hall/temperature", b"21")]
 
     def test_version_3_and_addresses_made_of_keys(self, channel):
         reader = channel.reader(version="3.1.1")
@@ -205,6 +220,13 @@ class TestRedis(SystemTests):
         with servers.redis_server() as running_service:
             yield running_service
 
+    def test_the_manuals_example(self, service, broker, manual):
+        broker.produce("orders", '{"id": 7}')
+        with manual(1), redis.Redis(port=service.port, password=PASSWORD) as client:
+            assert [fields for _, fields in wait_until(lambda: client.xrange("shop:orders"))] == [
+                {b"id": b"7"}
+            ]
+
     def test_a_worker_that_was_replaced_takes_nothing_from_its_successor(self, channel):
         settings = SettingsReader(takes_plain_secrets=True).read(RedisSourceSettings, channel.reading)
         context = ConnectorContext(channel.name)
@@ -241,15 +263,18 @@ class NatsChannel(Channel):
     type, source, sink = "nats", NatsSource, NatsSink
     options = ()
 
-    def settings(self):
-        async def create():
+    def manage(self, request):
+        async def send():
             client = await nats.connect(f"127.0.0.1:{self.service.port}", user="rafka", password=PASSWORD)
-            await client.jetstream(timeout=60).add_stream(
-                name=self.name, subjects=[f"{self.name}.>"], **dict(self.options)
-            )
+            await request(client.jetstream(timeout=60))
             await client.close()
 
-        asyncio.run(create())
+        asyncio.run(send())
+
+    def settings(self):
+        self.manage(
+            lambda api: api.add_stream(name=self.name, subjects=[f"{self.name}.>"], **dict(self.options))
+        )
         return {"stream": self.name}, {"subject": f"{self.name}.a"}
 
 
@@ -268,22 +293,45 @@ class TestNats(SystemTests):
             with pytest.raises(RetriableError):
                 SinkHarness(NatsSink, secure.settings).write([], timeout_s=0)
 
+    def test_the_manuals_example(self, channel, broker, manual):
+        channel.manage(lambda api: api.add_stream(name="ORDERS", subjects=["orders.>"]))
+        channel.send(["7"], subject="orders.eu")
+        with manual(2):
+            assert broker.wait_for("orders", timeout_s=60) == [(b"orders.eu", b"7")]
+
     def test_tls_is_not_given_up(self, service):
         with pytest.raises(RetriableError, match="secure"):
             SinkHarness(NatsSink, service.settings | service.tls).write([], timeout_s=0)
 
     def test_a_header_named_status_is_only_a_header(self, channel):
         statuses = ["paid", "404", "100"]
-
-        async def publish():
-            client = await nats.connect(f"127.0.0.1:{channel.service.port}", user="rafka", password=PASSWORD)
-            for status in statuses:
-                await client.jetstream(timeout=60).publish(f"{channel.name}.a", headers={"Status": status})
-            await client.close()
-
-        asyncio.run(publish())
+        for status in statuses:
+            channel.manage(
+                lambda api, status=status: api.publish(f"{channel.name}.a", headers={"Status": status})
+            )
         found = SourceHarness(NatsSource, channel.reading).read(3, timeout_s=20)
         assert [dict(one.headers)["Status"].decode() for one in found] == statuses
+
+    @pytest.mark.parametrize("length", [1, 3])
+    def test_a_stream_that_was_made_anew_is_read_from_its_beginning(self, channel, length):
+        reader = SourceHarness(NatsSource, channel.reading)
+        channel.send(["a", "b"])
+        reader.read(2)
+        channel.manage(lambda api: api.delete_stream(channel.name))
+        channel.settings()
+        channel.send([*NUMBERS[:length]])
+        found = reader.read(lambda: reader.records[-1].value == NUMBERS[length - 1])
+        assert [one.value for one in found] == [b"a", b"b", *NUMBERS[:length]]
+
+    def test_a_stream_whose_time_of_creation_has_moved_is_not_read_again(self, channel, monkeypatch):
+        reader, parse = SourceHarness(NatsSource, channel.reading), StreamInfo.from_response
+        channel.send(["a"])
+        reader.read(1)
+        monkeypatch.setattr(
+            StreamInfo, "from_response", lambda fields: parse(fields | {"created": "2999-01-01T00:00:00Z"})
+        )
+        channel.send(["b"])
+        assert [one.value for one in reader.read(2)] == [b"a", b"b"]
 
     def test_a_work_queue_with_a_limit(self, service):
         class WorkQueue(NatsChannel):
@@ -313,6 +361,12 @@ class TestRabbit(SystemTests):
     def service():
         with servers.rabbitmq() as running_service:
             yield running_service
+
+    def test_the_manuals_example(self, channel, broker, manual):
+        with manual(3) as run:
+            wait_until(lambda: run.turns > 1)
+            channel.send(["7"], routing_key="orders.eu")
+            assert broker.wait_for("orders", timeout_s=60) == [(b"orders.eu", b"7")]
 
     def test_a_message_that_no_queue_takes_is_a_dead_letter(self, channel):
         reader = channel.reader()

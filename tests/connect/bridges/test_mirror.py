@@ -24,10 +24,9 @@ from tests.web.support import served
 SINK = {"type": "topic"}
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def source():
-    settings = {"group.initial.rebalance.delay.ms": 0, "log.cleaner.backoff.ms": 50}
-    with rafka.testing.broker(settings=settings) as other:
+    with rafka.testing.broker(settings={"log.cleaner.backoff.ms": 50}) as other:
         yield other
 
 
@@ -83,15 +82,18 @@ def test_records_settings_partitions_and_groups_are_the_same(source, broker, mir
         assert run.progress.written == 164
 
 
-@pytest.mark.parametrize(("pad_max", "first"), [(30_000, 30_000), (29_999, 0)])
-def test_a_log_that_begins_above_zero(source, broker, mirror, name, pad_max, first):
+@pytest.mark.parametrize(("pad_max", "first"), [(300, 300), (299, 0)])
+def test_a_log_that_begins_above_zero(source, broker, mirror, name, pad_max, first, monkeypatch):
+    monkeypatch.setattr(
+        "rafka.connect.connectors.mirror.copies.BATCH_BYTES", 1500
+    )  # three batches of padding
     source.create_topic(name)
     with Admin(source.bootstrap) as there:
         place = TopicPartition(name, 0)
         writer = CopyWriter(there, there.perform(lambda _: new_identity(), "")[0], "zstd", threading.Event())
-        writer.resume(PartitionCopy(place, 1 << 20), 30_000, 30_000)
-        assert source.produce(name, "a", "b", "c")[0] == (0, 30_000)
-        there.alter_group_offsets(name, {place: 30_002})
+        writer.resume(PartitionCopy(place, 1 << 20), 300, 300)
+        assert source.produce(name, "a", "b", "c")[0] == (0, 300)
+        there.alter_group_offsets(name, {place: 302})
     with running(broker, mirror(pad_max=pad_max)):
         wait_until(lambda: broker.committed(name) == {(name, 0): first + 2})
         wait_until(lambda: len(committed(broker, name)) == 3)
@@ -108,8 +110,7 @@ def test_gaps_are_translated_and_no_crash_repeats_a_record(source, broker, mirro
         commit(self, records, positions)
 
     monkeypatch.setattr(KafkaOutput, "commit", failing)
-    monkeypatch.setattr("rafka.connect.worker.runner.PAUSE_S_MIN", 0.001)
-    task = mirror()
+    task = mirror(refresh="1h")
     with Producer(source.bootstrap, transactional_id=name) as producer, running(broker, task) as run:
         for turn in range(4):
             with pytest.raises(ZeroDivisionError), producer.transaction():
@@ -119,14 +120,15 @@ def test_gaps_are_translated_and_no_crash_repeats_a_record(source, broker, mirro
                 for n in range(2):
                     producer.enqueue(name, b"%d" % (2 * turn + n))
             catch_up(broker, run, name, 2 * turn + 2)
-        originals = [one.offset for one in committed(source, name)]
-        with Admin(source.bootstrap) as there:
-            for offset in range(21):
-                there.alter_group_offsets(f"{name}-{offset}", {TopicPartition(name, 0): offset})
+    assert run.progress.retries >= 2
+    originals = [one.offset for one in committed(source, name)]
+    with Admin(source.bootstrap) as there:
+        for offset in range(21):
+            there.alter_group_offsets(f"{name}-{offset}", {TopicPartition(name, 0): offset})
+    with running(broker, task):
         for offset in range(21):
             before = sum(one < offset for one in originals)
             wait_until(lambda: broker.committed(f"{name}-{offset}") == {(name, 0): before})  # noqa: B023
-    assert run.progress.retries >= 2
     copied = broker.records(name, details=True, isolation_level="read_uncommitted")
     assert [(r.offset, int(r.value)) for r in copied] == [(n, n) for n in range(8)]
     assert [int(dict(r.headers)[OFFSET_HEADER]) for r in copied] == originals
@@ -148,7 +150,8 @@ def test_positions_are_translated_where_compaction_has_left_gaps_in_both_logs(so
         wait_until(lambda: is_compacted(copy, [b"1", b"5", b"8", b"new", b"new"]))
         for offset in range(10):
             admin.alter_group_offsets(f"{name}-{offset}", {place: offset})
-        wait_until(lambda: all((copy, 0) in source.committed(f"{name}-{offset}") for offset in range(10)))
+        for offset in range(10):
+            wait_until(lambda: (copy, 0) in source.committed(f"{name}-{offset}"))  # noqa: B023
     kept = [one for one in source.records(copy, details=True) if one.value.isdigit()]
     assert [(one.offset, dict(one.headers)[OFFSET_HEADER]) for one in kept] == [
         (0, b"1"),

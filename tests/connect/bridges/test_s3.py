@@ -22,9 +22,9 @@ from rafka.connect.connectors.s3.sink import S3Sink
 from rafka.connect.connectors.s3.source import S3Source
 from rafka.connect.testing import SinkHarness, SourceHarness, check_sink, check_source
 from rafka.testing.ports import steady_port
-from tests.connect.bridges.servers import store_of, task_of, topic
+from tests.connect.bridges.servers import store_of
 from tests.connect.services import MARKS, wait_until
-from tests.connect.support import running, unique
+from tests.connect.support import example, running, unique
 
 pytestmark = MARKS
 PLACE = TopicPartition("t", 0)
@@ -147,6 +147,16 @@ def test_the_source_goes_on_within_an_object(bucket, monkeypatch):
     assert [int(json.loads(one.value)["id"]) for one in found] == [1, 2, 3, 4]
 
 
+@pytest.mark.parametrize("kind", ["parquet", "jsonl.gz"])
+def test_a_source_that_is_killed_within_an_object_would_leave_no_file(bucket, kind, monkeypatch, tmp_path):
+    monkeypatch.setattr(source, "BATCH_RECORDS", 1)
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    SinkHarness(S3Sink, bucket | {"format": kind}).write([{"n": 1}, {"n": 2}])
+    harness, left = SourceHarness(S3Source, bucket | {"follow": False}), []
+    harness.output.step = lambda _: left.extend(tmp_path.iterdir())
+    assert (len(harness.read()), left) == (2, [])
+
+
 def test_new_and_replaced_objects_are_read_and_damaged_ones_set_aside(bucket):
     store, harness = store_of(bucket), SourceHarness(S3Source, bucket | {"every": "10ms", "max_object": 1000})
     damaged = {
@@ -192,13 +202,16 @@ def test_a_name_that_cannot_be_listed_is_not_waited_for():
             SourceHarness(S3Source, settings | {"endpoint": f"http://127.0.0.1:{site.server_port}"}).read()
 
 
-def test_the_sink_waits_for_the_store(s3, bucket, broker, tmp_path):
-    broker.produce(name := unique(), '{"n": 1}')
-    with running(broker, task_of(topic(name), {"type": "s3", "every": "10ms"} | bucket, tmp_path)) as run:
+def test_the_manuals_sink_waits_for_the_store(s3, bucket, broker, tmp_path, monkeypatch):
+    for name in ("access_key", "secret_key"):
+        monkeypatch.setenv(f"S3_{name.upper()}", bucket[name])
+    place = f'"lake"\nendpoint = "{bucket["endpoint"]}"\nprefix = "{bucket["prefix"]}"\nevery = "10ms"'
+    broker.produce("readings", '{"celsius": 1}')
+    with running(broker, example("s3.md", 0, tmp_path, {'"lake"': place})) as run:
         wait_until(lambda: run.progress.written == 1)
         s3.kill()
-        broker.produce(name, '{"n": 2}')
+        broker.produce("readings", '{"celsius": 2}')
         wait_until(lambda: run.progress.state in ("waiting", "failed"))
         s3.start()
         wait_until(lambda: run.progress.written == 2 or run.progress.state == "failed")
-    assert rows(bucket) == [{"n": 1}, {"n": 2}]
+    assert rows(bucket) == [{"celsius": 1}, {"celsius": 2}]

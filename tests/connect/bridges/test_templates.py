@@ -14,7 +14,6 @@ from rafka.cli.init.command import TEMPLATES
 from rafka.cli.main import rafka as command
 from rafka.connect import ConnectRecord
 from rafka.connect.connectors.messaging.mqtt import MqttSink, MqttSource
-from rafka.connect.pipeline.file import parse_pipeline
 from rafka.connect.testing import SinkHarness, SourceHarness
 from rafka.streams import TestDriver
 from rafka.testing.ports import steady_ports
@@ -22,7 +21,7 @@ from tests.cli.process import ENVIRONMENT
 from tests.connect.bridges.servers import PASSWORD, mosquitto
 from tests.connect.bridges.test_s3 import rows
 from tests.connect.services import wait_until
-from tests.connect.support import Run, committed, documented
+from tests.connect.support import Run, committed
 from tests.connect.test_postgres import server  # noqa: F401 – a fixture
 
 
@@ -68,11 +67,11 @@ def test_nothing_is_overwritten(tmp_path):
     assert [(one.name, one.read_text()) for one in tmp_path.iterdir()] == [("app.py", "mine")]
 
 
-@pytest.mark.parametrize("page", ["http.md", "s3.md", "messaging.md"])
-def test_the_manuals_pipelines_are_valid(page, tmp_path, monkeypatch):
-    for name in ("WEBHOOK_SECRET", "BILLING_TOKEN", "S3_ACCESS_KEY", "S3_SECRET_KEY"):
-        monkeypatch.setenv(name, "x")
-    assert [parse_pipeline(tmp_path / "p.toml", text) for text in documented(page)]
+def test_the_dashboard_answers_to_any_address_but_not_to_another_sites_name():
+    is_served = runpy.run_path(f"{TEMPLATES}/orders/dashboard.py")["is_served"]
+    own = ["192.0.2.7:7071", "[2001:db8::7]:7071", "[::1]", "localhost:7071", "till:7071", "Shop.example"]
+    foreign = ["other.example:7071", "192.0.2.7.example"]
+    assert [host for host in own + foreign if is_served(host, ["0.0.0.0", "shop.example"])] == own
 
 
 def test_alerts_follow_a_devices_condition():

@@ -134,7 +134,7 @@ class HttpSink(SinkConnector):
         settings = self.settings
         self._client = httpx2.Client(
             headers=settings.fixed_headers(),
-            verify=settings.tls_context(),
+            verify=settings.tls_context_for(_revealed(settings.url)),
             timeout=settings.timeout.total_seconds(),
             limits=httpx2.Limits(max_keepalive_connections=settings.concurrency),
             trust_env=False,

@@ -30,7 +30,7 @@ class _Registry:
         self.http = httpx2.Client(
             auth=None if settings.password is None else (settings.user, settings.password.reveal()),
             headers=headers,
-            verify=settings.tls_context(),
+            verify=settings.tls_context_for(settings.url),
             timeout=30,
             trust_env=False,
         )
