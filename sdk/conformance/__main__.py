@@ -7,7 +7,17 @@ import time
 from collections.abc import Callable
 from contextlib import closing
 
-from sdk.conformance.checks import appending, broken, cluster, connecting, groups, reading, security, vectors
+from sdk.conformance.checks import (
+    appending,
+    broken,
+    cluster,
+    compressing,
+    connecting,
+    groups,
+    reading,
+    security,
+    vectors,
+)
 from sdk.conformance.kit import Kit
 
 
@@ -15,7 +25,17 @@ def all_checks() -> dict[str, Callable[[Kit], None]]:
     """Return the checks by name, the simplest first."""
     return {
         f"{module.__name__.rpartition('.')[2]}: {name.removeprefix('check_').replace('_', ' ')}": check
-        for module in (vectors, connecting, appending, reading, groups, broken, security, cluster)
+        for module in (
+            vectors,
+            connecting,
+            appending,
+            reading,
+            groups,
+            compressing,
+            broken,
+            security,
+            cluster,
+        )
         for name, check in vars(module).items()
         if name.startswith("check_") and inspect.isfunction(check)
     }

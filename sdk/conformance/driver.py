@@ -9,7 +9,7 @@ from queue import Empty, SimpleQueue
 from threading import Thread
 
 from sdk.conformance.expectations import PATIENCE_S, Violation, require
-from sdk.conformance.records import TOPIC, Json, Record
+from sdk.conformance.records import TOPIC, Json, Record, encoded
 
 PATIENCE_MS = int(PATIENCE_S * 1000)
 
@@ -21,6 +21,7 @@ class Refusal(Violation):
         super().__init__(f"{op} failed with {reply['error']}: {reply.get('message')}")
         self.code: str = reply["error"]
         self.records: list[Json] = reply.get("records") or []
+        self.maybe_stored = bool(reply.get("maybe_stored"))
 
 
 class Driver:
@@ -126,6 +127,16 @@ class Client:
         place = {"topic": topic, "partition": partition, "from": start}
         records: list[Json] = self._driver.call("fetch", client=self._name, limit=limit, **place)["records"]
         return records
+
+    def search(
+        self, start: int = 0, limit: int = 1000, topic: str = TOPIC, key: bytes | None = None, **times: int
+    ) -> list[int]:
+        """Return the offsets that are found in partition 0. times: `since` and `before`."""
+        place = {"topic": topic, "partition": 0, "from": str(start)}
+        reply = self._driver.call(
+            "search", client=self._name, limit=limit, key=encoded(key), **place, **times
+        )
+        return list(map(int, reply["offsets"]))
 
     def subscribe(self, start: str = "0", topic: str = TOPIC, partition: int = 0) -> "Reader":
         place = {"topic": topic, "partition": partition, "from": start}

@@ -6,8 +6,10 @@ commands that change nothing, and a script names only those that matter, by thei
 
 import socket
 import time
+import zlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
+from io import BufferedIOBase, BufferedReader
 from itertools import count
 from threading import Condition, Lock, Thread
 from typing import Final
@@ -15,7 +17,7 @@ from typing import Final
 from sdk.conformance.expectations import PATIENCE_S, Violation, require
 from sdk.conformance.listener import Listener, cut
 from sdk.conformance.records import TOPIC, Record, string
-from sdk.conformance.wire import Item, parse_command, read_frame, text_of
+from sdk.conformance.wire import InflatingStream, Item, parse_command, read_frame, text_of
 
 CREDIT_MAX: Final = 16_384
 PARTITIONS: Final = 2
@@ -36,12 +38,15 @@ class Peer:
         self.has_left = False
         self.is_logged_in = not broker.mechanisms
         self.sasl_lines: list[bytes] | None = None
+        self.deflater: zlib._Compress | None = None
         self._connection = connection
         self._sending = Lock()
 
     def send(self, content: bytes) -> None:
         """Send bytes, unless the connection has ended."""
         with self._sending, suppress(OSError):
+            if self.deflater:
+                content = self.deflater.compress(content) + self.deflater.flush(zlib.Z_SYNC_FLUSH)
             if not self.broker.dribbles:
                 self._connection.sendall(content)
                 return
@@ -113,11 +118,18 @@ Script = Callable[["ScriptedBroker"], None]
 class ScriptedBroker:
     """Runs a script in a thread. Once that has ended, commands that need it get `NO [CANNOT]`.
 
-    mechanisms: those of SASL; dribbles: sends byte by byte; keys: the JSON for KEYS; heard: the names of all commands.
+    mechanisms: those of SASL; dribbles: sends byte by byte; keys: the JSON for KEYS;
+    compression: the completion of COMPRESS, which is offered if there is one; heard: the names of all commands.
     """
 
     def __init__(
-        self, script: Script, *, mechanisms: Sequence[str] = (), dribbles: bool = False, keys: bytes = b""
+        self,
+        script: Script,
+        *,
+        mechanisms: Sequence[str] = (),
+        dribbles: bool = False,
+        keys: bytes = b"",
+        compression: str = "",
     ) -> None:
         self.mechanisms = mechanisms
         self.dribbles = dribbles
@@ -125,6 +137,7 @@ class ScriptedBroker:
         self.violation: Violation | None = None
         self.changed = Condition()
         self._keys = keys
+        self._compression = compression
         self._waiting: list[Command] = []
         self._producers = count(2**53 + 1)
         self._is_playing = True
@@ -218,11 +231,15 @@ class ScriptedBroker:
     def _serve(self, connection: socket.socket) -> None:
         peer = Peer(self, connection)
         offered = "".join(f" AUTH={mechanism}" for mechanism in self.mechanisms)
+        offered += " COMPRESS=DEFLATE" if self._compression else ""
         peer.send(f"* OK [CAPABILITY X-FUTURE RAFKA1{offered}] a scripted broker is ready\r\n".encode())
         try:
-            with connection.makefile("rb") as stream:
+            with connection.makefile("rb") as plain:
+                stream: BufferedIOBase = plain
                 while frame := read_frame(stream, lambda: peer.send(b"+ go on\r\n")):
                     self._receive(peer, frame)
+                    if peer.deflater and stream is plain:
+                        stream = BufferedReader(InflatingStream(plain))
                     with self.changed:
                         self.changed.notify_all()
         except Violation as violation:
@@ -282,6 +299,8 @@ class ScriptedBroker:
                 command.data("RESET", f"BROKER {port} 127.0.0.1 {port}", topic, "VERSION 1")
             case "KEYS" if self._keys:
                 command.data(b"KEYS " + string(self._keys))
+            case "COMPRESS" if self._compression:
+                completion = self._compression
             case "DONE":
                 for tag, standing in list(peer.standing.items()):
                     if command.words in ([], [tag]):
@@ -292,4 +311,6 @@ class ScriptedBroker:
             command.complete(completion)
         if command.name == "LOGOUT":
             peer.cut()
+        elif command.name == "COMPRESS" and completion == "OK":
+            peer.deflater = zlib.compressobj(wbits=-zlib.MAX_WBITS)
         return True

@@ -1,9 +1,10 @@
 """The protocol's framing and grammar. This reader is strict, and shares no bug with the broker's."""
 
 import re
+import zlib
 from collections.abc import Callable
-from io import BufferedIOBase
-from typing import Final, TypeAlias
+from io import BufferedIOBase, RawIOBase
+from typing import Any, Final, TypeAlias
 
 from sdk.conformance.expectations import Violation, require
 
@@ -15,6 +16,28 @@ _ANNOUNCEMENT: Final = re.compile(rb"\{(\d+)(\+?)\}\r?\n")
 _QUOTED: Final = re.compile(rb'"((?:[^\0\r\n"\\]|\\["\\])*)"')
 _ATOM: Final = re.compile(rb"[\x21\x23-\x27\x2a-\x5a\x5e-\x7a\x7c\x7e]+")
 _TAG: Final = re.compile(r"(?!(OK|NO|BAD|BYE|DONE)$)[A-Z0-9._-]{1,32}", re.IGNORECASE)
+
+
+class InflatingStream(RawIOBase):
+    """What a stream carries after COMPRESS. Reading raises Violation."""
+
+    def __init__(self, stream: BufferedIOBase) -> None:
+        self._stream = stream
+        self._inflater = zlib.decompressobj(-zlib.MAX_WBITS)
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        packed = self._inflater.unconsumed_tail
+        try:
+            while not (plain := self._inflater.decompress(packed, len(buffer))):
+                if not (packed := self._stream.read1()):
+                    return 0
+        except zlib.error as error:
+            raise Violation(f"what follows COMPRESS is not raw deflate: {error}") from None
+        buffer[: len(plain)] = plain
+        return len(plain)
 
 
 def read_frame(stream: BufferedIOBase, invite: Callable[[], None] | None = None) -> bytes:

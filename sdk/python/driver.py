@@ -31,6 +31,7 @@ class Driver:
     def connect(self, request: Json) -> Json:
         # The kit strikes single calls by their APPEND, so each call gets its own.
         options: Json = {"operation_timeout_ms": request["timeout"], "batch_size": 0}
+        options["compress"] = request.get("compress", False)
         client = native.Client(
             request["servers"], trusted_keys=request.get("keys"), security=_security(request), **options
         )
@@ -59,6 +60,12 @@ class Driver:
         return {
             "records": list(map(_received, client.fetch(*place, request["from"], limit=request["limit"])))
         }
+
+    def search(self, request: Json) -> Json:
+        client, place = self._clients[request["client"]], (request["topic"], request["partition"])
+        options = {name: request[name] for name in ("since", "before", "limit") if name in request}
+        found = client.search(*place, key=_decoded(request.get("key")), start=int(request["from"]), **options)
+        return {"offsets": list(map(str, found))}
 
     def subscribe(self, request: Json) -> Json:
         client, place = self._clients[request["client"]], (request["topic"], request["partition"])
@@ -179,7 +186,8 @@ def _appended(stored: native.Appended) -> Json:
 def _failure(error: native.ClientError) -> Json:
     cause = error.cause if isinstance(error, native.MaybeStored) else error
     own = next((code for kind, code in CODES if isinstance(cause, kind)), "UNAVAILABLE")
-    return {"error": cause.code if isinstance(cause, native.Refused) else own, "message": str(error)}
+    code = cause.code if isinstance(cause, native.Refused) else own
+    return {"error": code, "message": str(error), "maybe_stored": isinstance(error, native.MaybeStored)}
 
 
 def main() -> None:

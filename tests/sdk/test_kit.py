@@ -17,8 +17,20 @@ pytestmark = MARKS
 # The file, the text and its replacement, the check that must find it, and its complaint.
 BUGS = {
     "a new producer after a cut": (
-        "appender", '(hasCode(error, "SEQUENCE"))', "(true)",
+        "appender", "(isUnexpected && !isUndecidable)", "(true)",
         "appending: cuts store nothing twice", "the stored records",
+    ),
+    "a refused repeat has stored nothing": (
+        "appender", "entry.doubts ? asMaybeStored(error) : error", "error",
+        "appending: a refused repeat may be stored", "is said to have stored nothing",
+    ),
+    "a new producer after any wrong number": (
+        "appender", "entry.doubts > 0", "false",
+        "appending: refused repeats of open appends store nothing twice", "the stored records",
+    ),
+    "a search ends at an empty page": (
+        "client", "next <= from", "!found.length",
+        "reading: search goes on to the limit or the end", "on both sides of an empty page",
     ),
     "an unchecked acknowledgement": (
         "client", "hash !== (await hashOf(offset, time, last))", "false",

@@ -109,6 +109,8 @@ class PartitionAppends:
         self._sequence = 0
         self._is_spent = True
         """Whether the producer's numbers may have a gap, so that the next batch needs a new producer."""
+        self._has_gap = False
+        """Whether a refusal explains why the broker does not expect the next number."""
         self._is_known = False
         """Whether the broker has stored a batch of this producer. Until then it takes any number as the first."""
         self._retry_at: MonoNs | None = None
@@ -189,6 +191,7 @@ class PartitionAppends:
             self._request = found
             return False
         self._producer, self._sequence, self._is_spent, self._is_known = found, 0, False, False
+        self._has_gap = False
         return True
 
     # ---- answers -------------------------------------------------------------------------------------
@@ -219,8 +222,9 @@ class PartitionAppends:
         """Handle a lasting error of the oldest batch."""
         batch = self._window.popleft()
         batch.may_be_stored |= batch.call is not None and _is_open_question(batch.call)
-        was_spent, self._is_spent = self._is_spent, True
-        if code_in(error) == "SEQUENCE" and (was_spent or not batch.may_be_stored):
+        self._is_spent = True
+        self._has_gap |= code_in(error) != "SEQUENCE"
+        if code_in(error) == "SEQUENCE" and (self._has_gap or not batch.may_be_stored):
             self._renumber(batch)  # a gap lies before it, or the broker has forgotten an idle producer
             self._retry_at = (
                 None if self._is_known else self._scheduler.after(self._context.settings.backoff_ms)

@@ -69,8 +69,53 @@ def check_a_refusal_fails_only_its_call(kit: Kit) -> None:
     partition, batches = Partition(), _batches(10)
     refuse: Fault = lambda _partition, _command: "NO [TOOBIG] the records are too large"  # noqa: E731
     results = kit.client(_serving(partition, {3: refuse})).append(*batches)
-    require_equal(results.pop(3).get("error"), "TOOBIG", "the result of the refused call")
+    failure = results.pop(3)
+    require_equal(failure.get("error"), "TOOBIG", "the result of the refused call")
+    require(
+        not failure.get("maybe_stored"), "a call whose only attempt was refused is said to be maybe stored"
+    )
     _require_stored(partition, [*batches[:3], *batches[4:]], results)
+
+
+def check_a_refused_repeat_may_be_stored(kit: Kit) -> None:
+    def script(fault: Fault, refusal: str, broker: ScriptedBroker) -> None:
+        command = broker.expect("APPEND orders/0")
+        if completion := fault(Partition(), command):
+            command.complete(completion)
+        broker.expect("APPEND orders/0").complete(f"NO [{refusal}] not this time")
+
+    for fault, refusal in (
+        (_lose_the_answer, "NOPERM"),
+        (_say_bye, "TOOBIG"),
+        (_store_and_be_unavailable, "CONFLICT 1"),
+        (_lose_the_answer, "SEQUENCE"),
+    ):
+        subject = f"a repeat that gets {refusal}"
+        with refused(subject, refusal.split()[0]) as failures:
+            kit.client(partial(script, fault, refusal)).append_one(numbered(1), at="0")
+        require(failures[0].maybe_stored, f"{subject} is said to have stored nothing")
+
+
+def check_refused_repeats_of_open_appends_store_nothing_twice(kit: Kit) -> None:
+    def script(partition: Partition, refusal: str, broker: ScriptedBroker) -> None:
+        for number, burst in enumerate(broker.bursts("APPEND")):
+            for command in burst:
+                is_repeat = any(one.key == records_of(command)[0].key for one in partition.records)
+                producer = tuple(command.option("SEQUENCE", 2) or ())
+                is_refused = is_repeat and producer in partition.producers
+                completion = f"NO [{refusal}] not this time" if is_refused else partition.append(command)
+                if number != 1:
+                    command.complete(completion)
+            if number == 1:
+                burst[0].peer.cut()
+
+    for refusal in ("NOPERM", "SEQUENCE"):
+        partition, batches = Partition(), _batches(8)
+        results = kit.client(partial(script, partition, refusal)).append(*batches)
+        sent = [record[:3] for batch in batches for record in batch]
+        require_equal([one[:3] for one in partition.records], sent, "the stored records")
+        denied = [one for one in results if "error" in one and not one.get("maybe_stored")]
+        require_equal(denied[:1] or None, None, "the failures that deny stored records")
 
 
 def check_a_conditional_append(kit: Kit) -> None:
@@ -97,8 +142,10 @@ def check_an_append_after_a_timeout_is_no_repeat(kit: Kit) -> None:
                     command.complete(completion)
 
         client = kit.driver.connect(kit.broker(script).address, timeout=timeout)
-        with refused("an APPEND without an answer", "UNAVAILABLE"):
+        with refused("an APPEND without an answer", "UNAVAILABLE") as failures:
             client.append_one([Record(b"unanswered")])
+        is_denied = partition.records and not failures[0].maybe_stored
+        require(not is_denied, "an APPEND without an answer is said to have stored nothing")
         result = client.append_one([Record(b"next")])
         hashes = [record.hash for record in partition.records if record.value == b"next"]
         require_equal(hashes, [result["hash"]], "the hashes of the next record")

@@ -1,5 +1,7 @@
 """Three real brokers with cut connections and moving leaders. Kafka's protocol tells what they have stored."""
 
+import time
+from functools import partial
 from threading import Event
 from typing import Final
 
@@ -30,6 +32,19 @@ def check_both_protocols_see_the_same_records(kit: Kit) -> None:
         require_equal(
             client.fetch(topic=topic, partition=partition), _log(kit, topic, partition), "the records"
         )
+
+
+def check_search_by_key_and_time(kit: Kit) -> None:
+    topic, client, now = kit.cluster.topic(), _client(kit), int(time.time() * 1000)
+    keys = [b"", b"\xff\r\n", None]
+    records = [Record(None, keys[offset % 3], time=now + offset) for offset in range(1200)]
+    client.append_one(records[:600], topic)
+    client.append_one(records[600:], topic)
+    search = partial(client.search, topic=topic)
+    require_equal(search(key=keys[0], limit=3), [0, 3, 6], "the offsets of the empty key")
+    require_equal(search(key=keys[1], since=now + 4, before=now + 10), [4, 7], "those of a key and two times")
+    require_equal(search(5, 5000), list(range(5, 1200)), "more offsets than one SEARCH gives")
+    require_equal(search(since=now + 1200), [], "the offsets after the last time")
 
 
 def check_appends_through_cuts_and_a_dead_leader(kit: Kit) -> None:

@@ -7,7 +7,7 @@ from typing import Final
 from sdk.conformance.expectations import require, require_equal, rounds
 from sdk.conformance.kit import Kit, refused, with_short_timeout
 from sdk.conformance.partition import fetched
-from sdk.conformance.records import AWKWARD, Json, Record, numbered, stored
+from sdk.conformance.records import AWKWARD, TIME, Json, Record, numbered, stored
 from sdk.conformance.scripted import CREDIT_MAX, ScriptedBroker
 
 FAR: Final = 2**62 + 1
@@ -82,6 +82,27 @@ def check_fetch_reports_errors(kit: Kit) -> None:
         client.fetch()
     with refused("a record with a wrong hash", "INTEGRITY"):
         client.fetch()
+
+
+def check_search_goes_on_to_the_limit_or_the_end(kit: Kit) -> None:
+    key, hits, end = b'a "key"\r\n', [FAR + 1, FAR + 2, FAR + 3, FAR + 25], FAR + 30
+
+    def script(broker: ScriptedBroker) -> None:
+        broker.expect("SEARCH orders/0").peer.cut()
+        for command in broker.commands("SEARCH"):
+            conditions = [command.option(name) for name in ("KEY", "SINCE", "BEFORE")]
+            require_equal(conditions, [[key.decode()], ["0"], [str(TIME)]], "the key and the times")
+            start, limit = (int((command.option(name) or ["1000"])[0]) for name in ("FROM", "LIMIT"))
+            found = [offset for offset in hits if start <= offset < start + 10][:limit]
+            command.data("FUTURE 7", " ".join(["FOUND", *map(str, found)]))
+            following = found[-1] + 1 if len(found) == limit else min(start + 10, end)
+            command.complete(f"OK [NEXT {following} END {end}]")
+
+    search = partial(kit.client(script).search, key=key, since=0, before=TIME)
+    require_equal(search(FAR), hits, "the offsets on both sides of an empty page")
+    require_equal(search(FAR, 2), hits[:2], "two offsets")
+    require_equal(search(FAR + 3, 2), hits[2:], "two offsets of different pages")
+    require_equal(search(end), [], "the offsets after the end")
 
 
 def check_subscribe_resumes_after_a_cut_anywhere(kit: Kit) -> None:

@@ -24,7 +24,8 @@ def check_tls_and_each_mechanism(kit: Kit) -> None:
     with Issuer() as issuer, _broker(issuer) as (broker, address, misnamed, ca):
         logins = dict.fromkeys(("PLAIN", *SCRAM), LOGIN)
         for mechanism, secrets in {**logins, "OAUTHBEARER": {"token": issuer.token("alice")}}.items():
-            client = kit.driver.connect(address, ca=ca, sasl={"mechanism": mechanism, **secrets})
+            sasl = {"mechanism": mechanism, **secrets}
+            client = kit.driver.connect(address, ca=ca, sasl=sasl, compress=mechanism in SCRAM)
             client.append_one([Record(mechanism.encode())])
             wrong = {**secrets, "token" if "token" in secrets else "password": "wrong"}
             with refused(f"a wrong secret for {mechanism}", "AUTHENTICATIONFAILED"):

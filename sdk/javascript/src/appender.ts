@@ -3,7 +3,7 @@
 import type { Brokers } from "./brokers.js";
 import type { Bytes } from "./bytes.js";
 import type { Connection, Reply } from "./connection.js";
-import { hasCode, RafkaError } from "./errors.js";
+import { asMaybeStored, hasCode, RafkaError } from "./errors.js";
 import { Deferred } from "./waiting.js";
 import { asInteger } from "./wire.js";
 
@@ -27,6 +27,8 @@ interface Entry extends Batch {
   /** Its latest attempt, unless it has to be sent. */
   answer?: Promise<Reply>;
   stored?: Reply;
+  /** The number of its attempts that may have stored it. */
+  doubts: number;
   /** Set if it must not be sent again, although it may not be stored. */
   abandoned?: unknown;
 }
@@ -36,6 +38,8 @@ interface Producer {
   sequence: number;
   /** A broker takes any number from an unknown producer, so until then a later APPEND could overtake the first. */
   isKnown: boolean;
+  /** Whether a refusal explains why the broker does not expect the next number. */
+  hasGap: boolean;
 }
 
 /** Only the oldest entry is judged. The failures of the others may be mere consequences of its own. */
@@ -54,7 +58,7 @@ export class Appender {
   }
 
   append(batch: Batch): Promise<Reply> {
-    const entry: Entry = { ...batch, result: new Deferred() };
+    const entry: Entry = { ...batch, result: new Deferred(), doubts: 0 };
     const before = this.#newest;
     this.#newest = entry;
     if (before) {
@@ -74,7 +78,7 @@ export class Appender {
         if (entry.abandoned && !entry.stored) throw entry.abandoned;
         entry.result.resolve(entry.stored ?? (await this.#settle(entry)));
       } catch (error) {
-        entry.result.reject(error);
+        entry.result.reject(entry.doubts ? asMaybeStored(error) : error);
       }
       this.#oldest = entry.next;
     }
@@ -96,6 +100,8 @@ export class Appender {
         this.#producer = undefined;
       } else if (entry.sequence && !entry.next?.sequence) {
         this.#producer = undefined;
+      } else if (entry.sequence && this.#producer && !hasCode(error, "SEQUENCE")) {
+        this.#producer.hasGap = true;
       }
       throw error;
     } finally {
@@ -111,6 +117,7 @@ export class Appender {
         identity: [`${asInteger(code[1])}`, `${asInteger(code[2])}`],
         sequence: 0,
         isKnown: false,
+        hasGap: false,
       };
     }
     const producer = this.#producer;
@@ -123,8 +130,11 @@ export class Appender {
     } catch (error) {
       if (!call.isOver) this.#connection = undefined;
       await Promise.allSettled(this.#window().map((one) => one.answer));
-      if (!call.isOver) this.#rewind(hasCode(error, "SEQUENCE"));
-      throw error;
+      const isUnexpected = hasCode(error, "SEQUENCE");
+      // A broker that has forgotten the producer cannot tell a repeat, and a new producer could double it.
+      const isUndecidable = isUnexpected && entry.doubts > 0 && !producer.hasGap;
+      if (!call.isOver) this.#rewind(isUnexpected && !isUndecidable);
+      throw isUndecidable ? asMaybeStored(error) : error;
     }
   }
 
@@ -139,10 +149,17 @@ export class Appender {
         producer.sequence = (producer.sequence + entry.count) % SEQUENCES;
       }
       const items = ["APPEND", this.#name, ...entry.options, "SEQUENCE", ...entry.sequence];
-      entry.answer = connection.call(items, entry.records).then((reply) => {
-        entry.stored = reply;
-        return reply;
-      });
+      entry.doubts++;
+      entry.answer = connection.call(items, entry.records).then(
+        (reply) => {
+          entry.stored = reply;
+          return reply;
+        },
+        (error) => {
+          if (!connection.isClosed && !hasCode(error, "REFERRAL", "UNAVAILABLE")) entry.doubts--;
+          throw error;
+        },
+      );
       entry.answer.catch(() => {});
     }
   }
@@ -152,7 +169,7 @@ export class Appender {
     if (needsNewProducer) this.#producer = undefined;
     for (const entry of this.#window().filter((one) => !one.stored)) {
       entry.answer = undefined;
-      if (needsNewProducer) entry.sequence = undefined;
+      if (needsNewProducer) [entry.sequence, entry.doubts] = [undefined, 0];
     }
   }
 

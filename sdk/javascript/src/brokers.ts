@@ -83,6 +83,7 @@ export class Brokers {
           return result;
         } catch (error) {
           call.signal.throwIfAborted();
+          if (error instanceof RafkaError && error.maybeStored) throw error;
           const isYoung = performance.now() - since < Math.min(NEW_TOPIC_MS, timeout / 2);
           const codes = isYoung ? ["NONEXISTENT", ...repeatAfter] : repeatAfter;
           if (!this.#reroute(subject, connection, error) && !hasCode(error, ...codes)) throw error;

@@ -66,6 +66,18 @@ export interface PartitionOptions {
   signal?: AbortSignal;
 }
 
+/** A record is found if it meets all conditions. Times are dates, or milliseconds since 1970. */
+export interface SearchOptions extends PartitionOptions {
+  key?: string | Uint8Array;
+  /** The earliest time. */
+  since?: Date | number;
+  /** The first time that is too late. */
+  before?: Date | number;
+  /** The offset at which the search begins. */
+  from?: bigint | number;
+  limit?: number;
+}
+
 interface Topic {
   /** Resolves once the earlier appends have been given to their partitions. */
   routed: Promise<unknown>;
@@ -75,6 +87,7 @@ interface Topic {
 }
 
 const RECORDS_MAX = 1000;
+const FOUND_MAX = 1000;
 const RECOUNT_MS = 60_000;
 const [CREDIT, SHARE_CREDIT] = [2048, 32];
 
@@ -126,7 +139,7 @@ export class Client {
 
   /**
    * Stores up to 1,000 records in one partition, all or none. Calls need not wait for each other: a partition
-   * gets their records once and in order. After `UNAVAILABLE` they may or may not be stored.
+   * gets their records once and in order. An error's `maybeStored` tells whether they may be stored all the same.
    */
   append(
     topic: string,
@@ -164,6 +177,26 @@ export class Client {
         throw protocolError(`a FETCH of ${cursor.name} does not account for offset ${cursor.offset}`);
       }
       if (start === cursor.offset) return;
+    }
+  }
+
+  /** Yields the offsets of a partition's records by key and time, until it has reached the present end. */
+  async *search(topic: string, options: SearchOptions = {}): AsyncGenerator<bigint, void> {
+    const { partition = 0, limit = Number.POSITIVE_INFINITY, signal } = options;
+    const name = partitionName(topic, partition);
+    const conditions = conditionsOf(options);
+    let from = BigInt(options.from ?? 0);
+    let end: bigint | undefined;
+    for (let left = Math.floor(limit); left >= 1; ) {
+      const page = ["FROM", `${from}`, "LIMIT", `${Math.min(left, FOUND_MAX)}`];
+      const { code, data } = await this.#call(name, ["SEARCH", name, ...conditions, ...page], signal);
+      const found = data.flatMap((line) => (line.name === "FOUND" ? line.items : [])).slice(0, left);
+      yield* found.map(asInteger);
+      left -= found.length;
+      const next = asInteger(code[1]);
+      end ??= asInteger(code[3]);
+      if (next <= from || next >= end) return;
+      from = next;
     }
   }
 
@@ -398,6 +431,20 @@ function batchOf(records: NewRecord[], { partition, at, receipt }: AppendOptions
   const options = [...(at === undefined ? [] : ["AT", checkedPosition(at)]), ...(receipt ? ["RECEIPT"] : [])];
   const batch: Batch = { options, records: encode(items), count: all.length, since: performance.now() };
   return { batch, key: last.key, last };
+}
+
+function conditionsOf({ key, since, before }: SearchOptions): Item[] {
+  const time = (name: string, value: Date | number | undefined) => {
+    if (value === undefined) return [];
+    const ms = value instanceof Date ? value.getTime() : value;
+    if (Number.isSafeInteger(ms) && ms >= 0) return [name.toUpperCase(), `${ms}`];
+    throw new RangeError(`${name} must be a Date from 1970 on, or its milliseconds, not ${value}`);
+  };
+  return [
+    ...(key === undefined ? [] : ["KEY", fieldsOf({ key }).key]),
+    ...time("since", since),
+    ...time("before", before),
+  ];
 }
 
 function documentOf(reply: Reply, name: string): Record<string, unknown> {

@@ -1,9 +1,10 @@
 /** One connection: its greeting, its logins, and its commands by their tags. */
 
 import { type Bytes, concat, fromBase64, fromUtf8, toBase64, toUtf8 } from "./bytes.js";
+import { canDeflate, deflated } from "./deflate.js";
 import { protocolError, RafkaError } from "./errors.js";
 import { begin, type Sasl } from "./sasl.js";
-import { dial, type TlsOptions, type Transport } from "./transport.js";
+import { dial, type Receiver, type TlsOptions, type Transport } from "./transport.js";
 import { after, Deferred, onAbort } from "./waiting.js";
 import {
   asInteger,
@@ -22,6 +23,8 @@ export interface ConnectionOptions {
   sasl?: Sasl;
   /** For the broker's quotas and log output. */
   clientId?: string;
+  /** Deflates both directions of each connection. A browser ignores this. */
+  compress?: boolean;
   /** The milliseconds within which a call ends, with all its attempts. The default is 30,000. */
   timeout?: number;
 }
@@ -42,6 +45,8 @@ export interface Standing {
 interface OpenCommand {
   completion: Deferred<Item[]>;
   receive(data: Data): void;
+  /** Runs at an OK, before the bytes behind that are read. */
+  onOk?(): void;
 }
 
 export const TIMEOUT_MS = 30_000;
@@ -53,7 +58,19 @@ export class Connection {
   /** Resolves once the client is logged in. */
   readonly ready: Promise<void>;
   readonly #options: ConnectionOptions;
-  readonly #transport: Transport;
+  readonly #parser = new ResponseParser((response) => this.#receive(response));
+  #transport: Transport;
+  #receiver: Receiver = {
+    data: (chunk) => {
+      try {
+        if (!this.isClosed) this.#parser.push(chunk);
+        this.#watch();
+      } catch (error) {
+        this.close(error);
+      }
+    },
+    end: (error) => this.close(error),
+  };
   readonly #greeting = new Deferred<Item[]>();
   readonly #open = new Map<string, OpenCommand>();
   /** The tags for which the broker must speak soon; "*" is the greeting's. */
@@ -70,17 +87,9 @@ export class Connection {
     options: ConnectionOptions,
   ) {
     this.#options = options;
-    const parser = new ResponseParser((response) => this.#receive(response));
     this.#transport = dial(address, options.tls, {
-      data: (chunk) => {
-        try {
-          if (!this.isClosed) parser.push(chunk);
-          this.#watch();
-        } catch (error) {
-          this.close(error);
-        }
-      },
-      end: (error) => this.close(error),
+      data: (chunk) => this.#receiver.data(chunk),
+      end: (error) => this.#receiver.end(error),
     });
     this.#watch();
     this.ready = this.#greet();
@@ -138,12 +147,12 @@ export class Connection {
     this.#open.clear();
   }
 
-  #start(items: Item[], encoded: Bytes | undefined, receive: (data: Data) => void) {
+  #start(items: Item[], encoded: Bytes | undefined, receive: (data: Data) => void, onOk?: () => void) {
     if (this.isClosed) throw this.#failure;
     const tag = `c${++this.#tags}`;
     const bytes = concat([toUtf8(tag), encode(items), ...(encoded ? [encoded] : []), EOL]);
     const completion = new Deferred<Item[]>();
-    this.#open.set(tag, { completion, receive });
+    this.#open.set(tag, { completion, receive, onOk });
     this.#owed.add(tag);
     if (this.#owed.size === 1) this.#watch();
     if (this.#heldBack) this.#heldBack.push(bytes);
@@ -164,8 +173,12 @@ export class Connection {
     } else {
       const command = this.#open.get(response.tag);
       if (!command) throw protocolError(`a completion for the unknown tag ${response.tag.slice(0, 32)}`);
-      if (response.status === "OK") command.completion.resolve(response.code);
-      else command.completion.reject(failureOf(response));
+      if (response.status === "OK") {
+        command.onOk?.();
+        command.completion.resolve(response.code);
+      } else {
+        command.completion.reject(failureOf(response));
+      }
       this.#open.delete(response.tag);
       this.#owed.delete(response.tag);
     }
@@ -192,14 +205,27 @@ export class Connection {
   async #greet(): Promise<void> {
     const capabilities = (await this.#greeting.promise).map((item) => String(item).toUpperCase());
     if (!capabilities.includes("RAFKA1")) throw protocolError(`${this.address} does not speak RAFKA1`);
-    const { sasl, clientId } = this.#options;
+    const { sasl, clientId, compress } = this.#options;
     const offered = capabilities.filter((one) => one.startsWith("AUTH=")).map((one) => one.slice(5));
     if (sasl ? !offered.includes(sasl.mechanism) : offered.length) {
       const message = `${this.address} takes ${offered.length ? `a login by ${offered.join(" or ")}` : "no login"}`;
       throw new RafkaError(sasl ? "AUTHENTICATIONFAILED" : "LOGIN", `${message}: check the option sasl`);
     }
     if (sasl) await this.#logIn(sasl);
+    if (compress && canDeflate() && capabilities.includes("COMPRESS=DEFLATE")) await this.#compress();
     if (clientId) await this.call(["ID", toUtf8(clientId)]);
+  }
+
+  /** After a refusal the connection stays as it is. */
+  async #compress(): Promise<void> {
+    const onOk = () => {
+      this.#transport = this.#receiver = deflated(this.#transport, this.#receiver);
+      this.#receiver.data(this.#parser.takeUnread());
+    };
+    const { completion } = this.#start(["COMPRESS", "DEFLATE"], undefined, () => {}, onOk);
+    await completion.catch((error) => {
+      if (this.isClosed) throw error;
+    });
   }
 
   async #logIn(sasl: Sasl): Promise<void> {
@@ -220,7 +246,7 @@ export class Connection {
     if (this.isClosed) return;
     for (const bytes of heldBack) this.#transport.send(bytes);
     const lifetime = code.length ? Number(asInteger(code[1])) : 0;
-    const again = () => this.#logIn(sasl).catch((error) => this.close(error));
+    const again = () => this.ready.then(() => this.#logIn(sasl)).catch((error) => this.close(error));
     if (lifetime) this.#timers.login = after(lifetime * LIFETIME_USED, again);
   }
 }

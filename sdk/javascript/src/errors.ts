@@ -7,11 +7,18 @@ export class RafkaError extends Error {
   readonly code: string;
   /** The items after the broker's code, such as the log's end after `CONFLICT`. */
   readonly details: readonly string[];
+  /** An append has failed after an attempt whose outcome is unknown: its records are stored once, or not at all. */
+  readonly maybeStored: boolean;
 
-  constructor(code: string, message: string, options: { details?: string[]; cause?: unknown } = {}) {
+  constructor(
+    code: string,
+    message: string,
+    options: { details?: readonly string[]; cause?: unknown; maybeStored?: boolean } = {},
+  ) {
     super(message, "cause" in options ? { cause: options.cause } : undefined);
     this.code = code;
     this.details = options.details ?? [];
+    this.maybeStored = options.maybeStored ?? false;
   }
 }
 
@@ -20,6 +27,12 @@ export class CertificateError extends RafkaError {}
 
 export function hasCode(error: unknown, ...codes: string[]): error is RafkaError {
   return error instanceof RafkaError && codes.includes(error.code);
+}
+
+export function asMaybeStored(error: unknown): unknown {
+  if (!(error instanceof RafkaError) || error.maybeStored) return error;
+  const options = { details: error.details, cause: error, maybeStored: true };
+  return new RafkaError(error.code, `the records may or may not be stored: ${error.message}`, options);
 }
 
 export function protocolError(what: string): RafkaError {

@@ -1,4 +1,11 @@
-export type { Appended, AppendOptions, Client, ClientOptions, PartitionOptions } from "./client.js";
+export type {
+  Appended,
+  AppendOptions,
+  Client,
+  ClientOptions,
+  PartitionOptions,
+  SearchOptions,
+} from "./client.js";
 export { connect } from "./client.js";
 export { RafkaError } from "./errors.js";
 export type { Delivery, GroupMember, MemberOptions, ShareMember } from "./groups.js";

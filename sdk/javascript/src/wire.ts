@@ -90,6 +90,11 @@ export class ResponseParser {
     this.#parsing.next();
   }
 
+  /** Takes the bytes behind the response that is being received. */
+  takeUnread(): Uint8Array {
+    return this.#take(this.#chunk.length);
+  }
+
   *#responses(receive: (response: Response) => void): Parsing<never> {
     for (;;) {
       this.#size = this.#lineBytes = 0;

@@ -65,6 +65,22 @@ describe("with a broker", { skip: !server && "RAFKA_NATIVE is not set" }, () => 
     assert.equal((await second.receive()).text(), "last");
   });
 
+  test("a search takes dates, and its offsets can be fetched through a compressed connection", async () => {
+    const [topic, now, packed] = [await topicOf(1), Date.now(), await connect(server, { compress: true })];
+    try {
+      const records = ["early", "late"].map((value, index) => ({ key: "k", value, time: now + index }));
+      await packed.append(topic, records);
+      const { value: from } = await packed.search(topic, { key: "k", since: new Date(now + 1) }).next();
+      assert.deepEqual(await texts(packed.fetch(topic, { from })), ["late"]);
+      await assert.rejects(
+        packed.search(topic, { before: new Date("soon") }).next(),
+        /before must be a Date/,
+      );
+    } finally {
+      await packed.close();
+    }
+  });
+
   test("closing ends a loop, and a signal fails it", async () => {
     const [topic, stop] = [await topicOf(1), new AbortController()];
     const closed = await client.subscribe(topic, { from: "end" });

@@ -10,7 +10,11 @@ const taken = new Map();
 
 const decoded = (base64) => (base64 === null ? null : Buffer.from(base64, "base64"));
 const encoded = (bytes) => bytes && Buffer.from(bytes).toString("base64");
-const failure = (error) => ({ error: error.code ?? error.name, message: error.message });
+const failure = (error) => ({
+  error: error.code ?? error.name,
+  message: error.message,
+  maybe_stored: error.maybeStored,
+});
 
 const newRecord = ({ key, value, headers, time }) => ({
   key: decoded(key),
@@ -28,8 +32,8 @@ const received = (record) => ({
 });
 
 const operations = {
-  async connect({ client, servers, timeout, ca, sasl, keys }) {
-    clients.set(client, await rafka.connect(servers, { timeout, tls: ca && { ca }, sasl, keys }));
+  async connect({ client, servers, timeout, ca, sasl, keys, compress }) {
+    clients.set(client, await rafka.connect(servers, { timeout, tls: ca && { ca }, sasl, keys, compress }));
   },
   async append({ client, topic, partition, batches, at, receipt }) {
     const calls = batches.map((batch) =>
@@ -43,6 +47,14 @@ const operations = {
     for await (const record of clients.get(client).fetch(topic, { partition, from, limit }))
       records.push(received(record));
     return { records };
+  },
+  async search({ client, topic, key, from, ...others }) {
+    const [offsets, options] = [
+      [],
+      { ...others, key: decoded(key ?? null) ?? undefined, from: BigInt(from) },
+    ];
+    for await (const offset of clients.get(client).search(topic, options)) offsets.push(`${offset}`);
+    return { offsets };
   },
   async subscribe({ client, reader, topic, partition, from }) {
     readers.set(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rafka::proof::{Consistency, Head, Keys, ProofError, Receipt};
 use rafka::{Append, Appended, Client, Code, Config, Delivery, Error, Header, Member, NewRecord, Partition};
-use rafka::{Position, Record, Result, Sasl, Settlement, ShareMember, Start, Subscription, Tls};
+use rafka::{Position, Record, Result, Sasl, Search, Settlement, ShareMember, Start, Subscription, Tls};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
@@ -44,6 +44,7 @@ impl Driver {
                 let fetched = client().fetch(&partition(request), from, limit).await?;
                 return Ok(json!({"records": fetched.records.iter().map(received).collect::<Value>()}));
             }
+            "search" => return search(client(), request).await,
             "subscribe" => {
                 let from = if request["from"] == "*" { Start::End } else { Start::At(parsed(&request["from"])) };
                 self.readers.insert(reader, Reader::Subscription(client().subscribe(&partition(request), from).await?));
@@ -130,7 +131,8 @@ impl Reader {
 
 async fn connect(request: &Value) -> Result<Client> {
     let timeout = Duration::from_millis(number(&request["timeout"]));
-    let mut config = Config::new(list(&request["servers"]).map(text)).timeout(timeout);
+    let mut config =
+        Config::new(list(&request["servers"]).map(text)).timeout(timeout).compress(request["compress"] == true);
     if let Some(pem) = request["ca"].as_str() {
         config = config.tls(Tls::from_pem(pem)?);
     }
@@ -169,6 +171,21 @@ async fn append(client: &Client, request: &Value) -> Result<Value> {
     Ok(json!({"results": results}))
 }
 
+async fn search(client: &Client, request: &Value) -> Result<Value> {
+    let mut search = Search::new().from(parsed(&request["from"])).limit(number(&request["limit"]) as usize);
+    if let Some(key) = bytes(&request["key"]) {
+        search = search.key(key);
+    }
+    if let Some(time) = request["since"].as_i64() {
+        search = search.since(time);
+    }
+    if let Some(time) = request["before"].as_i64() {
+        search = search.before(time);
+    }
+    let offsets = client.search(&partition(request), search).await?;
+    Ok(json!({"offsets": offsets.iter().map(u64::to_string).collect::<Value>()}))
+}
+
 fn verify(request: &Value) -> std::result::Result<(), ProofError> {
     let keys = list(&request["keys"]).map(|key| text(key).parse()).collect::<std::result::Result<Keys, _>>()?;
     let document = request["document"].to_string();
@@ -181,6 +198,11 @@ fn verify(request: &Value) -> std::result::Result<(), ProofError> {
 
 fn failure(error: Error) -> Value {
     let code = match &error {
+        Error::MaybeStored(cause) => {
+            let mut reply = failure(*cause.clone());
+            reply["maybe_stored"] = true.into();
+            return reply;
+        }
         Error::Refused { code: Code::Bad, .. } | Error::Protocol(_) => "PROTOCOL",
         Error::Refused { code, .. } => code.name(),
         Error::Authentication(_) => "AUTHENTICATIONFAILED",

@@ -129,6 +129,8 @@ pub(crate) struct Call {
     deadline: Instant,
     /// Set when it is first sent, and kept for repeats.
     sequence: Option<Sequence>,
+    /// The number of its attempts that may have stored it.
+    doubts: u32,
     outcome: oneshot::Sender<Result<Appended>>,
 }
 
@@ -145,7 +147,18 @@ impl Call {
         for record in &mut append.records {
             record.timestamp.get_or_insert(now);
         }
-        (Some(Call { append, deadline, sequence: None, outcome }), appending)
+        (Some(Call { append, deadline, sequence: None, doubts: 0, outcome }), appending)
+    }
+
+    /// Notes the answer to an attempt. Only a refusal shows that it has stored nothing.
+    fn hear(&mut self, answer: &Result<Reply>) {
+        if answer.as_ref().is_err_and(|error| error.code().is_some() && !error.is_transient()) {
+            self.doubts -= 1;
+        }
+    }
+
+    fn fail(self, error: Error) {
+        _ = self.outcome.send(Err(if self.doubts > 0 { Error::MaybeStored(Box::new(error)) } else { error }));
     }
 
     fn command(&self, partition: &Partition, sequence: Sequence) -> Command {
@@ -174,12 +187,14 @@ pub(crate) struct Appender {
     next: Option<Sequence>,
     /// A broker takes any number from a producer that it does not know, so until then a call could overtake the first.
     is_known: bool,
+    /// Whether a refusal explains why the broker does not expect the next number.
+    has_gap: bool,
 }
 
 impl Appender {
     pub fn new(pool: Arc<Pool>, trust: Arc<Trust>, partition: Partition, inbox: mpsc::UnboundedReceiver<Call>) -> Self {
         let (calls, open) = (VecDeque::new(), VecDeque::new());
-        Appender { pool, trust, partition, inbox, calls, open, next: None, is_known: false }
+        Appender { pool, trust, partition, inbox, calls, open, next: None, is_known: false, has_gap: false }
     }
 
     /// Runs until the inbox is closed and every call has its outcome.
@@ -210,13 +225,14 @@ impl Appender {
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };
-            if error.code() == Some(&Code::Sequence) {
+            // A broker that has forgotten the producer cannot tell a repeat, and a new producer could double it.
+            if error.code() == Some(&Code::Sequence) && (self.has_gap || self.calls[0].doubts == 0) {
                 attempts.bounded(self.renumber()).await?;
                 attempts.pause(connection.address(), &error).await?;
             } else if attempts.may_pass(&error) {
                 // Whatever those behind it hear, they are repeated with it; but only five may be open.
-                while let Some(mut request) = self.open.pop_front() {
-                    _ = attempts.bounded(request.reply()).await;
+                for (mut request, call) in self.open.drain(..).zip(self.calls.iter_mut().skip(1)) {
+                    call.hear(&attempts.bounded(request.reply()).await);
                 }
                 attempts.failed(connection.address(), error).await?;
             } else {
@@ -231,7 +247,7 @@ impl Appender {
             let mut code = connection.send(&Command::new("PRODUCER")).reply().await?.code;
             self.next =
                 Some(Sequence { producer: code.after("PRODUCER")?.offset()?, epoch: code.offset()?, number: 0 });
-            self.is_known = false;
+            (self.is_known, self.has_gap) = (false, false);
         }
         let window = if self.is_known { OPEN_MAX } else { 1 };
         loop {
@@ -241,12 +257,14 @@ impl Appender {
                     next.number = (next.number + call.append.records.len()) % (1 << 31);
                 }
                 let Some(sequence) = call.sequence else { break };
+                call.doubts += 1;
                 self.open.push_back(connection.send(&call.command(&self.partition, sequence)));
             }
             tokio::select! {
                 biased;
                 reply = self.open[0].reply() => {
                     self.open.pop_front();
+                    self.calls[0].hear(&reply);
                     self.is_known |= reply.is_ok();
                     return reply;
                 }
@@ -268,23 +286,24 @@ impl Appender {
             }
         }
         self.next = None;
-        self.calls.iter_mut().for_each(|call| call.sequence = None);
+        self.calls.iter_mut().for_each(|call| (call.sequence, call.doubts) = (None, 0));
         Ok(())
     }
 
     fn fail(&mut self, call: Call, error: Error) {
         if call.sequence.is_some() {
             self.next = None;
+            self.has_gap |= error.code() != Some(&Code::Sequence);
         }
         if error.code().is_none() {
             // The call may yet be stored, and then so may those sent behind it: a new producer could double them.
             self.open.clear();
             let sent = self.calls.iter().take_while(|behind| behind.sequence.is_some()).count();
             for behind in self.calls.drain(..sent) {
-                _ = behind.outcome.send(Err(error.clone()));
+                behind.fail(error.clone());
             }
         }
-        _ = call.outcome.send(Err(error));
+        call.fail(error);
     }
 
     async fn acknowledge(&self, call: Call, reply: Reply) {

@@ -17,7 +17,7 @@ use crate::net::lock;
 use crate::net::tasks::Task;
 use crate::proof::{Consistency, Head, Keys, Receipt, require};
 use crate::{Append, Appending, Code, Config, Error, Fetched, Member, NewRecord, Partition, Position, Result};
-use crate::{ShareMember, Start, Subscription, partition_of, read};
+use crate::{Search, ShareMember, Start, Subscription, partition_of, read};
 
 /// How often a client looks for new brokers, and a [`Topic`] for new partitions.
 const REFRESH: Duration = Duration::from_secs(60);
@@ -92,7 +92,7 @@ impl Client {
     ///
     /// The append begins with this call, not when its future is polled. Appends to a partition are stored in the
     /// order of the calls, which need not wait for each other. Five are on the wire at a time, and the others wait
-    /// in memory. After [`Error::Timeout`] the records may or may not be stored.
+    /// in memory. After a refusal or a timeout nothing is stored, unless it comes as [`Error::MaybeStored`].
     pub fn append(&self, partition: &Partition, records: impl Into<Append>) -> Appending {
         let (call, appending) = Call::new(records.into(), self.cluster().deadline(), self.clone());
         if let (Some(call), Some(appenders)) = (call, &mut *lock(&self.0.appenders)) {
@@ -109,6 +109,11 @@ impl Client {
     /// Reads `limit` records, or all up to the partition's end, without waiting for new ones.
     pub async fn fetch(&self, partition: &Partition, from: impl Into<Position>, limit: usize) -> Result<Fetched> {
         read::fetch::fetch(&self.0.pool, partition, from.into(), limit).await
+    }
+
+    /// Returns the offsets of the records that meet a search's conditions, in order.
+    pub async fn search(&self, partition: &Partition, search: Search) -> Result<Vec<u64>> {
+        read::search::search(&self.0.pool, partition, search).await
     }
 
     /// Follows a partition. This returns once its leader has begun; [`Code::Diverged`] may come from the first `next`.

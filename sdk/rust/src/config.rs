@@ -32,13 +32,15 @@ pub struct Config {
     pub(crate) client_id: Option<String>,
     pub(crate) keys: Option<Keys>,
     pub(crate) timeout: Duration,
+    pub(crate) compress: bool,
 }
 
 impl Config {
     /// Names native listeners as `host:port`. One that answers is enough: the client learns of the others.
     pub fn new(servers: impl IntoIterator<Item = impl Into<String>>) -> Config {
         let servers = servers.into_iter().map(Into::into).collect();
-        Config { servers, tls: None, sasl: None, client_id: None, keys: None, timeout: Duration::from_secs(30) }
+        let timeout = Duration::from_secs(30);
+        Config { servers, tls: None, sasl: None, client_id: None, keys: None, timeout, compress: false }
     }
 
     /// Speaks TLS, and checks each broker's certificate and host name.
@@ -54,6 +56,11 @@ impl Config {
     /// Sets the name that brokers use for quotas and log output.
     pub fn client_id(self, name: impl Into<String>) -> Config {
         Config { client_id: Some(name.into()), ..self }
+    }
+
+    /// Deflates both directions of each connection.
+    pub fn compress(self, compress: bool) -> Config {
+        Config { compress, ..self }
     }
 
     /// Accepts only proofs that are signed with these keys. Without them, those that the cluster names are trusted.

@@ -25,7 +25,7 @@ pub enum Error {
     Tls(String),
     /// The connection failed during a command that is not safe to repeat. It may or may not have taken effect.
     Disconnected(String),
-    /// No attempt succeeded within the [timeout](crate::Config::timeout). A write may or may not have taken effect.
+    /// No attempt succeeded within the [timeout](crate::Config::timeout).
     Timeout(String),
     /// The broker broke the protocol.
     Protocol(String),
@@ -36,6 +36,9 @@ pub enum Error {
     },
     /// A receipt, a head or a consistency proof does not hold.
     Proof(ProofError),
+    /// An append has failed with this error after an attempt whose outcome is unknown, such as one that was cut off or
+    /// referred to another broker. Its records are stored once, or not at all.
+    MaybeStored(Box<Error>),
     /// The records are stored, but the receipt that was asked for is missing.
     Unproven {
         /// Where the records are.
@@ -140,10 +143,11 @@ impl Code {
 }
 
 impl Error {
-    /// Returns the broker's code, if this is a refusal.
+    /// Returns the broker's code, if this is a refusal, or [`Error::MaybeStored`] because of one.
     pub fn code(&self) -> Option<&Code> {
         match self {
             Error::Refused { code, .. } => Some(code),
+            Error::MaybeStored(cause) => cause.code(),
             _ => None,
         }
     }
@@ -173,6 +177,7 @@ impl fmt::Display for Error {
             Error::Protocol(why) => write!(f, "the broker broke the native protocol: {why}"),
             Error::HashMismatch { offset } => write!(f, "the broker's hash at offset {offset} is not the record's"),
             Error::Proof(error) => error.fmt(f),
+            Error::MaybeStored(cause) => write!(f, "the records may or may not be stored: {cause}"),
             Error::Unproven { reason, .. } => write!(f, "the records are stored, but have no receipt: {reason}"),
             Error::InvalidInput(why) => f.write_str(why),
             Error::Closed => f.write_str("the client is closed"),

@@ -32,6 +32,7 @@ pub use error::{Code, Error, Result};
 pub use net::sasl::Sasl;
 pub use read::fetch::Fetched;
 pub use read::group::Member;
+pub use read::search::Search;
 pub use read::share::{Delivery, Settlement, ShareMember};
 pub use read::subscription::{Start, Subscription};
 pub use record::{Hash, Header, NewRecord, Partition, Position, Record, partition_of};

@@ -99,6 +99,7 @@ impl Drop for Ending {
 pub enum Kind {
     Plain,
     Login,
+    Compress,
     Standing,
 }
 
@@ -243,6 +244,12 @@ impl Session {
     pub fn silence(&self) -> Duration {
         let state = lock(&self.state);
         if state.awaited == 0 { Duration::ZERO } else { state.heard.elapsed() }
+    }
+
+    /// Returns whether everything behind a response is compressed.
+    pub fn is_compressed_after(&self, response: &Response) -> bool {
+        let Response::Completion { tag, code: Ok(_) } = response else { return false };
+        tag.parse().is_ok_and(|tag| matches!(lock(&self.state).open.get(&tag), Some((Kind::Compress, _))))
     }
 
     /// Hands a response to its command. An error ends the connection.

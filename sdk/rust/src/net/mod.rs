@@ -3,6 +3,7 @@
 pub mod cluster;
 pub mod command;
 pub mod connection;
+mod deflate;
 pub mod response;
 pub mod sasl;
 mod socket;

@@ -103,7 +103,7 @@ pub enum Response {
 }
 
 pub struct Reader<R> {
-    input: R,
+    pub input: R,
     /// Set whenever a part of a literal arrives, so a long one on a slow link is not taken for silence.
     pub pulse: Arc<AtomicBool>,
     /// The present line without its end, and the place in it.

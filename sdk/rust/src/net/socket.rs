@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufReader, BufWriter, ReadHalf, WriteHalf};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader, BufWriter, ReadHalf, WriteHalf};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -15,6 +15,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::command::Command;
 use super::connection::{Event, Kind, Session};
+use super::deflate::{Input, Output};
 use super::response::{Reader, Response};
 use crate::{Code, Config, Error, Result, Sasl};
 
@@ -25,7 +26,7 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 pub struct Socket {
-    reader: Reader<BufReader<ReadHalf<Box<dyn Stream>>>>,
+    reader: Reader<BufReader<Input<ReadHalf<Box<dyn Stream>>>>>,
     writer: Writer,
     patience: Duration,
 }
@@ -34,7 +35,7 @@ impl Socket {
     /// Connects, and reads the greeting.
     pub async fn open(address: &str, config: &Config) -> Result<Socket> {
         let (input, output) = tokio::io::split(dial(address, config).await?);
-        let mut reader = Reader::new(BufReader::with_capacity(1 << 16, input));
+        let mut reader = Reader::new(BufReader::with_capacity(1 << 16, Input::new(input)));
         let mut offered = match reader.next().await? {
             Response::Greeting { capabilities } => capabilities,
             Response::Bye(why) => return Err(Error::Disconnected(why)),
@@ -53,7 +54,9 @@ impl Socket {
                 Err(Error::refused(Code::Login, format!("{address} needs a login by one of {mechanisms:?}")))
             }
             sasl => {
-                let writer = Writer { output: BufWriter::with_capacity(1 << 16, output), sasl: sasl.clone() };
+                let output = Output::new(BufWriter::with_capacity(1 << 16, output));
+                let compresses = config.compress && offered.iter().any(|capability| capability == "COMPRESS=DEFLATE");
+                let writer = Writer { output, sasl: sasl.clone(), compresses };
                 Ok(Socket { reader, writer, patience: config.timeout / 2 })
             }
         }
@@ -70,7 +73,13 @@ impl Socket {
         let pulse = reader.pulse.clone();
         let reading = async {
             loop {
-                session.receive(reader.next().await?)?;
+                let response = reader.next().await?;
+                if session.is_compressed_after(&response) {
+                    let ahead = reader.input.buffer().to_vec();
+                    reader.input.consume(ahead.len());
+                    reader.input.get_mut().inflate(ahead);
+                }
+                session.receive(response)?;
                 tokio::task::coop::consume_budget().await;
             }
         };
@@ -117,8 +126,9 @@ async fn watch(session: &Session, pulse: &AtomicBool, patience: Duration) -> Res
 }
 
 struct Writer {
-    output: BufWriter<WriteHalf<Box<dyn Stream>>>,
+    output: Output<BufWriter<WriteHalf<Box<dyn Stream>>>>,
     sasl: Option<Sasl>,
+    compresses: bool,
 }
 
 impl Writer {
@@ -130,6 +140,9 @@ impl Writer {
         ready: &mut Option<oneshot::Sender<()>>,
     ) -> Result<Infallible> {
         let mut renewal = self.log_in(session).await?;
+        if self.compresses {
+            self.compress(session).await?;
+        }
         _ = ready.take().map(|ready| ready.send(()));
         loop {
             tokio::select! {
@@ -137,7 +150,7 @@ impl Writer {
                     renewal = self.log_in(session).await?;
                 }
                 line = lines.recv() => {
-                    self.output.write_all(&line.ok_or(Error::Closed)?).await?;
+                    self.output.write(&line.ok_or(Error::Closed)?).await?;
                     if lines.is_empty() {
                         self.output.flush().await?;
                     }
@@ -175,8 +188,20 @@ impl Writer {
         Ok((lifetime > 0).then(|| began + wait))
     }
 
+    /// After a refusal the connection stays as it is.
+    async fn compress(&mut self, session: &Session) -> Result<()> {
+        let (tag, mut events) = session.register(Kind::Compress);
+        self.write(&Command::new("COMPRESS").word("DEFLATE").line(tag)).await?;
+        while let Some(event) = events.recv().await {
+            if let Event::Done(Ok(_)) = event {
+                self.output.deflate();
+            }
+        }
+        Ok(())
+    }
+
     async fn write(&mut self, bytes: &[u8]) -> Result<()> {
-        self.output.write_all(bytes).await?;
+        self.output.write(bytes).await?;
         Ok(self.output.flush().await?)
     }
 }

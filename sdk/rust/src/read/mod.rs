@@ -4,6 +4,7 @@ mod feed;
 pub mod fetch;
 pub mod group;
 mod membership;
+pub mod search;
 pub mod share;
 pub mod subscription;
 

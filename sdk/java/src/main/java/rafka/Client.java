@@ -10,6 +10,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import rafka.RafkaException.Code;
 import rafka.internal.Appender;
 import rafka.internal.Cluster;
+import rafka.internal.Cluster.Settings;
 import rafka.internal.Cluster.Target;
 import rafka.internal.Command;
 import rafka.internal.Cursor;
@@ -17,7 +18,6 @@ import rafka.internal.Loop;
 import rafka.internal.Membership;
 import rafka.internal.Pool;
 import rafka.internal.Proofs;
-import rafka.internal.Settings;
 import rafka.proof.Consistency;
 import rafka.proof.Head;
 import rafka.proof.Receipt;
@@ -112,9 +112,10 @@ public final class Client implements AutoCloseable {
      * Stores records exactly once, across cuts and changes of the leader.
      *
      * <p>Appends to a partition are stored in the order of the calls, which need not wait for each other. Five are on
-     * the wire at a time, and the others wait in memory. The records' bytes are copied. After {@code TIMEOUT} the
-     * records may or may not be stored, and cancelling the future does not stop them. All futures complete on one
-     * thread, so their callbacks may call the client, but must not wait for another append.
+     * the wire at a time, and the others wait in memory. The records' bytes are copied. A failure tells whether
+     * the records {@linkplain RafkaException#mayBeStored may be stored} all the same, and cancelling the future does
+     * not stop them. All futures complete on one thread, so their callbacks may call the client, but must not wait for
+     * another append.
      */
     public CompletableFuture<Appended> append(Partition partition, Append append) {
         return appenders
@@ -128,6 +129,11 @@ public final class Client implements AutoCloseable {
             throw new IllegalArgumentException("the limit of a fetch is at least 1, not " + limit);
         }
         return loop.await(() -> new Cursor(partition, from).fetch(pool, limit));
+    }
+
+    /** {@return the offsets of the records that meet a search's conditions, in order} */
+    public List<Long> search(Partition partition, Search search) {
+        return loop.await(() -> search.in(partition).run(pool));
     }
 
     /** Follows a partition. This returns once its leader has begun; {@code DIVERGED} may come from the first poll. */

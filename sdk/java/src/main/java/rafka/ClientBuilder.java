@@ -16,8 +16,8 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.TrustManagerFactory;
+import rafka.internal.Cluster.Settings;
 import rafka.internal.Login;
-import rafka.internal.Settings;
 import rafka.proof.TrustedKeys;
 
 /** How to reach a cluster. {@link Client#builder} makes one. */
@@ -30,6 +30,7 @@ public final class ClientBuilder {
     private String clientId;
     private TrustedKeys keys;
     private Duration timeout = Duration.ofSeconds(30);
+    private boolean compress;
 
     ClientBuilder(List<String> servers) {
         if (servers.isEmpty() || !servers.stream().allMatch(ClientBuilder::isAddress)) {
@@ -84,6 +85,12 @@ public final class ClientBuilder {
         return this;
     }
 
+    /** Deflates both directions of each connection. */
+    public ClientBuilder compress(boolean isWanted) {
+        compress = isWanted;
+        return this;
+    }
+
     /** Accepts only proofs that are signed with these keys. Without them, those that the cluster names are trusted. */
     public ClientBuilder trustedKeys(TrustedKeys trusted) {
         keys = Objects.requireNonNull(trusted, "trusted");
@@ -104,6 +111,6 @@ public final class ClientBuilder {
 
     /** Connects to one of the servers, and logs in. */
     public Client connect() {
-        return new Client(new Settings(servers, tls, sasl, clientId, keys, timeout));
+        return new Client(new Settings(servers, tls, sasl, clientId, keys, timeout, compress));
     }
 }

@@ -59,6 +59,7 @@ public class RafkaException extends RuntimeException {
     }
 
     private final Code code;
+    private final boolean mayBeStored;
 
     /** Makes an exception with a sentence for people. */
     public RafkaException(Code code, String message) {
@@ -69,11 +70,34 @@ public class RafkaException extends RuntimeException {
     public RafkaException(Code code, String message, Throwable cause) {
         super(message, cause);
         this.code = code;
+        mayBeStored = false;
+    }
+
+    private RafkaException(RafkaException cause) {
+        super("the records may or may not be stored: " + cause.getMessage(), cause);
+        code = cause.code;
+        mayBeStored = true;
     }
 
     /** {@return the reason} */
     public Code code() {
         return code;
+    }
+
+    /**
+     * {@return whether an append has failed after an attempt whose outcome is unknown} Its records are then stored
+     * once, or not at all.
+     */
+    public boolean mayBeStored() {
+        return mayBeStored;
+    }
+
+    /** {@return the same failure, for an append that {@linkplain #mayBeStored may be stored}} */
+    public RafkaException asMaybeStored() {
+        if (mayBeStored) {
+            return this;
+        }
+        return this instanceof Conflict conflict ? new Conflict(conflict) : new RafkaException(this);
     }
 
     @Override
@@ -90,6 +114,11 @@ public class RafkaException extends RuntimeException {
         public Conflict(String message, long end) {
             super(Code.CONFLICT, message);
             this.end = end;
+        }
+
+        private Conflict(Conflict cause) {
+            super(cause);
+            end = cause.end;
         }
 
         /** {@return the offset at which the log does end} */

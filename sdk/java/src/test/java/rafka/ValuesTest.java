@@ -13,6 +13,15 @@ import org.junit.jupiter.api.Test;
 
 class ValuesTest {
     @Test
+    void aConflictThatMayBeStoredStaysOne() {
+        RafkaException doubtful = new RafkaException.Conflict("too late", 7).asMaybeStored();
+        assertEquals(7, ((RafkaException.Conflict) doubtful).end());
+        assertEquals(
+                "the records may or may not be stored: too late",
+                doubtful.asMaybeStored().getMessage());
+    }
+
+    @Test
     void murmur2IsKafkas() {
         Stream<String> keys = Stream.of("21", "foobar", "abc", "a-little-bit-long-string");
         List<Integer> hashes =

@@ -37,10 +37,23 @@ public final class Appender {
         Sequence sequence;
         /** The answer to its present attempt. */
         CompletableFuture<Reply> answer;
+        /** The number of its attempts that may have stored it. */
+        int doubts;
 
         Call(Append append, long deadline) {
             this.append = append;
             this.deadline = deadline;
+        }
+
+        void send(Connection connection, Command command) {
+            doubts++;
+            answer = connection.send(command).whenComplete((reply, error) -> {
+                doubts -= error != null && hasStoredNothing(Loop.errorOf(error).code()) ? 1 : 0;
+            });
+        }
+
+        void fail(RafkaException error) {
+            result.completeExceptionally(doubts > 0 ? error.asMaybeStored() : error);
         }
     }
 
@@ -63,6 +76,8 @@ public final class Appender {
     private Sequence next;
     /** A broker takes any number from a producer that it does not know, so a call could overtake the first. */
     private boolean isKnown;
+    /** Whether a refusal explains why the broker does not expect the next number. */
+    private boolean hasGap;
 
     public Appender(Pool pool, Proofs proofs, Partition partition) {
         this.pool = pool;
@@ -98,6 +113,14 @@ public final class Appender {
     /** Returns a future of the end of all calls so far. */
     public CompletableFuture<Void> drain() {
         return Loop.settled(results);
+    }
+
+    /** Returns whether an attempt's failure is the broker's refusal of it. A failed login ends every open command. */
+    private static boolean hasStoredNothing(Code code) {
+        return switch (code) {
+            case REFERRAL, UNAVAILABLE, AUTHENTICATIONFAILED -> false;
+            default -> code.compareTo(Code.BAD) <= 0;
+        };
     }
 
     private static NewRecord snapshot(NewRecord record, long now) {
@@ -139,6 +162,7 @@ public final class Appender {
                 next = new Sequence(
                         reply.code().after("PRODUCER").offset(), reply.code().offset(), 0);
                 isKnown = false;
+                hasGap = false;
                 return attempt(oldest, chosen, attempts);
             });
         }
@@ -148,6 +172,10 @@ public final class Appender {
             RafkaException error = Loop.errorOf(thrown);
             if (calls.peekFirst() != oldest || !attempts.mayPass(error)) {
                 throw error;
+            }
+            if (error.code() == Code.SEQUENCE && oldest.doubts > 0 && !hasGap) {
+                // A broker that has forgotten the producer cannot tell a repeat, and a new producer could double it.
+                throw error.asMaybeStored();
             }
             connection = null;
             List<Call> open = calls.stream()
@@ -187,7 +215,7 @@ public final class Appender {
                     command.words("RECEIPT");
                 }
                 call.append.records().forEach(command::record);
-                call.answer = connection.send(command);
+                call.send(connection, command);
             }
         }
     }
@@ -203,18 +231,22 @@ public final class Appender {
         }
         if (needsProducer) {
             next = null;
-            calls.stream().limit(OPEN_MAX).forEach(call -> call.sequence = null);
+            calls.stream().limit(OPEN_MAX).forEach(call -> {
+                call.sequence = null;
+                call.doubts = 0;
+            });
         }
     }
 
     private void fail(Call call, RafkaException error) {
         if (call.sequence != null) {
             next = null;
+            hasGap |= error.code() != Code.SEQUENCE;
         }
-        call.result.completeExceptionally(error);
+        call.fail(error);
         // A call that was not refused may yet be stored, and so may those behind it: a new producer could double them.
         while (error.code().compareTo(Code.BAD) > 0 && !calls.isEmpty() && calls.getFirst().sequence != null) {
-            calls.removeFirst().result.completeExceptionally(error);
+            calls.removeFirst().fail(error);
         }
     }
 

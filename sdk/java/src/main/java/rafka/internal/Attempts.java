@@ -83,7 +83,7 @@ public final class Attempts {
         return switch (error.code()) {
             case REFERRAL, UNAVAILABLE, DISCONNECTED -> true;
             case NONEXISTENT -> System.nanoTime() - began < Math.min(NEW_TOPIC, cluster.timeout() / 4);
-            default -> error.code() == alsoRepeated;
+            default -> error.code() == alsoRepeated && !error.mayBeStored();
         };
     }
 

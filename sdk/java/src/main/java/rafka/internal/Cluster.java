@@ -1,12 +1,15 @@
 package rafka.internal;
 
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
+import javax.net.ssl.SSLContext;
 import rafka.Partition;
 import rafka.internal.Connection.Reply;
+import rafka.proof.TrustedKeys;
 
 /** What a client and its readers share: the threads, and which broker serves what. */
 public final class Cluster {
@@ -22,6 +25,16 @@ public final class Cluster {
             return new Target(null, group);
         }
     }
+
+    /** What a builder has collected. {@code tls}, {@code sasl}, {@code clientId} and {@code keys} may be null. */
+    public record Settings(
+            List<String> servers,
+            SSLContext tls,
+            Login.Mechanism sasl,
+            String clientId,
+            TrustedKeys keys,
+            Duration timeout,
+            boolean compress) {}
 
     private static final int BROKERS_MAX = 1024;
 

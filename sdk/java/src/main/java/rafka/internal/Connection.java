@@ -153,6 +153,11 @@ public final class Connection {
         return login.tag;
     }
 
+    /** Opens a command that the transport writes by itself. */
+    synchronized Request reserve() {
+        return register(null);
+    }
+
     private Request queue(Request request, Command command) {
         if (failure == null) {
             transport.send(request.tag, command);

@@ -10,6 +10,8 @@ import java.nio.ByteBuffer;
 import java.util.Arrays;
 import java.util.Locale;
 import java.util.function.IntPredicate;
+import java.util.zip.Inflater;
+import java.util.zip.InflaterInputStream;
 
 /** Reads responses, in memory that is bounded whatever the broker sends. */
 final class ResponseReader {
@@ -18,7 +20,7 @@ final class ResponseReader {
     private static final int ITEMS = 1 << 20;
     private static final int DEPTH = 16;
 
-    private final InputStream input;
+    private InputStream input;
     private final Runnable pulse;
     private final ByteBuffer unread = ByteBuffer.allocate(1 << 16).limit(0);
     /** The present line without its end, and the place in it. */
@@ -34,6 +36,14 @@ final class ResponseReader {
     ResponseReader(InputStream input, Runnable pulse) {
         this.input = input;
         this.pulse = pulse;
+    }
+
+    /** Inflates everything behind the last response. */
+    void inflate(Inflater inflater) {
+        byte[] ahead = new byte[unread.remaining()];
+        unread.get(ahead);
+        inflater.setInput(ahead);
+        input = new InflaterInputStream(input, inflater, unread.capacity());
     }
 
     Response next() throws IOException {

@@ -15,13 +15,18 @@ import java.util.List;
 import java.util.Locale;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.Callable;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
+import java.util.zip.Deflater;
+import java.util.zip.DeflaterOutputStream;
+import java.util.zip.Inflater;
 import javax.net.ssl.SSLException;
 import javax.net.ssl.SSLParameters;
 import javax.net.ssl.SSLSocket;
 import rafka.RafkaException;
 import rafka.RafkaException.Code;
+import rafka.internal.Cluster.Settings;
 
 /** The two threads behind a connection: one connects and reads, the other logs in and writes. */
 final class Transport {
@@ -38,6 +43,8 @@ final class Transport {
     private final BlockingQueue<Response> loginResponses = new LinkedBlockingQueue<>(16);
 
     private OutputStream output;
+    /** The tag of COMPRESS, behind whose OK the reader inflates. */
+    private volatile String compressTag;
 
     Transport(Connection connection, Settings settings, Loop loop) {
         this.connection = connection;
@@ -90,10 +97,22 @@ final class Transport {
         Socket socket = dial();
         output = new BufferedOutputStream(socket.getOutputStream(), 1 << 16);
         ResponseReader reader = new ResponseReader(socket.getInputStream(), connection::hear);
-        checkGreeting(reader.next());
-        run(this::write);
-        while (true) {
-            connection.receive(reader.next());
+        boolean compresses = checkGreeting(reader.next()).contains("COMPRESS=DEFLATE") && settings.compress();
+        run(() -> write(compresses));
+        Inflater inflater = null;
+        try {
+            while (true) {
+                Response response = reader.next();
+                connection.receive(response);
+                if (response.kind() == Response.Kind.OK && response.tag().equals(compressTag)) {
+                    inflater = new Inflater(true);
+                    reader.inflate(inflater);
+                }
+            }
+        } finally {
+            if (inflater != null) {
+                inflater.end();
+            }
         }
     }
 
@@ -114,7 +133,8 @@ final class Transport {
         return socket;
     }
 
-    private void checkGreeting(Response greeting) throws IOException {
+    /** Returns the capabilities. */
+    private List<String> checkGreeting(Response greeting) throws IOException {
         if (greeting.kind() == Response.Kind.BYE) {
             throw new IOException(greeting.text());
         }
@@ -133,12 +153,39 @@ final class Transport {
             throw refused(
                     connection.address() + " does not offer " + settings.sasl().name() + ", but " + mechanisms);
         }
+        return offered;
+    }
+
+    private Void write(boolean compresses) throws IOException, InterruptedException {
+        long began = System.nanoTime();
+        long period = logIn();
+        if (!compresses || !agreeOnCompression()) {
+            return writeLines(began, period);
+        }
+        Deflater deflater = new Deflater(Deflater.BEST_SPEED, true);
+        try {
+            output = new BufferedOutputStream(new DeflaterOutputStream(output, deflater, 1 << 16, true), 1 << 16);
+            return writeLines(began, period);
+        } finally {
+            deflater.end();
+        }
+    }
+
+    private boolean agreeOnCompression() throws IOException, InterruptedException {
+        Connection.Request request = connection.reserve();
+        compressTag = request.tag;
+        new Command("COMPRESS").words("DEFLATE").writeTo(output, request.tag);
+        output.flush();
+        try {
+            request.end.get();
+            return true;
+        } catch (ExecutionException refusedOrCut) {
+            return false;
+        }
     }
 
     /** Writes the connection's lines. They wait during a login, where the broker would take one for an answer. */
-    private Void write() throws IOException, InterruptedException {
-        long began = System.nanoTime();
-        long period = logIn();
+    private Void writeLines(long began, long period) throws IOException, InterruptedException {
         connection.ready();
         while (true) {
             if (System.nanoTime() - began >= period) {

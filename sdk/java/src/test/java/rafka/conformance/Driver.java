@@ -29,6 +29,7 @@ import rafka.Partition;
 import rafka.Position;
 import rafka.RafkaException;
 import rafka.Sasl;
+import rafka.Search;
 import rafka.ShareMember;
 import rafka.StoredRecord;
 import rafka.Subscription;
@@ -135,6 +136,7 @@ public final class Driver {
                         "records",
                         fetched.records().stream().map(Driver::received).toList());
             }
+            case "search" -> Map.of("offsets", search(client, request));
             case "take" -> take(request);
             case "hash" -> {
                 NewRecord record = record(request.fields.get("record"));
@@ -153,6 +155,7 @@ public final class Driver {
     private static Client connect(Request request) {
         ClientBuilder builder =
                 Client.builder(request.texts("servers")).timeout(Duration.ofMillis(request.number("timeout")));
+        builder.compress(request.has("compress"));
         if (request.has("ca")) {
             builder.tlsTrusting(request.text("ca"));
         }
@@ -189,6 +192,16 @@ public final class Driver {
                 .map(call -> call.handle(
                         (stored, error) -> error == null ? appended(stored) : failure((RafkaException) error)))
                 .map(CompletableFuture::join)
+                .toList();
+    }
+
+    private static List<String> search(Client client, Request request) {
+        Search search = Search.ANY.from(Long.parseLong(request.text("from"))).limit((int) request.number("limit"));
+        search = request.has("key") ? search.withKey(bytes(request.text("key"))) : search;
+        search = request.has("since") ? search.since(request.number("since")) : search;
+        search = request.has("before") ? search.before(request.number("before")) : search;
+        return client.search(request.partition(), search).stream()
+                .map(String::valueOf)
                 .toList();
     }
 
@@ -262,7 +275,7 @@ public final class Driver {
                     case TLS, DISCONNECTED, TIMEOUT -> "UNAVAILABLE";
                     default -> error.code().name();
                 };
-        return Map.of("error", code, "message", error.getMessage());
+        return Map.of("error", code, "message", error.getMessage(), "maybe_stored", error.mayBeStored());
     }
 
     private static Map<String, Object> appended(Appended stored) {
