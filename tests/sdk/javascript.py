@@ -18,7 +18,7 @@ def package():
         if empty:
             shutil.copytree(SOURCE, directory, ignore=shutil.ignore_patterns(*BUILT), dirs_exist_ok=True)
             (directory / "node_modules").unlink(missing_ok=True)
-            (directory / "node_modules").symlink_to(_tools())
+            (directory / "node_modules").symlink_to(".." / _tools().relative_to(CACHE))  # the cache may move
             output_of(["npm", "run", "build"], directory)
     return directory
 

@@ -3,9 +3,13 @@
 import re
 import subprocess
 import sys
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+
+import rafka.testing
+from sdk.conformance.proxy import SETTINGS
 
 ROOT = Path(__file__).parents[2]
 CACHE = ROOT / ".peers" / "sdk"
@@ -26,6 +30,15 @@ def conform(driver):
     """Require that a driver's command line passes every check."""
     done = kit(driver)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+@contextmanager
+def broker_with_receipts():
+    """A broker with the topic `proven`, as the SDKs' own tests need it."""
+    settings = {name: value for name, value in SETTINGS.items() if name.startswith("group.")}
+    with rafka.testing.broker(settings=settings, native=True) as broker:
+        broker.create_topic("proven", receipts="on")
+        yield broker
 
 
 def first_example(readme, language, address):

@@ -4,20 +4,17 @@ import threading
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 
-import pytest
-
 import rafka.testing
-from sdk.conformance.proxy import SETTINGS
 from tests.chromium import chromium
 from tests.matrix.support import needs
 from tests.sdk.javascript import SOURCE, package
-from tests.sdk.support import MARKS, conform, first_example, output_of
+from tests.sdk.support import MARKS, broker_with_receipts, conform, first_example, output_of
 
 pytestmark = [*MARKS, needs("node", "npm")]
 
 IN_A_PAGE = """async ([server, password]) => {
   const { connect, verifyReceipt } = await import("/index.js");
-  const client = await connect(server, { sasl: { mechanism: "SCRAM-SHA-512", user: "admin", password } });
+  const client = await connect(server, { sasl: { mechanism: "SCRAM-SHA-512", user: "admin", password }, compress: true });
   const subscription = await client.subscribe("proven", { from: "end" });
   const { receipt } = await client.append("proven", { key: "pear", value: "x".repeat(200000) }, { receipt: true });
   const record = await subscription.receive();
@@ -28,36 +25,30 @@ IN_A_PAGE = """async ([server, password]) => {
 }"""
 
 
-@pytest.fixture(scope="module")
-def broker():
-    settings = {name: value for name, value in SETTINGS.items() if name.startswith("group.")}
-    with rafka.testing.broker(settings=settings, native=True) as broker:
-        yield broker
-
-
 def test_the_linter_is_content():
     output_of(["npm", "run", "lint"], package())
 
 
-def test_its_own_tests_pass(broker, monkeypatch):
-    broker.create_topic("proven", receipts="on")
-    monkeypatch.setenv("RAFKA_NATIVE", broker.native)
-    assert " skipped 0\n" in output_of(["npm", "test"], package())
+def test_its_own_tests_pass(monkeypatch):
+    with broker_with_receipts() as broker:
+        monkeypatch.setenv("RAFKA_NATIVE", broker.native)
+        assert " skipped 0\n" in output_of(["npm", "test"], package())
 
 
 def test_it_conforms():
     conform(["node", package() / "test" / "driver.js"])
 
 
-def test_the_first_example_runs_and_has_types_with_the_packed_package(broker, tmp_path):
+def test_the_first_example_runs_and_has_types_with_the_packed_package(tmp_path):
     built = package()
     archive = output_of(["npm", "pack", "--silent", "--ignore-scripts", built], tmp_path).strip()
     (tmp_path / "package.json").write_text("{}")
     output_of(["npm", "install", "--offline", "--no-audit", "--no-fund", f"./{archive}"], tmp_path)
-    code, printed = first_example(SOURCE / "README.md", "js", broker.native)
-    for name in ("example.mjs", "typed.mts"):
-        (tmp_path / name).write_text(code, "utf-8")
-    assert output_of(["node", "example.mjs"], tmp_path) == printed
+    with rafka.testing.broker(native=True) as broker:
+        code, printed = first_example(SOURCE / "README.md", "js", broker.native)
+        for name in ("example.mjs", "typed.mts"):
+            (tmp_path / name).write_text(code, "utf-8")
+        assert output_of(["node", "example.mjs"], tmp_path) == printed
     output_of(
         [built / "node_modules/.bin/tsc", "--noEmit", "--strict", "--module", "nodenext", "typed.mts"],
         tmp_path,
