@@ -231,5 +231,9 @@ def _atom_at(items: list[Item], index: int) -> str:
 def _unknown(tag: str, name: str) -> str:
     if tag.upper() in COMMANDS:
         return f"a command begins with a tag of your choice, as in: a1 {tag.upper()}"
+    if name == "STARTTLS":
+        return "there is no STARTTLS: a listener with TLS begins it with the first byte"
+    if name == "LOGIN":
+        return "a login is AUTHENTICATE with one of the mechanisms that CAPABILITY names"
     near = get_close_matches(name[:20], COMMANDS, 1)
     return f"no such command; did you mean {near[0]}?" if near else f"the commands are {' '.join(COMMANDS)}"

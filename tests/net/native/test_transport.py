@@ -43,6 +43,8 @@ def test_the_reader_reads_what_the_writer_writes(strings, size):
         ("* NOOP", "* BAD a command begins with a tag"),
         ("bye NOOP", "* BAD a command begins with a tag"),
         ("a FETCHH 1", "a BAD no such command; did you mean FETCH?"),
+        ("a starttls", "a BAD there is no STARTTLS: a listener with TLS begins it with the first byte"),
+        ("a LOGIN me pw", "a BAD a login is AUTHENTICATE with one of the mechanisms that CAPABILITY names"),
         ("a FETCH 1", "a BAD expected a partition such as orders/0, or a SELECT before, not 1"),
         ("a FETCH t/0 5:2", "a BAD the range ends before it begins"),
         ("a FETCH t/0 0@" + "0" * 64, "a BAD no record comes before offset 0"),
