@@ -87,8 +87,8 @@ def check_a_waiting_reader_logs_in_again(kit: Kit) -> None:
             if idle and is_repeated and command.peer is idle.peer:
                 idle.push([second])
 
-    broker = kit.broker(script, mechanisms=["SCRAM-SHA-256"])
-    reader = kit.driver.connect(broker.address, sasl=_login("SCRAM-SHA-256")).subscribe()
+    broker = kit.broker(script, mechanisms=["SCRAM-SHA-256"], compression="OK")
+    reader = kit.driver.connect(broker.address, sasl=_login("SCRAM-SHA-256"), compress=True).subscribe()
     require_equal(reader.take(2), [first.as_received(), second.as_received()], "the records")
 
 

@@ -25,8 +25,10 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
+type Incoming = Input<ReadHalf<Box<dyn Stream>>>;
+
 pub struct Socket {
-    reader: Reader<BufReader<Input<ReadHalf<Box<dyn Stream>>>>>,
+    reader: Reader<BufReader<Incoming>>,
     writer: Writer,
     patience: Duration,
 }

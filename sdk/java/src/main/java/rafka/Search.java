@@ -5,7 +5,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import java.util.Objects;
 import rafka.internal.Finder;
 
-/** The conditions that a record must all meet to be found by {@link Client#search}. Each method returns a new search. */
+/** The conditions that a record must all meet to be found by {@link Client#search}. A search is immutable. */
 public final class Search {
     /** Finds the first 1,000 records. */
     public static final Search ANY = new Search(null, 0, Long.MAX_VALUE, 0, 1000);
