@@ -37,7 +37,8 @@ def test_a_producer_and_a_group_go_on_where_they_were(tmp_path: Path, name: str)
         create(bootstrap, name, partitions=1, retention_ms=3_600_000)
         producer = producer_of(bootstrap, enable_idempotence=True)
         assert offsets(send(producer, name, [b"%d" % n for n in range(100)])) == list(range(100))
-        consumer = consumer_of(bootstrap, name, group_instance_id="only")
+        # A static member whose session ends in the restart would join anew, and fence its own pending requests.
+        consumer = consumer_of(bootstrap, name, group_instance_id="only", session_timeout_ms=120_000)
         consumer.subscribe([name])
         assert [m.value() for m in take(consumer, 100)] == [b"%d" % n for n in range(100)]
         consumer.commit(asynchronous=False)

@@ -3,6 +3,7 @@
 Full are the bytes, or the inodes, in which case files that are there may grow and no file can be made.
 """
 
+import re
 from dataclasses import dataclass, field
 
 import pytest
@@ -210,7 +211,8 @@ def test_topics_can_be_deleted_while_the_disk_is_full_and_that_makes_room(driver
             client.made = ["orders"]
             del sender.acknowledged["doomed-0"]
             held(broker, sender, client)
-            assert "__cluster_metadata" not in broker.log_output
+            # Its index may wait for room; its records may not.
+            assert not re.search(r" error .*__cluster_metadata|__cluster_metadata\S*\.log", broker.log_output)
     finally:
         ballast.close()
 
