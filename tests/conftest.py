@@ -2,8 +2,6 @@
 
 import gc
 import signal
-from contextlib import suppress
-from pathlib import Path
 
 import pytest
 from hypothesis import settings
@@ -33,20 +31,23 @@ def pytest_collection_modifyitems(items) -> None:
             item.add_marker(pytest.mark.simulator)
 
 
-def pytest_collection_finish() -> None:
-    """Keep the collector away from thousands of collected tests, and run it less often than Python would."""
-    gc.freeze()
-    gc.set_threshold(20_000)
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
+    """Keep the collector away from thousands of collected tests, and then run it less often than Python would."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.set_threshold(20_000)
+        gc.enable()
 
 
 @pytest.fixture(scope="module", autouse=True)
-def _without_stray_clients() -> None:
-    """Destroy the librdkafka clients of earlier modules, whose threads would reconnect for the rest of the run.
+def _without_earlier_garbage() -> None:
+    """Destroy what earlier modules left in cycles, such as librdkafka clients, whose threads would reconnect for ever.
 
-    A client that is not closed ends with its last reference. A caught exception or a callback puts it in a cycle.
+    What survives is cached for the whole run, so no later collection needs to look at it again.
     """
-    for thread in Path("/proc/self/task").glob("*"):
-        with suppress(OSError):  # the thread has ended
-            if (thread / "comm").read_text().startswith("rdk:"):
-                gc.collect()
-                return
+    gc.collect()
+    gc.freeze()

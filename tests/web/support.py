@@ -15,6 +15,6 @@ def served(app, **options):
     with (
         start_blocking_portal() as portal,
         portal.wrap_async_context_manager(serving([site])),
-        httpx2.Client(base_url=site.url, trust_env=False, timeout=120) as client,
+        httpx2.Client(base_url=site.url, verify=False, trust_env=False, timeout=120) as client,
     ):
         yield client

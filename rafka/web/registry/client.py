@@ -80,7 +80,8 @@ class RegistryClient:
         """Without the login."""
         basic = b64encode(f"{parsed.username}:{parsed.password}".encode()).decode()
         self._authorization = f"Bearer {token}" if token else f"Basic {basic}" if parsed.userinfo else ""
-        self._http = httpx2.AsyncClient(verify=tls or True, timeout=TIMEOUT_S, trust_env=False)
+        trust = tls or parsed.scheme == "https"  # loading the system's authorities takes 30 ms
+        self._http = httpx2.AsyncClient(verify=trust, timeout=TIMEOUT_S, trust_env=False)
         self._answers: ExpiringCache[bytes | RegistryError] = ExpiringCache()
 
     async def __aenter__(self) -> Self:
