@@ -4,7 +4,6 @@ import hmac
 import ipaddress
 import re
 import socket
-import socketserver
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -20,6 +19,7 @@ from rafka.serdes.plain import JSON
 from rafka.streams.operators.state import END_OF_TIME
 from rafka.streams.operators.topics import milliseconds
 from rafka.streams.query import StateRow, keys_spelled
+from rafka.streams.runtime.bounded_server import BoundedServer
 from rafka.streams.runtime.queries import FORWARD_PATH, FORWARD_TYPE, QueryRouter
 from rafka.streams.runtime.status import InstanceStatus
 
@@ -44,12 +44,9 @@ def _is_loopback(host: str) -> bool:
     return host == "localhost"
 
 
-class QueryServer(socketserver.ThreadingTCPServer):
+class QueryServer(BoundedServer):
     """Listens from now on, and answers after `serve`. endpoint: the address for other instances. Raises RafkaError."""
 
-    allow_reuse_address = daemon_threads = True
-    block_on_close = False
-    request_queue_size = 128
     router: QueryRouter
     status: Callable[[], InstanceStatus]
 
@@ -62,7 +59,6 @@ class QueryServer(socketserver.ThreadingTCPServer):
                 "http_token", HIDDEN, "no header can hold it", "ASCII without spaces or line ends"
             )
         self.token = token
-        self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
         try:
             super().__init__(address, _QueryHandler)
         except OSError as error:
@@ -112,7 +108,8 @@ class _QueryHandler(BaseHTTPRequestHandler):
         status, why, body = HTTPStatus.OK, "", b""
         try:
             self._admit()
-            body = answer()
+            with self.server.working_for(self.connection):
+                body = answer()
         except _Refusal as refusal:
             status, why = refusal.args
         except (ValueError, TypeError) as error:
@@ -129,6 +126,8 @@ class _QueryHandler(BaseHTTPRequestHandler):
             self.send_header("Content-Type", content_type)
             self.send_header("Content-Length", str(len(body)))
             self.send_header("X-Content-Type-Options", "nosniff")
+            if self.server.is_full:
+                self.send_header("Connection", "close")
             self.end_headers()
             self.wfile.write(body)
 

@@ -1,0 +1,65 @@
+"""The query server has a limit on its threads, which idle clients cannot use against others."""
+
+import socket
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+from http.client import HTTPConnection
+
+import pytest
+
+from rafka.streams.runtime import bounded_server
+from rafka.streams.runtime.http_queries import QueryServer
+from tests.cli.process import PATIENCE_S, until
+
+MOST = 3
+
+
+@pytest.fixture
+def server(monkeypatch):
+    monkeypatch.setattr(bounded_server, "CONNECTIONS_MAX", MOST)
+    with closing(QueryServer(("127.0.0.1", 0), None, None)) as listening:
+        yield listening
+
+
+def status(connection):
+    connection.request("GET", "/status")
+    with connection.getresponse() as response:
+        return response.status, response.read()
+
+
+def test_clients_beyond_the_limit_wait_and_are_all_answered(server, monkeypatch):
+    monkeypatch.setattr(bounded_server, "IDLE_S", 10 * PATIENCE_S)
+    working, crowds, gate = set(), [], threading.Event()
+
+    def answer():
+        working.add(threading.current_thread())
+        crowds.append(len(working))
+        gate.wait(PATIENCE_S)
+        working.remove(threading.current_thread())
+
+    server.serve(None, answer)
+    with ExitStack() as stack, ThreadPoolExecutor(4 * MOST) as pool:
+        clients = [HTTPConnection(*server.endpoint, timeout=PATIENCE_S) for _ in range(4 * MOST)]
+        for client in clients:
+            stack.enter_context(closing(client)).connect()
+        answers = pool.map(status, clients)
+        until(lambda: len(crowds) >= MOST, "the server is full")
+        gate.set()
+        assert list(answers) == [(200, b"null")] * len(clients)
+    assert max(crowds) == MOST
+
+
+def test_a_client_that_sends_no_request_makes_room_and_closing_ends_the_rest(server, monkeypatch):
+    server.serve(None, lambda: None)
+    with ExitStack() as stack:
+        idlers = [
+            stack.enter_context(socket.create_connection(server.endpoint, PATIENCE_S)) for _ in range(MOST)
+        ]
+        until(lambda: server.is_full, "all are accepted")
+        client = stack.enter_context(closing(HTTPConnection(*server.endpoint, timeout=PATIENCE_S)))
+        monkeypatch.setattr(bounded_server, "IDLE_S", 0)
+        assert status(client) == (200, b"null")
+        assert idlers[0].recv(1) == b""
+        server.close()
+        assert [one.recv(1) for one in idlers] == [b""] * MOST
