@@ -24,7 +24,8 @@ class StorePlan:
     """A store, of which each task of its subtopology has one partition.
 
     meaning: what the entries are, such as "count in tumbling(1m) of orders"; a topology can take over a store of
-    the same name and meaning. key_bytes: the bytes whose hash gives a key's partition.
+    the same name and meaning. input_topics: those of its subtopology whose records reach it.
+    key_bytes: the bytes whose hash gives a key's partition.
     """
 
     name: str
@@ -32,6 +33,7 @@ class StorePlan:
     subtopology: str
     layout: StoreLayout
     meaning: str
+    input_topics: tuple[str, ...]
     key_bytes: Callable[[Any], bytes] = attrs.field(eq=False, repr=False)
 
 

@@ -132,6 +132,7 @@ class _Compiler:
             subtopology,
             one.store.layout,
             f"{one.store.meaning}, of {origin}",
+            tuple(sorted(self._inputs(one))),
             one.store.key_bytes,
         )
 

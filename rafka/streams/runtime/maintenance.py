@@ -27,8 +27,8 @@ from rafka.core.errors import ErrorCode, RafkaError
 from rafka.formats.units import counted
 from rafka.streams.changes import StoreFate, compare
 from rafka.streams.dsl.topology import StreamTopology
-from rafka.streams.plan import TopologyPlan
-from rafka.streams.runtime.engine.offsets import StampedOffset, metadata_of, stable_offsets
+from rafka.streams.plan import StorePlan, TopologyPlan
+from rafka.streams.runtime.engine.offsets import StampedOffset, committed_offsets, metadata_of
 from rafka.streams.runtime.state_directory import DEFAULT_STATE_DIR, remove_state
 
 
@@ -156,8 +156,7 @@ def _report(admin: Admin, plan: TopologyPlan, found: _Deployed) -> UpgradeReport
         topic for topic, count in needed.items() if count and found.partitions.get(topic, count) != count
     ]
     for at, fate in enumerate(fates):
-        if fate.fate == "kept" and (topic := stores[fate.store].changelog_topic) in resized:
-            why = f"has {found.partitions[topic]} partitions, and would need {needed[topic]}"
+        if fate.fate == "kept" and (why := _misplacement(stores[fate.store], needed, found)):
             fates[at] = StoreFate(fate.store, "conflict", f"{why}: rename it, or reset the application")
     unused = [topic for topic in (*found.changelogs, *found.repartitions) if topic not in needed]
     deleted = sorted(
@@ -172,6 +171,18 @@ def _report(admin: Admin, plan: TopologyPlan, found: _Deployed) -> UpgradeReport
     if found.members:
         obstacles.append(_still_running(plan.application, found.members))
     return UpgradeReport(fates, deleted, obstacles)
+
+
+def _misplacement(store: StorePlan, needed: dict[str, int], found: _Deployed) -> str:
+    """Return why a store's entries might not lie in the partitions where their records will arrive; "" if they do."""
+    has, needs = found.partitions[store.changelog_topic], needed[store.changelog_topic]
+    if needs and needs != has:
+        return f"has {has} partitions, and would need {needs}"
+    fed = {place.topic for place, one in found.offsets.items() if store.name in one.stamps}
+    others = [topic for topic in store.input_topics if topic not in (fed or found.partitions)]
+    if others and found.offsets:
+        return f"would get its records through {others[0]}, where a key may have another partition"
+    return ""
 
 
 def _needed_partitions(plan: TopologyPlan, existing: dict[str, int]) -> dict[str, int]:
@@ -224,13 +235,13 @@ def _deployed(admin: Admin, plan: TopologyPlan) -> _Deployed:
         if found.error_code != ErrorCode.GROUP_ID_NOT_FOUND:
             check(found.error_code, f"group {name}", found.error_message, name)
         parts = (found.topology.subtopologies if found.topology else None) or []
-        offsets = yield from stable_offsets(group, None)
+        offsets = yield from committed_offsets(group, None)
         yield from _check_group(plan, node, offsets)
         return _Deployed(
             len(found.members),
             _own(plan, (topic.name for part in parts for topic in part.state_changelog_topics)),
             _own(plan, (topic.name for part in parts for topic in part.repartition_source_topics)),
-            (yield from stable_offsets(CoordinatorClient(cluster, _holder(name)), None)) | offsets,
+            (yield from committed_offsets(CoordinatorClient(cluster, _holder(name)), None)) | offsets,
             {topic.name: len(topic.partitions) for topic in metadata.topics if topic.name},
         )
 

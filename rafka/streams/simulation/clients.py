@@ -23,7 +23,7 @@ from rafka.sim.world.world import World
 from rafka.streams.operators.operation import OutputRow
 from rafka.streams.plan import TopologyPlan
 from rafka.streams.runtime.engine.feeds import FeedFetcher, PartitionFeed
-from rafka.streams.runtime.engine.offsets import stable_offsets
+from rafka.streams.runtime.engine.offsets import committed_offsets
 
 PATIENCE_MS: Final = 1 << 30
 LOOK_MS: Final = 40
@@ -95,7 +95,7 @@ class SimulationAuditor(AdminMachine):
             places = yield from self._places(
                 name for part in plan.subtopologies for name in part.input_topics
             )
-            committed = yield from group.persist(lambda: stable_offsets(group, places))  # noqa: B023
+            committed = yield from group.persist(lambda: committed_offsets(group, places))  # noqa: B023
             ends = yield from list_offsets(self.cluster, dict.fromkeys(places, LATEST))
             if all(ends[at].offset == (committed[at].offset if at in committed else 0) for at in places):
                 return

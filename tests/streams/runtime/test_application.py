@@ -262,6 +262,25 @@ def test_a_store_that_would_be_read_as_something_else_is_refused(site):
         upgrade(summing, site.broker.bootstrap, name=site.name)
 
 
+@pytest.mark.parametrize("has_stamps", [True, False])
+def test_a_repartition_before_a_store_is_refused_by_the_upgrade_until_the_store_is_renamed(
+    site, admin, has_stamps
+):
+    site.count("a")
+    if not has_stamps:
+        admin.alter_group_offsets(site.name, admin.group_offsets(site.name))
+    moved = site.events.repartition()
+    with pytest.raises(RafkaError, match=r"the store counts would get its records through \S+-repartition"):
+        upgrade(moved.count(name="counts").to(site.sink), site.broker.bootstrap, name=site.name)
+    renamed = moved.count(name="again").to(site.sink)
+    upgrade(renamed, site.broker.bootstrap, name=site.name)
+    site.send("a")
+    with site.app(renamed):
+        site.broker.wait_for(site.sink, 2, timeout_s=30)
+    assert site.output() == [("a", 1), ("a", 1)]
+    assert upgrade(renamed, site.broker.bootstrap, name=site.name, execute=False).obstacles == []
+
+
 def test_an_upgrade_does_not_forget_what_a_store_holds(site, admin):
     site.count(*KEYS)
     for _ in range(2):

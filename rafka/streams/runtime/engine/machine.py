@@ -98,7 +98,7 @@ class StreamsEngine(ClientMachine):
             self.cluster, group, f"{plan.application}-{identity.id}", streaming, codecs
         )
         self._fetcher = FeedFetcher(self.cluster, streaming.buffer_bytes, streaming.fetch_wait_ms)
-        self._housekeeping = StreamsHousekeeping(self.cluster, self.scripts, storage, streaming)
+        self._housekeeping = StreamsHousekeeping(group, self.scripts, storage, streaming)
         self._pacing = TurnPacing(streaming.turn_records)
         self._writing: Pending[LogEnds] | None = None
         """The script that commits `_sealed`, or that gets a new epoch if that is empty."""

@@ -55,12 +55,12 @@ def metadata_of(stamps: Mapping[str, StoreStamp]) -> str:
     return next((text for text in texts if len(text) <= METADATA_BYTES), "")
 
 
-def stable_offsets(
-    group: CoordinatorClient, places: Iterable[TopicPartition] | None
+def committed_offsets(
+    group: CoordinatorClient, places: Iterable[TopicPartition] | None, *, require_stable: bool = True
 ) -> Steps[dict[TopicPartition, StampedOffset]]:
-    """Return the committed offsets of some or all partitions. Raises a retriable error while a commit is undecided."""
+    """Return the offsets of some or all partitions. require_stable: raise a retriable error during a commit."""
     topology = group.cluster.topology
-    request = offset_fetch_request(topology, group.group_id, places, require_stable=True)
+    request = offset_fetch_request(topology, group.group_id, places, require_stable=require_stable)
     if group.member_id:  # a deposed coordinator does not know the member's epoch
         request.groups[0].member_id, request.groups[0].member_epoch = group.member_id, group.generation
     response = yield from call(request, OffsetFetchResponse, node=(yield from group.coordinator()))

@@ -20,7 +20,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.types import Uuid
 from rafka.streams.plan import SubtopologyPlan
 from rafka.streams.runtime.engine.feeds import READ_COMMITTED
-from rafka.streams.runtime.engine.offsets import StampedOffset, stable_offsets
+from rafka.streams.runtime.engine.offsets import StampedOffset, committed_offsets
 
 
 class PartitionExtent(NamedTuple):
@@ -64,7 +64,7 @@ def look_up_task(
         raise BrokerError(
             ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"partition {partition} of {plan.input_topics[0]}"
         )
-    committed = (yield from stable_offsets(group, inputs)) if inputs else {}
+    committed = (yield from committed_offsets(group, inputs)) if inputs else {}
     ids = {name: cluster.topology.topic_id(name) for name in names}
     highs = yield from _offsets(cluster, inputs + logs, LATEST)
     for place, (offset, _) in committed.items():
