@@ -17,6 +17,7 @@ from uuid import UUID
 
 import attrs
 
+from rafka.core.types import Buffer
 from rafka.serdes.errors import Unreadable, Unwritable
 from rafka.serdes.serde import Serde
 
@@ -97,7 +98,7 @@ def _extend(value: Any) -> Any:
     return msgpack.ExtType(_OBJECT, pack([*address, content]))
 
 
-def _restore(code: int, data: bytes) -> Any:
+def _restore(code: int, data: memoryview) -> Any:
     if code != _OBJECT:
         return _EXTENSIONS[code][2](unpack(data))
     module, name, content = unpack(data)
@@ -142,9 +143,8 @@ def packer() -> Callable[[Any], bytes]:
     return msgpack.Packer(default=_extend, strict_types=True, buf_size=_BUFFER_BYTES).pack  # type: ignore[no-any-return]
 
 
-def unpack(data: bytes) -> Any:
-    """Return a new value that equals the one packed."""
-    return msgpack.unpackb(data, ext_hook=_restore, strict_map_key=False)
+unpack: Callable[[Buffer], Any] = msgspec.msgpack.Decoder(ext_hook=_restore).decode
+"""Returns a new value that equals the one packed. msgspec reads faster, but would write a tuple as a list."""
 
 
 def unpack_row(data: bytes) -> tuple[Any, int]:

@@ -31,11 +31,15 @@ class _Varints(dict[int, bytes]):
     """Encodes numbers, and remembers the small ones."""
 
     def __missing__(self, number: int) -> bytes:
-        out = bytearray()
-        write_varint(out, number)
-        if -(1 << 12) <= number < 1 << 16:
-            self[number] = bytes(out)
-        return bytes(out)
+        bits = number << 1 ^ number >> 63
+        if 1 << 14 <= bits < 1 << 21:  # most differences of event times that are not remembered
+            data = bytes((bits & 0x7F | 0x80, bits >> 7 & 0x7F | 0x80, bits >> 14))
+        else:
+            write_varint(out := bytearray(), number)
+            data = bytes(out)
+        if -(1 << 15) <= number < 1 << 16:
+            self[number] = data
+        return data
 
 
 _VARINTS: Final = _Varints()
@@ -50,13 +54,11 @@ class OutgoingBatch:
         self.body = bytearray()
 
     def framed(self, identity: tuple[int, int], sequence: int, codec: int, codecs: Codecs | None) -> bytes:
-        """Return the batch as it is sent. identity: the producer's id and epoch."""
+        """Return the batch as it is sent. identity: the producer's id and epoch, or -1 and -1 for none."""
         body = self.body if codec == NONE or codecs is None else codecs.compress(codec, self.body, None)
         times = self.base_time, self.max_time
-        checked = (
-            _AFTER_CRC.pack(codec | TRANSACTIONAL, self.count - 1, *times, *identity, sequence, self.count)
-            + body
-        )
+        attributes = codec if identity[0] < 0 else codec | TRANSACTIONAL
+        checked = _AFTER_CRC.pack(attributes, self.count - 1, *times, *identity, sequence, self.count) + body
         length = CRC_STARTS - LENGTH_OVERHEAD + len(checked)
         return _BEFORE_CRC.pack(0, length, -1, MAGIC, crc32c(checked)) + checked
 
