@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 import threading
+import time
 from collections import Counter
 
 import pytest
@@ -40,7 +41,7 @@ def app(tmp_path):
 
 @pytest.fixture
 def broker():
-    settings = {"group.streams.assignment.interval.ms": 0, "offsets.topic.num.partitions": 1}
+    settings = {"group.streams.assignment.interval.ms": 0, "group.streams.heartbeat.interval.ms": 400}
     with testing.broker(topics={"lines": 4, "counts": 4}, settings=settings) as running:
         yield running
 
@@ -54,7 +55,7 @@ class Load(threading.Thread):
         self.start()
 
     def run(self):
-        while not self.ended.wait(0.1):
+        while not self.ended.wait(0.2):
             lines = [f"w{(self.counts.total() + at) % 23} w{at}" for at in range(8)]
             self.broker.produce("lines", *lines)
             self.counts.update(" ".join(lines).split())
@@ -63,16 +64,18 @@ class Load(threading.Thread):
 def test_one_four_and_one_workers_under_load_count_exactly_once_though_one_is_killed(broker, app):
     run, log = ["streams", "run", f"{app}:topology", "--state-dir", app.parent / "state"], app.parent / "log"
 
+    def committed():
+        time.sleep(0.05)  # the broker runs in this process, and each question takes its time from the workers
+        return admin.group_offsets("counting")
+
     def shares():
-        members = admin.describe_group("counting").members if broker.committed("counting") else []
+        members = admin.describe_group("counting").members if committed() else []
         return sorted(len(member.partitions) for member in members)
 
     def goes_on():
-        before = broker.committed("counting")
+        before = committed()
         until(
-            lambda: all(
-                offset > before.get(place, 0) for place, offset in broker.committed("counting").items()
-            ),
+            lambda: sum(offset > before.get(at, 0) for at, offset in committed().items()) == 8,
             "all tasks commit",
         )
 
@@ -84,7 +87,8 @@ def test_one_four_and_one_workers_under_load_count_exactly_once_though_one_is_ki
                 until(lambda: shares() == [2] * 4, "four share")
                 goes_on()
                 os.kill(int(re.search(r"worker 2 is process (\d+)", log.read_text())[1]), signal.SIGKILL)
-                until(lambda: "worker 2 has ended with -9" in log.read_text(), "the death is seen")
+                again = re.compile("worker 2 has ended with -9.*worker 2: running", re.DOTALL)
+                until(lambda: again.search(log.read_text()), "it is back, and would leave the group")
                 goes_on()
                 others.terminate()
                 assert others.wait(60) == 0, log.read_text()

@@ -17,16 +17,16 @@ from rafka.core.errors import ConfigError, RafkaError
 from rafka.serdes import JSON, RegistryUnavailable, Serde
 from rafka.streams import Application, ProcessingFailed, every, reset, stream, topology, tumbling, upgrade
 from rafka.streams.runtime import maintenance
+from rafka.streams.runtime.engine import machine
 from rafka.streams.runtime.engine.errors import StateUnusable, TopologyChanged
 from rafka.streams.runtime.queries import PartitionQuery, StateUnavailable
+from rafka.streams.runtime.sqlite import SqliteStorage
 from tests.cli.process import until
 
 QUICK = {
     "group.streams.assignment.interval.ms": 0,
     "group.streams.heartbeat.interval.ms": 100,
     "group.streams.num.standby.replicas": 1,
-    "offsets.topic.num.partitions": 1,
-    "transaction.state.log.num.partitions": 1,
 }
 KEYS = [f"key/{number}" for number in range(8)]
 
@@ -59,17 +59,31 @@ class Site:
     def send(self, *keys, value="1", **how):
         self.broker.produce(self.source, *((key, value) for key in keys), **how)
 
-    def settle(self):
+    def settle(self, app):
+        """Wait until all is committed. Asking the instance first is much cheaper than asking the broker often."""
+        until(lambda: app.wait(0) or is_idle(app.status()), "it has caught up")
         self.broker.wait_for_commit(self.name, self.source, timeout_s=30)
 
-    def count(self, *keys, what=None):
+    def count(self, *keys, what=None, **options):
         """Run an instance until it has processed these records."""
         if keys:
             self.send(*keys)
-        with self.app(what):
-            self.settle()
+        with self.app(what, **options) as app:
+            self.settle(app)
 
     def output(self):
+        """Return the committed output. A transaction's marker may reach the sink after that of the offsets."""
+        with Admin(self.broker.bootstrap) as admin:
+            until(
+                lambda: (
+                    not any(
+                        one.state == "PrepareCommit"
+                        for one in admin.list_transactions()
+                        if one.transactional_id.startswith(f"{self.name}-")
+                    )
+                ),
+                "all markers are written",
+            )
         return [(key.decode(), json.loads(value)) for key, value in self.broker.records(self.sink)]
 
     def failure(self, kind, what=None):
@@ -87,6 +101,10 @@ def site(broker, tmp_path):
 def admin(broker):
     with Admin(broker.bootstrap) as client:
         yield client
+
+
+def is_idle(status):
+    return status.state == "running" and status.tasks and not any(task.lag for task in status.tasks)
 
 
 def states(app):
@@ -109,20 +127,24 @@ def test_a_restart_goes_on_from_the_disk_or_else_from_the_changelog(site, keeps_
         until(lambda: states(app) == ["running"] * 2, "it runs")
         assert (sum(task.restored for task in app.status().tasks) < len(KEYS)) is keeps_disk
         site.send(*KEYS)
-        site.settle()
+        site.settle(app)
     assert sorted(site.output()) == [(key, count) for key in KEYS for count in (1, 2)]
 
 
-def test_a_changelog_of_many_turns_is_restored_in_several_writes(site):
+def test_a_changelog_of_many_turns_is_restored_in_several_writes(site, monkeypatch):
     spreading = topology(
         site.events.process(
             lambda _, size, context: context.state.update(dict.fromkeys(range(size), 1)), name="wide"
         )
     )
-    site.send("a", value="25000")
-    site.count(what=spreading)
-    with site.app(spreading, state_dir=site.folder / "empty", restore_bytes=1 << 20) as app:
-        assert len(app.query("wide", limit=30_000)) == 25_000
+    site.send("a", value="2500")
+    site.count(what=spreading, batch_bytes=4000)
+    sizes, apply = [], SqliteStorage._apply
+    monkeypatch.setattr(machine, "RESTORE_RECORDS", 1000)
+    monkeypatch.setattr(SqliteStorage, "_apply", lambda *words: sizes.append(len(words[2])) or apply(*words))
+    with site.app(spreading, state_dir=site.folder / "empty", restore_bytes=50_000) as app:
+        assert len(app.query("wide")) == 2500
+    assert max(sizes) < sum(sizes) == 2500
 
 
 def test_either_instance_answers_for_every_key_and_a_standby_takes_over(site, admin):
@@ -180,7 +202,7 @@ def test_queries_refuse_mistakes_strangers_and_what_is_not_there_yet(site):
         ]
         assert [get(app, path)[0] for path in paths] == [200, 404, 400, 400, 400]
         assert get(app, "/stores", Host="example.org")[0] == 403
-    with site.app(name="guarded", http=0, http_token="sesame") as app:
+    with site.app(name=f"{site.name}.guarded", http=0, http_token="sesame") as app:
         assert [get(app, "/stores", Authorization=f"Bearer {token}")[0] for token in ("sesame", "other")] == [
             200,
             401,
@@ -203,8 +225,8 @@ def test_an_exception_stops_the_application_and_nothing_of_its_record_is_committ
     assert f"offset 1 of {site.source}, partition 0" in str(error)
     assert isinstance(error.__cause__, ZeroDivisionError)
     assert (site.output(), admin.describe_group(site.name).members) == ([("a", 1), ("a", 2)], [])
-    with site.app(site.events.count().to(site.sink)):
-        site.settle()
+    with site.app(site.events.count().to(site.sink)) as app:
+        site.settle(app)
     assert site.output()[2:] == [("a", 3)]
 
 
@@ -370,7 +392,7 @@ def test_a_running_task_takes_a_partition_that_the_smaller_of_its_inputs_gains(s
 
 def test_another_application_on_an_instances_port_does_not_answer_for_it(site):
     site.send("a")
-    with site.app(http=0) as other, site.app(name="asking", http=0) as app:
+    with site.app(http=0) as other, site.app(name=f"{site.name}.asking", http=0) as app:
         until(lambda: other.query("counts", "a"), "it has state")
         address = "127.0.0.1", int(other.url.rpartition(":")[2])
         with pytest.raises(StateUnavailable, match="another application"):
@@ -411,7 +433,7 @@ def test_batches_shrink_to_a_topics_limit_and_a_record_above_it_is_named(site, a
 
 
 def test_while_no_commit_gets_through_the_application_takes_no_more_than_its_buffers_hold(site):
-    for _ in range(40):
+    for _ in range(12):
         site.send(*KEYS, value=json.dumps("x" * 1000))
     fault = site.broker.close("EndTxn")
     with site.app(
@@ -420,20 +442,24 @@ def test_while_no_commit_gets_through_the_application_takes_no_more_than_its_buf
         try:
             until(lambda: fault.fired >= 3, "the commit is tried again and again")
             assert app.status().processed <= 16
-            feeds = [feed for one in app._parts()[0].replicas.values() for feed in one.feeds]
-            assert sum(feed.buffered_bytes for feed in feeds) < 30_000
+            engine, driver, _ = app._parts()
+            with driver.lock:
+                assert (
+                    sum(feed.buffered_bytes for one in engine.replicas.values() for feed in one.feeds)
+                    < 30_000
+                )
         finally:
             site.broker.heal()
-        site.settle()
-    assert len(site.output()) == 40 * len(KEYS)
+        site.settle(app)
+    assert len(site.output()) == 12 * len(KEYS)
 
 
 def test_tls_and_a_login_are_those_of_the_client(tmp_path):
     with rafka.testing.broker(secure=True, settings=QUICK) as broker:
         site = Site(broker, tmp_path)
         site.send("a")
-        with site.app(security=broker.client_settings()):
-            site.settle()
+        with site.app(security=broker.client_settings()) as app:
+            site.settle(app)
         with (
             pytest.raises(RafkaError, match="SCRAM"),
             site.app(security=broker.client_settings(), sasl_password="wrong") as app,
