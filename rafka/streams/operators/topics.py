@@ -37,14 +37,19 @@ def fan_out(pushes: Sequence[Push]) -> Push:
 def milliseconds(moment: object) -> int:
     """Return an event time, given in ms, as a datetime or as ISO 8601. One without a zone is in UTC."""
     if isinstance(moment, str):
-        moment = datetime.fromisoformat(moment)
+        try:
+            moment = datetime.fromisoformat(moment)
+        except ValueError:
+            raise _no_time(moment) from None
     if isinstance(moment, datetime):
         moment = ((moment if moment.tzinfo else moment.replace(tzinfo=UTC)) - _EPOCH) // _MILLISECOND
     if isinstance(moment, bool) or not isinstance(moment, int | float) or not 0 <= moment <= LATEST_TIME:
-        raise Unreadable(
-            f"{moment!r:.60} is not a time: give milliseconds since 1970, a datetime or ISO 8601"
-        )
+        raise _no_time(moment)
     return int(moment)
+
+
+def _no_time(given: object) -> Unreadable:
+    return Unreadable(f"{given!r:.60} is not a time: give milliseconds since 1970, a datetime or ISO 8601")
 
 
 def _decoder(intake: Intake) -> _Decoder:

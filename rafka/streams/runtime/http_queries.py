@@ -159,7 +159,8 @@ class _QueryHandler(BaseHTTPRequestHandler):
             case ["stores"]:
                 return [{"name": one.name, "holds": one.meaning} for one in router.stores.values()]
             case ["stores", name, *key] if name in router.stores:
-                rows = self._rows(name, key, dict(parse_qsl(target.query)))
+                options = dict(parse_qsl(target.query.replace("+", "%2B")))  # a zone's sign, never a space
+                rows = self._rows(name, key, options)
                 return [_row_json(row) for row in rows]
         stores = ", ".join(router.stores) or "none"
         raise _Refusal(

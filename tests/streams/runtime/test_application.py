@@ -167,7 +167,7 @@ def test_either_instance_answers_for_every_key_and_a_standby_takes_over(site, ad
                     (60_000, 1),
                 ]
                 window = {"key": key, "value": 1, "time": 60_000, "start": 60_000, "end": 120_000}
-                assert get(first, f"/stores/minutes/{quote(key, safe='')}?since=1970-01-01T00:01") == (
+                assert get(first, f"/stores/minutes/{quote(key, safe='')}?since=1970-01-01T01:01+01:00") == (
                     200,
                     [window],
                 )
@@ -201,6 +201,7 @@ def test_queries_refuse_mistakes_strangers_and_what_is_not_there_yet(site):
             "/stores/counts?x=1",
         ]
         assert [get(app, path)[0] for path in paths] == [200, 404, 400, 400, 400]
+        assert "'soon' is not a time" in get(app, paths[3])[1]["error"]
         assert get(app, "/stores", Host="example.org")[0] == 403
     with site.app(name=f"{site.name}.guarded", http=0, http_token="sesame") as app:
         assert [get(app, "/stores", Authorization=f"Bearer {token}")[0] for token in ("sesame", "other")] == [
