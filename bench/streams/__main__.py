@@ -1,22 +1,24 @@
-"""Stream processors side by side on one Rafka broker: `python bench/streams [--records N] [--only rafka,quix]`.
+"""Stream processors side by side on a Rafka broker: `python bench/streams [--records N] [--only rafka,quix]`.
 
     words     lines of four words out of 10,000: split, repartition, count, and write each new count
     windows   readings of 1,000 sensors: sum in tumbling windows of a minute, and write each new sum
 
-Each processor is one process on four partitions. A tenth as many records warm it up; the clock then runs from a
-written input to its last commit. Afterwards the output is checked. "kafka-streams" has its cache off and writes the
-same records as the others; "kafka-streams-cached" has the default, which leaves out all but a key's last result in a
-commit. Faust keeps its state in memory, and runs at least once.
+Each processor is one process on four partitions, with a new broker. After a warm-up, which is long for the JVM, the
+clock runs from a written input to its last commit. Rafka and Kafka Streams read all records. Quix Streams and Faust
+get as many as a trial says that they manage in --seconds, and are rated by those; the wait for their last commit
+costs them up to half a second. Then every result is checked.
+
+"kafka-streams" has one stream thread and no cache, and writes the same records as the others. "kafka-streams-cached"
+has the default cache, so it writes only a key's last result in each commit. Both commit every 100 ms, as Rafka does;
+Quix Streams and Faust every 500 ms. All run exactly once but Faust, which runs at least once with its state in memory.
 """
 
 import argparse
-import json
 import subprocess
 import sys
 import time
-from collections import Counter
-from itertools import accumulate
-from random import Random
+from functools import cache
+from typing import NamedTuple
 
 from harness import (
     HERE,
@@ -28,42 +30,41 @@ from harness import (
     environment,
     measure,
     peak_mb,
+    read,
     started,
     write,
 )
-
-from rafka.client.blocking import Consumer
-from rafka.client.offsets import LATEST, TopicPartition
+from workloads import WORKLOADS, wrong_keys
 
 APPS = HERE / "apps"
-PROCESSORS = ("rafka", "quix", "faust", "kafka-streams", "kafka-streams-cached")
-FAUST_TOPICS = {
-    "words": ["bench-words-repartition", "bench-counts-changelog"],
-    "windows": ["bench-sums-changelog"],
-}
-MINUTE_MS = 60_000
+GOALS = {"quix": 3, "faust": 3, "kafka-streams": 0.5, "kafka-streams-cached": 0.5}
+"""Rafka's rate, as a multiple of each other's."""
+PROCESSORS = ("rafka", *GOALS)
+SLOW = ("quix", "faust")
+FIRST_RECORDS = 1000
+TRIAL_RECORDS = 1000
 
 
-def words(count, began_ms):
-    """Return the records, and the last result of each key."""
-    chance, vocabulary = Random(1), [f"word{number}" for number in range(10_000)]
-    weights = list(accumulate(1 / rank for rank in range(1, len(vocabulary) + 1)))
-    lines = [chance.choices(vocabulary, cum_weights=weights, k=4) for _ in range(count)]
-    records = [(None, {"id": at, "text": " ".join(line)}, began_ms + at) for at, line in enumerate(lines)]
-    return records, Counter(word for line in lines for word in line)
+class Race(NamedTuple):
+    """The records that were timed, and what they took. wrong: the keys whose results differ."""
+
+    records: int
+    seconds: float
+    cpu_s: float
+    memory_mb: float
+    wrong: int
 
 
-def windows(count, began_ms):
-    chance, records, sums = Random(1), [], {}
-    for at in range(count):
-        sensor, value, minute = (
-            f"sensor{chance.randrange(1000)}",
-            chance.randrange(100),
-            (began_ms + at) // MINUTE_MS,
-        )
-        records.append((sensor.encode(), {"id": at, "sensor": sensor, "value": value}, began_ms + at))
-        sums[sensor] = minute, value + (sums[sensor][1] if sums.get(sensor, [None])[0] == minute else 0)
-    return records, {sensor: total for sensor, (_, total) in sums.items()}
+@cache
+def java_path():
+    sys.path.insert(0, str(HERE.parents[1]))
+    from tests.jvm.support import jars, made
+
+    source, libraries = APPS / "WithKafkaStreams.java", f"{jars('applications')}/*"
+    with made("bench-streams", source) as (folder, is_empty):
+        if is_empty:
+            subprocess.run(["javac", "-d", folder, "-cp", libraries, source], check=True)
+    return f"{folder}:{libraries}"
 
 
 def command_of(processor, workload, bootstrap, folder):
@@ -74,72 +75,84 @@ def command_of(processor, workload, bootstrap, folder):
     if processor == "quix":
         return [environment("quix", "quixstreams==3.28.1"), APPS / "with_quix.py", *given]
     if processor == "faust":
-        return [
-            environment("faust", "faust-streaming==0.15.3", "aiokafka<0.13"),
-            APPS / "with_faust.py",
-            *given,
-            "at_least_once",
-        ]
-    sys.path.insert(0, str(HERE.parents[1]))
-    from tests.jvm.support import jars
-
-    libraries = f"{jars('applications')}/*"
-    subprocess.run(["javac", "-d", folder, "-cp", libraries, APPS / "WithKafkaStreams.java"], check=True)
-    cache = 10 << 20 if processor.endswith("cached") else 0
-    return ["java", "-cp", f"{folder}:{libraries}", "WithKafkaStreams", *given, cache]
+        python = environment("faust", "faust-streaming==0.15.3", "aiokafka<0.13")
+        return [python, APPS / "with_faust.py", *given, "at_least_once"]
+    cache_bytes = 10 << 20 if processor.endswith("cached") else 0
+    return ["java", "-cp", java_path(), "WithKafkaStreams", *given, cache_bytes]
 
 
-def last_results(admin, bootstrap):
-    """Return the last value of each key of the output; of windowed keys, that of the last window."""
-    ends = admin.list_offsets({TopicPartition("out", at): LATEST for at in range(PARTITIONS)})
-    last = {}
-    with Consumer(bootstrap, isolation_level="read_committed", auto_offset_reset="earliest") as consumer:
-        consumer.assign(list(ends))
-        while any(consumer.position(place) < end.offset for place, end in ends.items()):
-            last |= {record.key: record for record in consumer.poll(0.2, max_records=20_000)}
-    ordered = sorted(last.values(), key=lambda record: record.timestamp)
-    return {
-        json.loads(one.key)["key"] if one.key[:1] == b"{" else one.key.decode(): int(one.value)
-        for one in ordered
-    }
+def race(processor, workload, count, limit_s):
+    """Run one processor. The records before the last `count` are for warming up. Raises Stalled."""
+    topic, done = workload.name, 0
 
+    def work(records):
+        nonlocal done
+        batches, done = batches_of(workload.records[done : done + records]), done + records
+        return measure(process, admin, bootstrap, topic, batches)
 
-def race(processor, workload, warm_up, batches, expected, count):
     with broker() as (folder, bootstrap, admin):
-        for topic in (workload, "out", *(FAUST_TOPICS[workload] if processor == "faust" else ())):
-            admin.create_topic(topic, partitions=PARTITIONS)
-        write(bootstrap, workload, warm_up)
-        with started(command_of(processor, workload, bootstrap, folder), folder / "log") as process:
+        for name in (topic, "out", *(workload.faust_topics if processor == "faust" else ())):
+            admin.create_topic(name, partitions=PARTITIONS)
+        done = len(workload.records) - count if processor.startswith("kafka") else FIRST_RECORDS
+        write(bootstrap, topic, batches_of(workload.records[:done]))
+        with started(command_of(processor, topic, bootstrap, folder), folder / "log") as process:
             try:
-                await_commits(admin, workload, process)
-                seconds, cpu = measure(process, admin, bootstrap, workload, batches)
+                await_commits(admin, topic, process)
+                if processor in SLOW:
+                    count = min(count, int(limit_s * TRIAL_RECORDS / max(work(TRIAL_RECORDS)[1], 0.01)) + 1)
+                seconds, cpu = work(count)
             except Stalled as error:
-                return f"{error}\n{(folder / 'log').read_text()[-1500:]}"
+                raise Stalled(f"{error}\n{(folder / 'log').read_text()[-1500:]}") from None
             memory = peak_mb(process)
-            found = last_results(admin, bootstrap)
-    wrong = sum(found.get(key) != result for key, result in expected.items())
-    verdict = f"{wrong} of {len(expected)} results differ" if wrong else "right"
-    return f"{count / seconds:>9,.0f} records/s {cpu / count * 1e6:>7.1f} µs CPU/record {memory:>5.0f} MB  {verdict}"
+            output = read(admin, bootstrap, "out")
+            wrong = wrong_keys(output, workload.results(done), only_last=processor.endswith("cached"))
+    return Race(count, seconds, cpu, memory, wrong)
+
+
+def line_of(processor, result, ours, count):
+    rate = result.records / result.seconds
+    words = [
+        f"{result.records:>9,} {result.seconds:>7.1f} {rate:>9,.0f}",
+        f"{result.cpu_s / result.records * 1e6:>13.1f} {result.memory_mb:>5.0f}",
+        f"{result.wrong} keys WRONG" if result.wrong else "right  ",
+    ]
+    if ours and processor in GOALS:
+        ratio = ours.records / ours.seconds / rate
+        words.append(
+            f"{ratio:.2f} x (goal {GOALS[processor]}: {'met' if ratio >= GOALS[processor] else 'MISSED'})"
+        )
+    if result.records < count:
+        words.append(f"stopped early: rated by {result.records / count:.1%} of the input")
+    return " ".join(words)
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--records", type=int, default=1_000_000)
+    parser.add_argument(
+        "--seconds", type=float, default=10, help="for Quix Streams and Faust, in each workload"
+    )
     parser.add_argument("--only", default=",".join(PROCESSORS))
-    parser.add_argument("--workloads", default="words,windows")
+    parser.add_argument("--workloads", default=",".join(WORKLOADS))
     given = parser.parse_args()
-    if unknown := set(given.only.split(",")) - set(PROCESSORS):
-        parser.error(f"{unknown.pop()} is none of {', '.join(PROCESSORS)}")
-    first = given.records // 10
-    for workload in given.workloads.split(","):
-        total = first + given.records
-        records, expected = {"words": words, "windows": windows}[workload](
-            total, time.time_ns() // 10**6 - total
-        )
-        warm_up, batches = list(batches_of(records[:first])), list(batches_of(records[first:]))
-        for processor in given.only.split(","):
-            result = race(processor, workload, warm_up, batches, expected, given.records)
-            print(f"{workload:<8} {processor:<21} {result}", flush=True)
+    for names, known in ((given.only, PROCESSORS), (given.workloads, WORKLOADS)):
+        if unknown := set(names.split(",")) - set(known):
+            parser.error(f"{unknown.pop()} is none of {', '.join(known)}")
+    began, has_failed = time.monotonic(), False
+    print(f"{'':<30}  records seconds records/s µs CPU/record    MB results Rafka's rate")
+    for name in given.workloads.split(","):
+        total = given.records + max(given.records // 5, FIRST_RECORDS + TRIAL_RECORDS)
+        workload, results = WORKLOADS[name](total, time.time_ns() // 10**6 - total), {}
+        for processor in (one for one in PROCESSORS if one in given.only.split(",")):
+            try:
+                result = results[processor] = race(processor, workload, given.records, given.seconds)
+                line = line_of(processor, result, results.get("rafka"), given.records)
+            except Stalled as error:
+                result, line = None, str(error)
+            has_failed |= result is None or result.wrong > 0
+            print(f"{name:<8} {processor:<20} {line}", flush=True)
+    print(f"{time.monotonic() - began:.0f} s in all")
+    return has_failed
 
 
-main()
+sys.exit(main())

@@ -1,6 +1,5 @@
-"""A broker, JSON input, and the measurement of a process that works it off."""
+"""A broker, its input and output, and the measurement of a process that works it off."""
 
-import json
 import os
 import signal
 import subprocess
@@ -8,20 +7,24 @@ import sys
 import tempfile
 import time
 from contextlib import closing, contextmanager
+from functools import cache
 from pathlib import Path
 
 from rafka.client.blocking import Admin
 from rafka.client.drivers.direct import DirectConnection
 from rafka.client.offsets import LATEST, TopicPartition
 from rafka.client.partitioner import partition_of
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
-from rafka.core.record.builder import Record, build_batch
+from rafka.core.record.compression import NONE
 from rafka.formats.address import split_address
+from rafka.streams.runtime.engine.feeds import PartitionFeed
+from rafka.streams.runtime.engine.outgoing import PartitionOutput
 
 HERE = Path(__file__).parent
 PEERS = HERE.parents[1] / ".peers"
 PARTITIONS = 4
-BATCH = 500
+BATCH_BYTES = 100_000
 
 
 class Stalled(Exception):
@@ -75,16 +78,19 @@ def broker():
                 yield folder, bootstrap, admin
 
 
-def batches_of(records):
-    """Yield partition and batch for records of key, JSON value and time."""
-    waiting = [[] for _ in range(PARTITIONS)]
+def batches_of(records, place=None):
+    """Return partition and batch for records of key, value and time. place: gives a key's partition."""
+    parts, place = [[] for _ in range(PARTITIONS)], place or cache(lambda key: partition_of(key, PARTITIONS))
     for number, (key, value, stamp) in enumerate(records):
-        index = number % PARTITIONS if key is None else partition_of(key, PARTITIONS)
-        waiting[index].append(Record(key, json.dumps(value).encode(), (), stamp))
-        if len(waiting[index]) == BATCH:
-            yield index, build_batch(waiting[index], timestamp=0)
-            waiting[index] = []
-    yield from ((index, build_batch(rest, timestamp=0)) for index, rest in enumerate(waiting) if rest)
+        parts[number % PARTITIONS if key is None else place(key)].append((key, value, (), stamp))
+    outputs = [PartitionOutput(BATCH_BYTES) for _ in parts]
+    for output, rows in zip(outputs, parts, strict=True):
+        output.add(rows)
+    return [
+        (index, batch.framed((-1, -1), -1, NONE, None))
+        for index, output in enumerate(outputs)
+        for batch in output.batches
+    ]
 
 
 def write(bootstrap, topic, batches):
@@ -99,7 +105,28 @@ def write(bootstrap, topic, batches):
             assert not answer.responses[0].partition_responses[0].error_code
 
 
-def await_commits(admin, topic, process, stall_s=90):
+def read(admin, bootstrap, topic):
+    """Yield the committed records of a topic as lists of rows, partition by partition."""
+    ends = admin.list_offsets({TopicPartition(topic, at): LATEST for at in range(PARTITIONS)})
+    with closing(DirectConnection(split_address(bootstrap), "bench", 60)) as connection:
+        connection.handshake()
+        for place, end in ends.items():
+            feed = PartitionFeed(place, b"", 0, end.offset, None)
+            while feed.next_fetch < end.offset:
+                wanted = FetchPartition(
+                    partition=place.partition, fetch_offset=feed.next_fetch, partition_max_bytes=4 << 20
+                )
+                topics = [FetchTopic(topic=topic, partitions=[wanted])]
+                request = FetchRequest(max_wait_ms=100, min_bytes=1, isolation_level=1, topics=topics)
+                (answer,) = connection.exchange(request, version_max=12)
+                assert not answer.responses[0].partitions[0].error_code
+                feed.add(answer.responses[0].partitions[0])
+                while rows := feed.peek(1 << 30):
+                    yield rows
+                    feed.advance(len(rows))
+
+
+def await_commits(admin, topic, process, stall_s=60):
     """Wait until the group `bench` has committed its input and its repartition topics. Raises Stalled."""
     lag, changed = None, time.monotonic()
     while True:

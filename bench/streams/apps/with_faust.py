@@ -14,7 +14,6 @@ app = faust.App(
     broker_commit_interval=0.5,
     producer_linger=0.05,
     producer_max_batch_size=500_000,
-    web_enabled=False,
     topic_allow_declare=False,  # it would use a version of CreateTopics that Kafka 4 has dropped
     topic_disable_leader=True,
 )
@@ -37,7 +36,8 @@ if workload == "words":
             await out.send(key=word, value=counts[word])
 
 else:
-    sums = app.Table("sums", default=int).tumbling(60, expires=120).relative_to_stream()
+    # Faust expires windows by the wall clock, and the records are older than that.
+    sums = app.Table("sums", default=int).tumbling(60, expires=86_400).relative_to_stream()
 
     @app.agent(source)
     async def add(readings):
@@ -46,5 +46,5 @@ else:
             await out.send(key=key, value=sums[reading["sensor"]].current())
 
 
-sys.argv[1:] = ["worker", "--loglevel", "error"]
+sys.argv[1:] = ["worker", "--without-web", "--loglevel", "error"]
 app.main()
