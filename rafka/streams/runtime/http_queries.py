@@ -4,6 +4,8 @@ import hmac
 import ipaddress
 import re
 import socket
+import socketserver
+import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -19,7 +21,7 @@ from rafka.serdes.plain import JSON
 from rafka.streams.operators.state import END_OF_TIME
 from rafka.streams.operators.topics import milliseconds
 from rafka.streams.query import StateRow, keys_spelled
-from rafka.streams.runtime.bounded_server import BoundedServer
+from rafka.streams.runtime.connection_limit import ConnectionLimit
 from rafka.streams.runtime.queries import FORWARD_PATH, FORWARD_TYPE, QueryRouter
 from rafka.streams.runtime.status import InstanceStatus
 
@@ -44,9 +46,12 @@ def _is_loopback(host: str) -> bool:
     return host == "localhost"
 
 
-class QueryServer(BoundedServer):
+class QueryServer(socketserver.ThreadingTCPServer):
     """Listens from now on, and answers after `serve`. endpoint: the address for other instances. Raises RafkaError."""
 
+    allow_reuse_address = daemon_threads = True
+    block_on_close = False
+    request_queue_size = 128
     router: QueryRouter
     status: Callable[[], InstanceStatus]
 
@@ -58,7 +63,8 @@ class QueryServer(BoundedServer):
             raise ConfigError(
                 "http_token", HIDDEN, "no header can hold it", "ASCII without spaces or line ends"
             )
-        self.token = token
+        self.token, self.limit = token, ConnectionLimit()
+        self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
         try:
             super().__init__(address, _QueryHandler)
         except OSError as error:
@@ -78,10 +84,22 @@ class QueryServer(BoundedServer):
         self._thread.start()
 
     def close(self) -> None:
-        """Stop listening."""
+        """Stop listening, and end all connections."""
+        self.limit.close()
         if self._thread.is_alive():
             self.shutdown()
         self.server_close()
+
+    def verify_request(self, request: Any, _client_address: Any) -> bool:
+        return self.limit.admit(request)
+
+    def shutdown_request(self, request: Any) -> None:
+        self.limit.release(request)
+        super().shutdown_request(request)
+
+    def handle_error(self, request: Any, client_address: Any) -> None:
+        if not isinstance(sys.exception(), ConnectionError):
+            super().handle_error(request, client_address)
 
 
 class _Refusal(Exception):
@@ -108,7 +126,7 @@ class _QueryHandler(BaseHTTPRequestHandler):
         status, why, body = HTTPStatus.OK, "", b""
         try:
             self._admit()
-            with self.server.working_for(self.connection):
+            with self.server.limit.working_for(self.connection):
                 body = answer()
         except _Refusal as refusal:
             status, why = refusal.args
@@ -126,7 +144,7 @@ class _QueryHandler(BaseHTTPRequestHandler):
             self.send_header("Content-Type", content_type)
             self.send_header("Content-Length", str(len(body)))
             self.send_header("X-Content-Type-Options", "nosniff")
-            if self.server.is_full:
+            if self.server.limit.is_reached:
                 self.send_header("Connection", "close")
             self.end_headers()
             self.wfile.write(body)

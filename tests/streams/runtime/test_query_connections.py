@@ -8,7 +8,7 @@ from http.client import HTTPConnection
 
 import pytest
 
-from rafka.streams.runtime import bounded_server
+from rafka.streams.runtime import connection_limit
 from rafka.streams.runtime.http_queries import QueryServer
 from tests.cli.process import PATIENCE_S, until
 
@@ -17,7 +17,7 @@ MOST = 3
 
 @pytest.fixture
 def server(monkeypatch):
-    monkeypatch.setattr(bounded_server, "CONNECTIONS_MAX", MOST)
+    monkeypatch.setattr(connection_limit, "CONNECTIONS_MAX", MOST)
     with closing(QueryServer(("127.0.0.1", 0), None, None)) as listening:
         yield listening
 
@@ -29,7 +29,7 @@ def status(connection):
 
 
 def test_clients_beyond_the_limit_wait_and_are_all_answered(server, monkeypatch):
-    monkeypatch.setattr(bounded_server, "IDLE_S", 10 * PATIENCE_S)
+    monkeypatch.setattr(connection_limit, "IDLE_S", 10 * PATIENCE_S)
     working, crowds, gate = set(), [], threading.Event()
 
     def answer():
@@ -56,9 +56,9 @@ def test_a_client_that_sends_no_request_makes_room_and_closing_ends_the_rest(ser
         idlers = [
             stack.enter_context(socket.create_connection(server.endpoint, PATIENCE_S)) for _ in range(MOST)
         ]
-        until(lambda: server.is_full, "all are accepted")
+        until(lambda: server.limit.is_reached, "all are accepted")
         client = stack.enter_context(closing(HTTPConnection(*server.endpoint, timeout=PATIENCE_S)))
-        monkeypatch.setattr(bounded_server, "IDLE_S", 0)
+        monkeypatch.setattr(connection_limit, "IDLE_S", 0)
         assert status(client) == (200, b"null")
         assert idlers[0].recv(1) == b""
         server.close()
