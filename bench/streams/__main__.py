@@ -10,7 +10,7 @@ costs them up to half a second. Then every result is checked.
 
 "kafka-streams" has one stream thread and no cache, and writes the same records as the others. "kafka-streams-cached"
 has the default cache, so it writes only a key's last result in each commit. Both commit every 100 ms, as Rafka does;
-Quix Streams and Faust every 500 ms. All run exactly once but Faust, which runs at least once with its state in memory.
+Quix Streams and Faust every 500 ms. All run exactly once. Faust keeps its state in memory.
 """
 
 import argparse
@@ -41,7 +41,7 @@ GOALS = {"quix": 3, "faust": 3, "kafka-streams": 0.5, "kafka-streams-cached": 0.
 """Rafka's rate, as a multiple of each other's."""
 PROCESSORS = ("rafka", *GOALS)
 SLOW = ("quix", "faust")
-FIRST_RECORDS = 1000
+FIRST_RECORDS = 200
 TRIAL_RECORDS = 1000
 
 
@@ -76,7 +76,7 @@ def command_of(processor, workload, bootstrap, folder):
         return [environment("quix", "quixstreams==3.28.1"), APPS / "with_quix.py", *given]
     if processor == "faust":
         python = environment("faust", "faust-streaming==0.15.3", "aiokafka<0.13")
-        return [python, APPS / "with_faust.py", *given, "at_least_once"]
+        return [python, APPS / "with_faust.py", *given]
     cache_bytes = 10 << 20 if processor.endswith("cached") else 0
     return ["java", "-cp", java_path(), "WithKafkaStreams", *given, cache_bytes]
 
@@ -130,7 +130,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--records", type=int, default=1_000_000)
     parser.add_argument(
-        "--seconds", type=float, default=10, help="for Quix Streams and Faust, in each workload"
+        "--seconds", type=float, default=8, help="for Quix Streams and Faust, in each workload"
     )
     parser.add_argument("--only", default=",".join(PROCESSORS))
     parser.add_argument("--workloads", default=",".join(WORKLOADS))

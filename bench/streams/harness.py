@@ -126,7 +126,7 @@ def read(admin, bootstrap, topic):
                     feed.advance(len(rows))
 
 
-def await_commits(admin, topic, process, stall_s=60):
+def await_commits(admin, topic, process, stall_s=120):
     """Wait until the group `bench` has committed its input and its repartition topics. Raises Stalled."""
     lag, changed = None, time.monotonic()
     while True:

@@ -1,15 +1,15 @@
-"""The workloads in Faust, with its state in memory: WORKLOAD BOOTSTRAP STATE_DIR GUARANTEE."""
+"""The workloads in Faust, with its state in memory: WORKLOAD BOOTSTRAP STATE_DIR."""
 
 import sys
 
 import faust
 
-workload, bootstrap, state_dir, guarantee = sys.argv[1:]
+workload, bootstrap, state_dir = sys.argv[1:]
 app = faust.App(
     "bench",
     broker=f"kafka://{bootstrap}",
     datadir=state_dir,
-    processing_guarantee=guarantee,
+    processing_guarantee="exactly_once",
     topic_partitions=4,
     broker_commit_interval=0.5,
     producer_linger=0.05,
