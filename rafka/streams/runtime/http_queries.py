@@ -90,8 +90,11 @@ class QueryServer(socketserver.ThreadingTCPServer):
             self.shutdown()
         self.server_close()
 
-    def verify_request(self, request: Any, _client_address: Any) -> bool:
-        return self.limit.admit(request)
+    def process_request(self, request: Any, client_address: Any) -> None:
+        if self.limit.admit(request):
+            super().process_request(request, client_address)
+        else:
+            self.shutdown_request(request)
 
     def shutdown_request(self, request: Any) -> None:
         self.limit.release(request)
