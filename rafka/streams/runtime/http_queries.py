@@ -5,6 +5,7 @@ import ipaddress
 import re
 import socket
 import socketserver
+import sys
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -20,6 +21,7 @@ from rafka.serdes.plain import JSON
 from rafka.streams.operators.state import END_OF_TIME
 from rafka.streams.operators.topics import milliseconds
 from rafka.streams.query import StateRow, keys_spelled
+from rafka.streams.runtime.connection_limit import ConnectionLimit
 from rafka.streams.runtime.queries import FORWARD_PATH, FORWARD_TYPE, QueryRouter
 from rafka.streams.runtime.status import InstanceStatus
 
@@ -61,7 +63,7 @@ class QueryServer(socketserver.ThreadingTCPServer):
             raise ConfigError(
                 "http_token", HIDDEN, "no header can hold it", "ASCII without spaces or line ends"
             )
-        self.token = token
+        self.token, self.limit = token, ConnectionLimit()
         self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
         try:
             super().__init__(address, _QueryHandler)
@@ -82,10 +84,25 @@ class QueryServer(socketserver.ThreadingTCPServer):
         self._thread.start()
 
     def close(self) -> None:
-        """Stop listening."""
+        """Stop listening, and end all connections."""
+        self.limit.close()
         if self._thread.is_alive():
             self.shutdown()
         self.server_close()
+
+    def process_request(self, request: Any, client_address: Any) -> None:
+        if self.limit.admit(request):
+            super().process_request(request, client_address)
+        else:
+            self.shutdown_request(request)
+
+    def shutdown_request(self, request: Any) -> None:
+        self.limit.release(request)
+        super().shutdown_request(request)
+
+    def handle_error(self, request: Any, client_address: Any) -> None:
+        if not isinstance(sys.exception(), ConnectionError):
+            super().handle_error(request, client_address)
 
 
 class _Refusal(Exception):
@@ -112,7 +129,8 @@ class _QueryHandler(BaseHTTPRequestHandler):
         status, why, body = HTTPStatus.OK, "", b""
         try:
             self._admit()
-            body = answer()
+            with self.server.limit.working_for(self.connection):
+                body = answer()
         except _Refusal as refusal:
             status, why = refusal.args
         except (ValueError, TypeError) as error:
@@ -129,6 +147,8 @@ class _QueryHandler(BaseHTTPRequestHandler):
             self.send_header("Content-Type", content_type)
             self.send_header("Content-Length", str(len(body)))
             self.send_header("X-Content-Type-Options", "nosniff")
+            if self.server.limit.is_reached:
+                self.send_header("Connection", "close")
             self.end_headers()
             self.wfile.write(body)
 
@@ -160,7 +180,8 @@ class _QueryHandler(BaseHTTPRequestHandler):
             case ["stores"]:
                 return [{"name": one.name, "holds": one.meaning} for one in router.stores.values()]
             case ["stores", name, *key] if name in router.stores:
-                rows = self._rows(name, key, dict(parse_qsl(target.query)))
+                options = dict(parse_qsl(target.query.replace("+", "%2B")))  # a zone's sign, never a space
+                rows = self._rows(name, key, options)
                 return [_row_json(row) for row in rows]
         stores = ", ".join(router.stores) or "none"
         raise _Refusal(
