@@ -1,6 +1,6 @@
 """The options that commands share, and checks for options that would have no effect."""
 
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from functools import partial
 from typing import Any, TypeVar
 
@@ -31,6 +31,15 @@ def suggested(by: str) -> Callable[[click.Context, click.Parameter, str], Any]:
 def with_json(command: F) -> F:
     """Give a command `--json`."""
     return click.option("--json", "as_json", is_flag=True, help="Print JSON.")(command)
+
+
+def read_pairs(pairs: Iterable[str], option: str) -> Iterator[tuple[str, str]]:
+    """Split each KEY=VALUE at its first equals sign; raise a usage error when there is none."""
+    for pair in pairs:
+        key, equals, text = pair.partition("=")
+        if not (key and equals):
+            raise click.BadParameter(f"{pair!r} is not KEY=VALUE", param_hint=option)
+        yield key, text
 
 
 def with_settings(what: str, known: str = "broker_settings") -> Callable[[F], F]:

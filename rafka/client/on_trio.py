@@ -15,7 +15,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Unpack, cast
 
-import attrs
 import trio
 
 from rafka.client import asynchronous
@@ -26,6 +25,7 @@ from rafka.client.drivers.system import now
 from rafka.client.machine import DrivenMachine
 from rafka.client.outputs import Pending
 from rafka.client.settings import ClientOptions, ConsumerOptions, ProducerOptions, ShareConsumerOptions
+from rafka.core.shape import field, mutable
 from rafka.core.types import Buffer
 
 RECEIVE_BYTES = 256 << 10
@@ -80,7 +80,7 @@ class Admin(asynchronous.Admin):
         super().__init__(machine, TrioDriver(machine))
 
 
-@attrs.define(eq=False)
+@mutable
 class TrioLink:
     """A connection, or an attempt to connect.
 
@@ -88,9 +88,9 @@ class TrioLink:
     """
 
     number: int
-    scope: trio.CancelScope = attrs.field(factory=trio.CancelScope)
-    unsent: list[Buffer] = attrs.field(factory=list)
-    news: trio.Event = attrs.field(factory=trio.Event)
+    scope: trio.CancelScope = field(factory=trio.CancelScope)
+    unsent: list[Buffer] = field(factory=list)
+    news: trio.Event = field(factory=trio.Event)
     sending_bytes: int = 0
     is_ending: bool = False
 

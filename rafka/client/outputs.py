@@ -7,10 +7,8 @@ needs no HangUp. FetchToken, which only OAUTHBEARER causes, is answered with `to
 
 from typing import Generic, TypeVar
 
-import attrs
-
 from rafka.client.errors import ClientError
-from rafka.core.shape import value
+from rafka.core.shape import field, mutable, value
 from rafka.core.types import Buffer
 
 T = TypeVar("T")
@@ -76,11 +74,11 @@ class Settled:
 Output = Dial | Transmit | HangUp | FetchToken | Settled
 
 
-@attrs.define(eq=False)
+@mutable
 class ClientOutbox:
     """The outputs since the last `drain`, shared by the parts of a machine."""
 
-    outputs: list[Output] = attrs.field(factory=list)
+    outputs: list[Output] = field(factory=list)
 
     def settle(self, pending: Pending[T], result: T) -> None:
         """Complete an operation with a result, unless it is already done."""

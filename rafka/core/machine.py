@@ -20,13 +20,11 @@ from collections.abc import Callable, Hashable, Sequence
 from heapq import heappop, heappush
 from typing import Concatenate, Generic, NamedTuple, ParamSpec, Protocol, TypeVar, cast
 
-import attrs
-
 from rafka.core.effects import Ask, Effect, Note, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import DiskEvent, Event, PeerEvent
 from rafka.core.message import Message
-from rafka.core.shape import value
+from rafka.core.shape import field, mutable, value
 from rafka.core.types import MonoNs, Now, Ticket, Token
 
 NOTES_MAX = 10
@@ -108,12 +106,12 @@ def bind(method: Callable[Concatenate[K, P], None], first: K) -> Callable[P, Non
     return cast("Callable[P, None]", _BoundCall(method, first))
 
 
-@attrs.define(eq=False)
+@mutable
 class Alarms(Generic[K]):
     """Few, named deadlines (a session, a roll, a sweep): a heap whose stale entries are dropped late."""
 
-    _due: dict[K, MonoNs] = attrs.field(factory=dict)
-    _heap: list[tuple[MonoNs, int, K]] = attrs.field(factory=list)
+    _due: dict[K, MonoNs] = field(factory=dict)
+    _heap: list[tuple[MonoNs, int, K]] = field(factory=list)
     _count: int = 0
     not_before: int = 0
     """No alarm is due before this time, so a turn can skip `pop_due`."""
@@ -163,15 +161,15 @@ class Alarms(Generic[K]):
         self._heap[:] = sorted(live)
 
 
-@attrs.define(eq=False)
+@mutable
 class Outbox:
     """One per node, shared by reference by every machine inside it: effects, tokens and alarms."""
 
-    effects: list[Effect] = attrs.field(factory=list)
-    alarms: Alarms[Alarm] = attrs.field(factory=Alarms)
-    owners: dict[Token, Owner] = attrs.field(factory=dict)
-    askers: dict[Token, Asker] = attrs.field(factory=dict)
-    moved: list[object] = attrs.field(factory=list)
+    effects: list[Effect] = field(factory=list)
+    alarms: Alarms[Alarm] = field(factory=Alarms)
+    owners: dict[Token, Owner] = field(factory=dict)
+    askers: dict[Token, Asker] = field(factory=dict)
+    moved: list[object] = field(factory=list)
     """The logs that changed and the scripts that finished; the root empties the list in `tick`."""
     last_token: int = 0
 
@@ -223,12 +221,12 @@ class Outbox:
         return effects
 
 
-@attrs.define(eq=False)
+@mutable
 class Timeouts:
     """Deadlines of many requests: one FIFO per distinct timeout, so equal timeouts prune themselves."""
 
-    _queues: dict[int, deque[tuple[MonoNs, Ticket]]] = attrs.field(factory=dict)
-    _live: dict[Ticket, int] = attrs.field(factory=dict)
+    _queues: dict[int, deque[tuple[MonoNs, Ticket]]] = field(factory=dict)
+    _live: dict[Ticket, int] = field(factory=dict)
     earliest: MonoNs = NEVER
     """The first deadline of all queues. It is kept, so that waiting requests cost a turn nothing."""
 
@@ -285,11 +283,11 @@ class Timeouts:
 W = TypeVar("W")
 
 
-@attrs.define(eq=False)
+@mutable
 class OffsetWaiters(Generic[W]):
     """Waiters for offsets of one log. A FIFO is enough, because offsets are assigned in order."""
 
-    _queue: deque[tuple[int, W]] = attrs.field(factory=deque)
+    _queue: deque[tuple[int, W]] = field(factory=deque)
 
     def __len__(self) -> int:
         return len(self._queue)

@@ -9,18 +9,17 @@ step must not wait for the root, such as a log, uses `run_inline`.
 from collections.abc import Callable, Generator
 from typing import Any, Generic, TypeAlias, TypeVar, cast
 
-import attrs
-
 from rafka.core.effects import DiskEffect
 from rafka.core.events import DiskEvent
 from rafka.core.machine import Outbox
+from rafka.core.shape import mutable
 from rafka.core.types import Now, Token
 
 T = TypeVar("T")
 Script: TypeAlias = Generator[DiskEffect, DiskEvent, T]
 
 
-@attrs.define(eq=False)
+@mutable
 class StartedScript(Generic[T]):
     """A started script. on_done: the method of its owner that takes the result, if any."""
 

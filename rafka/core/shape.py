@@ -1,102 +1,197 @@
-"""The shape of a value: data that is frozen to the type checker and cheap at run time.
+"""The two shapes of a class with fields, `@value` and `@mutable`. Both have slots and are cheap to define.
 
-`attrs.frozen` costs three times what `attrs.define` does per object, because every field is set through
-`object.__setattr__`. mypy sees values as frozen (assigning to a field is an error); at run time they are
-ordinary slotted objects. A value is never mutated once it is handed over.
+A value is frozen to the type checker only, and is never mutated once it is handed over. `attrs.frozen` would cost three
+times as much per object, because it sets every field through `object.__setattr__`.
 
-All values share one `__eq__` and one `__repr__`. The slots and `__init__` of a simple value are generated here: a
-starting broker defines over a hundred such classes, and attrs would compile code for each. They remain attrs
-classes: the field metadata is computed on first access.
+A starting broker defines over two hundred such classes, and attrs takes most of a millisecond for each. Here they share
+one `__eq__` and one `__repr__`, and `__init__` is compiled when it is first needed. They remain attrs classes:
+`attrs.fields` and `attrs.asdict` take them, and `__init__` ends by calling `__attrs_post_init__`. attrs itself makes a
+class that uses `attrs.field`, `super()` or another kind of base.
 """
 
-from functools import cache
-from types import CodeType, FunctionType
-from typing import Any, TypeVar, dataclass_transform
-
-import attrs
+from collections.abc import Callable
+from functools import partial
+from reprlib import recursive_repr
+from types import FunctionType
+from typing import Any, ClassVar, Final, Generic, NamedTuple, TypeVar, dataclass_transform, overload
 
 T = TypeVar("T")
 
+_ABSENT: Final[Any] = object()
 
-@dataclass_transform(frozen_default=True, eq_default=True)
+
+class _FieldOptions(NamedTuple):
+    default: object = _ABSENT
+    factory: Callable[[], object] | None = None
+    init: bool = True
+    eq: bool = True
+    repr: bool = True
+
+
+def field(
+    *,
+    default: T = _ABSENT,
+    factory: Callable[[], T] | None = None,
+    init: bool = True,
+    eq: bool = True,
+    repr: bool = True,
+) -> T:
+    """Describe a field. factory: makes its default; init, eq, repr: whether those methods have the field."""
+    return _FieldOptions(default, factory, init, eq, repr)  # type: ignore[return-value]
+
+
+@dataclass_transform(frozen_default=True, field_specifiers=(field,))
 def value(cls: type[T]) -> type[T]:
     """Make `cls` a slotted value class with structural equality and, as a value is not hashable, no hash."""
-    if "__eq__" not in cls.__dict__:
-        cls.__eq__ = _equal  # type: ignore[method-assign]
-        cls.__hash__ = None  # type: ignore[assignment]
-    if "__repr__" not in cls.__dict__:
-        cls.__repr__ = _text  # type: ignore[method-assign]
-    if _is_plain(cls):
-        return _made(cls)
-    return attrs.define(cls, slots=True, eq=False, repr=False, order=False)
+    return _shaped(cls, eq=True, repr=True)
 
 
-def _is_plain(cls: type) -> bool:
-    """Whether a class has fields with or without a default, methods that do not say `super()`, and no base."""
-    content = cls.__dict__
-    fields = cls.__annotations__
-    if cls.__bases__ != (object,) or any("ClassVar" in str(kind) for kind in fields.values()):
-        return False
-    if any(type(content.get(name)).__name__ == "_CountingAttr" for name in fields):
-        return False  # attrs.field
-    functions = [one for one in content.values() if isinstance(one, FunctionType)]
-    return not any("__class__" in one.__code__.co_freevars for one in functions)
+@overload
+def mutable(cls: type[T], /) -> type[T]: ...
+@overload
+def mutable(*, eq: bool = False, repr: bool = True) -> Callable[[type[T]], type[T]]: ...
+@dataclass_transform(eq_default=False, field_specifiers=(field,))
+def mutable(cls: type | None = None, /, *, eq: bool = False, repr: bool = True) -> object:
+    """Make `cls` a slotted class whose fields may change. eq: compare by fields, not identity; repr: show them."""
+    shape = partial(_shaped, eq=eq, repr=repr)
+    return shape if cls is None else shape(cls)
 
 
-def _made(cls: type[T]) -> type[T]:
-    """Rebuild a class with slots and a generated `__init__`."""
-    fields = tuple(cls.__annotations__)
-    defaults = tuple(cls.__dict__[name] for name in fields if name in cls.__dict__)
-    if any(name not in cls.__dict__ for name in fields[len(fields) - len(defaults) :]):
-        raise TypeError(f"{cls.__qualname__}: a field without a default follows one with a default")
-    code = _initializer(len(fields)).replace(co_varnames=("self", *fields), co_names=fields)
-    content: dict[str, Any] = {
-        name: one
-        for name, one in cls.__dict__.items()
-        if name not in fields and name not in ("__dict__", "__weakref__")
+def evolve(original: T, **changes: object) -> T:
+    """Return a new object with some fields changed."""
+    names: tuple[str, ...] = original.__match_args__  # type: ignore[attr-defined]
+    return type(original)(**{name: getattr(original, name) for name in names} | changes)
+
+
+def _shaped(cls: type[T], *, eq: bool, repr: bool) -> type[T]:
+    """Rebuild a class with slots, which Python takes only when a class is created."""
+    own = {
+        name: _options_of(cls.__dict__.get(name, _ABSENT))
+        for name, kind in cls.__annotations__.items()
+        if not _is_class_variable(kind)
     }
-    content["__init__"] = FunctionType(code, {}, "__init__", defaults)
-    content["__init__"].__qualname__ = f"{cls.__qualname__}.__init__"
-    content["__qualname__"] = cls.__qualname__
-    content["__slots__"] = content["__match_args__"] = fields
-    content["__attrs_attrs__"] = _Attributes(cls)
+    eq, repr = eq and "__eq__" not in cls.__dict__, repr and "__repr__" not in cls.__dict__
+    if _needs_attrs(cls, own):
+        return _by_attrs(cls, own, eq=eq, repr=repr)
+    inherited: dict[str, _FieldOptions] = getattr(cls, "__field_options__", {})
+    fields = inherited | own
+    content = {name: one for name, one in cls.__dict__.items() if name not in own}
+    content.pop("__dict__", None)
+    content.pop("__weakref__", None)
+    content |= {
+        "__qualname__": cls.__qualname__,
+        "__slots__": tuple(name for name in own if name not in inherited),
+        "__match_args__": _arguments(cls, fields),
+        "__field_options__": fields,
+        "__init__": _OnFirstUse(partial(_initializer, cls, fields)),
+        "__attrs_attrs__": _OnFirstUse(partial(_attributes, cls, own)),
+    }
+    if eq:
+        content |= {"__eq__": _equal, "__hash__": None}
+    if repr:
+        content["__repr__"] = _text
     return type(cls.__name__, cls.__bases__, content)
 
 
-@cache
-def _initializer(count: int) -> CodeType:
-    """Compile an `__init__` that stores `count` arguments. Renaming them is much cheaper than compiling again."""
-    fields = [f"field{index}" for index in range(count)]
-    body = "; ".join(f"self.{name} = {name}" for name in fields) or "pass"
-    names: dict[str, FunctionType] = {}
-    exec(f"def __init__(self, {', '.join(fields)}): {body}", names)  # noqa: S102 – no input but a number
-    return names["__init__"].__code__
+def _options_of(default: object) -> _FieldOptions:
+    return default if isinstance(default, _FieldOptions) else _FieldOptions(default)
 
 
-class _Attributes:
-    """The attrs field metadata of a class, computed on first access."""
-
-    def __init__(self, plain: type) -> None:
-        self._plain = plain
-        self._found: object = None
-
-    def __get__(self, instance: object, owner: type) -> object:
-        if self._found is None:
-            self._found = attrs.fields(
-                attrs.define(self._plain, slots=True, eq=False, repr=False, order=False)
-            )
-        return self._found
+def _is_class_variable(kind: object) -> bool:
+    if isinstance(kind, str):
+        return kind.startswith("ClassVar")
+    return getattr(kind, "__origin__", kind) is ClassVar
 
 
-def _equal(self: object, other: object) -> bool:
+def _arguments(cls: type, fields: dict[str, _FieldOptions]) -> tuple[str, ...]:
+    """Return the names of the fields that `__init__` takes."""
+    taken = {name: one for name, one in fields.items() if one.init}
+    is_optional = [one.default is not _ABSENT or one.factory is not None for one in taken.values()]
+    if is_optional != sorted(is_optional):
+        raise TypeError(f"{cls.__qualname__}: a field without a default follows one with a default")
+    return tuple(taken)
+
+
+def _initializer(cls: type, fields: dict[str, _FieldOptions]) -> FunctionType:
+    """Compile `__init__`. In its source, `x__default` and `x__factory` are the options of the field `x`."""
+    names: dict[str, Any] = {"ABSENT": _ABSENT}
+    parameters, body = ["self"], []
+    for name, one in fields.items():
+        names[f"{name}__default"], names[f"{name}__factory"] = one.default, one.factory
+        if one.init and one.factory:
+            parameters.append(f"{name}=ABSENT")
+            body.append(f"self.{name} = {name}__factory() if {name} is ABSENT else {name}")
+        elif one.init:
+            parameters.append(name if one.default is _ABSENT else f"{name}={name}__default")
+            body.append(f"self.{name} = {name}")
+        elif one.factory:
+            body.append(f"self.{name} = {name}__factory()")
+        elif one.default is not _ABSENT:
+            body.append(f"self.{name} = {name}__default")
+    if hasattr(cls, "__attrs_post_init__"):
+        body.append("self.__attrs_post_init__()")
+    exec(f"def __init__({', '.join(parameters)}): {'; '.join(body) or 'pass'}", names)  # noqa: S102 – only names of fields
+    function: FunctionType = names["__init__"]
+    function.__qualname__ = f"{cls.__qualname__}.__init__"
+    return function
+
+
+class _OnFirstUse:
+    """An attribute of a class that replaces itself with the result of `make` when it is first read."""
+
+    __slots__ = ("_make", "_name", "_owner")
+
+    def __init__(self, make: Callable[[], object]) -> None:
+        self._make = make
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._owner, self._name = owner, name
+
+    def __get__(self, instance: object, owner: type | None = None) -> object:
+        made = self._make()
+        setattr(self._owner, self._name, made)
+        return made.__get__(instance, owner) if isinstance(made, FunctionType) else made
+
+
+def _needs_attrs(cls: type, own: dict[str, _FieldOptions]) -> bool:
+    """Whether a class has a foreign base, a field that attrs describes, or a method that says `super()`."""
+    functions = (one for one in cls.__dict__.values() if isinstance(one, FunctionType))
+    return (
+        any(base not in (object, Generic) and "__field_options__" not in vars(base) for base in cls.__bases__)
+        or any(type(one.default).__module__.startswith("attr.") for one in own.values())
+        or any("__class__" in one.__code__.co_freevars for one in functions)
+    )
+
+
+def _by_attrs(cls: type[T], own: dict[str, _FieldOptions], *, eq: bool, repr: bool) -> type[T]:
+    """Let attrs make a class."""
+    import attrs
+
+    for name, one in own.items():
+        if isinstance(cls.__dict__.get(name), _FieldOptions):
+            options: dict[str, Any] = {key: it for key, it in one._asdict().items() if it is not _ABSENT}
+            setattr(cls, name, attrs.field(**options))
+    return attrs.define(cls, eq=eq, repr=repr)
+
+
+def _attributes(cls: type, own: dict[str, _FieldOptions]) -> object:
+    """Return the metadata of attrs."""
+    import attrs
+
+    return attrs.fields(_by_attrs(cls, own, eq=False, repr=False))
+
+
+def _equal(self: Any, other: object) -> bool:
     """Compare field by field; values of other classes are different, derived ones too."""
+    fields = self.__field_options__.items()
     if other.__class__ is not self.__class__:
         return NotImplemented  # type: ignore[no-any-return]
-    names: tuple[str, ...] = self.__match_args__  # type: ignore[attr-defined]
-    return all(getattr(self, name) == getattr(other, name) for name in names)
+    return all(getattr(self, name) == getattr(other, name) for name, one in fields if one.eq)
 
 
-def _text(self: object) -> str:
-    """Write a value as the call that makes it."""
-    fields = (f"{name}={getattr(self, name)!r}" for name in self.__match_args__)  # type: ignore[attr-defined]
+@recursive_repr()
+def _text(self: Any) -> str:
+    """Write an object as the call that makes it."""
+    shown = (name for name, one in self.__field_options__.items() if one.repr)
+    fields = (f"{name}={getattr(self, name, ...)!r}" for name in shown)
     return f"{type(self).__qualname__}({', '.join(fields)})"

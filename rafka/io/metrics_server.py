@@ -14,12 +14,11 @@ If the listener cannot be opened, an error is logged and the broker runs without
 import time
 from collections.abc import Callable
 
-import attrs
-
 from rafka.core.config.security.listeners import METRICS_LISTENER
 from rafka.core.effects import Close, Effect, Listen, Note, Send
 from rafka.core.events import Connected, Disconnected, Event, Failed, Listening, Received
 from rafka.core.machine import Machine
+from rafka.core.shape import mutable
 from rafka.core.types import ConnId, MonoNs, Now, Token
 from rafka.io.process import process
 from rafka.net.http import HttpRequest, HttpResponse, HttpSession
@@ -34,7 +33,7 @@ LISTEN_TOKEN = Token(-1)
 _CONNECTION_EVENTS = (Connected, Disconnected, Listening, Failed)
 
 
-@attrs.define(eq=False)
+@mutable
 class _HttpClient:
     """An HTTP connection. since: the time of the accept, the last response, or the start of the current request."""
 

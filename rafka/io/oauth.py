@@ -14,8 +14,6 @@ from queue import SimpleQueue
 from threading import Thread
 from typing import Protocol
 
-import attrs
-
 from rafka.client.drivers.oauth import TokenSource
 from rafka.client.drivers.tls import context_from
 from rafka.client.security.settings import ClientSecurity
@@ -28,6 +26,7 @@ from rafka.core.machine import Machine
 from rafka.core.node.security.authentication import Authentication
 from rafka.core.security.sasl.jwt import JwtValidator, signature_keys
 from rafka.core.security.sasl.settings import MechanismScope, peer_scopes
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
 
 MS = 1_000_000
@@ -118,7 +117,7 @@ class BearerResource:
         return TokenFetched(self._peer, token), min(max(left_ms // 3, RENEW_MS_MIN), RENEW_MS_MAX)
 
 
-@attrs.define(eq=False)
+@mutable
 class _Refresh:
     """The schedule of one resource. validator: may ask for an early fetch."""
 
@@ -127,7 +126,7 @@ class _Refresh:
     due: int = 0
     failures: int = 0
     is_running: bool = False
-    results: SimpleQueue[tuple[Event, int] | str] = attrs.field(factory=SimpleQueue)
+    results: SimpleQueue[tuple[Event, int] | str] = field(factory=SimpleQueue)
 
     @property
     def next_at(self) -> int:

@@ -3,22 +3,21 @@
 Records are counted at the scrape where this broker has an in-sync replica. All else is the monitor's last measurement.
 """
 
-import attrs
-
 from rafka.core.node.lag.messages import OffsetLag, ReadOffset
 from rafka.core.node.lag.monitor import committed_offsets
 from rafka.core.node.node import Node
+from rafka.core.shape import field, mutable
 from rafka.observe import catalogue as of
 from rafka.observe.page import Page
 from rafka.observe.topic_labels import OTHER
 
 
-@attrs.define
+@mutable(eq=True)
 class _TopicLag:
     """One group's lag in the partitions of one topic, as far as it is known."""
 
-    records: list[int] = attrs.field(factory=list)
-    measured: list[OffsetLag] = attrs.field(factory=list)
+    records: list[int] = field(factory=list)
+    measured: list[OffsetLag] = field(factory=list)
     unknown: int = 0
 
 

@@ -17,8 +17,6 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
-import attrs
-
 from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.api.produce_response import ProduceResponse
 from rafka.core.effects import Effect, Reply
@@ -31,6 +29,7 @@ from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.record.compression import ZSTD
 from rafka.core.recording.frozen import unwrapped
 from rafka.core.replication.partition import Partition
+from rafka.core.shape import field, mutable
 from rafka.core.types import Buffer, ConnId, MonoNs, Now, Uuid, request_id
 from rafka.net.compression import Compression
 
@@ -118,7 +117,7 @@ class TraceSampler:
             return b""
 
 
-@attrs.define(eq=False)
+@mutable
 class _TracedBatch:
     """A traced batch without a response. topic: its name or id in the request."""
 
@@ -127,7 +126,7 @@ class _TracedBatch:
     parents: dict[int, int]
     attributes: dict[str, str | int]
     queue: TimedStep
-    marks: list[tuple[int, tuple[int, int, int]]] = attrs.field(factory=list)
+    marks: list[tuple[int, tuple[int, int, int]]] = field(factory=list)
     """The times at which the partition's written, durable or committed offset changed, with these offsets."""
 
     def mark(self, now_ns: int) -> None:

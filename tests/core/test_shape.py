@@ -1,11 +1,12 @@
 import copy
+import inspect
 import pickle
-from typing import ClassVar
+from typing import ClassVar, Generic, TypeVar
 
 import attrs
 import pytest
 
-from rafka.core.shape import value
+from rafka.core.shape import evolve, field, mutable, value
 
 
 @value
@@ -131,3 +132,103 @@ def test_attrs_knows_a_value_as_its_own():
     assert attrs.asdict(Point(1, 2)) == {"x": 1, "y": 2}
     assert attrs.evolve(Derived(1), y=5) == Derived(1, 5)
     assert (Point.__qualname__, Point.__module__, Point.__slots__) == ("Point", __name__, ("x", "y"))
+
+
+T = TypeVar("T")
+
+
+def queues(shape, describe):
+    """Define the same two classes with our decorator or with that of attrs."""
+
+    @shape
+    class Queue(Generic[T]):
+        KIND: ClassVar[str] = "queue"
+        UNIT: "ClassVar[str]" = "items"
+        name: str
+        room: int = describe(init=False)
+        items: list[T] = describe(factory=list)
+        secret: str = describe(default="hidden", repr=False)
+        reads: int = describe(default=0, eq=False)
+        waiters: list[int] = describe(factory=list, init=False)
+        is_open: bool = describe(default=True, init=False)
+
+        def __attrs_post_init__(self):
+            self.room = 3 - len(self.items)
+
+    @shape
+    class Urgent(Queue):
+        level: int = 1
+
+    return Queue, Urgent
+
+
+@pytest.mark.parametrize("eq", [False, True])
+@pytest.mark.parametrize("which", [0, 1])
+def test_a_mutable_class_behaves_as_attrs_makes_it(eq, which):
+    def behaviour(kind):
+        one, other = kind("a", [1], reads=5), kind(name="a", items=[1])
+        return (
+            repr(one).rpartition(".")[2],
+            attrs.asdict(one),
+            (one == other, one == kind("a", [1], "known"), kind.__hash__ is None, hasattr(one, "__dict__")),
+            (kind("a").items is kind("a").items, one.waiters is other.waiters),
+            (kind.__match_args__, list(inspect.signature(kind).parameters), kind.KIND, kind.UNIT),
+            [(it.name, it.default, it.init, it.eq, it.repr, it.type) for it in attrs.fields(kind)],
+            attrs.astuple(evolve(one, items=[])),
+            attrs.astuple(copy.deepcopy(one)),
+        )
+
+    ours, theirs = queues(mutable(eq=eq), field), queues(attrs.define(eq=eq), attrs.field)
+    assert behaviour(ours[which]) == behaviour(theirs[which])
+
+
+@mutable
+class Link:
+    _next: object = None
+
+
+@mutable(repr=False)
+class Login:
+    password: str
+
+
+def test_a_mutable_object_has_an_identity_and_may_refer_to_itself():
+    link = Link(_next=1)
+    assert link != Link(1)
+    link._next = link
+    assert repr(link) == "Link(_next=...)"
+    thawed = pickle.loads(pickle.dumps(link))
+    assert thawed._next in {thawed}
+    assert "hunter2" not in repr(Login("hunter2"))
+
+
+def test_a_subclass_may_be_the_first_to_use_the_initializer():
+    queue, _ = queues(mutable, field)
+
+    class Named(queue):
+        def __init__(self):
+            super().__init__("named")
+
+    assert (Named().name, Named().room, queue("b").name) == ("named", 3, "b")
+
+
+def test_fields_of_both_kinds_may_share_a_class():
+    @mutable
+    class Mixed:
+        ours: list[int] = field(factory=list)
+        theirs: list[int] = attrs.field(factory=list)
+        short: list[int] = attrs.Factory(list)
+
+    assert attrs.astuple(Mixed()) == ([], [], [])
+
+
+def test_mistakes_in_fields_are_refused():
+    with pytest.raises(TypeError, match="a field without a default follows one with a default"):
+
+        @mutable
+        class Wrong:
+            first: list[int] = field(factory=list)
+            second: int
+
+    with pytest.raises(TypeError, match="unexpected keyword argument 'z'"):
+        evolve(Point(1), z=2)

@@ -7,6 +7,7 @@ import attrs
 import pytest
 
 import rafka
+from rafka.core.shape import evolve
 from tools.native import support
 from tools.native.expand import UnsupportedSource, expand_all
 from tools.native.modules import PATHS
@@ -50,6 +51,22 @@ def test_an_expanded_class_behaves_as_attrs_makes_it(monkeypatch, is_expanded):
     assert attrs.astuple(attrs.evolve(queue("a", items=[1]), limit=9)) == ("A", 9, [1], 8)
     assert queue("a") == queue("A") != queue("b")
     assert queue("a").items is not queue("a").items
+
+
+@pytest.mark.parametrize("is_expanded", [False, True])
+@pytest.mark.parametrize(("options", "is_equal"), [("", False), ("(repr=False)", False), ("(eq=True)", True)])
+def test_an_expanded_mutable_class_behaves_as_its_source(monkeypatch, is_expanded, options, is_equal):
+    monkeypatch.setitem(sys.modules, "rafka._support", support)
+    monkeypatch.setattr(rafka, "_support", support, raising=False)
+    source = (
+        f"from rafka.core.shape import field, mutable\n\n\n@mutable{options}\n"
+        "class Queue:\n    _limit: int = 3\n    items: list[int] = field(factory=list)\n"
+    )
+    names = {}
+    exec(expand_all({"a.py": source}, ["a.py"])["a.py"] if is_expanded else source, names)
+    queue = names["Queue"]
+    assert attrs.astuple(evolve(queue(_limit=9), items=[1])) == (9, [1])
+    assert (queue() == queue()) is is_equal
 
 
 @pytest.mark.parametrize(

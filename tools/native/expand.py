@@ -1,6 +1,7 @@
 """Rewrites a module so that mypyc makes native code of it. Every line keeps its number, for tracebacks.
 
-    @value, @attrs.define       a plain class with its `__init__` written out; its fields become C fields
+    @value, @mutable            a plain class with its `__init__` written out; its fields become C fields
+    @attrs.define               the same
     name = module.function      in a class: a method that calls the function, since a C function does not bind
     NAME = constant             Final, which makes it a C variable; likewise `A, B = 0, 1` and `A, B = range(2)`
     STRUCT.pack(a, b)           a C function for that format (`structs.py`)
@@ -8,7 +9,7 @@
     x in (*a, *b)               the same with a call around the tuple, since mypyc crashes on it
     except A as e, B as e       a name for each, since mypyc would check every `e` against A
 
-New code goes onto the lines of decorators and the blank lines around a class. An option of attrs that is not
+New code goes onto the lines of decorators and the blank lines around a class. An option that is not
 handled here fails the build.
 """
 
@@ -26,6 +27,8 @@ SUPPORT = "_support"
 Edit = tuple[int, int, int, bytes]
 """A line, two columns and the text to put between them."""
 TYPE_FACTORIES = {"TypeVar", "NewType", "ParamSpec"}
+HAS_EQUALITY = {"value": "True", "mutable": "False", "attrs.define": "True"}
+"""The decorators of classes, and the default of their option `eq`."""
 
 
 class UnsupportedSource(Exception):
@@ -217,15 +220,11 @@ def _expand_class(cls: ast.ClassDef, lines: list[str]) -> None:
     if not cls.decorator_list:
         return
     decorator, *more = cls.decorator_list
-    if (
-        more
-        or _called(decorator) not in ("value", "attrs.define")
-        or any("Generic[" not in one for one in bases)
-    ):
+    if more or _called(decorator) not in HAS_EQUALITY or any("Generic[" not in one for one in bases):
         raise UnsupportedSource(
-            f"line {cls.lineno}: only @value and @attrs.define without a base can be compiled"
+            f"line {cls.lineno}: only @value, @mutable and @attrs.define without a base can be compiled"
         )
-    if _options(decorator, {"eq", "repr"}).get("eq") != "False":
+    if _options(decorator, {"eq", "repr"}).get("eq", HAS_EQUALITY[_called(decorator)]) == "True":
         bases.insert(0, f"{SUPPORT}.NativeValue")
     fields = [
         one
@@ -257,9 +256,10 @@ def _initializer(cls: ast.ClassDef, fields: list[ast.AnnAssign], lines: list[str
         options = {} if field.value is None else {"default": ast.unparse(field.value)}
         if "attrs.Factory" in options.get("default", ""):
             raise UnsupportedSource(f"line {field.lineno}: write attrs.field(factory=...)")
-        if _called(field.value) == "attrs.field":
+        if _called(field.value) in ("field", "attrs.field"):
             options = _options(field.value, {"default", "factory", "init", "repr"})
-        factory, argument = options.get("factory") or factories.get(name), name.lstrip("_")
+        factory = options.get("factory") or factories.get(name)
+        argument = name.lstrip("_") if _called(cls.decorator_list[0]) == "attrs.define" else name
         default = options.get("default")
         if factory:
             default = (

@@ -2,10 +2,6 @@
 
 from typing import TYPE_CHECKING, Any, ClassVar, Final, final  # noqa: F401
 
-import attrs
-
-from rafka.core.shape import _equal, _text
-
 if TYPE_CHECKING:
     from mypy_extensions import mypyc_attr  # noqa: F401
     from rafka._structs import *  # noqa: F403 – the stub that the build writes
@@ -23,14 +19,21 @@ class NativeValue:
     """The base of compiled classes that compare by their fields."""
 
     def __eq__(self, other: object) -> Any:
-        return _equal(self, other) if type(other) is type(self) else NotImplemented
+        if type(other) is not type(self):
+            return NotImplemented
+        return all(getattr(self, name) == getattr(other, name) for name in _arguments(self))
 
     def __repr__(self) -> str:
-        return _text(self)
+        fields = ", ".join([f"{name}={getattr(self, name)!r}" for name in _arguments(self)])
+        return f"{type(self).__qualname__}({fields})"
 
     def __copy__(self) -> Any:
-        original: Any = self
-        return attrs.evolve(original)
+        kind: Any = type(self)
+        return kind(*[getattr(self, name) for name in _arguments(self)])
+
+
+def _arguments(instance: Any) -> Any:
+    return instance.__match_args__
 
 
 class NativeFields:
@@ -42,6 +45,8 @@ class NativeFields:
 
     def __get__(self, instance: object, owner: object) -> object:
         if self._found is None:
+            import attrs
+
             fields = {name: attrs.field(init=is_taken) for name, is_taken in self._fields.items()}
             made: Any = attrs.make_class("Fields", fields)
             self._found = made.__attrs_attrs__

@@ -8,8 +8,7 @@ from typing import Any
 import click
 
 from rafka.cli.command import Command
-from rafka.cli.node.run import read_pairs
-from rafka.cli.options import with_bootstrap, with_json, with_new_topic
+from rafka.cli.options import read_pairs, with_bootstrap, with_json, with_new_topic
 from rafka.cli.terminal.output import show_json
 
 

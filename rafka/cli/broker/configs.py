@@ -7,8 +7,7 @@ import click
 
 from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.errors import check
-from rafka.cli.node.run import read_pairs
-from rafka.cli.options import F, suggested, with_settings
+from rafka.cli.options import F, read_pairs, suggested, with_settings
 from rafka.cli.terminal.output import show_json, show_table
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResourceResult, DescribeConfigsResponse

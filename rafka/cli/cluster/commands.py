@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 import click
 
 from rafka.cli.lazy import LazyGroup
-from rafka.cli.options import with_json, with_settings
+from rafka.cli.options import read_pairs, with_json, with_settings
 from rafka.core.errors import RafkaError
 
 if TYPE_CHECKING:
@@ -71,7 +71,6 @@ def up(
 ) -> None:
     """Start a new cluster, or the stopped nodes of an existing one, and print the bootstrap servers."""
     from rafka.cli.cluster.processes import STOPPED, locked, read
-    from rafka.cli.node.run import read_pairs
 
     directory = directory.absolute()
     given = dict(read_pairs(pairs, "--set"))

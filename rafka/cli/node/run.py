@@ -12,7 +12,7 @@ import click
 from rafka.cli.build_info import about
 from rafka.cli.command import Command
 from rafka.cli.lazy import load
-from rafka.cli.options import DEFAULT_BOOTSTRAP, refuse_idle, with_settings
+from rafka.cli.options import DEFAULT_BOOTSTRAP, read_pairs, refuse_idle, with_settings
 from rafka.cli.settings.sources import read_settings, with_config
 from rafka.cli.web.run_options import console_of, with_console
 from rafka.core.config.security.sasl import INITIAL_USERS
@@ -286,15 +286,6 @@ def check_address(option: str, text: str, *, needs_host: bool = True) -> None:
         split_address(f"*{text}" if text.startswith(":") and not needs_host else text)
     except ValueError as error:
         raise click.BadParameter(f"{text!r} is not host:port", param_hint=option) from error
-
-
-def read_pairs(pairs: Iterable[str], option: str) -> Iterator[tuple[str, str]]:
-    """Split each KEY=VALUE at its first equals sign; raise a usage error when there is none."""
-    for pair in pairs:
-        key, equals, text = pair.partition("=")
-        if not (key and equals):
-            raise click.BadParameter(f"{pair!r} is not KEY=VALUE", param_hint=option)
-        yield key, text
 
 
 def _warn(log_level: str, log_format: str, sentence: str) -> None:

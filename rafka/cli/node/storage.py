@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 import click
 
 from rafka.cli.command import Command
-from rafka.cli.node.run import read_pairs, with_add_scram
-from rafka.cli.options import with_json, with_settings
+from rafka.cli.node.run import with_add_scram
+from rafka.cli.options import read_pairs, with_json, with_settings
 from rafka.cli.settings.sources import read_settings, with_config
 from rafka.cli.terminal.output import show_json
 from rafka.core.errors import ConfigError

@@ -7,7 +7,7 @@ import click
 
 from rafka.cli.command import CommandGroup
 from rafka.cli.network import credentials
-from rafka.cli.options import with_bootstrap, with_json
+from rafka.cli.options import read_pairs, with_bootstrap, with_json
 from rafka.cli.terminal.output import show_json, show_table
 from rafka.core.errors import RafkaError
 
@@ -82,7 +82,6 @@ def streams() -> None:
 def run(*, target: str, name: str | None, pairs: tuple[str, ...], bootstrap: str, **options: Any) -> None:
     """Run a topology, exactly once. All instances of one name share its tasks, on any number of machines."""
     _, name = _load(target, name)
-    from rafka.cli.node.run import read_pairs
     from rafka.client.settings import NUMBERS
     from rafka.streams.runtime.engine.settings import STREAMS_OPTIONS
     from rafka.streams.runtime.workers import log_to_stderr, run_workers

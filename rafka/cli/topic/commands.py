@@ -7,8 +7,7 @@ from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.errors import check
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.retry import answer_ms, until_ready
-from rafka.cli.node.run import read_pairs
-from rafka.cli.options import suggested, with_broker, with_new_topic
+from rafka.cli.options import read_pairs, suggested, with_broker, with_new_topic
 from rafka.cli.terminal.output import show_json, uuid_text
 from rafka.cli.topic.requests import create_topic, delete_topics
 from rafka.client.network.topology import metadata_request

@@ -8,11 +8,9 @@ Source: Kafka's `ConsumerRebalanceListener`.
 from collections.abc import Callable
 from typing import TypeAlias, TypeVar
 
-import attrs
-
 from rafka.client.offsets import TopicPartition
 from rafka.core.errors import ConfigError
-from rafka.core.shape import value
+from rafka.core.shape import field, mutable, value
 
 
 @value
@@ -72,14 +70,14 @@ def callbacks_of(
     return callbacks
 
 
-@attrs.define(eq=False)
+@mutable
 class CallbackQueue:
     """The callbacks that are due. kinds: the notices that the user has a callback for."""
 
     kinds: tuple[type[Notice], ...] = ()
     is_running: bool = False
     _due: Notice | None = None
-    _revoked: set[TopicPartition] = attrs.field(factory=set)
+    _revoked: set[TopicPartition] = field(factory=set)
     """The partitions that need no further revocation callback."""
 
     @property

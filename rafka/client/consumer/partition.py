@@ -3,12 +3,10 @@
 from collections import deque
 from collections.abc import Iterable
 
-import attrs
-
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.offsets import Position, TopicPartition
 from rafka.core.record.builder import Record
-from rafka.core.shape import value
+from rafka.core.shape import field, mutable, value
 from rafka.core.types import MonoNs, Now
 
 
@@ -25,7 +23,7 @@ class ConsumerRecord:
     headers: tuple[tuple[str, bytes | None], ...]
 
 
-@attrs.define(eq=False)
+@mutable
 class AssignedPartition:
     """The consumer's state of one partition.
 
@@ -39,7 +37,7 @@ class AssignedPartition:
     position: int | None = None
     safe: int | None = None
     next_fetch: int | None = None
-    records: deque[Record] = attrs.field(factory=deque)
+    records: deque[Record] = field(factory=deque)
     version: int = 0
     reset: int | None = None
     ignores_committed: bool = False
@@ -51,7 +49,7 @@ class AssignedPartition:
     failures: int = 0
     high_watermark: int = -1
     """The high watermark of the last fetch response; -1 before the first."""
-    epochs: list[tuple[int, int]] = attrs.field(factory=list)
+    epochs: list[tuple[int, int]] = field(factory=list)
     """First offset and leader epoch of each run of records fetched since the last seek: one per leader."""
     validated_epoch: int = -1
     """The epoch of the last leader whose log is known to match up to `next_fetch`."""

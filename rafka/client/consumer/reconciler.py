@@ -6,16 +6,15 @@ Each round ends with an `Assigned`, even an empty one.
 
 from collections.abc import Callable
 
-import attrs
-
 from rafka.client.consumer.callbacks import Assigned, CallbackQueue, Revoked
 from rafka.client.group.heartbeats import HeartbeatMembership
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
+from rafka.core.shape import field, mutable
 from rafka.core.types import Now
 
 
-@attrs.define(eq=False)
+@mutable
 class AssignmentReconciler:
     """Moves a consumer to its target. revoke: stops reading partitions, and returns their commit; add: starts."""
 
@@ -23,7 +22,7 @@ class AssignmentReconciler:
     listener: CallbackQueue
     revoke: Callable[[list[TopicPartition], Now], Pending[None]]
     add: Callable[[Assigned], None]
-    _revoking: list[TopicPartition] = attrs.field(factory=list)
+    _revoking: list[TopicPartition] = field(factory=list)
     """The surplus at the start of the round. The target may change again meanwhile."""
     _commit: Pending[None] | None = None
 

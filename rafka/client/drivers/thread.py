@@ -14,13 +14,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, TypeVar, cast
 
-import attrs
-
 from rafka.client.drivers.base import NEVER, ClientDriver
 from rafka.client.drivers.system import now
 from rafka.client.machine import DrivenMachine
 from rafka.client.network.network_client import MS
 from rafka.client.outputs import Pending
+from rafka.core.shape import field, mutable
 from rafka.core.types import Buffer, MonoNs
 
 T = TypeVar("T")
@@ -33,7 +32,7 @@ NEXT_AFTER_MS = 2_000
 SocketAddress = tuple[socket.AddressFamily, tuple[Any, ...]]
 
 
-@attrs.define(eq=False)
+@mutable
 class SocketLink:
     """A connection, or an attempt to connect.
 
@@ -48,7 +47,7 @@ class SocketLink:
     is_connected: bool = False
     is_ending: bool = False
     give_up_at: MonoNs = NEVER
-    unsent: deque[memoryview] = attrs.field(factory=deque)
+    unsent: deque[memoryview] = field(factory=deque)
 
 
 class ThreadDriver(ClientDriver):

@@ -4,10 +4,9 @@ from collections import deque
 from enum import Enum
 from typing import Protocol
 
-import attrs
-
 from rafka.client.errors import ClientError
 from rafka.core.message import Message
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
 from rafka.net.kafka.client_session import ClientSession
 
@@ -19,7 +18,7 @@ class ResponseHandler(Protocol):
         """Handle a request's response or error. Called once, and never from within `ask`."""
 
 
-@attrs.define(eq=False)
+@mutable
 class InFlightRequest:
     """One request. due: its deadline; answer, error: its outcome, once it is complete."""
 
@@ -46,7 +45,7 @@ class LinkState(Enum):
     READY = "requests go out at once"
 
 
-@attrs.define(eq=False)
+@mutable
 class BrokerLink:
     """One connection. due: the time to connect (WAITING), or the timeout of the setup."""
 
@@ -56,11 +55,11 @@ class BrokerLink:
     due: MonoNs
     connection: ClientSession
     state: LinkState = LinkState.WAITING
-    waiting: deque[InFlightRequest] = attrs.field(factory=deque)
+    waiting: deque[InFlightRequest] = field(factory=deque)
     """The requests to send once the link is ready."""
-    in_flight: deque[InFlightRequest] = attrs.field(factory=deque)
+    in_flight: deque[InFlightRequest] = field(factory=deque)
     """The sent requests, oldest first, which is the order of their responses."""
-    unsent: list[bytes] = attrs.field(factory=list)
+    unsent: list[bytes] = field(factory=list)
     """Bytes for the next Transmit."""
     is_logging_in: bool = False
     throttled_until: MonoNs = MonoNs(0)

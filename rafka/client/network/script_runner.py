@@ -2,20 +2,19 @@
 
 from typing import Any, Final, Generic, TypeVar
 
-import attrs
-
 from rafka.client.errors import ClientError, TimedOut
 from rafka.client.network.link import InFlightRequest
 from rafka.client.network.network_client import MS, NetworkClient
 from rafka.client.outputs import ClientOutbox, Pending
 from rafka.client.script import Sleep, Step, Steps, Until
 from rafka.core.errors import RafkaError
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
 
 T = TypeVar("T")
 
 
-@attrs.define(eq=False)
+@mutable
 class RunningScript(Generic[T]):
     """A running script. pending: its result; due: its deadline."""
 
@@ -25,7 +24,7 @@ class RunningScript(Generic[T]):
     due: MonoNs
     wakes_at: MonoNs | None = None
     until: Until | None = None
-    calls: list[InFlightRequest] = attrs.field(factory=list)
+    calls: list[InFlightRequest] = field(factory=list)
     missing: int = 0
     is_list: bool = False
     last_error: ClientError | None = None

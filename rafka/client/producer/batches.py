@@ -3,8 +3,6 @@
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 
-import attrs
-
 from rafka.client.errors import check
 from rafka.client.outputs import Pending
 from rafka.client.script import Steps, call
@@ -14,6 +12,7 @@ from rafka.core.api.init_producer_id_response import InitProducerIdResponse
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import Codecs
 from rafka.core.record.reader import TIMES
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
 
 SEQUENCES = 1 << 31
@@ -93,7 +92,7 @@ def record_of(
     return Record(key, value, pairs, timestamp)
 
 
-@attrs.define(eq=False)
+@mutable
 class ProducerBatch:
     """A batch of one partition.
 
@@ -104,8 +103,8 @@ class ProducerBatch:
     number: tuple[int, ...]
     created: MonoNs
     due: MonoNs
-    records: list[Record] = attrs.field(factory=list)
-    deliveries: list[Delivery] = attrs.field(factory=list)
+    records: list[Record] = field(factory=list)
+    deliveries: list[Delivery] = field(factory=list)
     size_bytes: int = 0
     sequence: int = -1
     is_sealed: bool = False
@@ -142,7 +141,7 @@ class ProducerBatch:
         return parts[0], parts[1]
 
 
-@attrs.define(eq=False)
+@mutable
 class BatchQueue:
     """The unsettled batches of one partition. batches: waiting, oldest first; in_flight: sent, oldest first.
 
@@ -152,8 +151,8 @@ class BatchQueue:
 
     topic: str
     partition: int
-    batches: deque[ProducerBatch] = attrs.field(factory=deque)
-    in_flight: list[ProducerBatch] = attrs.field(factory=list)
+    batches: deque[ProducerBatch] = field(factory=deque)
+    in_flight: list[ProducerBatch] = field(factory=list)
     identity: ProducerIdentity = NO_IDENTITY
     """The producer id and epoch of its sequence numbers."""
     must_renew: bool = True

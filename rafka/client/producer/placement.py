@@ -2,8 +2,6 @@
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-import attrs
-
 from rafka.client.errors import RETRIABLE, BrokerError, ClientError, TimedOut, known
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.network.topology import TopicLeaders
@@ -11,10 +9,11 @@ from rafka.client.outputs import Pending
 from rafka.client.producer.batches import Delivery
 from rafka.core.machine import Entropy
 from rafka.core.record.builder import Record
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
 
 
-@attrs.define(eq=False)
+@mutable
 class UnplacedRecord:
     """A record that waits for metadata. partition: as requested; due: its deadline; number: its order of arrival."""
 
@@ -66,7 +65,7 @@ def resolved(
             cluster.topology.topics.pop(topic, None)  # the next record fetches fresh metadata
 
 
-@attrs.define(eq=False)
+@mutable
 class Flush:
     """A flush that waits for all records up to `last_record`. last_batch: None until each of them is in a batch."""
 
@@ -79,7 +78,7 @@ class Flush:
         return any(records[0].number <= self.last_record for records in unplaced.values())
 
 
-@attrs.define(eq=False)
+@mutable
 class StickyPartitioner:
     """Sends records without a key to one partition of a topic until a batch's worth of bytes went there.
 
@@ -88,7 +87,7 @@ class StickyPartitioner:
 
     batch_bytes: int
     entropy: Entropy
-    _chosen: dict[str, tuple[int, int]] = attrs.field(factory=dict)
+    _chosen: dict[str, tuple[int, int]] = field(factory=dict)
     """By topic: the partition, and how many bytes are still to go there."""
 
     def choose(self, topic: TopicLeaders, size_bytes: int) -> int:

@@ -3,14 +3,13 @@
 from collections.abc import Mapping
 from typing import Literal
 
-import attrs
-
 from rafka.client.errors import ClientError, TransactionAborted
 from rafka.client.offsets import ConsumedOffsets, Position, TopicPartition
 from rafka.client.outputs import Pending
+from rafka.core.shape import field, mutable
 
 
-@attrs.define(eq=False)
+@mutable
 class ProducerTransaction:
     """A transaction of a producer.
 
@@ -20,10 +19,10 @@ class ProducerTransaction:
     state: Literal["open", "unknown", "committed", "aborted"] = "open"
     failure: TransactionAborted | None = None
     """The first reason for which it cannot commit."""
-    offsets: list[ConsumedOffsets] = attrs.field(factory=list, repr=False)
-    is_ending: bool = attrs.field(default=False, repr=False)
+    offsets: list[ConsumedOffsets] = field(factory=list, repr=False)
+    is_ending: bool = field(default=False, repr=False)
     """Whether the application has asked for a commit or an abort."""
-    outcome: Pending[None] = attrs.field(factory=Pending, repr=False)
+    outcome: Pending[None] = field(factory=Pending, repr=False)
     """Succeeds only for a commit."""
 
     def add_offsets(self, group_id: str, offsets: Mapping[TopicPartition, int]) -> None:

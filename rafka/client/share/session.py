@@ -10,8 +10,6 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-import attrs
-
 from rafka.client.consumer.completed_fetch import records_from
 from rafka.client.consumer.fetcher import FETCH_LANE
 from rafka.client.errors import BrokerError, ClientError, CommitFailed, Unsupported, is_retriable
@@ -34,6 +32,7 @@ from rafka.core.errors import CorruptRecord
 from rafka.core.grouping import grouped
 from rafka.core.message import Message
 from rafka.core.record.compression import Codecs
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now, Uuid
 
 OPEN: Final = 0
@@ -42,7 +41,7 @@ EPOCH_MAX: Final = (1 << 31) - 1
 PATIENCE_MS: Final = 1_000
 
 
-@attrs.define(eq=False)
+@mutable
 class LockedRecord:
     """An acquired record. incarnation: of its session; expires: no earlier than its lock on the broker."""
 
@@ -57,7 +56,7 @@ class LockedRecord:
         return self.expires <= now.mono or self.incarnation != self.session.incarnation
 
 
-@attrs.define(eq=False)
+@mutable
 class QueuedAcknowledgement:
     """The acknowledgement of the offsets `first` to `last`. locked: None if the application never saw them."""
 
@@ -66,15 +65,15 @@ class QueuedAcknowledgement:
     last: int
     kind: AcknowledgeKind
     locked: LockedRecord | None = None
-    result: Pending[None] = attrs.field(factory=Pending)
+    result: Pending[None] = field(factory=Pending)
 
 
-@attrs.define(eq=False)
+@mutable
 class ShareInbox:
     """The results of all sessions. error: for the next poll to raise; failure: for the next commit."""
 
     out: ClientOutbox
-    records: deque[LockedRecord] = attrs.field(factory=deque)
+    records: deque[LockedRecord] = field(factory=deque)
     error: ClientError | None = None
     failure: CommitFailed | None = None
 
@@ -87,7 +86,7 @@ class ShareInbox:
             self.failure = self.failure or failure
 
 
-@attrs.define(eq=False)
+@mutable
 class ShareSessionClient:
     """The session with one node. incarnation: the number of sessions that have ended; retry_at: of the next fetch."""
 
@@ -107,9 +106,9 @@ class ShareSessionClient:
     """From when the request in flight no longer holds up the fetches from other brokers."""
     _epoch: int = OPEN
     _failures: int = 0
-    _partitions: dict[tuple[Uuid, int], TopicPartition] = attrs.field(factory=dict)
-    _queued: deque[QueuedAcknowledgement] = attrs.field(factory=deque)
-    _sent: list[QueuedAcknowledgement] = attrs.field(factory=list)
+    _partitions: dict[tuple[Uuid, int], TopicPartition] = field(factory=dict)
+    _queued: deque[QueuedAcknowledgement] = field(factory=deque)
+    _sent: list[QueuedAcknowledgement] = field(factory=list)
 
     @property
     def is_closed(self) -> bool:

@@ -12,8 +12,6 @@ from bisect import bisect_right
 from collections import deque
 from operator import attrgetter
 
-import attrs
-
 from rafka.core.config import LogConfig
 from rafka.core.errors import ErrorCode
 from rafka.core.events import DiskEvent
@@ -31,7 +29,7 @@ from rafka.core.machine import Outbox
 from rafka.core.record.batch import Batch
 from rafka.core.record.encryption import NO_KEYS
 from rafka.core.script import StartedScript
-from rafka.core.shape import value
+from rafka.core.shape import mutable, value
 from rafka.core.types import NO_ANSWER, Buffer, File, Now, Token, Uuid
 
 NEVER = 1 << 63
@@ -68,7 +66,7 @@ class RollLimits:
     last_offset_max: int
 
 
-@attrs.define(eq=False)
+@mutable
 class RecoveryPoint:
     """The state of a segment when it reached `end_offset`.
 

@@ -21,6 +21,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Sequence
+from functools import cached_property
 from typing import Any, Final, Generic, TypeVar, cast
 
 from rafka.core.errors import LocalProtocolError, RemoteProtocolError
@@ -42,26 +43,28 @@ _ENCODERS: dict[tuple[type[Message], int], object] = {}
 
 
 class Codec(Generic[M]):
-    """The compiled codec of one class at one version.
+    """The codec of one class at one version. Each direction is compiled at first use: most processes need one."""
 
-    decode(buf, pos): the message that starts at pos and the position after it; records stay views of buf.
-    encode(message, out): append the message to out.
-    Raises: RemoteProtocolError from decode, LocalProtocolError from encode.
-    """
+    def __init__(self, cls: type[M], version: int) -> None:
+        self._cls = cls
+        self._version = version
 
-    __slots__ = ("decode", "encode")
+    @cached_property
+    def decode(self) -> Callable[[Buffer, int], tuple[M, int]]:
+        """A function of `buf` and `pos` that returns the message at `pos` and the position after it.
 
-    def __init__(
-        self,
-        decode: Callable[[Buffer, int], tuple[M, int]],
-        encode: Callable[[M, bytearray], None],
-    ) -> None:
-        self.decode = decode
-        self.encode = encode
+        Records stay views of `buf`. It raises RemoteProtocolError.
+        """
+        return _guarded_decode(self._cls, self._version)
+
+    @cached_property
+    def encode(self) -> Callable[[M, bytearray], None]:
+        """A function that appends a message to a bytearray. It raises LocalProtocolError."""
+        return _guarded_encode(self._cls, self._version)
 
 
 def codec(cls: type[M], version: int) -> Codec[M]:
-    """Return the codec of cls at version, compiled at the first call.
+    """Return the codec of cls at version.
 
     Raises: LocalProtocolError if cls has no such version.
     """
@@ -69,7 +72,7 @@ def codec(cls: type[M], version: int) -> Codec[M]:
     if found is None:
         if version not in cls.VERSIONS:
             raise LocalProtocolError(f"{cls.__name__} has no version {version}")
-        found = _CODECS[cls, version] = Codec(_guarded_decode(cls, version), _guarded_encode(cls, version))
+        found = _CODECS[cls, version] = Codec(cls, version)
     return found
 
 

@@ -14,8 +14,6 @@ from collections.abc import Callable, Mapping, Sequence
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
-import attrs
-
 from rafka.core.api import APIS
 from rafka.core.api.create_topics_request import CreateTopicsRequest
 from rafka.core.api.find_coordinator_response import FindCoordinatorResponse
@@ -40,6 +38,7 @@ from rafka.core.metadata.producer_ids import ProducerIds
 from rafka.core.metadata.topics.auto_creation import describe_automatic
 from rafka.core.metadata.topics.descriptions import describe_topic_partitions, metadata
 from rafka.core.metadata.write_errors import not_controller, refused
+from rafka.core.shape import field, mutable
 from rafka.core.stored.topic_record import TopicRecord
 from rafka.core.types import ZERO_UUID, MonoNs, NodeId, Now, Uuid
 
@@ -97,7 +96,7 @@ _NEED_SESSIONS: Final = ("BrokerRegistration", "BrokerHeartbeat")
 """The handlers that also take the broker sessions and the time."""
 
 
-@attrs.define(eq=False)
+@mutable
 class Controller:
     """The controller of one node.
 
@@ -122,15 +121,15 @@ class Controller:
     is_active: bool = True
     leader_id: int = -1
     voters: tuple[int, ...] = ()
-    wanted: list[Message] = attrs.field(factory=list)
+    wanted: list[Message] = field(factory=list)
     replaced: tuple[int, ...] = ()
-    bootstrap_users: list[Message] = attrs.field(factory=list)
+    bootstrap_users: list[Message] = field(factory=list)
     """The credentials with which the data directory was formatted."""
-    heartbeats: Heartbeats = attrs.field(init=False)
+    heartbeats: Heartbeats = field(init=False)
     _balance_at: int | None = None
     _unclean_at: int | None = None
     _heal_at: int | None = None
-    _producer_ids: ProducerIds = attrs.field(factory=ProducerIds)
+    _producer_ids: ProducerIds = field(factory=ProducerIds)
 
     def __attrs_post_init__(self) -> None:
         assert self.image.node_id == self.node_id, "an image is one node's"

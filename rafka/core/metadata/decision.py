@@ -3,15 +3,13 @@
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final
 
-import attrs
-
 from rafka.core.client_identity import FORWARDED_CLIENT, ClientIdentity
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import Entropy
 from rafka.core.message import Message
 from rafka.core.metadata.image import Image
-from rafka.core.shape import value
+from rafka.core.shape import field, mutable, value
 from rafka.core.types import NodeId
 
 if TYPE_CHECKING:
@@ -53,9 +51,9 @@ class ControllerContext:
     client: ClientIdentity = FORWARDED_CLIENT
     wall_ms: int = 0
     allowance: "MutationAllowance | None" = None
-    tenant_partitions: dict[str, int] = attrs.field(factory=dict)
+    tenant_partitions: dict[str, int] = field(factory=dict)
     """The partitions of each limited tenant, with those that this request adds."""
-    tenant_entries: dict[str, int] = attrs.field(factory=dict)
+    tenant_entries: dict[str, int] = field(factory=dict)
     """The same for the ACLs, quotas and groups with settings of the client's tenant."""
 
     def may_mutate(self, partitions: int) -> bool:
@@ -72,10 +70,10 @@ class ControllerResult:
 
     body: Message
     records: list[Message]
-    wanted: list[Message] = attrs.field(factory=list)
+    wanted: list[Message] = field(factory=list)
 
 
-@attrs.define
+@mutable(eq=True)
 class Refusal:
     """An error code with an optional message.
 

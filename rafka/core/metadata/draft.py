@@ -14,8 +14,6 @@ Source: the brokers "to add" and "to remove" of Kafka's
 
 from collections.abc import Iterator
 
-import attrs
-
 from rafka.core.config.resolve import topic_value
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.message import Message
@@ -29,22 +27,23 @@ from rafka.core.metadata.image import (
     changed_partition,
 )
 from rafka.core.metadata.nodes.directories import directory_for_new, is_online
+from rafka.core.shape import field, mutable
 from rafka.core.stored.broker_registration_change_record import BrokerRegistrationChangeRecord
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
 from rafka.core.types import Uuid
 
 
-@attrs.define(eq=False)
+@mutable
 class Draft:
     """One decision over an image. records: its records so far, in order."""
 
     image: Image
-    records: list[Message] = attrs.field(factory=list)
-    _partitions: dict[tuple[Uuid, int], PartitionImage] = attrs.field(factory=dict)
-    _brokers: dict[int, BrokerImage | None] = attrs.field(factory=dict)
+    records: list[Message] = field(factory=list)
+    _partitions: dict[tuple[Uuid, int], PartitionImage] = field(factory=dict)
+    _brokers: dict[int, BrokerImage | None] = field(factory=dict)
     """Changed brokers; None: unregistered."""
-    _settings: dict[tuple[int, str, str], str | None] = attrs.field(factory=dict)
+    _settings: dict[tuple[int, str, str], str | None] = field(factory=dict)
     """Changed settings by resource type, resource name and setting name; None: deleted."""
 
     def add(self, record: Message) -> None:

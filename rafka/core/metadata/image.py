@@ -15,8 +15,6 @@ Sources: KIP-631, KIP-858 (directories), KIP-966 (eligible leader replicas); Kaf
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final, TypeVar
 
-import attrs
-
 from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.cordoned import ALL, CORDONED, is_cordoned, names_of
 from rafka.core.config.inert import STORED_SETTINGS
@@ -29,7 +27,7 @@ from rafka.core.metadata.features import ELR_FEATURE
 from rafka.core.metadata.opaque_records import CONFIG, QUOTA, OpaqueRecords, apply_opaque, config_key
 from rafka.core.metadata.topics.names import unified
 from rafka.core.security.acl.index import AclIndex
-from rafka.core.shape import value
+from rafka.core.shape import evolve, field, mutable, value
 from rafka.core.stored.broker_registration_change_record import BrokerRegistrationChangeRecord
 from rafka.core.stored.clear_elr_record import ClearElrRecord
 from rafka.core.stored.config_record import ConfigRecord
@@ -101,13 +99,13 @@ class PartitionImage:
         return ZERO_UUID
 
 
-@attrs.define
+@mutable(eq=True)
 class TopicImage:
     """One topic. partitions: by index; the list grows as partitions are added."""
 
     name: str
     topic_id: Uuid
-    partitions: list[PartitionImage] = attrs.field(factory=list)
+    partitions: list[PartitionImage] = field(factory=list)
 
 
 @value
@@ -168,26 +166,26 @@ class ControllerImage:
     features: dict[str, tuple[int, int]]
 
 
-@attrs.define
+@mutable(eq=True)
 class MetadataDelta:
     """The changes to the image since the last `clear`.
 
     configured: names of topics, or "" for broker settings, which may change any topic's logs.
     """
 
-    created: list[tuple[TopicImage, int]] = attrs.field(factory=list)
+    created: list[tuple[TopicImage, int]] = field(factory=list)
     """Topic and index of each new partition."""
-    deleted: list[TopicImage] = attrs.field(factory=list)
-    configured: list[str] = attrs.field(factory=list)
-    led: list[tuple[TopicImage, int]] = attrs.field(factory=list)
+    deleted: list[TopicImage] = field(factory=list)
+    configured: list[str] = field(factory=list)
+    led: list[tuple[TopicImage, int]] = field(factory=list)
     """Topic and index of each partition whose leader, replicas or in-sync replicas were changed."""
-    unclean: list[tuple[TopicImage, int]] = attrs.field(factory=list)
+    unclean: list[tuple[TopicImage, int]] = field(factory=list)
     """The entries of `led` that may have had an unclean leader, even if the current leader is clean."""
-    brokers: list[int] = attrs.field(factory=list)
+    brokers: list[int] = field(factory=list)
     """Node id of each broker that registered, changed or left."""
-    quotas: bool = attrs.field(default=True, eq=False)
+    quotas: bool = field(default=True, eq=False)
     """Whether a client quota may have changed; its reader resets it."""
-    is_unseen: bool = attrs.field(default=True, eq=False)
+    is_unseen: bool = field(default=True, eq=False)
     """Whether the image has changed since the node last looked at these lists."""
 
     def clear(self) -> None:
@@ -196,7 +194,7 @@ class MetadataDelta:
             entries.clear()
 
 
-@attrs.define
+@mutable(eq=True)
 class Image:
     """The cluster as this node knows it. Only `apply` changes it.
 
@@ -207,36 +205,36 @@ class Image:
     node_id: NodeId
     static: Mapping[str, str]
     data_dir: str
-    topics: dict[str, TopicImage] = attrs.field(factory=dict)
-    topics_by_id: dict[Uuid, TopicImage] = attrs.field(factory=dict)
-    topic_configs: dict[str, dict[str, str]] = attrs.field(factory=dict)
+    topics: dict[str, TopicImage] = field(factory=dict)
+    topics_by_id: dict[Uuid, TopicImage] = field(factory=dict)
+    topic_configs: dict[str, dict[str, str]] = field(factory=dict)
     """Canonical overrides by topic; a topic without overrides has no entry."""
-    broker_configs: dict[str, dict[str, str]] = attrs.field(factory=dict)
+    broker_configs: dict[str, dict[str, str]] = field(factory=dict)
     """Dynamic broker settings by node id as text; "" for the cluster-wide default."""
-    group_configs: dict[str, dict[str, str]] = attrs.field(factory=dict)
-    client_metrics_configs: dict[str, dict[str, str]] = attrs.field(factory=dict)
-    tenant_configs: dict[str, dict[str, str]] = attrs.field(factory=dict)
+    group_configs: dict[str, dict[str, str]] = field(factory=dict)
+    client_metrics_configs: dict[str, dict[str, str]] = field(factory=dict)
+    tenant_configs: dict[str, dict[str, str]] = field(factory=dict)
     """Overrides by group, subscription and tenant, as they were recorded; their readers parse them."""
-    brokers: dict[int, BrokerImage] = attrs.field(factory=dict)
-    controllers: dict[int, ControllerImage] = attrs.field(factory=dict)
-    features: dict[str, int] = attrs.field(factory=dict)
+    brokers: dict[int, BrokerImage] = field(factory=dict)
+    controllers: dict[int, ControllerImage] = field(factory=dict)
+    features: dict[str, int] = field(factory=dict)
     """Finalized levels."""
     next_producer_id: int = 0
     """The first id that is in no block yet."""
-    producer_id_blocks: dict[int, int] = attrs.field(factory=dict, eq=False)
+    producer_id_blocks: dict[int, int] = field(factory=dict, eq=False)
     """The end of each broker's last block. Only the requesting process needs it, so snapshots omit it."""
-    carried: OpaqueRecords = attrs.field(factory=dict)
+    carried: OpaqueRecords = field(factory=dict)
     """Records that this version ignores but preserves for other nodes."""
-    acls: AclIndex = attrs.field(factory=AclIndex, eq=False)
-    colliding: dict[str, list[str]] = attrs.field(factory=dict)
+    acls: AclIndex = field(factory=AclIndex, eq=False)
+    colliding: dict[str, list[str]] = field(factory=dict)
     """Topics whose names have a dot or an underscore, by the name with all dots made underscores."""
     applied: int = 0
     """The number of applied records."""
     offset: int = -1
     """The offset of the last applied record; -1: none."""
-    changes: MetadataDelta = attrs.field(factory=MetadataDelta, eq=False)
-    _log_configs: dict[tuple[tuple[str, str], ...], LogConfig] = attrs.field(factory=dict, eq=False)
-    parsed_tenants: TenantsImage | None = attrs.field(default=None, eq=False)
+    changes: MetadataDelta = field(factory=MetadataDelta, eq=False)
+    _log_configs: dict[tuple[tuple[str, str], ...], LogConfig] = field(factory=dict, eq=False)
+    parsed_tenants: TenantsImage | None = field(default=None, eq=False)
 
     # ---- queries -------------------------------------------------------------------------------
 
@@ -397,7 +395,7 @@ class Image:
         for topic in self.topics.values():
             for one in topic.partitions if record.topic_name in ("", topic.name) else ():
                 if one.elr or one.last_known_elr:
-                    topic.partitions[one.index] = _evolved(
+                    topic.partitions[one.index] = evolve(
                         one, elr=(), last_known_elr=(), partition_epoch=one.partition_epoch + 1
                     )
                     self.changes.led.append((topic, one.index))
@@ -491,11 +489,6 @@ _FOLDS: dict[type[Message], Callable[[Image, Any], None]] = {
 }
 
 
-def _evolved(before: V, **fields: object) -> V:
-    """Return the value with some fields changed."""
-    return attrs.evolve(before, **fields)  # type: ignore[misc]  # every @value is an attrs class
-
-
 def registered(record: RegisterBrokerRecord, offset: int) -> BrokerImage:
     """Return the broker that a registration makes; offset: the record's."""
     return BrokerImage(
@@ -560,13 +553,13 @@ def changed_broker(broker: BrokerImage, record: BrokerRegistrationChangeRecord) 
     """Return the broker after a registration change."""
     changed = broker
     if record.fenced:
-        changed = _evolved(changed, fenced=record.fenced == FENCE)
+        changed = evolve(changed, fenced=record.fenced == FENCE)
     if record.in_controlled_shutdown:
-        changed = _evolved(changed, in_controlled_shutdown=True)
+        changed = evolve(changed, in_controlled_shutdown=True)
     if record.log_dirs:
-        changed = _evolved(changed, directories=tuple(record.log_dirs))
+        changed = evolve(changed, directories=tuple(record.log_dirs))
     if record.cordoned_log_dirs is not None:
-        changed = _evolved(changed, cordoned=tuple(record.cordoned_log_dirs))
+        changed = evolve(changed, cordoned=tuple(record.cordoned_log_dirs))
     return changed
 
 

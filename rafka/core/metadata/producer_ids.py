@@ -11,20 +11,19 @@ Kafka 4.4.
 
 from typing import Final
 
-import attrs
-
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.init_producer_id_response import InitProducerIdResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
+from rafka.core.shape import mutable
 from rafka.core.stored.producer_ids_record import ProducerIdsRecord
 
 BLOCK: Final = 1000
 INT64_MAX: Final = (1 << 63) - 1
 
 
-@attrs.define(eq=False)
+@mutable
 class ProducerIds:
     """The block that this node gives ids from: `next` up to `end`, exclusive."""
 

@@ -9,8 +9,6 @@ local request, so neither may modify them.
 from collections.abc import Callable
 from typing import Final
 
-import attrs
-
 from rafka.core.api import APIS
 from rafka.core.api_rules import API_KEYS
 from rafka.core.client_identity import ClientIdentity, ClientListener
@@ -21,6 +19,7 @@ from rafka.core.machine import Asker, Outbox, Timeouts
 from rafka.core.message import Message
 from rafka.core.metadata.image import NO_LEADER, Image
 from rafka.core.node import channels
+from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now, Ticket, Token
 
 LOCAL_CONN: Final = ConnId(-(1 << 62) - 1)
@@ -41,7 +40,7 @@ _CHANNELS: Final = {
 }
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class BrokerClient:
     """The requests of one node to brokers.
 
@@ -54,11 +53,11 @@ class BrokerClient:
     serve: Callable[[Requested, ClientIdentity, Now], bool]
     is_busy: bool = False
     """Whether a turn has to call `step` and `end_turn`."""
-    _open: dict[Token, tuple[Asker, int]] = attrs.field(factory=dict)
+    _open: dict[Token, tuple[Asker, int]] = field(factory=dict)
     """The sender and the version of each open request that uses no channel."""
-    _unserved: list[Requested] = attrs.field(factory=list)
-    _results: list[PeerEvent] = attrs.field(factory=list)
-    _timeouts: Timeouts = attrs.field(factory=Timeouts)
+    _unserved: list[Requested] = field(factory=list)
+    _results: list[PeerEvent] = field(factory=list)
+    _timeouts: Timeouts = field(factory=Timeouts)
     _unanswered: int = 0
     """Local requests whose handlers have yet to reply, including those that timed out."""
 

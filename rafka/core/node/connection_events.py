@@ -2,8 +2,6 @@
 
 from typing import TYPE_CHECKING
 
-import attrs
-
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.node.partition_events import PartitionEvents
 from rafka.core.node.quorum.raft_manager import RaftManager
@@ -11,13 +9,14 @@ from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.router import Router
 from rafka.core.node.security.manager import SecurityManager
+from rafka.core.shape import mutable
 from rafka.core.types import ConnId, Now
 
 if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class ConnectionEvents:
     """The parts of a node that hold state for a connection. member: None on a single node."""
 

@@ -10,8 +10,6 @@ Sources: Kafka's `LogManager.cleanupLogs`, `LogCleaner.CleanerThread`, `LogClean
 
 from typing import TYPE_CHECKING
 
-import attrs
-
 from rafka.core.errors import DISK_FULL, CorruptRecord, StorageError
 from rafka.core.log.log import Log
 from rafka.core.log.retention import expired
@@ -20,6 +18,7 @@ from rafka.core.node.partitions import Partitions
 from rafka.core.node.script_pool import ScriptPool
 from rafka.core.record.compression import Codecs
 from rafka.core.script import StartedScript, run
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
 
 if TYPE_CHECKING:
@@ -32,7 +31,7 @@ LOGS_AT_ONCE = 8
 MS = 1_000_000
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class LogManager:
     """Schedules retention and compaction. map_bytes: log.cleaner.dedupe.buffer.size."""
 
@@ -43,11 +42,11 @@ class LogManager:
     cleaner_backoff_ms: int
     map_bytes: int
     producer_id_expiration_ms: int
-    uncleanable: dict[Log, str] = attrs.field(factory=dict)
+    uncleanable: dict[Log, str] = field(factory=dict)
     """The logs that the cleaner skips, with the reason."""
     cleanings: int = 0
     """The number of successful compactions since the start."""
-    _pool: ScriptPool = attrs.field(init=False)
+    _pool: ScriptPool = field(init=False)
     _cleaning: "tuple[Log, StartedScript[Cleaned | Uncleanable | None]] | None" = None
     _has_begun: bool = False
     _has_ended: bool = False

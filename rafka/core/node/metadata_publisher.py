@@ -6,8 +6,6 @@ Source: Kafka's `BrokerMetadataPublisher`.
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-import attrs
-
 from rafka.core.machine import Outbox
 from rafka.core.metadata.image import Image
 from rafka.core.node.config.dynamic import DynamicConfig
@@ -17,13 +15,14 @@ from rafka.core.node.partitions import Partitions
 from rafka.core.node.receipts.routes import ReceiptRoutes
 from rafka.core.node.replicas.manager import ReplicaManager
 from rafka.core.script import run
+from rafka.core.shape import field, mutable
 from rafka.core.types import Now
 
 if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class MetadataPublisher:
     """The parts of a node that depend on the image. member: None on a single node."""
 
@@ -36,7 +35,7 @@ class MetadataPublisher:
     dynamic: DynamicConfig
     receipts: ReceiptRoutes
     member: "ClusterMembership | None"
-    observers: list[Callable[[Image], None]] = attrs.field(factory=list)
+    observers: list[Callable[[Image], None]] = field(factory=list)
     """Called when the image is first applied, and with each later `image.changes`."""
 
     def begin(self, now: Now) -> None:

@@ -6,8 +6,6 @@ operations on one name keep their order, so the name is free for the new log.
 
 from collections.abc import Iterator, Sequence
 
-import attrs
-
 from rafka.core.config import LogConfig
 from rafka.core.effects import Rename, SyncDir
 from rafka.core.history.store import HistoryStore
@@ -19,6 +17,7 @@ from rafka.core.machine import Outbox
 from rafka.core.record.batch import Batch
 from rafka.core.record.encryption import NO_KEYS, Keyring
 from rafka.core.replication.partition import Partition
+from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, File, Now, Uuid
 
 
@@ -27,21 +26,21 @@ def directory_of(topic: str, index: int) -> File:
     return File(f"{topic}-{index}")
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class Partitions:
     """Every partition of a node."""
 
     out: Outbox
     keyring: Keyring = NO_KEYS
-    unowned: dict[File, None] = attrs.field(factory=dict)
+    unowned: dict[File, None] = field(factory=dict)
     """Directories found at start-up that are named like logs but belong to no topic."""
-    history: HistoryStore = attrs.field(factory=HistoryStore)
-    _dirty: list[Partition] = attrs.field(factory=list)
-    _by_name: dict[str, dict[int, Partition]] = attrs.field(factory=dict)
-    _by_id: dict[Uuid, dict[int, Partition]] = attrs.field(factory=dict)
-    _by_log: dict[Log, Partition] = attrs.field(factory=dict)
-    _restored: IndexCache = attrs.field(factory=IndexCache)
-    _traffic: dict[Uuid, Traffic] = attrs.field(factory=dict)
+    history: HistoryStore = field(factory=HistoryStore)
+    _dirty: list[Partition] = field(factory=list)
+    _by_name: dict[str, dict[int, Partition]] = field(factory=dict)
+    _by_id: dict[Uuid, dict[int, Partition]] = field(factory=dict)
+    _by_log: dict[Log, Partition] = field(factory=dict)
+    _restored: IndexCache = field(factory=IndexCache)
+    _traffic: dict[Uuid, Traffic] = field(factory=dict)
     """The counters of each topic."""
 
     def __iter__(self) -> Iterator[Partition]:

@@ -3,9 +3,8 @@
 from collections.abc import Callable
 from typing import Any, Protocol, TypeVar
 
-import attrs
-
 from rafka.core.machine import Timeouts
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now, Ticket
 
 
@@ -18,12 +17,12 @@ class ParkedRequest(Protocol):
 R = TypeVar("R", bound=ParkedRequest)
 
 
-@attrs.define(eq=False)
+@mutable
 class Purgatory:
     """Every parked request of a node that has a deadline, by ticket."""
 
-    _timeouts: Timeouts = attrs.field(factory=Timeouts)
-    _parked: dict[Ticket, tuple[ParkedRequest, Callable[[Any, Now], None]]] = attrs.field(factory=dict)
+    _timeouts: Timeouts = field(factory=Timeouts)
+    _parked: dict[Ticket, tuple[ParkedRequest, Callable[[Any, Now], None]]] = field(factory=dict)
     _last: int = 0
 
     def __len__(self) -> int:

@@ -4,22 +4,21 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-import attrs
-
 from rafka.core.machine import Outbox, bind
 from rafka.core.script import Script, run
+from rafka.core.shape import field, mutable
 from rafka.core.types import Now
 
 T = TypeVar("T")
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class ScriptPool:
     """Runs at most `limit` scripts at once."""
 
     out: Outbox
     limit: int
-    _waiting: deque[tuple[Script[Any], Callable[[Any, Now], None] | None]] = attrs.field(factory=deque)
+    _waiting: deque[tuple[Script[Any], Callable[[Any, Now], None] | None]] = field(factory=deque)
     _active: int = 0
 
     @property

@@ -8,8 +8,6 @@ left to the next start's recovery: no acknowledged record depends on a clean shu
 
 from collections.abc import Callable
 
-import attrs
-
 from rafka.core.effects import Stop
 from rafka.core.errors import StorageError
 from rafka.core.log.log import Log
@@ -22,13 +20,14 @@ from rafka.core.node.restart.epochs import LeaderEpochs
 from rafka.core.node.restart.markers import write_log_ends
 from rafka.core.node.script_pool import ScriptPool
 from rafka.core.script import Script
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
 
 LOGS_AT_ONCE = 64
 GRACE_NS = 10_000_000_000
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class Shutdown:
     """Runs from `begin` until it emits Stop(0)."""
 
@@ -46,7 +45,7 @@ class Shutdown:
     _is_closing: bool = False
     _has_stopped: bool = False
     _until: MonoNs = MonoNs(0)
-    _pool: ScriptPool = attrs.field(init=False)
+    _pool: ScriptPool = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self._pool = ScriptPool(self.out, LOGS_AT_ONCE)

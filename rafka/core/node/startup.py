@@ -23,8 +23,6 @@ from collections.abc import Mapping
 from enum import Enum
 from typing import TYPE_CHECKING
 
-import attrs
-
 from rafka.core.config.cordoned import CORDONED
 from rafka.core.config.security.encryption import ALLOW_MISSING, KEY_FILE
 from rafka.core.config.settings import Settings
@@ -57,6 +55,7 @@ from rafka.core.node.restart.epochs import LeaderEpochs
 from rafka.core.node.script_pool import ScriptPool
 from rafka.core.raft.raft import PersistentState
 from rafka.core.script import Script, StartedScript, run
+from rafka.core.shape import field, mutable
 from rafka.core.types import ZERO_UUID, File, Now, Uuid
 
 if TYPE_CHECKING:
@@ -86,7 +85,7 @@ class Stage(Enum):
     FAILED = 7
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class Startup:
     """Takes a node to SERVING, or stops it and logs the reason. ports: the bound port of each listener."""
 
@@ -97,14 +96,14 @@ class Startup:
     settings: Settings
     member: "ClusterMembership | None" = None
     stage: Stage = Stage.OPENING
-    ports: list[int] = attrs.field(factory=list)
+    ports: list[int] = field(factory=list)
     last_epoch: int = NO_EPOCH
     """The broker epoch of the previous run, if that shut down cleanly."""
-    epochs: LeaderEpochs = attrs.field(init=False)
-    _opening: StartedScript[str | list[Entry]] = attrs.field(init=False)
+    epochs: LeaderEpochs = field(init=False)
+    _opening: StartedScript[str | list[Entry]] = field(init=False)
     _stored: PersistentState | None = None
     """The quorum's state as read from disk."""
-    _pool: ScriptPool = attrs.field(init=False)
+    _pool: ScriptPool = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self.epochs = LeaderEpochs(self.out, self.control, self.partitions)

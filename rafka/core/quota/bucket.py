@@ -8,12 +8,12 @@ from collections import OrderedDict
 from collections.abc import Hashable
 from typing import Final
 
-import attrs
+from rafka.core.shape import field, mutable
 
 BUCKETS_MAX: Final = 10_000
 
 
-@attrs.define(eq=False)
+@mutable
 class TokenBucket:
     """A bucket that starts full. rate: units per second; burst_s: the seconds of unused quota that it saves.
 
@@ -44,7 +44,7 @@ class TokenBucket:
         self.rate = rate
 
 
-@attrs.define(eq=False)
+@mutable
 class BucketTable:
     """Buckets by their owners. A full bucket equals a new one, so it is dropped without loss.
 
@@ -53,7 +53,7 @@ class BucketTable:
 
     burst_s: float
     size_max: int = BUCKETS_MAX
-    buckets: OrderedDict[Hashable, TokenBucket] = attrs.field(factory=OrderedDict)
+    buckets: OrderedDict[Hashable, TokenBucket] = field(factory=OrderedDict)
 
     def bucket(self, owner: Hashable, rate: float, now_ns: int) -> TokenBucket:
         """Return an owner's bucket, refilled."""

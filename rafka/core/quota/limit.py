@@ -4,17 +4,15 @@ import math
 from collections.abc import Hashable, Sequence
 from typing import Final
 
-import attrs
-
 from rafka.core.config.setting import INT32_MAX
 from rafka.core.quota.bucket import BucketTable, TokenBucket
-from rafka.core.shape import value
+from rafka.core.shape import mutable, value
 
 WAIT_S_MIN: Final = 0.001
 """A smaller debt is carried over, because throttle times are whole milliseconds."""
 
 
-@attrs.define(eq=False)
+@mutable
 class QuotaUsage:
     """The counters of one configured quota, over all clients that it applies to. rate: in units per second."""
 
@@ -66,7 +64,7 @@ def charge(limits: Sequence[ClientLimit], amount: float, now_ns: int) -> float:
     return longest
 
 
-@attrs.define(eq=False)
+@mutable
 class MutationAllowance:
     """Counts the partitions that one request creates or deletes (KIP-599).
 

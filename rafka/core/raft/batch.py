@@ -2,9 +2,7 @@
 
 from typing import Any, TypeAlias
 
-import attrs
-
-from rafka.core.shape import value
+from rafka.core.shape import field, value
 from rafka.core.types import Buffer
 
 DATA, LEADER_CHANGE, VOTERS, NO_OP = range(4)
@@ -36,5 +34,5 @@ class RaftBatch:
     epoch: int
     kind: int
     content: Content
-    data: Buffer | None = attrs.field(default=None, init=False)
+    data: Buffer | None = field(default=None, init=False, eq=False, repr=False)
     """The cached encoding (`records.encoded`); not part of the batch's identity."""

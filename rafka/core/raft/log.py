@@ -12,24 +12,23 @@ small, and snapshots replace old batches. Source: Kafka's `RaftLog`, `KafkaRaftL
 from bisect import bisect_right
 from collections import deque
 
-import attrs
-
 from rafka.core.raft.batch import VOTERS, RaftBatch
 from rafka.core.raft.effects import AppendLog, DeleteBefore, RaftEffect, ResetLog, Snapshot, TruncateLog
 from rafka.core.raft.voters import VoterHistory, VoterSet
+from rafka.core.shape import field, mutable
 
 
-@attrs.define(eq=False)
+@mutable
 class RaftLog:
     """A log and its latest snapshot. out: the replica's effects. Tokens start at 1."""
 
     out: list[RaftEffect]
-    batches: list[RaftBatch] = attrs.field(factory=list)
-    bases: list[int] = attrs.field(factory=list)
+    batches: list[RaftBatch] = field(factory=list)
+    bases: list[int] = field(factory=list)
     """The base offset of each batch, for binary search."""
-    epochs: list[tuple[int, int]] = attrs.field(factory=list)
+    epochs: list[tuple[int, int]] = field(factory=list)
     """Each epoch in the log with its start offset, in order."""
-    voters: VoterHistory = attrs.field(factory=VoterHistory)
+    voters: VoterHistory = field(factory=VoterHistory)
     snapshot: Snapshot | None = None
     """The latest durable snapshot."""
     start_offset: int = 0
@@ -41,7 +40,7 @@ class RaftLog:
     """The end offset of the batches submitted to the disk."""
     token: int = 0
     """The last token issued."""
-    pending: deque[list[int]] = attrs.field(factory=deque)
+    pending: deque[list[int]] = field(factory=deque)
     """Each unacknowledged token, with the end offset that it makes durable."""
 
     # ---- appends ---------------------------------------------------------------------------------

@@ -8,17 +8,16 @@ Kafka's `EpochState` classes; KIP-595, KIP-996.
 
 from typing import ClassVar
 
-import attrs
-
 from rafka.core.machine import OffsetWaiters
 from rafka.core.raft.messages import UNKNOWN_OFFSET, FetchRequest, SnapshotId
 from rafka.core.raft.voters import ReplicaKey, VoterSet
+from rafka.core.shape import field, mutable
 
 NEVER = 1 << 63
 """A deadline that never expires."""
 
 
-@attrs.define(eq=False)
+@mutable
 class Unattached:
     """The replica has not voted and knows no leader. deadline: the next pre-vote or leader discovery."""
 
@@ -26,7 +25,7 @@ class Unattached:
     deadline: int
 
 
-@attrs.define(eq=False)
+@mutable
 class Voted:
     """The replica has voted in this epoch and waits for a leader. deadline: the election timeout."""
 
@@ -34,7 +33,7 @@ class Voted:
     deadline: int
 
 
-@attrs.define(eq=False)
+@mutable
 class Nominee:
     """The state shared by Prospective and Candidate: the voters at the start of the election, and their
     votes.
@@ -44,8 +43,8 @@ class Nominee:
 
     electorate: VoterSet
     deadline: int
-    granted: dict[int, bool] = attrs.field(factory=dict)
-    waiting: dict[int, int] = attrs.field(factory=dict)
+    granted: dict[int, bool] = field(factory=dict)
+    waiting: dict[int, int] = field(factory=dict)
     resend_at: int = NEVER
 
     @property
@@ -60,14 +59,14 @@ class Nominee:
         return len(self.electorate) - refused < self.electorate.majority
 
 
-@attrs.define(eq=False)
+@mutable
 class Prospective(Nominee):
     """The replica runs a pre-vote, without raising its epoch (KIP-996)."""
 
     NAME: ClassVar[str] = "prospective"
 
 
-@attrs.define(eq=False)
+@mutable
 class Candidate(Nominee):
     """The replica has voted for itself and requests votes. is_backing_off: it lost and awaits the deadline."""
 
@@ -75,7 +74,7 @@ class Candidate(Nominee):
     is_backing_off: bool = False
 
 
-@attrs.define(eq=False)
+@mutable
 class Follower:
     """The replica fetches from the leader. deadline: the fetch timeout.
 
@@ -96,11 +95,11 @@ class Follower:
     """Whether an observer's fetch timeout has passed since the leader's last response."""
     snapshot: SnapshotId | None = None
     """The snapshot being fetched."""
-    snapshot_data: bytearray = attrs.field(factory=bytearray)
+    snapshot_data: bytearray = field(factory=bytearray)
     """The snapshot bytes received so far."""
 
 
-@attrs.define(eq=False)
+@mutable
 class Progress:
     """The leader's view of another replica. end_offset: its durable log end, or UNKNOWN_OFFSET.
 
@@ -121,7 +120,7 @@ class Progress:
     parked_until: int = 0
 
 
-@attrs.define(eq=False)
+@mutable
 class VoterChange:
     """A change of the voter set that was appended and is not committed. end_offset: of its record."""
 
@@ -131,7 +130,7 @@ class VoterChange:
     """Sender and correlation, if an UpdateVoterRequest caused the change."""
 
 
-@attrs.define(eq=False)
+@mutable
 class Leader:
     """The replica appends, serves fetches and tracks the progress of the others.
 
@@ -145,12 +144,12 @@ class Leader:
     """The other voters by id."""
     is_voter: bool
     """Whether the leader is a voter. A removed leader continues until its removal is committed."""
-    observers: dict[ReplicaKey, Progress] = attrs.field(factory=dict)
+    observers: dict[ReplicaKey, Progress] = field(factory=dict)
     high_watermark: int = UNKNOWN_OFFSET
-    waiters: OffsetWaiters[int] = attrs.field(factory=OffsetWaiters)
+    waiters: OffsetWaiters[int] = field(factory=OffsetWaiters)
     """Tickets of proposals and reads, by the offset that must be committed."""
     change: VoterChange | None = None
-    fetched: dict[int, bool] = attrs.field(factory=dict)
+    fetched: dict[int, bool] = field(factory=dict)
     """The voters that have fetched since the deadline was set."""
     deadline: int = 0
     """The check-quorum deadline: the leader resigns unless a majority has fetched by then."""
@@ -162,14 +161,14 @@ class Leader:
     """Whether parked fetches may have new data; they are checked once, at the end of the turn."""
 
 
-@attrs.define(eq=False)
+@mutable
 class Resigned:
     """The epoch's former leader, which takes no other role in it (KAFKA-18379). deadline: when it leaves it."""
 
     NAME: ClassVar[str] = "resigned"
     deadline: int
     preferred: tuple[ReplicaKey, ...] = ()
-    waiting: dict[int, int] = attrs.field(factory=dict)
+    waiting: dict[int, int] = field(factory=dict)
     """The correlation of the EndQuorumEpoch to each voter that has not responded."""
     resend_at: int = NEVER
 

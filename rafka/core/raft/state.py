@@ -10,8 +10,6 @@ role.
 
 from collections import deque
 
-import attrs
-
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import Entropy
 from rafka.core.raft.effects import (
@@ -40,9 +38,10 @@ from rafka.core.raft.roles import (
 from rafka.core.raft.settings import RaftSettings
 from rafka.core.raft.transitions import is_legal
 from rafka.core.raft.voters import ReplicaKey, VoterSet
+from rafka.core.shape import field, mutable
 
 
-@attrs.define(eq=False)
+@mutable
 class Replica:
     """The state of one replica, and the steps that all its roles share.
 
@@ -54,14 +53,14 @@ class Replica:
     settings: RaftSettings
     entropy: Entropy
     bootstrap: tuple[int, ...] = ()
-    out: list[RaftEffect] = attrs.field(factory=list)
-    election: ElectionState = attrs.field(factory=ElectionState)
-    role: Role = attrs.field(factory=lambda: Unattached(NEVER))
+    out: list[RaftEffect] = field(factory=list)
+    election: ElectionState = field(factory=ElectionState)
+    role: Role = field(factory=lambda: Unattached(NEVER))
     high_watermark: int = 0
     """The known committed offset. It never decreases within a process lifetime."""
     applied_offset: int = 0
     """The end offset of the batches given to the state machine."""
-    log: RaftLog = attrs.field(init=False)
+    log: RaftLog = field(init=False)
     correlation: int = 0
     """The last correlation issued."""
     election_token: int = 0
@@ -75,7 +74,7 @@ class Replica:
     saving_token: int = 0
     is_installing: bool = False
     """Whether `saving` was fetched and will replace the log. Fetches and elections pause meanwhile."""
-    _held: deque[tuple[int, RaftMessage]] = attrs.field(factory=deque)
+    _held: deque[tuple[int, RaftMessage]] = field(factory=deque)
 
     def __attrs_post_init__(self) -> None:
         self.log = RaftLog(self.out)

@@ -12,9 +12,7 @@ sets that follow one another differ in one voter, so their majorities overlap. S
 from collections.abc import Iterable
 from typing import NamedTuple
 
-import attrs
-
-from rafka.core.shape import value
+from rafka.core.shape import field, mutable, value
 
 NO_OFFSET = -1
 """The offset of the bootstrap voter set, which precedes the log."""
@@ -114,11 +112,11 @@ def majority_offset(offsets: list[int]) -> int:
 NO_VOTERS = VoterSet(())
 
 
-@attrs.define(eq=False)
+@mutable
 class VoterHistory:
     """The voter sets of the log, each at the offset of its record; the first may come from before the log."""
 
-    entries: list[tuple[int, VoterSet]] = attrs.field(factory=lambda: [(NO_OFFSET, NO_VOTERS)])
+    entries: list[tuple[int, VoterSet]] = field(factory=lambda: [(NO_OFFSET, NO_VOTERS)])
 
     @property
     def latest(self) -> VoterSet:

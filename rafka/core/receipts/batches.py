@@ -10,8 +10,6 @@ from functools import partial
 from operator import lt
 from typing import Final
 
-import attrs
-
 from rafka.core.effects import HashBatches, Read
 from rafka.core.errors import CorruptRecord, ErrorCode, RafkaError
 from rafka.core.events import Loaded
@@ -27,6 +25,7 @@ from rafka.core.record.hashing import leaf_hash, record_hash
 from rafka.core.record.reader import RecordRow, rows_in, rows_of
 from rafka.core.record.stream import ITEM_NS, RUN_ITEMS, CpuSteps, RecordStream
 from rafka.core.script import Script, T
+from rafka.core.shape import field, mutable
 from rafka.core.types import File, FileSlice
 
 ON_LOOP_BYTES: Final = 256 << 10
@@ -49,12 +48,12 @@ class ProofRefusal(RafkaError):
         self.code = code
 
 
-@attrs.define(eq=False)
+@mutable
 class RecordHashes:
     """The hashes of the records that a batch has now, by offset. rows: the records, or some of a large batch."""
 
-    hashes: dict[int, bytes] = attrs.field(factory=dict)
-    rows: dict[int, RecordRow] = attrs.field(factory=dict)
+    hashes: dict[int, bytes] = field(factory=dict)
+    rows: dict[int, RecordRow] = field(factory=dict)
 
 
 def read_batches(log: Log, offset: int, size_bytes: int = ON_LOOP_BYTES) -> Script[list[Batch]]:

@@ -14,8 +14,6 @@ from bisect import bisect_left
 from struct import Struct
 from typing import Final
 
-import attrs
-
 from rafka.core.effects import Read, Sync, Unlink, Write
 from rafka.core.errors import CorruptRecord
 from rafka.core.events import Loaded
@@ -28,7 +26,7 @@ from rafka.core.record.batch import Batch, Header
 from rafka.core.record.compression import Codecs
 from rafka.core.record.stream import ITEM_NS, RUN_ITEMS, CpuSteps
 from rafka.core.script import Script
-from rafka.core.shape import value
+from rafka.core.shape import mutable, value
 from rafka.core.types import NO_ANSWER, File
 
 KEPT: Final = Struct(">q32s4s")
@@ -50,7 +48,7 @@ class KeptHashes:
     complete_to: int = 0
 
 
-@attrs.define(eq=False)
+@mutable
 class KeptHashReader:
     """Reads the entries of batches in ascending order. Each script raises StorageError or CorruptRecord."""
 

@@ -15,15 +15,13 @@ from struct import Struct
 from typing import Final
 from zlib import crc32
 
-import attrs
-
 from rafka.core.effects import Read
 from rafka.core.errors import CorruptRecord
 from rafka.core.events import Loaded
 from rafka.core.log.directory import ensure
 from rafka.core.receipts.merkle import LeafSpan, joined, perfect_parts, root_of
 from rafka.core.script import Script
-from rafka.core.shape import value
+from rafka.core.shape import field, mutable, value
 from rafka.core.types import File, Uuid
 
 HEIGHT: Final = 4
@@ -57,7 +55,7 @@ class TreeLayout:
         return crc32(data, crc32(self.topic_id + number.to_bytes(8))).to_bytes(4)
 
 
-@attrs.define(eq=False)
+@mutable
 class HashTree:
     """A tree that only grows; one that must lose leaves is replaced.
 
@@ -67,12 +65,12 @@ class HashTree:
 
     layout: TreeLayout
     size: int = 0
-    edge: list[bytes] = attrs.field(factory=list)
+    edge: list[bytes] = field(factory=list)
     first: int = 0
     first_offset: int = 0
-    unsaved: dict[int, bytes] = attrs.field(factory=dict)
-    _tiles: dict[int, bytes] = attrs.field(factory=dict)
-    _roots: dict[LeafSpan, bytes] = attrs.field(factory=dict)
+    unsaved: dict[int, bytes] = field(factory=dict)
+    _tiles: dict[int, bytes] = field(factory=dict)
+    _roots: dict[LeafSpan, bytes] = field(factory=dict)
 
     @property
     def end(self) -> int:

@@ -7,10 +7,9 @@ bound, so a character usually costs one look-up, and at worst one visit of each 
 
 from typing import Final
 
-import attrs
-
 from rafka.core.regex.characters import PERL_CLASSES, CharacterSet
 from rafka.core.regex.syntax import Alternation, Anchor, PatternError, PatternParser, Repetition, Term
+from rafka.core.shape import mutable
 
 __all__ = ["PartialMatch", "Pattern", "PatternError"]
 
@@ -22,7 +21,7 @@ _ACCEPT: Final = 0
 _WORD: Final = CharacterSet(PERL_CLASSES["w"])
 
 
-@attrs.define(eq=False)
+@mutable
 class PartialMatch:
     """A text, and the automaton's states before the character at `position`. before: the kind of the last one."""
 

@@ -22,12 +22,11 @@ Source: KIP-227; Kafka's FetchSession, FetchManager (without the eviction of sma
 from collections import Counter
 from collections.abc import Iterable
 
-import attrs
-
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import Entropy
 from rafka.core.replication.idle_partitions import IdlePartition
+from rafka.core.shape import field, mutable
 from rafka.core.types import ZERO_UUID, MonoNs, Now
 
 MS = 1_000_000
@@ -44,7 +43,7 @@ SessionKey = tuple[str | bytes, int]
 """The topic name (or id, if the request version uses ids) and the partition index."""
 
 
-@attrs.define(eq=False)
+@mutable
 class _Cached:
     """One partition of a session: its fetch parameters, and the offsets last sent to the client (-1: none yet)."""
 
@@ -53,7 +52,7 @@ class _Cached:
     log_start_offset: int = -1
 
 
-@attrs.define(eq=False)
+@mutable
 class _Session:
     session_id: int
     uses_topic_ids: bool
@@ -61,13 +60,13 @@ class _Session:
     used: MonoNs
     epoch: int = 1
     """The epoch that the next request must carry."""
-    idle: dict[SessionKey, IdlePartition] = attrs.field(factory=dict)
+    idle: dict[SessionKey, IdlePartition] = field(factory=dict)
     """Partitions that fetches skip until they change."""
     tenant: str = ""
     party: str = ""
 
 
-@attrs.define(eq=False)
+@mutable
 class FetchContext:
     """One fetch: the partitions to read, in order, and the filter for the response."""
 
@@ -130,7 +129,7 @@ class FetchContext:
         return is_new or not self._is_incremental
 
 
-@attrs.define(eq=False)
+@mutable
 class FetchSessions:
     """The fetch session cache of a broker.
 
@@ -141,9 +140,9 @@ class FetchSessions:
     entropy: Entropy
     slots_max: int = 1000
     eviction_ms: int = 120_000
-    _sessions: dict[int, _Session] = attrs.field(factory=dict)
+    _sessions: dict[int, _Session] = field(factory=dict)
     """By id, least recently used first."""
-    _parties: Counter[str] = attrs.field(factory=Counter)
+    _parties: Counter[str] = field(factory=Counter)
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -256,7 +255,7 @@ class FetchSessions:
         session.used = now.mono
         self._sessions[session.session_id] = session  # at the end: the most recently used
         wanted = {key: cached.wanted for key, cached in session.partitions.items()}
-        return FetchContext(wanted, session.session_id, session, is_incremental=True)
+        return FetchContext(wanted, session.session_id, session, _is_incremental=True)
 
 
 def _is_too_large(request: FetchRequest, unknown: int) -> bool:

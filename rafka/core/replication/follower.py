@@ -29,14 +29,12 @@ Only a truncation lowers the high watermark.
 Sources: KIP-101, KIP-279, KIP-595; Kafka's `AbstractFetcherThread`, `ReplicaFetcherThread`.
 """
 
-import attrs
-
 from rafka.core.errors import CorruptRecord
 from rafka.core.log.log import Log
 from rafka.core.log.segment import RELATIVE_OFFSET_MAX
 from rafka.core.record.batch import HEADER_BYTES, Batch, check, size_at
 from rafka.core.replication.leader import LONG_AGO
-from rafka.core.shape import value
+from rafka.core.shape import mutable, value
 from rafka.core.types import MonoNs, Now
 
 NO_EPOCH = -1
@@ -66,7 +64,7 @@ class RejectResponse:
 FollowerAction = TruncateTo | RestartAt | RejectResponse | None
 
 
-@attrs.define(eq=False)
+@mutable
 class FollowerState:
     """A follower's state for one leader epoch. leader_id: -1 while the partition has no leader.
 

@@ -14,10 +14,8 @@ may have lost records that it acknowledged.
 Sources: KIP-497, KIP-903; Kafka's `PartitionState`, `Partition.handleAlterPartitionError`.
 """
 
-import attrs
-
 from rafka.core.errors import ErrorCode
-from rafka.core.shape import value
+from rafka.core.shape import mutable, value
 
 RECOVERED, RECOVERING = 0, 1
 """Leader recovery states (KIP-704): whether the leader may have been out of sync when it was elected."""
@@ -49,7 +47,7 @@ class IsrProposal:
         return tuple(node for node, _ in self.isr)
 
 
-@attrs.define(eq=False)
+@mutable
 class Isr:
     """The committed members and the pending change. unsent: whether the change has to be sent, or sent again."""
 

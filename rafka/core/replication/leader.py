@@ -13,11 +13,10 @@ Sources: KIP-497, KIP-903, KIP-966; Kafka's `Partition`, `Replica`.
 
 from collections.abc import Iterable
 
-import attrs
-
 from rafka.core.errors import ErrorCode
 from rafka.core.log.log import Log
 from rafka.core.replication.isr import RECOVERED, RECOVERING, Isr
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
 
 UNKNOWN = -1
@@ -81,7 +80,7 @@ class RemoteReplica:
         return self.end_offset != log_end_offset and now.mono - self.caught_up_ns > lag_max_ns
 
 
-@attrs.define(eq=False)
+@mutable
 class LiveBrokers:
     """The state of the brokers, shared by a node's partitions. lag_max_ns: replica.lag.time.max.ms.
 
@@ -90,10 +89,10 @@ class LiveBrokers:
 
     node_id: int
     lag_max_ns: int
-    alive: dict[int, int] = attrs.field(factory=dict)
+    alive: dict[int, int] = field(factory=dict)
 
 
-@attrs.define(eq=False)
+@mutable
 class LeaderState:
     """The state of a replicated partition's leader for one leader epoch.
 
@@ -106,7 +105,7 @@ class LeaderState:
     brokers: LiveBrokers
     high_watermark: int
     start_offset: int = 0
-    copies: dict[int, RemoteReplica] = attrs.field(factory=dict)
+    copies: dict[int, RemoteReplica] = field(factory=dict)
     unfit: tuple[int, ...] = ()
     """Replicas in an offline directory. They cannot join the ISR."""
     adding: tuple[int, ...] = ()

@@ -10,15 +10,14 @@ Source: Kafka's `ReplicationQuotaManager`, which uses the mean of the last eleve
 forget with every leader epoch that they are in sync.
 """
 
-import attrs
-
 from rafka.core.config.throttled import Quota
+from rafka.core.shape import mutable
 from rafka.core.types import MonoNs, Now
 
 NANO = 1_000_000_000
 
 
-@attrs.define(eq=False)
+@mutable
 class Throttle:
     """A token bucket that counts billionths of a byte, so that even the shortest turn refills it."""
 

@@ -4,8 +4,7 @@ from bisect import bisect_right
 from operator import attrgetter
 from typing import Final
 
-import attrs
-
+from rafka.core.shape import evolve, mutable
 from rafka.core.share.state import ACKNOWLEDGED, ARCHIVED, AVAILABLE
 
 ENDLESS: Final = 1 << 64
@@ -13,7 +12,7 @@ ENDLESS: Final = 1 << 64
 _FIRST_OFFSET: Final = attrgetter("first_offset")
 
 
-@attrs.define(eq=False)
+@mutable
 class InFlightRange:
     """Consecutive offsets in one state."""
 
@@ -75,5 +74,5 @@ class InFlightRanges:
         index = self._index(offset)
         lower = self.ranges[index]
         if lower.first_offset < offset:
-            self.ranges.insert(index + 1, attrs.evolve(lower, first_offset=offset))
+            self.ranges.insert(index + 1, evolve(lower, first_offset=offset))
             lower.last_offset = offset - 1

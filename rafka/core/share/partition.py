@@ -16,13 +16,11 @@ from collections.abc import Sequence
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-import attrs
-
 from rafka.core.errors import ErrorCode
 from rafka.core.history.kinds import HistoryKind
 from rafka.core.history.store import DeliveryChange
 from rafka.core.log.read.batch_scan import ScannedBatch
-from rafka.core.shape import value
+from rafka.core.shape import mutable, value
 from rafka.core.share.acknowledgements import ACCEPT, REJECT, RELEASE, RENEW, AcknowledgedRange
 from rafka.core.share.in_flight import InFlightRange, InFlightRanges
 from rafka.core.share.state import (
@@ -56,7 +54,7 @@ class DeliveryRules:
     has_dead_letter_queue: bool
 
 
-@attrs.define(eq=False)
+@mutable
 class FetchBudget:
     """What one ShareFetch may still acquire, over all its partitions."""
 

@@ -7,9 +7,8 @@ ends with the connection that opened it. Source: KIP-932; Kafka's `ShareSessionC
 from collections import Counter
 from typing import Final
 
-import attrs
-
 from rafka.core.errors import ErrorCode
+from rafka.core.shape import field, mutable
 from rafka.core.tenant.names import prefix_of
 from rafka.core.types import ConnId, TopicIdPartition
 
@@ -18,7 +17,7 @@ CLOSING_EPOCH: Final = -1
 _EPOCH_MAX: Final = (1 << 31) - 1
 
 
-@attrs.define(eq=False)
+@mutable
 class ShareSession:
     """One member's session. epoch: of its next request."""
 
@@ -28,17 +27,17 @@ class ShareSession:
     epoch: int = 1
     first_partition: int = -1
     """The position in `partitions` at which the last fetch began. It rotates, so that no partition starves."""
-    partitions: dict[TopicIdPartition, bool] = attrs.field(factory=dict)
+    partitions: dict[TopicIdPartition, bool] = field(factory=dict)
     """For each partition, whether the next response lists it even without records: it is new, or had an error."""
 
 
-@attrs.define(eq=False)
+@mutable
 class ShareSessions:
     """The sessions of one broker."""
 
-    _by_group: dict[str, dict[str, ShareSession]] = attrs.field(factory=dict)
-    _by_conn: dict[ConnId, dict[ShareSession, None]] = attrs.field(factory=dict)
-    _by_tenant: Counter[str] = attrs.field(factory=Counter)
+    _by_group: dict[str, dict[str, ShareSession]] = field(factory=dict)
+    _by_conn: dict[ConnId, dict[ShareSession, None]] = field(factory=dict)
+    _by_tenant: Counter[str] = field(factory=Counter)
     count: int = 0
 
     def find(self, group_id: str, member_id: str) -> ShareSession | None:

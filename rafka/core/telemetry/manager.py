@@ -10,8 +10,6 @@ from collections import OrderedDict
 from collections.abc import Iterator
 from typing import Final
 
-import attrs
-
 from rafka.core.api.get_telemetry_subscriptions_request import GetTelemetrySubscriptionsRequest
 from rafka.core.api.get_telemetry_subscriptions_response import GetTelemetrySubscriptionsResponse
 from rafka.core.api.push_telemetry_request import PushTelemetryRequest
@@ -23,6 +21,7 @@ from rafka.core.machine import Entropy
 from rafka.core.metadata.image import Image
 from rafka.core.record.compression import GZIP, LZ4, NONE, SNAPPY, ZSTD, Codecs, TooLarge
 from rafka.core.record.crc32c import crc32c
+from rafka.core.shape import field, mutable
 from rafka.core.telemetry.otlp import DataPoint, data_points
 from rafka.core.types import ZERO_UUID, Buffer, Now, Uuid, uuid_text
 
@@ -37,7 +36,7 @@ SeriesKey = tuple[str, str, bool]
 """A metric's name, its attributes as text, and whether it is a counter."""
 
 
-@attrs.define
+@mutable(eq=True)
 class ClientInstance:
     """One client. version: that of the subscriptions from which `requested` was computed; times are monotonic."""
 
@@ -49,10 +48,10 @@ class ClientInstance:
     next_get_ms: int = 0
     next_push_ms: int = 0
     is_terminating: bool = False
-    series: dict[SeriesKey, float] = attrs.field(factory=dict)
+    series: dict[SeriesKey, float] = field(factory=dict)
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class ClientMetricsManager:
     """The telemetry of one broker's clients. truncated: the pushes of which a part was dropped at a limit."""
 
@@ -62,10 +61,10 @@ class ClientMetricsManager:
     payload_bytes_max: int
     series_max: int
     truncated: int = 0
-    _instances: OrderedDict[Uuid, ClientInstance] = attrs.field(factory=OrderedDict)
+    _instances: OrderedDict[Uuid, ClientInstance] = field(factory=OrderedDict)
     """The least recently seen first."""
     _series_count: int = 0
-    _subscriptions: dict[str, dict[str, str]] = attrs.field(factory=dict)
+    _subscriptions: dict[str, dict[str, str]] = field(factory=dict)
     _version: int = 0
     _sweep_ms: int = 0
 

@@ -3,11 +3,9 @@
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-import attrs
-
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.setting import entries
-from rafka.core.shape import value
+from rafka.core.shape import field, mutable, value
 from rafka.core.tenant.names import prefix_for, prefix_of, tenant_id
 
 TENANT: Final = 126
@@ -36,16 +34,16 @@ class Tenant:
     encryption_key: str | None = None
 
 
-@attrs.define(eq=False)
+@mutable
 class TenantsImage:
     """All tenants at one moment. A change makes a new object with a greater version."""
 
     version: int = 0
     last_id: int = 0
-    by_name: dict[str, Tenant] = attrs.field(factory=dict)
-    by_prefix: dict[str, Tenant] = attrs.field(factory=dict)
-    by_user: dict[str, Tenant] = attrs.field(factory=dict)
-    former_users: dict[str, str] = attrs.field(factory=dict)
+    by_name: dict[str, Tenant] = field(factory=dict)
+    by_prefix: dict[str, Tenant] = field(factory=dict)
+    by_user: dict[str, Tenant] = field(factory=dict)
+    former_users: dict[str, str] = field(factory=dict)
     """The name of the tenant that a user has lost. Outside any tenant it would see them all, so it is locked out."""
 
     def find(self, prefix: str) -> Tenant | None:

@@ -11,14 +11,13 @@ from enum import Enum, auto
 from functools import cache
 from typing import Any, Final, NamedTuple
 
-import attrs
-
 from rafka.core.api import APIS
 from rafka.core.errors import RafkaError
 from rafka.core.message import Message
 from rafka.core.message.base import replaced
 from rafka.core.message.field import Field, fields_of
 from rafka.core.message.wire import STRING_LENGTH_MAX
+from rafka.core.shape import field, mutable
 from rafka.core.tenant.names import owner_of_topic_id, tenant_id, tenant_name
 from rafka.core.tenant.rules import NAME_FIELDS
 from rafka.core.types import ZERO_UUID, Uuid
@@ -48,7 +47,7 @@ class _FieldPlan(NamedTuple):
     content: "_Content | tuple[_FieldPlan, ...]"
 
 
-@attrs.define(eq=False)
+@mutable
 class Translation:
     """One request of a tenant, and its response. server_name: set if the client chose the tenant by it."""
 
@@ -56,7 +55,7 @@ class Translation:
     api_key: int
     version: int
     server_name: str = ""
-    _unmasked: set[Uuid] = attrs.field(factory=set)
+    _unmasked: set[Uuid] = field(factory=set)
     """The request's ids that had an odd version already."""
 
     def request(self, body: object) -> Any:

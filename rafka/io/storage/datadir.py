@@ -27,10 +27,9 @@ import struct
 import sys
 from collections.abc import Iterator, Mapping
 
-import attrs
-
 from rafka.core.config.properties import read_properties
 from rafka.core.errors import DISK_FULL, RafkaError
+from rafka.core.shape import evolve, mutable, value
 from rafka.core.types import Uuid
 
 DEFAULT_NODE_ID = 1
@@ -57,7 +56,7 @@ class NotFormatted(DataDirError):
     """A new directory of a node that may not format it by itself."""
 
 
-@attrs.define(eq=False)
+@mutable
 class DataDir:
     """A data directory that is locked until `close`. path: absolute; node_id: 0 and up.
 
@@ -84,7 +83,7 @@ class DataDir:
             self._lock = -1
 
 
-@attrs.frozen
+@value
 class MetaProperties:
     """The contents of meta.properties. directory_id: None in files from before Kafka 3.7."""
 
@@ -378,7 +377,7 @@ def _completed(found: MetaProperties | None, node_id: int | None, cluster_id: st
         fresh = DEFAULT_NODE_ID if node_id is None else node_id
         return MetaProperties(cluster_id or uuid_text(random_uuid()), fresh, random_uuid())
     if found.directory_id is None:
-        return attrs.evolve(found, directory_id=random_uuid())
+        return evolve(found, directory_id=random_uuid())
     return found
 
 

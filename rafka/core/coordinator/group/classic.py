@@ -12,11 +12,10 @@ Sources: KIP-62 (sessions), KIP-345 (static members), KIP-394 (member ids first)
 from enum import Enum
 from typing import Final
 
-import attrs
-
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode, RemoteProtocolError
 from rafka.core.message import codec
+from rafka.core.shape import field, mutable
 from rafka.core.stored.consumer_protocol_subscription import ConsumerProtocolSubscription
 from rafka.core.stored.group_metadata_value import GroupMetadataValue, MemberMetadata
 from rafka.core.tenant.names import prefix_of
@@ -44,7 +43,7 @@ TRANSITIONS: Final = {
 }
 
 
-@attrs.define(eq=False)
+@mutable
 class ReplyAddress:
     """The connection, correlation and API version with which a request, possibly a parked one, is answered."""
 
@@ -57,7 +56,7 @@ class ReplyAddress:
         return Reply(self.conn, self.correlation, body)
 
 
-@attrs.define(eq=False)
+@mutable
 class Member:
     """One member. protocols: (name, metadata) in the order it prefers them; timeouts in ms."""
 
@@ -80,7 +79,7 @@ class Member:
         return next((data for name, data in self.protocols if name == protocol), b"")
 
 
-@attrs.define(eq=False)
+@mutable
 class Group:
     """One classic group of one shard. Only its shard's handlers change it."""
 
@@ -92,10 +91,10 @@ class Group:
     leader: str | None = None
     state_timestamp: int = -1
     """Time of the last state change, wall-clock ms; -1 is unknown (an old record, or a simple group)."""
-    members: dict[str, Member] = attrs.field(factory=dict)
-    pending: dict[str, None] = attrs.field(factory=dict)
+    members: dict[str, Member] = field(factory=dict)
+    pending: dict[str, None] = field(factory=dict)
     """Member ids issued with MEMBER_ID_REQUIRED whose clients have not rejoined yet (KIP-394)."""
-    instances: dict[str, str] = attrs.field(factory=dict)
+    instances: dict[str, str] = field(factory=dict)
     """Static members: instance id to member id (KIP-345)."""
     initial_until: MonoNs | None = None
     """The latest end of the initial delay, while the first rebalance of an empty group waits for more members."""

@@ -9,8 +9,6 @@ Sources: KIP-211, KIP-496 (OffsetDelete), KIP-709 (many groups); Kafka's OffsetM
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Final, TypeVar
 
-import attrs
-
 from rafka.core.api.offset_commit_request import OffsetCommitRequest, OffsetCommitRequestPartition
 from rafka.core.api.offset_commit_response import (
     OffsetCommitResponse,
@@ -31,6 +29,7 @@ from rafka.core.coordinator.group.settings import GroupSettings, Topics
 from rafka.core.coordinator.shard import ShardRecord
 from rafka.core.errors import ErrorCode
 from rafka.core.record.marker import TransactionMarker
+from rafka.core.shape import field, mutable
 from rafka.core.stored.offset_commit_value import OffsetCommitValue
 from rafka.core.types import Uuid
 
@@ -50,12 +49,12 @@ Verdicts = list[tuple[int, ErrorCode]]
 K = TypeVar("K")
 
 
-@attrs.define(eq=False)
+@mutable
 class CommittedOffsets:
     """The committed offsets of one shard: group id to (topic, partition) to the record's value."""
 
-    of: dict[str, dict[OffsetKey, OffsetCommitValue]] = attrs.field(factory=dict)
-    pending: PendingOffsets = attrs.field(factory=PendingOffsets)
+    of: dict[str, dict[OffsetKey, OffsetCommitValue]] = field(factory=dict)
+    pending: PendingOffsets = field(factory=PendingOffsets)
 
     def fold(self, group_id: str, key: OffsetKey, committed: OffsetCommitValue | None) -> None:
         """Apply one record that is not part of a transaction."""

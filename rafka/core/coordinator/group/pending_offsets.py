@@ -4,22 +4,21 @@ Among the committed offsets of a partition the last one in the log counts, in wh
 Compaction keeps the same one. Source: Kafka's `OffsetMetadataManager`.
 """
 
-import attrs
-
 from rafka.core.record.marker import TransactionMarker
+from rafka.core.shape import field, mutable
 from rafka.core.stored.offset_commit_value import OffsetCommitValue
 
 OffsetKey = tuple[str, int]
 """A topic's name and a partition's index."""
 
 
-@attrs.define(eq=False)
+@mutable
 class PendingOffsets:
     """The pending offsets of one shard."""
 
-    of: dict[str, dict[OffsetKey, dict[int, OffsetCommitValue | None]]] = attrs.field(factory=dict)
+    of: dict[str, dict[OffsetKey, dict[int, OffsetCommitValue | None]]] = field(factory=dict)
     """By group, partition and producer id, in log order. None: a later offset is already committed."""
-    _by_producer: dict[int, dict[tuple[str, OffsetKey], None]] = attrs.field(factory=dict)
+    _by_producer: dict[int, dict[tuple[str, OffsetKey], None]] = field(factory=dict)
 
     def has(self, group_id: str, key: OffsetKey) -> bool:
         """Whether an open transaction has an offset for a partition."""

@@ -16,8 +16,6 @@ Sources: KIP-62, KIP-134 (initial delay), KIP-345, KIP-394; Kafka's GroupMetadat
 from collections.abc import Hashable
 from typing import Final
 
-import attrs
-
 from rafka.core.api.join_group_response import JoinGroupResponse, JoinGroupResponseMember
 from rafka.core.api.sync_group_response import SyncGroupResponse
 from rafka.core.coordinator.group.classic import Group, GroupState, Member, ReplyAddress
@@ -27,19 +25,20 @@ from rafka.core.coordinator.shard import ShardCall, ShardDecision, ShardRecord
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import Alarms
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
 
 NEW_MEMBER_JOIN_TIMEOUT_MS: Final = 300_000
 
 
-@attrs.define(eq=False)
+@mutable
 class GroupUpdate:
     """The records and replies collected while one request or one tick is decided."""
 
     now: Now
-    rows: list[ShardRecord] = attrs.field(factory=list)
-    replies: list[Reply] = attrs.field(factory=list)
-    calls: list[ShardCall] = attrs.field(factory=list)
+    rows: list[ShardRecord] = field(factory=list)
+    replies: list[Reply] = field(factory=list)
+    calls: list[ShardCall] = field(factory=list)
 
     def decision(self) -> ShardDecision:
         """Return what was collected."""
@@ -50,12 +49,12 @@ class GroupUpdate:
         return MonoNs(self.now.mono + timeout_ms * 1_000_000)
 
 
-@attrs.define(eq=False)
+@mutable
 class Rebalancer:
     """Drives the rebalances of all groups of one shard."""
 
     settings: GroupSettings
-    alarms: Alarms[Hashable] = attrs.field(factory=Alarms)
+    alarms: Alarms[Hashable] = field(factory=Alarms)
 
     # ---- the join phase ----------------------------------------------------------------------
 

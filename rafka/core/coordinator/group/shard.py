@@ -13,8 +13,6 @@ from collections import Counter
 from collections.abc import Hashable
 from typing import TYPE_CHECKING, Final
 
-import attrs
-
 from rafka.core.api.delete_groups_request import DeleteGroupsRequest
 from rafka.core.api.describe_groups_request import DescribeGroupsRequest
 from rafka.core.api.heartbeat_request import HeartbeatRequest
@@ -58,6 +56,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.machine import Entropy
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker
+from rafka.core.shape import field, mutable
 from rafka.core.stored.group_metadata_key import GroupMetadataKey
 from rafka.core.stored.group_metadata_value import GroupMetadataValue
 from rafka.core.types import MonoNs, Now, Offset
@@ -76,22 +75,22 @@ GRACE_NS_MAX: Final = 3_000_000_000
 """The grace period is as long as the alarm was overdue, up to the clients' default heartbeat interval."""
 
 
-@attrs.define(eq=False)
+@mutable
 class GroupShard:
     """The `Shard` of the group coordinator."""
 
     settings: GroupSettings
     topics: Topics
     entropy: Entropy
-    groups: dict[str, Group] = attrs.field(factory=dict)
-    offsets: CommittedOffsets = attrs.field(factory=CommittedOffsets)
-    rebalancer: Rebalancer = attrs.field(init=False)
-    _committing: Counter[bytes] = attrs.field(factory=Counter)
+    groups: dict[str, Group] = field(factory=dict)
+    offsets: CommittedOffsets = field(factory=CommittedOffsets)
+    rebalancer: Rebalancer = field(init=False)
+    _committing: Counter[bytes] = field(factory=Counter)
     """Commits that are decided and neither applied nor lost, by the keys of their records."""
     _grace_until: MonoNs = MonoNs(0)
     modern: "GroupStore | None" = None
     """None until the first request or record of a modern group."""
-    _replaced: dict[str, list[tuple[ShardRecord, Group]]] = attrs.field(factory=dict)
+    _replaced: dict[str, list[tuple[ShardRecord, Group]]] = field(factory=dict)
     """Classic groups that gave way to a modern one, until their tombstone is committed or lost."""
 
     def __attrs_post_init__(self) -> None:

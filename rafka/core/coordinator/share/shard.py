@@ -10,8 +10,6 @@ oldest current snapshot are deleted. Source: KIP-932; Kafka's `ShareCoordinatorS
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-import attrs
-
 from rafka.core.api.delete_records_request import (
     DeleteRecordsPartition,
     DeleteRecordsRequest,
@@ -47,7 +45,7 @@ from rafka.core.message import Message
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.names import SHARE_GROUP_STATE
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker
-from rafka.core.shape import value
+from rafka.core.shape import field, mutable, value
 from rafka.core.share.partition import ShareError
 from rafka.core.share.state import NO_START_OFFSET, SharePartitionKey, StateRange, combine, state_ranges
 from rafka.core.types import MonoNs, Now, Offset
@@ -68,27 +66,25 @@ class ShareCoordinatorSettings:
     prune_interval_ms: int
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class ShareShard:
     """The `Shard` of partition `index` of __share_group_state."""
 
     index: int
     settings: ShareCoordinatorSettings
     image: Image
-    states: dict[SharePartitionKey, StoredShareState] = attrs.field(factory=dict)
+    states: dict[SharePartitionKey, StoredShareState] = field(factory=dict)
     """The committed states."""
-    _pending: dict[SharePartitionKey, list[tuple[ShardRecord, StoredShareState | None]]] = attrs.field(
-        factory=dict
-    )
+    _pending: dict[SharePartitionKey, list[tuple[ShardRecord, StoredShareState | None]]] = field(factory=dict)
     """The uncommitted records of each share partition, each with the state that it leads to."""
-    _records: list[ShardRecord] = attrs.field(factory=list)
+    _records: list[ShardRecord] = field(factory=list)
     """The records of the decision in progress."""
-    _snapshot_offsets: dict[SharePartitionKey, int] = attrs.field(factory=dict)
+    _snapshot_offsets: dict[SharePartitionKey, int] = field(factory=dict)
     _end_offset: int = 0
     _cold_before: int = 0
     """The end offset at the last round of cold snapshots."""
     _pruned_before: int = 0
-    _timers: Alarms[Callable[[Now], ShardCall | None]] = attrs.field(factory=Alarms)
+    _timers: Alarms[Callable[[Now], ShardCall | None]] = field(factory=Alarms)
 
     def apply(
         self, record: ShardRecord, offset: Offset, producer: ProducerIdAndEpoch | None, now: Now

@@ -14,8 +14,6 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
-import attrs
-
 from rafka.core.api.describe_transactions_request import DescribeTransactionsRequest
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
@@ -42,7 +40,7 @@ from rafka.core.message import Message
 from rafka.core.metadata.features import TRANSACTION_FEATURE
 from rafka.core.metadata.image import Image
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker
-from rafka.core.shape import value
+from rafka.core.shape import field, mutable, value
 from rafka.core.types import MonoNs, Now, Offset
 
 MS: Final = 1_000_000
@@ -69,7 +67,7 @@ class TransactionSettings:
     expiry_check_ms: int
 
 
-@attrs.define(eq=False)
+@mutable
 class TransactionCounts:
     """The transactions that a broker's shards have ended. Those that timed out also count as aborted."""
 
@@ -78,11 +76,11 @@ class TransactionCounts:
     timed_out: int = 0
 
 
-@attrs.define(eq=False)
+@mutable
 class _Activity:
     """The volatile state of an id that is not idle."""
 
-    parked: deque[tuple[MonoNs, Requested]] = attrs.field(factory=deque)
+    parked: deque[tuple[MonoNs, Requested]] = field(factory=deque)
     is_waiting: bool = False
     """For the commit of a record, or for this broker's response to a call."""
     markers: PendingMarkers | None = None
@@ -91,13 +89,13 @@ class _Activity:
     has_timed_out: bool = False
 
 
-@attrs.define(eq=False)
+@mutable
 class _DecisionBuilder:
     """The parts of a decision. size: of its records, in bytes."""
 
-    records: list[ShardRecord] = attrs.field(factory=list)
-    replies: list[Reply] = attrs.field(factory=list)
-    calls: list[ShardCall] = attrs.field(factory=list)
+    records: list[ShardRecord] = field(factory=list)
+    replies: list[Reply] = field(factory=list)
+    calls: list[ShardCall] = field(factory=list)
     size: int = 0
 
     def add(self, record: ShardRecord) -> None:
@@ -111,7 +109,7 @@ class _DecisionBuilder:
         return ShardDecision(self.records, self.replies, calls=self.calls)
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class TransactionShard:
     """The `Shard` of the transaction coordinator."""
 
@@ -119,17 +117,17 @@ class TransactionShard:
     image: Image
     partition: ShardPartition
     counts: TransactionCounts
-    states: dict[str, TransactionMetadata] = attrs.field(factory=dict)
-    unfinished: dict[str, int] = attrs.field(factory=dict)
+    states: dict[str, TransactionMetadata] = field(factory=dict)
+    unfinished: dict[str, int] = field(factory=dict)
     """The ids with an open or prepared transaction, and when it times out even if the wall clock goes back."""
-    _active: dict[str, _Activity] = attrs.field(factory=dict)
-    _ready: deque[str] = attrs.field(factory=deque)
+    _active: dict[str, _Activity] = field(factory=dict)
+    _ready: deque[str] = field(factory=deque)
     """The ids that the next tick advances."""
-    _writes: dict[bytes, tuple[ShardRecord, str, TransactionMetadata | None]] = attrs.field(factory=dict)
+    _writes: dict[bytes, tuple[ShardRecord, str, TransactionMetadata | None]] = field(factory=dict)
     """The uncommitted record of an id, by its key, with the id and the new state."""
-    _unrecorded: dict[str, None] = attrs.field(factory=dict)
+    _unrecorded: dict[str, None] = field(factory=dict)
     """The ids whose completed transaction has no record yet."""
-    _alarms: Alarms[str | int] = attrs.field(factory=Alarms)
+    _alarms: Alarms[str | int] = field(factory=Alarms)
     _is_loaded: bool = False
 
     @property

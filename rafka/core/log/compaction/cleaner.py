@@ -23,8 +23,6 @@ Sources: Kafka's `LogCleanerManager`, `Cleaner`; KIP-58 (min lag), KIP-354 (max 
 
 from collections.abc import Iterable, Sequence
 
-import attrs
-
 from rafka.core.effects import Read, Unlink, Write
 from rafka.core.errors import CorruptRecord, RafkaError, StorageError
 from rafka.core.events import Loaded
@@ -45,7 +43,7 @@ from rafka.core.record.compression import Codecs
 from rafka.core.record.encryption import DecryptionError, MissingKey
 from rafka.core.record.stream import CpuSteps
 from rafka.core.script import Script, T
-from rafka.core.shape import value
+from rafka.core.shape import field, mutable, value
 from rafka.core.types import Buffer, File, WallMs
 
 STEP_BYTES = 64 << 10
@@ -143,7 +141,7 @@ def clean(
         return None if found.log.is_offline else Uncleanable(error)
 
 
-@attrs.define(eq=False)
+@mutable
 class _Cleaner:
     """One cleaning under way."""
 
@@ -154,8 +152,8 @@ class _Cleaner:
     _generation: int = 0
     _before: int = 0
     _after: int = 0
-    _budget: CpuBudget = attrs.field(factory=CpuBudget)
-    _transactions: TransactionFilter = attrs.field(init=False)
+    _budget: CpuBudget = field(factory=CpuBudget)
+    _transactions: TransactionFilter = field(init=False)
 
     @property
     def log(self) -> Log:

@@ -8,8 +8,6 @@ it: a small segment completely, a large one in PROBES places. If a header is wro
 
 from collections.abc import Callable
 
-import attrs
-
 from rafka.core.config.log import INT64_MAX
 from rafka.core.errors import CorruptRecord
 from rafka.core.log.read.cpu_budget import CpuBudget
@@ -19,6 +17,7 @@ from rafka.core.record.compression import Codecs
 from rafka.core.record.encryption import Keyring
 from rafka.core.record.stream import CpuSteps, RecordStream
 from rafka.core.script import Script
+from rafka.core.shape import field, mutable
 
 SPAN_BYTES = 96 << 10
 SMALL_BYTES = 4 << 20
@@ -28,7 +27,7 @@ TimestampAndOffset = tuple[int, int, int]
 """The timestamp, offset and leader epoch of a record."""
 
 
-@attrs.define(eq=False)
+@mutable
 class TimeScan:
     """One lookup in one segment.
 
@@ -42,7 +41,7 @@ class TimeScan:
     codecs: Codecs
     start_offset: int
     keyring: Keyring
-    _budget: CpuBudget = attrs.field(factory=CpuBudget)
+    _budget: CpuBudget = field(factory=CpuBudget)
 
     def finds_wrong_header(self) -> Script[bool]:
         """Probe the segment, whose links must be in memory."""

@@ -10,8 +10,6 @@ torn tail, or a file that can be rebuilt. Kafka's directories have no chain, so 
 
 from collections.abc import Callable, Mapping, Sequence
 
-import attrs
-
 from rafka.core.errors import CorruptRecord
 from rafka.core.log.directory import IDENTITY, content, entries_of, topic_id_in
 from rafka.core.log.formats.chain import (
@@ -35,7 +33,7 @@ from rafka.core.record.builder import records_of
 from rafka.core.record.compression import Codecs
 from rafka.core.record.encryption import NO_KEYS, DecryptionError, Keyring, MissingKey, fingerprint_of
 from rafka.core.script import Script
-from rafka.core.shape import value
+from rafka.core.shape import field, mutable, value
 from rafka.core.types import File, Uuid
 
 DAMAGE, NOTICE = "damage", "notice"
@@ -54,7 +52,7 @@ class LogFinding:
     what: str
 
 
-@attrs.define(eq=False)
+@mutable
 class SegmentReport:
     """The content of a segment. end_offset: after its last batch; size_bytes: the file's size."""
 
@@ -69,14 +67,14 @@ class SegmentReport:
     """The position up to which the batches are valid and in order."""
 
 
-@attrs.define(eq=False)
+@mutable
 class LogReport:
     """The result for one log's directory. topic_id: None if the directory has none."""
 
     directory: str
     topic_id: Uuid | None = None
-    segments: list[SegmentReport] = attrs.field(factory=list)
-    findings: list[LogFinding] = attrs.field(factory=list)
+    segments: list[SegmentReport] = field(factory=list)
+    findings: list[LogFinding] = field(factory=list)
 
     @property
     def is_damaged(self) -> bool:
@@ -104,20 +102,20 @@ def inspect(
     return inspector.report
 
 
-@attrs.define(eq=False)
+@mutable
 class _Inspector:
     directory: File
     sizes: Mapping[str, int]
     see: BatchObserver | None
     codecs: Codecs | None
     keyring: Keyring
-    report: LogReport = attrs.field(init=False)
+    report: LogReport = field(init=False)
     _seed: int | None = None
     _chain: int = 0
-    _links: dict[int, ChainLink] = attrs.field(factory=dict)
+    _links: dict[int, ChainLink] = field(factory=dict)
     """The links of the current segment, by position."""
     _was_rewritten: bool = False
-    _missing_keys: set[str] = attrs.field(factory=set)
+    _missing_keys: set[str] = field(factory=set)
     _last_link: ChainLink | None = None
 
     def __attrs_post_init__(self) -> None:

@@ -20,8 +20,6 @@ Source: Kafka's `LogLoader`.
 from collections.abc import Container, Iterable, Sequence
 from itertools import pairwise
 
-import attrs
-
 from rafka.core.effects import Read
 from rafka.core.errors import CorruptRecord, StorageError
 from rafka.core.events import Entry, Loaded
@@ -72,6 +70,7 @@ from rafka.core.log.segment import DERIVED_SUFFIXES, SUFFIX, Segment, base_offse
 from rafka.core.log.state import NEVER, LogState
 from rafka.core.record.batch import Header
 from rafka.core.script import Script
+from rafka.core.shape import field, mutable
 from rafka.core.types import File, Uuid
 
 ENDED_MAX = 1_000
@@ -80,7 +79,7 @@ NEWEST_LINKS = 16
 """The number of links read at first; a crash damages only the last few."""
 
 
-@attrs.define(eq=False)
+@mutable
 class _StoredSegment:
     """A segment as found on disk. link: the last one that is valid and not interim, if any."""
 
@@ -91,7 +90,7 @@ class _StoredSegment:
     """The number of links up to that one; 0: all batches must be read."""
     has_files: bool
     """Whether the segment has an index or chain file."""
-    newest: list[ChainLink | None] = attrs.field(factory=list)
+    newest: list[ChainLink | None] = field(factory=list)
     """The last links, as far as they were read."""
 
 

@@ -10,12 +10,11 @@ Source: `ReplicationControlManager.handleBroker…` of Kafka 4.4; KIP-631, KIP-8
 
 from collections.abc import Collection, Iterable
 
-import attrs
-
 from rafka.core.metadata.draft import Draft
 from rafka.core.metadata.image import FENCE, NO_LEADER, UNFENCE, BrokerImage, PartitionImage, TopicImage
 from rafka.core.metadata.nodes.directories import LOST
 from rafka.core.metadata.partitions.partition_change import ElectionType, PartitionChange
+from rafka.core.shape import evolve
 from rafka.core.stored.broker_registration_change_record import BrokerRegistrationChangeRecord
 from rafka.core.stored.unregister_broker_record import UnregisterBrokerRecord
 from rafka.core.types import Uuid
@@ -23,7 +22,7 @@ from rafka.core.types import Uuid
 
 def fence(draft: Draft, broker: BrokerImage) -> None:
     """Remove a broker from all ISRs and fence it."""
-    draft.suppose(broker.node_id, _evolved(broker, fenced=True))
+    draft.suppose(broker.node_id, evolve(broker, fenced=True))
     leave_isrs(draft, broker.node_id)
     draft.add(_change(broker, fenced=FENCE))
 
@@ -97,7 +96,7 @@ def lose_directories(draft: Draft, broker: BrokerImage, offline: Collection[Uuid
     if not failed or not online:
         return
     node_id = broker.node_id
-    draft.suppose(node_id, _evolved(broker, directories=tuple(online)))
+    draft.suppose(node_id, evolve(broker, directories=tuple(online)))
     for topic, partition in draft.partitions():
         if partition.directory_of(node_id) in failed:
             change_of(draft, topic, partition, leaves=node_id).decide()
@@ -152,7 +151,3 @@ def _change(
         log_dirs=log_dirs,
         cordoned_log_dirs=cordoned_log_dirs,
     )
-
-
-def _evolved(broker: BrokerImage, **fields: object) -> BrokerImage:
-    return attrs.evolve(broker, **fields)  # type: ignore[misc]  # every @value is an attrs class

@@ -29,8 +29,6 @@ from collections.abc import Iterable, Mapping
 from enum import IntEnum
 from typing import TypeVar
 
-import attrs
-
 from rafka.core.metadata.draft import Draft
 from rafka.core.metadata.image import (
     NO_LEADER,
@@ -42,6 +40,7 @@ from rafka.core.metadata.image import (
 )
 from rafka.core.metadata.nodes.directories import is_reserved
 from rafka.core.metadata.partitions.reassignment_throttle import unthrottle
+from rafka.core.shape import field, mutable
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
 from rafka.core.types import ReplicaIds, Uuid
 
@@ -59,7 +58,7 @@ class ElectionType(IntEnum):
     """The current leader stays if it can; otherwise the first replica with all committed records leads."""
 
 
-@attrs.define(eq=False)
+@mutable
 class PartitionChange:
     """The target state of a partition. The caller sets the changed fields and calls `decide`.
 
@@ -76,7 +75,7 @@ class PartitionChange:
     removing: ReplicaIds = ()
     adding: ReplicaIds = ()
     leader_recovery_state: int = RECOVERED
-    directories: Mapping[int, Uuid] = attrs.field(factory=dict)
+    directories: Mapping[int, Uuid] = field(factory=dict)
     """New directory assignments by node id."""
     _elr: ReplicaIds = ()
     _leader: int = UNCHANGED_LEADER

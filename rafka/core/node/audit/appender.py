@@ -7,8 +7,6 @@ leader therefore stays one unbroken chain.
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-import attrs
-
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.read.batch_scan import read_batch_at
 from rafka.core.machine import Outbox, bind
@@ -19,6 +17,7 @@ from rafka.core.record.builder import Record, build_batch, records_of
 from rafka.core.replication.partition import Partition
 from rafka.core.script import run
 from rafka.core.security.audit.chain import AuditLink, chained, hash_of, head_of
+from rafka.core.shape import mutable
 from rafka.core.types import MonoNs, Now
 
 HEAD_INTERVAL_NS: Final = 60_000_000_000
@@ -31,7 +30,7 @@ class _LogEnd(NamedTuple):
     offset: int
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class AuditAppender:
     """The appender of one node."""
 
@@ -103,7 +102,7 @@ class AuditAppender:
             self._last = None
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class _AuditAppend:
     appender: AuditAppender
     head: str

@@ -8,8 +8,6 @@ from collections import Counter, deque
 from itertools import islice
 from typing import Final
 
-import attrs
-
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.api.create_topics_response import CreateTopicsResponse
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -22,6 +20,7 @@ from rafka.core.node.audit.summary import SUCCESS, outcomes
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.record.builder import build_batch
 from rafka.core.security.audit.entry import LOST, AuditEntry
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
 
 CHAINED_ACKS: Final = -2
@@ -33,15 +32,15 @@ _WARNING_NS: Final = 30_000_000_000
 _LOGGED_MAX: Final = 1_000
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class AuditSender:
     """The queue of one node. incarnation: names this process. counts: events by kind; LOST for dropped ones."""
 
     brokers: BrokerClient
     appender: AuditAppender
     incarnation: str
-    queue: deque[bytes] = attrs.field(factory=deque)
-    counts: Counter[str] = attrs.field(factory=Counter)
+    queue: deque[bytes] = field(factory=deque)
+    counts: Counter[str] = field(factory=Counter)
     is_open: bool = False
     _queue_bytes: int = 0
     _sequence: int = 0

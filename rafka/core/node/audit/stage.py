@@ -7,8 +7,6 @@ request is the controller, records the rule.
 from hashlib import blake2b
 from typing import Any, Final
 
-import attrs
-
 from rafka.core.api import APIS
 from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.api.produce_response import PartitionProduceResponse, ProduceResponse, TopicProduceResponse
@@ -44,6 +42,7 @@ from rafka.core.security.audit.entry import (
     shortened,
 )
 from rafka.core.security.audit.limiter import AuditLimiter
+from rafka.core.shape import field, mutable
 from rafka.core.tenant.names import tenant_name
 from rafka.core.types import ConnId, MonoNs, Now
 
@@ -74,23 +73,23 @@ _CHANGES: Final = (
 """The operations that are recorded each time, not once an hour."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class AuditStage:
     """The audit log of one node."""
 
     stages: RequestStages
     sender: AuditSender
     peers: PeerRequests
-    _limiters: dict[str, AuditLimiter] = attrs.field(
+    _limiters: dict[str, AuditLimiter] = field(
         factory=lambda: {
             ALLOWED: AuditLimiter(10),
             **{one: AuditLimiter(1) for one in (DENIED, LOGIN_FAILED, REQUEST)},
         }
     )
     _hour: int = 0
-    _seen: dict[bytes, None] = attrs.field(factory=dict)
+    _seen: dict[bytes, None] = field(factory=dict)
     """Digests of the allowed accesses that were recorded in this hour. The limiter bounds their number."""
-    _open: dict[ConnId, AuditEntry] = attrs.field(factory=dict)
+    _open: dict[ConnId, AuditEntry] = field(factory=dict)
     """The administrative request of each connection, which has at most one in progress."""
     _stop_at: int | None = None
 
@@ -228,7 +227,7 @@ class AuditStage:
         self.stages.out.effects.append(Reply(*request, ProduceResponse(responses=[topic])))
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class _Administration:
     stage: AuditStage
     conn: ConnId

@@ -10,8 +10,6 @@ The wait is bounded: the write is done, and the client must hear so even if this
 
 from typing import Final
 
-import attrs
-
 from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.effects import Reply
@@ -19,12 +17,13 @@ from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import Outbox
 from rafka.core.node import channels
 from rafka.core.node.quorum.raft_manager import MS, RaftManager
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now, Token
 
 WAIT_MS_MAX: Final = channels.BARRIER.timeout_ms
 
 
-@attrs.define(eq=False)
+@mutable
 class _Held:
     """offset: the metadata offset that releases the reply; None until the controller has told it."""
 
@@ -33,13 +32,13 @@ class _Held:
     offset: int | None = None
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class Barrier:
     """The held responses of one broker, oldest first."""
 
     out: Outbox
     quorum: RaftManager
-    held: dict[Token, _Held] = attrs.field(factory=dict)
+    held: dict[Token, _Held] = field(factory=dict)
 
     def hold(self, reply: Reply, now: Now) -> None:
         """Send a reply once this broker has all metadata that the active controller has now."""

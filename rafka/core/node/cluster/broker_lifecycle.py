@@ -25,8 +25,6 @@ from copy import copy
 from enum import IntEnum
 from typing import Final
 
-import attrs
-
 from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest
 from rafka.core.api.broker_heartbeat_response import BrokerHeartbeatResponse
 from rafka.core.api.broker_registration_request import BrokerRegistrationRequest, Feature
@@ -41,7 +39,7 @@ from rafka.core.metadata.configs.encryption import registered_features
 from rafka.core.node import channels
 from rafka.core.node.cluster.clock_skew import ClusterClock
 from rafka.core.node.reporter import ControllerLocator
-from rafka.core.shape import value
+from rafka.core.shape import mutable, value
 from rafka.core.types import MonoNs, Now, Token, Uuid
 
 MS: Final = 1_000_000
@@ -143,7 +141,7 @@ def registration_of(
     )
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class BrokerLifecycle:
     """The lifecycle of one incarnation of a broker.
 

@@ -17,8 +17,6 @@ hold a data directory. The old session therefore also expires when a new incarna
 and no heartbeat connection of the old one remains.
 """
 
-import attrs
-
 from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
 from rafka.core.config.security.listeners import TLS_PROTOCOL_IDS
@@ -28,10 +26,11 @@ from rafka.core.machine import Alarm, Outbox
 from rafka.core.metadata.controller import Controller
 from rafka.core.metadata.nodes.heartbeats import Incarnation
 from rafka.core.node import channels
+from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now, Token
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class BrokerLiveness:
     """The liveness probes of one controller. listener: the name of the inter-broker listener."""
 
@@ -39,11 +38,11 @@ class BrokerLiveness:
     controller: Controller
     listener: str
     controller_alarm: Alarm
-    _conns: dict[ConnId, Incarnation] = attrs.field(factory=dict)
+    _conns: dict[ConnId, Incarnation] = field(factory=dict)
     """The connections that have carried heartbeats, and their brokers."""
-    _followers: dict[ConnId, int] = attrs.field(factory=dict)
+    _followers: dict[ConnId, int] = field(factory=dict)
     """The connections that have carried metadata fetches, and their nodes."""
-    _asked: dict[Token, Incarnation] = attrs.field(factory=dict)
+    _asked: dict[Token, Incarnation] = field(factory=dict)
     _was_active: bool = False
 
     def heard(self, conn: ConnId, incarnation: Incarnation) -> None:

@@ -18,10 +18,9 @@ clocks, but the timestamps of their records reveal skew at start-up. Standby con
 
 from typing import Final
 
-import attrs
-
 from rafka.core.machine import Outbox
 from rafka.core.metadata.nodes.clock_majority import APART_MS, reading_of
+from rafka.core.shape import mutable
 from rafka.core.types import MonoNs, Now, WallMs
 
 WRONG: Final = "clock is wrong"
@@ -36,7 +35,7 @@ GRACE_NS: Final = 60_000_000_000
 """How long a majority may be missing before skew is logged: nodes start one after another."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class ClusterClock:
     """The corrected clock of one node. has_leapt: the host's clock jumped, so a heartbeat is due at once."""
 

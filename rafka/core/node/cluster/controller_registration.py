@@ -6,8 +6,6 @@ Source: KIP-919; Kafka's `ControllerRegistrationManager`.
 from collections.abc import Mapping
 from typing import Final
 
-import attrs
-
 from rafka.core.api.controller_registration_request import ControllerRegistrationRequest, Feature
 from rafka.core.api.controller_registration_request import Listener as Endpoint
 from rafka.core.api.controller_registration_response import ControllerRegistrationResponse
@@ -20,6 +18,7 @@ from rafka.core.node import channels
 from rafka.core.node.cluster.clock_skew import ClusterClock
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.reporter import ControllerReporter
+from rafka.core.shape import field, mutable
 from rafka.core.types import Now, Uuid
 
 REPLACED: Final = (
@@ -28,7 +27,7 @@ REPLACED: Final = (
 )
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class ControllerRegistration:
     """The registration of this controller.
 
@@ -39,7 +38,7 @@ class ControllerRegistration:
     quorum: RaftManager
     request: ControllerRegistrationRequest
     clock: ClusterClock | None
-    reporter: ControllerReporter = attrs.field(init=False)
+    reporter: ControllerReporter = field(init=False)
     _is_known: bool = False
 
     def __attrs_post_init__(self) -> None:

@@ -17,8 +17,6 @@ from collections import deque
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-import attrs
-
 from rafka.core.api import APIS, request_header_version, response_header_version
 from rafka.core.api.allocate_producer_ids_request import AllocateProducerIdsRequest
 from rafka.core.api.create_topics_request import CreateTopicsRequest
@@ -38,6 +36,7 @@ from rafka.core.node.cluster.barrier import Barrier
 from rafka.core.node.cluster.envelope_sender import envelope_from
 from rafka.core.node.cluster.forward_errors import unanswered
 from rafka.core.node.reporter import ControllerLocator
+from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now, Token, request_id
 
 MS: Final = 1_000_000
@@ -46,7 +45,7 @@ FIRST_CONN: Final = ConnId(-(1 << 62))
 """Ids of virtual connections count up from here; those of outgoing connections count down from -1."""
 
 
-@attrs.define(eq=False)
+@mutable
 class _Forwarded:
     """A client's request that is being forwarded. request: its envelope, if it needs one. until: its deadline."""
 
@@ -55,7 +54,7 @@ class _Forwarded:
     until: MonoNs
 
 
-@attrs.define(eq=False)
+@mutable
 class _Enveloped:
     """A request that arrived in an envelope. outer: the Envelope request."""
 
@@ -65,7 +64,7 @@ class _Enveloped:
     correlation: int
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class Forwarder:
     """The broker side and the controller side of forwarding. served: this node's version ranges, by API key."""
 
@@ -74,18 +73,18 @@ class Forwarder:
     served: Mapping[int, tuple[int, int]]
     barrier: Barrier | None = None
     """Delays the responses to writes; None: they leave at once."""
-    granted: list[Message] = attrs.field(factory=list)
+    granted: list[Message] = field(factory=list)
     """Responses to the broker's own requests. The caller of `send_own` removes them."""
-    _asked: dict[Token, _Forwarded] = attrs.field(factory=dict)
-    _waiting: deque[_Forwarded] = attrs.field(factory=deque)
+    _asked: dict[Token, _Forwarded] = field(factory=dict)
+    _waiting: deque[_Forwarded] = field(factory=deque)
     """Requests to retry at `_again_at`."""
     _again_at: MonoNs = MonoNs(0)
-    _own: dict[Token, Message] = attrs.field(factory=dict)
+    _own: dict[Token, Message] = field(factory=dict)
     _own_to: Address | None = None
     """The controller that received the broker's own requests."""
-    _creating: dict[str, None] = attrs.field(factory=dict)
+    _creating: dict[str, None] = field(factory=dict)
     """Topics whose automatic creation is in flight."""
-    _enveloped: dict[ConnId, _Enveloped] = attrs.field(factory=dict)
+    _enveloped: dict[ConnId, _Enveloped] = field(factory=dict)
     _conns: int = 0
 
     # ---- at the broker -----------------------------------------------------------------------------
@@ -309,9 +308,9 @@ def _decode_response(data: bytes, key: int, version: int, correlation: int) -> M
 
 def error_codes(body: Message) -> Iterator[int]:
     """Yield the error codes of a response and of all its parts."""
-    for field in body.__slots__:
-        content = getattr(body, field)
-        if field == "error_code":
+    for name in body.__slots__:
+        content = getattr(body, name)
+        if name == "error_code":
             yield content
         for part in content if isinstance(content, list) else ():
             if isinstance(part, Message):

@@ -15,8 +15,6 @@ single node does not import this module.
 
 from typing import Final
 
-import attrs
-
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.quorum import BROKER, CONTROLLER
 from rafka.core.config.settings import Listener, Settings
@@ -43,12 +41,13 @@ from rafka.core.node.partitions import Partitions
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.replicas.directory_assignments import DirectoryAssignments
 from rafka.core.node.replicas.offline_replicas import OfflineReplicas
+from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now, Uuid
 
 MS: Final = 1_000_000
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class ClusterMembership:
     """One incarnation of a node in its cluster. incarnation: random for each start."""
 
@@ -60,12 +59,12 @@ class ClusterMembership:
     partitions: Partitions
     clients: dict[ConnId, ClientIdentity]
     incarnation: Uuid
-    barrier: Barrier = attrs.field(init=False)
-    forwarder: Forwarder = attrs.field(init=False)
-    liveness: BrokerLiveness = attrs.field(init=False)
-    assignments: DirectoryAssignments = attrs.field(init=False)
-    offline_replicas: OfflineReplicas = attrs.field(init=False)
-    clock: ClusterClock = attrs.field(init=False)
+    barrier: Barrier = field(init=False)
+    forwarder: Forwarder = field(init=False)
+    liveness: BrokerLiveness = field(init=False)
+    assignments: DirectoryAssignments = field(init=False)
+    offline_replicas: OfflineReplicas = field(init=False)
+    clock: ClusterClock = field(init=False)
     lifecycle: BrokerLifecycle | None = None
     """None until the node listens, and without the broker role."""
     isolation: IsolationDetector | None = None

@@ -18,8 +18,6 @@ let such clients time out.
 from collections.abc import Mapping
 from typing import Final
 
-import attrs
-
 from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Close
@@ -29,6 +27,7 @@ from rafka.core.metadata.image import Image
 from rafka.core.node import channels
 from rafka.core.node.cluster.broker_lifecycle import BrokerLifecycle
 from rafka.core.node.partitions import Partitions
+from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now, Token
 
 PAUSE_NS_MIN: Final = 1_000_000_000
@@ -44,7 +43,7 @@ REASON: Final = (
 )
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class IsolationDetector:
     """Detects that a broker is cut off from the cluster.
 
@@ -59,15 +58,15 @@ class IsolationDetector:
     listener: str
     session_ns: int
     is_cut_off: bool = False
-    _probes: dict[Token, int] = attrs.field(factory=dict)
+    _probes: dict[Token, int] = field(factory=dict)
     """The probes in flight, and the ids of their brokers."""
     _probed_ns: MonoNs | None = None
     """When the current round of probes began; None: there is none."""
-    _silent: set[int] = attrs.field(factory=set)
+    _silent: set[int] = field(factory=set)
     """The brokers that have not refused the probe, and so may be leaders."""
     _pause_ns: int = PAUSE_NS_MIN
     """The interval after the next round of disconnects."""
-    _questions: dict[tuple[str, str | None], int] = attrs.field(factory=dict)
+    _questions: dict[tuple[str, str | None], int] = field(factory=dict)
     """Discovery requests since the last round of disconnects, by host and client id."""
 
     def tick(self, now: Now) -> None:

@@ -3,8 +3,6 @@
 A single node has none of them, and does not import this module. Source: KIP-590, KIP-919.
 """
 
-import attrs
-
 from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest
 from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
 from rafka.core.api.envelope_request import EnvelopeRequest
@@ -22,10 +20,11 @@ from rafka.core.node.cluster.forward_errors import unanswered
 from rafka.core.node.cluster.membership import ClusterMembership
 from rafka.core.node.router import CheckChain, Router
 from rafka.core.node.security.refusals import ErrorResults
+from rafka.core.shape import mutable
 from rafka.core.types import Now
 
 
-@attrs.define(eq=False)
+@mutable
 class ClusterChecks:
     """The checks of one node. Each is a `RequestCheck`."""
 

@@ -7,8 +7,6 @@ Source: KIP-412; Kafka's `RuntimeLoggerManager`.
 from collections import Counter
 from typing import Any, Final
 
-import attrs
-
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import (
     DescribeConfigsResourceResult,
@@ -40,6 +38,7 @@ from rafka.core.metadata.image import BROKER_LOGGER
 from rafka.core.node.requests.request_log import RequestLog
 from rafka.core.node.router import Router
 from rafka.core.node.security.stages import StageOrder
+from rafka.core.shape import mutable
 from rafka.core.types import Now, request_id
 
 _SET, _DELETE = 0, 1
@@ -47,7 +46,7 @@ _LOGGER_SOURCE: Final = 6
 """DYNAMIC_BROKER_LOGGER_CONFIG."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class _LoggerResults:
     """The results for the loggers of a request. field: the response's list of results."""
 
@@ -58,7 +57,7 @@ class _LoggerResults:
         return replaced(response, **{self.field: [*getattr(response, self.field), *self.results]})
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class BrokerLoggers:
     """Describes and alters the log levels of one node."""
 

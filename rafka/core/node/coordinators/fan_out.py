@@ -5,30 +5,29 @@ Each part is a request with its own negative correlation, so a shard treats it l
 
 from collections.abc import Sequence
 
-import attrs
-
 from rafka.core.coordinator.shard import Coordinator, Shard
 from rafka.core.effects import Reply
 from rafka.core.events import Requested
 from rafka.core.machine import Outbox
+from rafka.core.shape import field, mutable
 
 
-@attrs.define(eq=False)
+@mutable
 class SplitRequest:
     """A client's request, and the responses to its parts so far."""
 
     event: Requested
     part_count: int
-    responses: list[object] = attrs.field(factory=list)
+    responses: list[object] = field(factory=list)
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class FanOut:
     """Sends all replies of one coordinator."""
 
     out: Outbox
     coordinator: Coordinator[Shard]
-    _requests: dict[int, SplitRequest] = attrs.field(factory=dict)
+    _requests: dict[int, SplitRequest] = field(factory=dict)
     """By the correlation of each unanswered part."""
     _last_part: int = 0
 

@@ -22,8 +22,6 @@ from collections import deque
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
-import attrs
-
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.coordinator.shard import Coordinator, MetadataChange, Shard, ShardCall, ShardDecision
 from rafka.core.effects import Reply
@@ -42,6 +40,7 @@ from rafka.core.record.compression import Codecs
 from rafka.core.record.marker import TransactionMarker, build_marker
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now, Offset, Token
 
 LOAD_RETRY_NS = 5_000_000_000
@@ -101,7 +100,7 @@ class _Continuation:
         self.method(code, now)
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class CoordinatorRuntime(Generic[S]):
     """Runs the shards of one coordinator. `handle` and `broadcast` are its request handlers."""
 
@@ -111,15 +110,15 @@ class CoordinatorRuntime(Generic[S]):
     image: Image
     codecs: Codecs
     brokers: BrokerClient
-    shards: dict[int, S] = attrs.field(factory=dict)
+    shards: dict[int, S] = field(factory=dict)
     """The serving shards, by partition index."""
     _is_open: bool = False
     """Whether clients can reach the node. No shard timer runs before."""
-    _loading: dict[int, _Load] = attrs.field(factory=dict)
-    _timeouts: deque[tuple[MonoNs, _Write]] = attrs.field(factory=deque)
+    _loading: dict[int, _Load] = field(factory=dict)
+    _timeouts: deque[tuple[MonoNs, _Write]] = field(factory=deque)
     """Writes to replicated partitions, in the order of their deadlines."""
-    _calls: dict[Token, tuple[int, Shard, ShardCall]] = attrs.field(factory=dict)
-    _replies: FanOut = attrs.field(init=False)
+    _calls: dict[Token, tuple[int, Shard, ShardCall]] = field(factory=dict)
+    _replies: FanOut = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self._replies = FanOut(self.out, self.coordinator)

@@ -7,8 +7,6 @@ becomes its leader.
 from collections.abc import Callable
 from typing import Any
 
-import attrs
-
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.coordinator.shard import Coordinator, MetadataChange
 from rafka.core.errors import ErrorCode
@@ -22,10 +20,11 @@ from rafka.core.node.script_pool import ScriptPool
 from rafka.core.record.compression import Codecs
 from rafka.core.record.marker import TransactionMarker
 from rafka.core.replication.partition import Partition
+from rafka.core.shape import field, mutable
 from rafka.core.types import Now
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class Coordinators:
     """All coordinators of a node."""
 
@@ -35,9 +34,9 @@ class Coordinators:
     codecs: Codecs
     brokers: BrokerClient
     _is_open: bool = False
-    _declared: dict[str, Callable[[], Coordinator[Any]]] = attrs.field(factory=dict)
+    _declared: dict[str, Callable[[], Coordinator[Any]]] = field(factory=dict)
     """The constructors of the coordinators that have not been needed yet."""
-    _by_topic: dict[str, CoordinatorRuntime[Any]] = attrs.field(factory=dict)
+    _by_topic: dict[str, CoordinatorRuntime[Any]] = field(factory=dict)
 
     def add(self, coordinator: Coordinator[S]) -> CoordinatorRuntime[S]:
         """Register a coordinator; return its runtime, which handles its requests."""

@@ -7,8 +7,6 @@ earlier one: the lag is then unknown instead of stale. Only a broker that serves
 from collections.abc import Iterator
 from typing import Final
 
-import attrs
-
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import bind
@@ -18,6 +16,7 @@ from rafka.core.node import channels
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.lag.messages import OFFSETS_MAX, OffsetLag, ReadOffset, lag_request, lags_in
 from rafka.core.node.lag.reader import LagReader, OffsetLags
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now, Token
 
 _MS: Final = 1_000_000
@@ -42,18 +41,18 @@ def _stored_offsets(coordinators: Coordinators) -> Iterator[tuple[str, TopicImag
             yield group, image.topic_by_id(topic_id), index, state.start_offset
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class LagMonitor:
     """The lag of the groups that one broker coordinates."""
 
     coordinators: Coordinators
     reader: LagReader
     interval_ms: int
-    lags: dict[tuple[str, str, int], OffsetLag] = attrs.field(factory=dict)
+    lags: dict[tuple[str, str, int], OffsetLag] = field(factory=dict)
     """The latest measurements, by group, topic and partition."""
-    _queues: dict[int, list[tuple[str, ReadOffset]]] = attrs.field(factory=dict)
+    _queues: dict[int, list[tuple[str, ReadOffset]]] = field(factory=dict)
     """The groups and offsets that are left to measure, by leader. The last OFFSETS_MAX are being measured."""
-    _asked: dict[Token, int] = attrs.field(factory=dict)
+    _asked: dict[Token, int] = field(factory=dict)
 
     def schedule(self, now: Now) -> None:
         """Start the next round after the interval."""

@@ -8,8 +8,6 @@ from collections.abc import Hashable
 from hashlib import blake2b
 from typing import Final
 
-import attrs
-
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.settings import Settings
 from rafka.core.metadata.configs.client_quotas import stored_quota
@@ -30,6 +28,7 @@ from rafka.core.quota.entity import (
     stored_entity,
 )
 from rafka.core.quota.limit import ClientLimit, QuotaUsage
+from rafka.core.shape import field, mutable
 from rafka.core.tenant.names import prefix_of, tenant_name, visible_name
 
 BROKER: Final = "broker"
@@ -39,16 +38,16 @@ _RATE_MIN: Final = 1e-9
 """Keeps every wait a finite number."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class QuotaManager:
     """The quotas of one node. usage: by entity and key, for the quotas that have applied to a client."""
 
     image: Image
     settings: Settings
-    usage: dict[tuple[QuotaEntity, str], QuotaUsage] = attrs.field(factory=dict)
-    tables: dict[tuple[str, ...], BucketTable] = attrs.field(factory=dict)
+    usage: dict[tuple[QuotaEntity, str], QuotaUsage] = field(factory=dict)
+    tables: dict[tuple[str, ...], BucketTable] = field(factory=dict)
     """By key and entity types, so that a flood of client ids cannot evict the debt of a user."""
-    _addresses: dict[str | None, str] = attrs.field(factory=dict)
+    _addresses: dict[str | None, str] = field(factory=dict)
     """The name of each ip entity, by its canonical address."""
     _connection_rate: int | None = None
 

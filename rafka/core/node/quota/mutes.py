@@ -4,31 +4,30 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-import attrs
-
 from rafka.core.effects import Mute
 from rafka.core.events import Requested
 from rafka.core.machine import Outbox, bind
+from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now
 
 DELAYED_MAX: Final = 5
 """The requests that a delayed connection may send before it is muted: as many as a producer has in flight."""
 
 
-@attrs.define(eq=False)
+@mutable
 class _Muted:
     until_ns: int = 0
     is_read: bool = True
-    held: deque[Requested] = attrs.field(factory=deque)
+    held: deque[Requested] = field(factory=deque)
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class MutedConnections:
     """The muted connections of one node. route: passes a held request to the router again."""
 
     out: Outbox
     route: Callable[[Requested, Now], None]
-    muted: dict[ConnId, _Muted] = attrs.field(factory=dict)
+    muted: dict[ConnId, _Muted] = field(factory=dict)
     _releasing: ConnId | None = None
 
     def mute(self, conn: ConnId, wait_s: float, now: Now) -> None:

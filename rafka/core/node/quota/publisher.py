@@ -3,8 +3,6 @@
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-import attrs
-
 from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.resolve import broker_origins
 from rafka.core.config.setting import INT32_MAX
@@ -12,13 +10,14 @@ from rafka.core.events import Requested
 from rafka.core.metadata.opaque_records import QUOTA
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.security.stages import RequestStages, StageOrder
+from rafka.core.shape import mutable
 from rafka.core.types import Now
 
 if TYPE_CHECKING:
     from rafka.core.node.quota.stage import QuotaStage
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class QuotaPublisher:
     """route: serves a request that a mute has held."""
 

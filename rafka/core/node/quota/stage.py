@@ -8,8 +8,6 @@ Requests between nodes are exempt. Source: KIP-13, KIP-124, KIP-219, KIP-599, KI
 from functools import cache
 from typing import Any, Final
 
-import attrs
-
 from rafka.core.api import APIS
 from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.api_rules import API_KEYS
@@ -34,6 +32,7 @@ from rafka.core.quota.entity import (
     REQUEST_PERCENTAGE,
 )
 from rafka.core.quota.limit import ClientLimit, MutationAllowance, charge, wait_s
+from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now
 
 FIRST_WAIT_S_MAX: Final = 5.0
@@ -56,16 +55,16 @@ _QUOTA_KEYS: Final = {
 """The quota that applies to an API besides request time."""
 
 
-@attrs.define(eq=False)
+@mutable
 class _ConnectionQuotas:
     """client: the identity that `limits` were found for, or None; used: the keys that it was charged for."""
 
     client: ClientIdentity | None = None
-    limits: dict[str, list[ClientLimit]] = attrs.field(factory=dict)
-    used: dict[str, None] = attrs.field(factory=dict)
+    limits: dict[str, list[ClientLimit]] = field(factory=dict)
+    used: dict[str, None] = field(factory=dict)
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class QuotaStage:
     """The quota stage of one node. refused: the connections that were closed for their rate."""
 
@@ -74,7 +73,7 @@ class QuotaStage:
     mutes: MutedConnections
     peers: PeerRequests
     refused: int = 0
-    _connections: dict[ConnId, _ConnectionQuotas] = attrs.field(factory=dict)
+    _connections: dict[ConnId, _ConnectionQuotas] = field(factory=dict)
 
     def quotas_changed(self, now: Now) -> None:
         """Look up all limits again, and end the mutes that the new quotas do not call for."""
@@ -199,7 +198,7 @@ class QuotaStage:
         self.stages.out.effects.append(Close(conn, "the connection rate is exceeded"))
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class _OpenRequest:
     stage: QuotaStage
     client: ClientIdentity

@@ -9,8 +9,6 @@ Source: KIP-497; Kafka's `AlterPartitionManager`.
 
 from typing import TYPE_CHECKING
 
-import attrs
-
 from rafka.core.errors import code_of
 from rafka.core.machine import Address, Outbox
 from rafka.core.message import Message
@@ -19,6 +17,7 @@ from rafka.core.node.reporter import ControllerLocator, ControllerReporter
 from rafka.core.replication.isr import RECOVERED, Isr, IsrProposal
 from rafka.core.replication.leader import LiveBrokers
 from rafka.core.replication.partition import Partition
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now, Uuid
 
 if TYPE_CHECKING:  # a single node never sends AlterPartition, so its messages are imported on first use
@@ -38,17 +37,17 @@ class _NoController:
         return None
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class AlterPartitionManager:
     """The queue of ISR proposals. broker_epoch: this broker's; -1: not registered, so no request is sent."""
 
     out: Outbox
     brokers: LiveBrokers
     broker_epoch: int = -1
-    _line: dict[Partition, None] = attrs.field(factory=dict)
+    _line: dict[Partition, None] = field(factory=dict)
     _asked: dict[tuple[Uuid, int], SentProposal] | None = None
     """The proposals in flight; None: there are none."""
-    reporter: ControllerReporter = attrs.field(init=False)
+    reporter: ControllerReporter = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self.reporter = ControllerReporter(self.out, _NoController(), channels.ALTER_PARTITION, self)

@@ -8,8 +8,6 @@ Source: KIP-858; Kafka's `AssignmentsManager`.
 
 from typing import Final
 
-import attrs
-
 from rafka.core.api.assign_replicas_to_dirs_request import (
     AssignReplicasToDirsRequest,
     DirectoryData,
@@ -22,13 +20,14 @@ from rafka.core.metadata.image import NO_LEADER, BrokerImage, Image
 from rafka.core.metadata.nodes.directories import LOST, is_online
 from rafka.core.node import channels
 from rafka.core.node.reporter import ControllerLocator, ControllerReporter
+from rafka.core.shape import field, mutable
 from rafka.core.types import Now, Uuid
 
 PARTITIONS_MAX: Final = 2_000
 """Per request."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class DirectoryAssignments:
     """Reports the replicas on a replaced disk. directory: the id of the current data directory."""
 
@@ -36,7 +35,7 @@ class DirectoryAssignments:
     image: Image
     controllers: ControllerLocator
     directory: Uuid
-    reporter: ControllerReporter = attrs.field(init=False)
+    reporter: ControllerReporter = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self.reporter = ControllerReporter(

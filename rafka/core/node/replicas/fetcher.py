@@ -19,8 +19,6 @@ Sources: KIP-73, KIP-227; Kafka's `AbstractFetcherThread`, `FetchSessionHandler`
 
 from collections.abc import Callable
 
-import attrs
-
 from rafka.core.api.fetch_request import (
     FetchPartition,
     FetchRequest,
@@ -47,7 +45,7 @@ from rafka.core.replication.leader import LiveBrokers
 from rafka.core.replication.partition import Partition
 from rafka.core.replication.throttle import Throttle
 from rafka.core.script import run
-from rafka.core.shape import value
+from rafka.core.shape import field, mutable, value
 from rafka.core.types import MonoNs, Now, TopicIdPartition, Uuid
 
 MS = 1_000_000
@@ -165,7 +163,7 @@ class _OffsetLookup:
         self.fetcher.offset_listed(self, event, now)
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class ReplicaFetcher:
     """Fetches from the leader at `address`. broker_epoch: this broker's."""
 
@@ -179,20 +177,20 @@ class ReplicaFetcher:
     channel: Channel
     on_truncated: Callable[[Truncation, object, Now], None]
     broker_epoch: int = -1
-    followed: dict[Partition, _FetchEntry | None] = attrs.field(factory=dict)
+    followed: dict[Partition, _FetchEntry | None] = field(factory=dict)
     """The last request entry of each partition; None: it has to be rebuilt."""
     is_asked: bool = False
-    _busy: dict[Partition, None] = attrs.field(factory=dict)
+    _busy: dict[Partition, None] = field(factory=dict)
     """Partitions with appended records that are not durable yet."""
     _patient_until: MonoNs = MonoNs(0)
-    _delayed: dict[Partition, MonoNs] = attrs.field(factory=dict)
-    _early: dict[Partition, int] = attrs.field(factory=dict)
+    _delayed: dict[Partition, MonoNs] = field(factory=dict)
+    _early: dict[Partition, int] = field(factory=dict)
     """The last backoff, in ms, of partitions whose leader had not yet seen its election."""
     _rest_until: MonoNs = MonoNs(0)
     _session_id: int = 0
     _session_epoch: int = 0
-    _told: dict[TopicIdPartition, SessionPosition] = attrs.field(factory=dict)
-    _wanted: dict[TopicIdPartition, _FetchEntry] = attrs.field(factory=dict)
+    _told: dict[TopicIdPartition, SessionPosition] = field(factory=dict)
+    _wanted: dict[TopicIdPartition, _FetchEntry] = field(factory=dict)
 
     # ---- partitions ----------------------------------------------------------------------------------
 

@@ -15,8 +15,6 @@ Source: Kafka's `ReplicaManager`, `TopicDelta`.
 from collections.abc import Callable
 from zlib import crc32
 
-import attrs
-
 from rafka.core.config.settings import Settings
 from rafka.core.log.log import Log
 from rafka.core.machine import Address, CommitWaiter, Outbox, bind
@@ -32,7 +30,7 @@ from rafka.core.replication.leader import LiveBrokers
 from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.replication.throttle import Throttle
 from rafka.core.script import Script, StartedScript, run
-from rafka.core.shape import value
+from rafka.core.shape import field, mutable, value
 from rafka.core.types import MonoNs, Now, Uuid
 
 RENEW_NS = 10_000_000_000
@@ -49,7 +47,7 @@ class LeadershipChange:
     waiters: list[CommitWaiter]
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class ReplicaManager:
     """All replicas of this node. fetchers_max: num.replica.fetchers. listener: the inter-broker listener, if any."""
 
@@ -64,23 +62,23 @@ class ReplicaManager:
     listener: str | None = None
     has_begun: bool = False
     has_ended: bool = False
-    alter_partition: AlterPartitionManager = attrs.field(init=False)
-    throttle: Throttle = attrs.field(init=False)
-    _fetchers: dict[tuple[int, int], ReplicaFetcher] = attrs.field(factory=dict)
+    alter_partition: AlterPartitionManager = field(init=False)
+    throttle: Throttle = field(init=False)
+    _fetchers: dict[tuple[int, int], ReplicaFetcher] = field(factory=dict)
     """By leader and number."""
-    _fetcher_of: dict[Partition, ReplicaFetcher] = attrs.field(factory=dict)
-    _opening: dict[Partition, StartedScript[None]] = attrs.field(factory=dict)
+    _fetcher_of: dict[Partition, ReplicaFetcher] = field(factory=dict)
+    _opening: dict[Partition, StartedScript[None]] = field(factory=dict)
     """Partitions whose log is being recovered, and the recovery scripts."""
-    _raising: dict[Partition, None] = attrs.field(factory=dict)
-    _led: dict[Partition, None] = attrs.field(factory=dict)
+    _raising: dict[Partition, None] = field(factory=dict)
+    _led: dict[Partition, None] = field(factory=dict)
     """The replicated partitions that this node leads."""
-    _failed: dict[Partition, None] = attrs.field(factory=dict)
+    _failed: dict[Partition, None] = field(factory=dict)
     """Partitions with a failed or corrupt log, to be reopened once other replicas have taken over."""
-    _renewed: dict[tuple[Uuid, int], MonoNs] = attrs.field(factory=dict)
+    _renewed: dict[tuple[Uuid, int], MonoNs] = field(factory=dict)
     """Reopened replicas, and the earliest time of their next reopening."""
-    _renewing: dict[tuple[Uuid, int], Log | None] = attrs.field(factory=dict)
+    _renewing: dict[tuple[Uuid, int], Log | None] = field(factory=dict)
     """Replicas whose old log may still write to its files, with that log unless its files are being deleted."""
-    _leads: list[dict[str, object]] = attrs.field(factory=list)
+    _leads: list[dict[str, object]] = field(factory=list)
     """The partitions that this node began to lead in this turn, for the log output."""
     _is_looking: bool = False
     _is_registered: bool = False

@@ -17,8 +17,6 @@ Kafka does this for whole directories, which return only with a restart, and sto
 
 from typing import Final
 
-import attrs
-
 from rafka.core.api.assign_replicas_to_dirs_request import (
     AssignReplicasToDirsRequest,
     DirectoryData,
@@ -33,6 +31,7 @@ from rafka.core.node import channels
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.reporter import ControllerLocator, ControllerReporter
 from rafka.core.replication.partition import Partition
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now, Uuid
 
 REPEAT_NS: Final = 3_000_000_000
@@ -41,7 +40,7 @@ PROBE_NS: Final = 10_000_000_000
 """A log without a failed write for this long is put online again; its next write tests it."""
 
 
-@attrs.define(eq=False)
+@mutable
 class _OfflineReplica:
     """A replica that is offline, or may still be so in the image. told: the directory last reported."""
 
@@ -50,7 +49,7 @@ class _OfflineReplica:
     told_at: MonoNs = MonoNs(0)
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class OfflineReplicas:
     """The offline replicas of one broker. directory: the id of its data directory. broker_epoch: -1 until registered.
 
@@ -63,8 +62,8 @@ class OfflineReplicas:
     controllers: ControllerLocator
     directory: Uuid
     broker_epoch: int = -1
-    _replicas: dict[tuple[Uuid, int], _OfflineReplica] = attrs.field(factory=dict)
-    reporter: ControllerReporter = attrs.field(init=False)
+    _replicas: dict[tuple[Uuid, int], _OfflineReplica] = field(factory=dict)
+    reporter: ControllerReporter = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self.reporter = ControllerReporter(

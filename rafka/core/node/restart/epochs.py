@@ -14,8 +14,6 @@ reads and deletions, and tries again.
 from collections.abc import Sequence
 from typing import Final
 
-import attrs
-
 from rafka.core.config.setting import INT32_MAX
 from rafka.core.effects import Unlink
 from rafka.core.events import Entry
@@ -28,6 +26,7 @@ from rafka.core.node.restart.clean_shutdown import take_marker
 from rafka.core.node.restart.markers import LOG_ENDS, RESTORED, digest_of
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script
+from rafka.core.shape import field, mutable
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
 from rafka.core.stored.partition_record import PartitionRecord
 from rafka.core.types import Now
@@ -40,7 +39,7 @@ RESTORED_SHARE: Final = 64
 """A copy skips at most one in this many of the epochs that are left, however wrong the clock is."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class LeaderEpochs:
     """Raises the epochs: `read` the markers, `begin` once the logs are open, then `tick` each turn."""
 
@@ -55,7 +54,7 @@ class LeaderEpochs:
     _log_ends: bytes = b""
     _is_restored: bool = False
     _step: int = 1
-    _held: list[Partition] = attrs.field(factory=list)
+    _held: list[Partition] = field(factory=list)
     _retry_at: int = 0
     _has_ended: bool = False
 

@@ -9,8 +9,6 @@ from collections import Counter
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-import attrs
-
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.security.sasl import OAUTHBEARER, PLAIN
 from rafka.core.config.settings import Settings
@@ -25,6 +23,7 @@ from rafka.core.security.sasl.login import LoginDeferred, LoginFailure, ServerMe
 from rafka.core.security.sasl.scram import SCRAM_MECHANISMS, ScramMechanism
 from rafka.core.security.sasl.server import OAuthBearerServer, PlainServer, ScramServer
 from rafka.core.security.sasl.settings import SaslListener, peer_credentials, sasl_listeners
+from rafka.core.shape import field, mutable
 from rafka.core.stored.user_scram_credential_record import UserScramCredentialRecord
 from rafka.core.types import ConnId, MonoNs, Now, WallMs
 
@@ -110,7 +109,7 @@ class Authentication:
             self.logins[event.peer] = SaslCredentials(OAUTHBEARER, "", event.bearer)
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class ScramDirectory:
     """The `ScramUsers` of one listener and mechanism: those of its settings, the stored ones, and delegation tokens."""
 
@@ -120,7 +119,7 @@ class ScramDirectory:
     image: Image
     router: Router
     entropy: Entropy
-    _derived: dict[tuple[str, str], UserScramCredentialRecord] = attrs.field(factory=dict)
+    _derived: dict[tuple[str, str], UserScramCredentialRecord] = field(factory=dict)
     """By name and password, so that a client cannot make the broker repeat the derivation."""
 
     def find(self, name: str, now: Now, *, is_token: bool) -> tuple[UserScramCredentialRecord, Subject]:

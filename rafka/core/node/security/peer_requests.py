@@ -6,8 +6,6 @@ Without an authorizer a client can pose as a node, but then it can also change a
 import re
 from typing import TYPE_CHECKING, Final
 
-import attrs
-
 from rafka.core.api.fetch_request import FetchRequest
 from rafka.core.api_rules import RULES, Family
 from rafka.core.client_identity import ClientIdentity
@@ -16,6 +14,7 @@ from rafka.core.coordinator.transaction.requests import is_from_broker
 from rafka.core.events import Requested
 from rafka.core.node import channels
 from rafka.core.node.broker_client import LOCAL_CONN
+from rafka.core.shape import mutable
 
 if TYPE_CHECKING:
     from rafka.core.node.security.authorization.stage import AuthorizationStage
@@ -24,7 +23,7 @@ _LANES: Final = "|".join(one.lane for one in vars(channels).values() if isinstan
 _NODE_CLIENT_ID: Final = re.compile(rf"node-\d+-({_LANES})(-\d+)?")
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class PeerRequests:
     """Recognises the other nodes of one node."""
 

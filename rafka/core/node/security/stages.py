@@ -11,13 +11,12 @@ from collections.abc import Callable
 from enum import IntEnum, auto
 from typing import TYPE_CHECKING, Any, Protocol
 
-import attrs
-
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Effect, Reply
 from rafka.core.events import Requested
 from rafka.core.machine import Outbox
 from rafka.core.plain_produce import PlainProduce
+from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now, WallMs
 
 if TYPE_CHECKING:
@@ -59,23 +58,23 @@ class RequestStage(Protocol):
         """Forget a connection."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class RequestStages:
     """The stages of one node, and the amendments that wait for their responses."""
 
     out: Outbox
-    now: Now = attrs.field(factory=lambda: Now(MonoNs(0), WallMs(0)))
+    now: Now = field(factory=lambda: Now(MonoNs(0), WallMs(0)))
     """The time of the current turn."""
     ordered: tuple[RequestStage, ...] = ()
-    plain_observers: list[Callable[[PlainProduce, ClientIdentity, Now], None]] = attrs.field(factory=list)
+    plain_observers: list[Callable[[PlainProduce, ClientIdentity, Now], None]] = field(factory=list)
     """Called for each produce that the fast path has appended."""
-    decision_observers: list["DecisionObserver"] = attrs.field(factory=list)
-    denial_observers: list[Callable[[ClientIdentity, str, str, Now], None]] = attrs.field(factory=list)
+    decision_observers: list["DecisionObserver"] = field(factory=list)
+    denial_observers: list[Callable[[ClientIdentity, str, str, Now], None]] = field(factory=list)
     """Called with the client, the API and the reason when a stage denies a request without the authorizer."""
-    cleared: dict[ConnId, dict[str | bytes, None]] = attrs.field(factory=dict)
+    cleared: dict[ConnId, dict[str | bytes, None]] = field(factory=dict)
     """The topics, by name and id, whose plain produces need no stage. Only a stage that is alone fills it."""
-    _stages: dict[StageOrder, RequestStage] = attrs.field(factory=dict)
-    amendments: dict[ConnId, dict[int, list[Amendment]]] = attrs.field(factory=dict)
+    _stages: dict[StageOrder, RequestStage] = field(factory=dict)
+    amendments: dict[ConnId, dict[int, list[Amendment]]] = field(factory=dict)
 
     def add(self, position: StageOrder, stage: RequestStage) -> None:
         """Put a stage in its position, also while the node runs."""

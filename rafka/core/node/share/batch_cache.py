@@ -7,28 +7,27 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from typing import Final
 
-import attrs
-
 from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
 from rafka.core.log.read.batch_scan import BatchScan, ScannedBatch, scan_batches
 from rafka.core.machine import Alarm, Outbox
 from rafka.core.replication.partition import Partition
 from rafka.core.script import StartedScript, run
+from rafka.core.shape import field, mutable
 from rafka.core.share.partition import LAST_OFFSET
 from rafka.core.types import FileSlice, Now
 
 SCAN_OFFSETS: Final = 1000
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class BatchCache:
     """The batches before `end_offset`. on_scanned: called after each scan."""
 
     out: Outbox
     partition: Partition
     on_scanned: Alarm
-    batches: list[ScannedBatch] = attrs.field(factory=list)
+    batches: list[ScannedBatch] = field(factory=list)
     end_offset: int = 0
     error: ErrorCode | None = None
     """The failure of the last scan, until a fetch reports it."""

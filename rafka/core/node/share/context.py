@@ -3,31 +3,30 @@
 from collections import Counter
 from typing import Final
 
-import attrs
-
 from rafka.core.history.store import HistoryStore
 from rafka.core.machine import Outbox
 from rafka.core.metadata.image import Image
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.record.compression import Codecs
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
 
 _BACKOFF_MIN_NS: Final = 20_000_000
 _DOUBLINGS_MAX: Final = 6
 
 
-@attrs.define(eq=False)
+@mutable
 class ShareCounters:
     """Numbers of offsets since the start. acknowledged: by type."""
 
     acquired: int = 0
-    acknowledged: Counter[int] = attrs.field(factory=Counter)
+    acknowledged: Counter[int] = field(factory=Counter)
     expired: int = 0
     dead_letters: int = 0
     dropped_dead_letters: int = 0
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class ShareContext:
     """One for each node."""
 
@@ -36,7 +35,7 @@ class ShareContext:
     brokers: BrokerClient
     codecs: Codecs
     history: HistoryStore
-    counters: ShareCounters = attrs.field(factory=ShareCounters)
+    counters: ShareCounters = field(factory=ShareCounters)
 
 
 def retry_time(failures: int, now: Now) -> MonoNs:

@@ -10,8 +10,6 @@ Source: KIP-1191; Kafka's `ShareGroupDLQStateManager`.
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-import attrs
-
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.api.produce_response import ProduceResponse
@@ -29,6 +27,7 @@ from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.reader import rows_of
 from rafka.core.replication.partition import Partition
 from rafka.core.script import run
+from rafka.core.shape import field, mutable
 from rafka.core.share.in_flight import ENDLESS
 from rafka.core.share.partition import SharePartition
 from rafka.core.tenant.names import prefix_of, visible_name
@@ -54,7 +53,7 @@ _Originals = Mapping[int, tuple[bytes | None, bytes | None]]
 """Key and value by offset."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class DeadLetterWriter:
     """Writes one batch at a time for one share partition. on_progress: called when it can write the next."""
 
@@ -64,7 +63,7 @@ class DeadLetterWriter:
     share: SharePartition
     on_progress: Alarm
     is_busy: bool = False
-    _offsets: list[int] = attrs.field(factory=list)
+    _offsets: list[int] = field(factory=list)
     """The offsets whose letters are in flight."""
     _failures: int = 0
     _is_stopped: bool = False

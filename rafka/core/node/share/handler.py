@@ -10,8 +10,6 @@ Sources: KIP-932, KIP-1206, KIP-1222; Kafka's `KafkaApis.handleShareFetchRequest
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
-import attrs
-
 from rafka.core.api.share_acknowledge_request import ShareAcknowledgeRequest
 from rafka.core.api.share_acknowledge_response import ShareAcknowledgeResponse
 from rafka.core.api.share_fetch_request import ShareFetchRequest
@@ -34,6 +32,7 @@ from rafka.core.node.share.responses import (
     share_acknowledge_response,
     share_fetch_response,
 )
+from rafka.core.shape import field, mutable
 from rafka.core.share.acknowledgements import AnyAcknowledgementBatch, acknowledged_ranges
 from rafka.core.share.partition import FetchBudget, ShareError
 from rafka.core.share.session import CLOSING_EPOCH, OPENING_EPOCH, ShareSession
@@ -57,7 +56,7 @@ _NOT_STORED: Final = ShareError(
 _Request = ShareFetchRequest | ShareAcknowledgeRequest
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class DelayedShareRequest:
     """A request in progress. fetch: None if it is not, or no longer, to acquire records."""
 
@@ -66,17 +65,17 @@ class DelayedShareRequest:
     fetch: ShareFetchRequest | None
     arrived_ns: int
     is_native: bool = False
-    outcomes: dict[TopicIdPartition, ShareOutcome] = attrs.field(factory=dict)
-    writes: dict[TopicIdPartition, tuple[SharePartitionLeader, int]] = attrs.field(factory=dict)
+    outcomes: dict[TopicIdPartition, ShareOutcome] = field(factory=dict)
+    writes: dict[TopicIdPartition, tuple[SharePartitionLeader, int]] = field(factory=dict)
     """The version that each share partition has yet to store."""
     sources: dict[TopicIdPartition, SharePartitionLeader] | None = None
     """The partitions to fetch from that have had no error; None before that stage."""
     has_awaited_scans: bool = False
     ticket: Ticket = Ticket(0)
-    waits_in: list[SharePartitionLeader] = attrs.field(factory=list)
+    waits_in: list[SharePartitionLeader] = field(factory=list)
 
 
-@attrs.define(eq=False)
+@mutable
 class _DelayedRefusal:
     event: Requested
     error: ShareError

@@ -7,14 +7,13 @@ its group has no session here and everything is stored. Source: Kafka's `SharePa
 from collections.abc import Callable, Mapping
 from typing import Final
 
-import attrs
-
 from rafka.core.errors import ErrorCode
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.requests.leader_hints import LeaderHints
 from rafka.core.node.share.context import ShareContext
 from rafka.core.node.share.leader import SharePartitionLeader
 from rafka.core.replication.partition import Partition
+from rafka.core.shape import field, mutable
 from rafka.core.share.partition import ShareError
 from rafka.core.share.session import ShareSession, ShareSessions
 from rafka.core.types import Now, Ticket, TopicIdPartition
@@ -22,7 +21,7 @@ from rafka.core.types import Now, Ticket, TopicIdPartition
 NOT_LEADER: Final = ShareError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class SharePartitionManager:
     """wake: makes parked requests try again."""
 
@@ -30,9 +29,9 @@ class SharePartitionManager:
     partitions: Partitions
     hints: LeaderHints
     wake: Callable[[Mapping[Ticket, None]], None]
-    sessions: ShareSessions = attrs.field(factory=ShareSessions)
-    _by_partition: dict[Partition, dict[str, SharePartitionLeader]] = attrs.field(factory=dict)
-    _by_group: dict[str, dict[SharePartitionLeader, None]] = attrs.field(factory=dict)
+    sessions: ShareSessions = field(factory=ShareSessions)
+    _by_partition: dict[Partition, dict[str, SharePartitionLeader]] = field(factory=dict)
+    _by_group: dict[str, dict[SharePartitionLeader, None]] = field(factory=dict)
 
     def leaders(self) -> list[SharePartitionLeader]:
         """Return all share partitions."""

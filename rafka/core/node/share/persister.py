@@ -8,8 +8,6 @@ Source: Kafka's `DefaultStatePersister`.
 
 from typing import Final
 
-import attrs
-
 from rafka.core.api import read_share_group_state_request, write_share_group_state_request
 from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from rafka.core.api.list_offsets_response import ListOffsetsResponse
@@ -30,6 +28,7 @@ from rafka.core.metadata.features import SHARE_FEATURE
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.names import SHARE_GROUP_STATE
 from rafka.core.node.share.context import ShareContext, retry_time
+from rafka.core.shape import mutable
 from rafka.core.share.partition import DeliveryRules, ShareError, SharePartition, StateWrite
 from rafka.core.share.state import SharePartitionKey, state_ranges
 from rafka.core.types import Now
@@ -56,7 +55,7 @@ def delivery_rules(image: Image, group_id: str) -> DeliveryRules:
     )
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class StatePersister:
     """The client of one share partition's coordinator. on_progress: called after each result and each backoff."""
 

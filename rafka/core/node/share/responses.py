@@ -3,21 +3,20 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
-import attrs
-
 from rafka.core.api import share_acknowledge_response as acknowledge
 from rafka.core.api import share_fetch_response as fetch
 from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
 from rafka.core.node.share.batch_cache import slices_of
+from rafka.core.shape import mutable
 from rafka.core.share.partition import Acquisition, ShareError
 from rafka.core.types import TopicIdPartition
 
 SUCCESS: Final = ShareError(ErrorCode.NONE)
 
 
-@attrs.define(eq=False)
+@mutable
 class ShareOutcome:
     """The result of a request in one partition."""
 

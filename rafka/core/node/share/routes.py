@@ -2,8 +2,6 @@
 
 from typing import TYPE_CHECKING, Any
 
-import attrs
-
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.shard import Coordinator
@@ -12,13 +10,14 @@ from rafka.core.metadata.topics.names import SHARE_GROUP_STATE
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.partition_events import PartitionEvents
 from rafka.core.node.purgatory import Purgatory
+from rafka.core.shape import mutable
 from rafka.core.types import Now
 
 if TYPE_CHECKING:
     from rafka.core.node.security.authorization.records import RecordAccess
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class ShareRoutes:
     """The request handlers of both families."""
 

@@ -7,8 +7,6 @@ credentials cannot use up a tenant's connections.
 from contextlib import suppress
 from typing import Final
 
-import attrs
-
 from rafka.core.api_rules import API_KEYS
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.security.tenants import tenant_listeners
@@ -21,6 +19,7 @@ from rafka.core.node.router import Router
 from rafka.core.node.tenants.meter import UsageMeter
 from rafka.core.node.tenants.refusals import TenantRefusals
 from rafka.core.plain_produce import PlainProduce
+from rafka.core.shape import field, mutable
 from rafka.core.tenant.names import prefix_of_principal, stored_principal, visible_principal
 from rafka.core.tenant.selection import TenantAccessError, select_tenant
 from rafka.core.tenant.usage import CONNECTIONS
@@ -31,7 +30,7 @@ CLOSE_DELAY_NS: Final = 200_000_000
 _API_VERSIONS: Final = API_KEYS["ApiVersions"]
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class AdmissionStage:
     """The first stage of a node with tenants."""
 
@@ -40,10 +39,10 @@ class AdmissionStage:
     image: Image
     meter: UsageMeter
     refusals: TenantRefusals
-    listeners: dict[str, str] = attrs.field(init=False)
-    _admitted: dict[ConnId, str] = attrs.field(factory=dict)
+    listeners: dict[str, str] = field(init=False)
+    _admitted: dict[ConnId, str] = field(factory=dict)
     """The principal of each admitted connection, which includes its tenant."""
-    _closing: set[ConnId] = attrs.field(factory=set)
+    _closing: set[ConnId] = field(factory=set)
 
     def __attrs_post_init__(self) -> None:
         self.listeners = tenant_listeners(self.settings.given)

@@ -2,19 +2,18 @@
 
 from typing import Final
 
-import attrs
-
 from rafka.core.message import Message
 from rafka.core.metadata.tenants.removal import deletion_records, orphan_records
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.tenants.orphans import SEARCH_INTERVAL_NS
+from rafka.core.shape import mutable
 from rafka.core.types import MonoNs, Now
 
 IDLE_NS: Final = 1_000_000_000
 BUSY_NS: Final = 50_000_000
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class TenantExpiry:
     """Runs on every node, and acts while that is the active controller."""
 

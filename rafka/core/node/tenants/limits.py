@@ -2,8 +2,6 @@
 
 from typing import Any, Final
 
-import attrs
-
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.api.produce_request import ProduceRequest
@@ -17,6 +15,7 @@ from rafka.core.node.tenants.meter import TenantAccount, UsageMeter
 from rafka.core.node.tenants.refusals import TenantRefusals
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.quota.cost import produce_cost
+from rafka.core.shape import mutable
 from rafka.core.tenant.image import TENANT
 from rafka.core.tenant.usage import GROUPS, REQUESTS, STORAGE, usage_entries
 from rafka.core.types import ConnId, Now
@@ -36,7 +35,7 @@ _CREATE_GROUPS: Final = frozenset(
 )
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class LimitStage:
     """The last stage of a node with tenants."""
 

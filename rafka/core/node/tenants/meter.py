@@ -4,33 +4,32 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
-import attrs
-
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.quota.cost import fetched_bytes
+from rafka.core.shape import field, mutable
 from rafka.core.tenant.image import Tenant
 from rafka.core.tenant.names import prefix_of
 from rafka.core.tenant.usage import FETCHED, GROUPS, PARTITIONS, PRODUCED, STORAGE, describe_request, usage_in
 from rafka.core.types import Now, Token
 
 
-@attrs.define(eq=False)
+@mutable
 class TenantAccount:
     """One tenant on this broker. The counters go by the names of `tenant/usage.py`."""
 
     tenant: Tenant
-    counted: Counter[str] = attrs.field(factory=Counter)
+    counted: Counter[str] = field(factory=Counter)
     """Its connections, requests and bytes."""
-    held: Counter[str] = attrs.field(factory=Counter)
+    held: Counter[str] = field(factory=Counter)
     """Its storage and groups at the last measurement, and those admitted since."""
-    new_groups: set[str] = attrs.field(factory=set)
-    elsewhere: dict[int, Counter[str]] = attrs.field(factory=dict)
+    new_groups: set[str] = field(factory=set)
+    elsewhere: dict[int, Counter[str]] = field(factory=dict)
     """The last report of each other broker."""
-    refused: Counter[str] = attrs.field(factory=Counter)
+    refused: Counter[str] = field(factory=Counter)
 
     @property
     def has_cluster_limit(self) -> bool:
@@ -59,14 +58,14 @@ class TenantAccount:
         return response
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class UsageMeter:
     """The accounts of all tenants, by prefix."""
 
     coordinators: Coordinators
-    accounts: dict[str, TenantAccount] = attrs.field(factory=dict)
-    _polls: dict[Token, int] = attrs.field(factory=dict)
-    _denied_by: set[int] = attrs.field(factory=set)
+    accounts: dict[str, TenantAccount] = field(factory=dict)
+    _polls: dict[Token, int] = field(factory=dict)
+    _denied_by: set[int] = field(factory=set)
 
     def tenants_changed(self) -> list[TenantAccount]:
         """Keep one account for each tenant of the image, and return those of deleted tenants."""

@@ -7,8 +7,6 @@ the few fields that are no names but depend on them.
 from collections.abc import Mapping
 from typing import Any, Final
 
-import attrs
-
 from rafka.core.api import APIS
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse, DescribeConfigsResult
 from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResponse
@@ -27,6 +25,7 @@ from rafka.core.metadata.image import BROKER, GROUP, TOPIC, Image
 from rafka.core.node.security.stages import RequestStages
 from rafka.core.node.tenants.refusals import TenantRefusals
 from rafka.core.plain_produce import PlainProduce
+from rafka.core.shape import mutable
 from rafka.core.tenant.names import owner_of_topic_id, tenant_id
 from rafka.core.tenant.rules import NAME_FIELDS
 from rafka.core.tenant.translation import NameTooLongError, Translation
@@ -46,7 +45,7 @@ _SHOWN_SETTINGS: Final = (
 """The beginnings of the broker settings that clients depend on. Others, such as the listeners, may name tenants."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class NamespaceStage:
     """The stage between quotas and authorization. listeners: tenant.listeners."""
 
@@ -102,7 +101,7 @@ def _closed_reason(request: Requested) -> str | None:
     return None
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class _TenantExchange:
     """A request and its response. listing: a ListTransactions, whose pattern applies to the translated ids."""
 

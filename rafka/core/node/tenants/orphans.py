@@ -7,13 +7,12 @@ search repeats because a shard may have been offline, or elsewhere, when its ten
 from itertools import islice
 from typing import Final
 
-import attrs
-
 from rafka.core.api.delete_groups_request import DeleteGroupsRequest
 from rafka.core.events import PeerEvent
 from rafka.core.metadata.topics.names import TRANSACTION_STATE
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.tenants.meter import group_ids
+from rafka.core.shape import mutable
 from rafka.core.types import Now
 
 SEARCH_INTERVAL_NS: Final = 10_000_000_000
@@ -21,7 +20,7 @@ GROUPS_MAX: Final = 500
 """The groups that one tick deletes."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class OrphanCleaner:
     """due_ns: the time of the next search."""
 

@@ -2,19 +2,18 @@
 
 from typing import TYPE_CHECKING
 
-import attrs
-
 from rafka.core.config.security.tenants import TENANT_LISTENERS
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.router import Router
+from rafka.core.shape import mutable
 from rafka.core.types import Now
 
 if TYPE_CHECKING:
     from rafka.core.node.tenants.manager import TenantManager
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class TenantPublisher:
     """Starts the manager, and tells it of changes."""
 

@@ -2,8 +2,6 @@
 
 from typing import Final
 
-import attrs
-
 from rafka.core.api import APIS
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Close, Reply
@@ -13,6 +11,7 @@ from rafka.core.node.audit.summary import outcomes
 from rafka.core.node.security.refusals import ErrorResults
 from rafka.core.node.security.stages import RequestStages
 from rafka.core.node.tenants.meter import TenantAccount
+from rafka.core.shape import field, mutable
 from rafka.core.tenant.usage import CONNECTIONS, GROUPS, STORAGE
 from rafka.core.types import Now, request_id
 
@@ -26,12 +25,12 @@ NOTES_MAX: Final = 20
 """The different reasons that are logged in one interval."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class TenantRefusals:
     """The refusals of one node."""
 
     stages: RequestStages
-    _noted: set[str] = attrs.field(factory=set)
+    _noted: set[str] = field(factory=set)
     _noted_until_ns: int = 0
 
     def refuse(self, request: Requested, code: ErrorCode, reason: str, now: Now) -> None:

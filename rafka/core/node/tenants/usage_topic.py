@@ -9,8 +9,6 @@ from collections import Counter
 from itertools import islice
 from typing import Final
 
-import attrs
-
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.events import Answered, PeerEvent
@@ -18,6 +16,7 @@ from rafka.core.node.audit.summary import SUCCESS, outcomes
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.tenants.meter import UsageMeter
 from rafka.core.record.builder import Record, build_batch
+from rafka.core.shape import field, mutable
 from rafka.core.tenant.names import tenant_id, tenant_name
 from rafka.core.tenant.usage import LIMITED, TOTALS
 from rafka.core.types import Now
@@ -29,7 +28,7 @@ _WARNING_AFTER: Final = 30
 """Failures in a row."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class UsageWriter:
     """interval_ms: 0 writes nothing. replicas: of the topic, which the first record creates."""
 
@@ -39,7 +38,7 @@ class UsageWriter:
     replicas: int
     _since_ms: int = 0
     _due_ns: int = 0
-    _unsent: dict[str, bytes] = attrs.field(factory=dict)
+    _unsent: dict[str, bytes] = field(factory=dict)
     _in_flight: dict[str, bytes] | None = None
     _failures: int = 0
 

@@ -5,8 +5,6 @@ A marker may be written again, since the coordinator repeats its request. Source
 
 from typing import Final
 
-import attrs
-
 from rafka.core.api.write_txn_markers_request import WritableTxnMarker, WriteTxnMarkersRequest
 from rafka.core.api.write_txn_markers_response import (
     WritableTxnMarkerPartitionResult,
@@ -28,20 +26,21 @@ from rafka.core.node.transactions.verifier import TransactionVerifier
 from rafka.core.record.batch import Header
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, build_marker
 from rafka.core.replication.partition import Partition
+from rafka.core.shape import mutable
 from rafka.core.types import Now, Ticket
 
 MARKER_TIMEOUT_MS: Final = 5_000
 """The coordinator's later requests wait behind a slow one, on the same connection."""
 
 
-@attrs.define(eq=False)
+@mutable
 class _DelayedMarkers:
     reply: Reply
     missing: int = 0
     ticket: Ticket = Ticket(0)
 
 
-@attrs.define(eq=False)
+@mutable
 class _MarkerAppend:
     """The `CommitWaiter` of one marker."""
 
@@ -61,7 +60,7 @@ class _MarkerAppend:
                 self.handler.respond(request, now)
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class MarkerHandler:
     """Serves WriteTxnMarkers over the node's partitions."""
 

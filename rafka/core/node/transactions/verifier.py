@@ -9,8 +9,6 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Final, Protocol
 
-import attrs
-
 from rafka.core.api.add_partitions_to_txn_request import (
     AddPartitionsToTxnRequest,
     AddPartitionsToTxnTopic,
@@ -26,6 +24,7 @@ from rafka.core.metadata.topics.names import TRANSACTION_STATE
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.record.marker import ProducerIdAndEpoch
 from rafka.core.replication.partition import Partition
+from rafka.core.shape import field, mutable
 from rafka.core.types import Now, Token
 
 UNVERIFIED: Final = ErrorCode.COORDINATOR_NOT_AVAILABLE
@@ -52,7 +51,7 @@ class VerificationWaiter(Protocol):
         """Append to the partitions without an error. The permission ends with this call."""
 
 
-@attrs.define(eq=False)
+@mutable
 class Verification:
     """One write to verify. adds: whether the producer uses protocol version 2."""
 
@@ -61,18 +60,18 @@ class Verification:
     partitions: list[Partition]
     adds: bool
     waiter: VerificationWaiter
-    asked: dict[Partition, int] = attrs.field(factory=dict)
+    asked: dict[Partition, int] = field(factory=dict)
     """The partitions for which the coordinator's answer will count, with their leader epochs."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class TransactionVerifier:
     """The verifications of one broker."""
 
     brokers: BrokerClient
-    _queues: dict[str, deque[Verification]] = attrs.field(factory=dict)
+    _queues: dict[str, deque[Verification]] = field(factory=dict)
     """By transactional id. The first of each queue waits for its coordinator."""
-    _asked: dict[Token, Verification] = attrs.field(factory=dict)
+    _asked: dict[Token, Verification] = field(factory=dict)
 
     def verify(self, write: Verification, now: Now) -> None:
         """Call a write's waiter, at once if its transaction is already open in all its partitions."""

@@ -3,8 +3,6 @@
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
-import attrs
-
 from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.api.txn_offset_commit_request import TxnOffsetCommitRequest
 from rafka.core.client_identity import ClientIdentity
@@ -22,6 +20,7 @@ from rafka.core.record.batch import Header
 from rafka.core.record.marker import ProducerIdAndEpoch
 from rafka.core.record.validate import BatchRejection
 from rafka.core.replication.partition import Partition
+from rafka.core.shape import mutable
 from rafka.core.types import Now
 
 if TYPE_CHECKING:
@@ -98,7 +97,7 @@ class TransactionalWrites:
         return False
 
 
-@attrs.define(eq=False)
+@mutable
 class _WaitingProduce:
     handler: ProduceHandler
     event: Requested
@@ -144,7 +143,7 @@ class _WaitingProduce:
         return None if code is None else BatchRejection(code, "")
 
 
-@attrs.define(eq=False)
+@mutable
 class _WaitingCommit:
     coordinators: Coordinators
     event: Requested

@@ -11,14 +11,13 @@ from collections import deque
 from collections.abc import Iterator
 from itertools import islice
 
-import attrs
-
 from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.events import Requested
 from rafka.core.machine import Alarm, Alarms
 from rafka.core.node.validation.validator import Validated, Validator
 from rafka.core.record.stream import TURN_NS, WAIT, CpuSteps
 from rafka.core.replication.partition import Partition
+from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now
 
 ACTIVE_MAX = 4
@@ -27,7 +26,7 @@ CLOSED_BYTES_MAX = 128 << 20
 """The queues of closed connections are kept up to this number and total size."""
 
 
-@attrs.define(eq=False)
+@mutable
 class _Queue:
     """The requests of one connection. steps, results: the validation of the first one, once it has started."""
 
@@ -40,18 +39,18 @@ class _Queue:
         return (one.body for one in self.requests if isinstance(one.body, ProduceRequest))
 
 
-@attrs.define(eq=False)
+@mutable
 class Backlog:
     """Schedules validation. The owner calls `resume` from `on_due`, and clears `spent` after each turn."""
 
     validator: Validator
     alarms: Alarms[Alarm]
     on_due: Alarm
-    queues: dict[ConnId, _Queue] = attrs.field(factory=dict)
+    queues: dict[ConnId, _Queue] = field(factory=dict)
     """The first ACTIVE_MAX queues that are not waiting are worked on."""
-    waiting: dict[ConnId, None] = attrs.field(factory=dict)
+    waiting: dict[ConnId, None] = field(factory=dict)
     """The queues whose validation has yielded WAIT. They hold no decompressed data."""
-    spent: dict[ConnId, int] = attrs.field(factory=dict)
+    spent: dict[ConnId, int] = field(factory=dict)
 
     def submit(self, event: Requested, now: Now) -> list[Validated] | None:
         """Validate a request. None: `resume` returns the result in a later turn."""

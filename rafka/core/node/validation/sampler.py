@@ -7,9 +7,8 @@ does not hide a quiet one. After one faulty sample, every batch of that connecti
 The budget is a token bucket, kept as the time at which it is full again. See docs/decisions/0031.
 """
 
-import attrs
-
 from rafka.core.record.stream import Bounds
+from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId
 
 SECOND_NS = 1_000_000_000
@@ -24,17 +23,17 @@ SAMPLE_BOUNDS = Bounds(batch_bytes=16 << 20, record_bytes=16 << 20)
 SAMPLE_RECORDS_MAX = 100_000
 
 
-@attrs.define(eq=False)
+@mutable
 class Sampler:
     """The budget of one broker. Times are monotonic nanoseconds."""
 
-    paused_until: dict[ConnId, int] = attrs.field(factory=dict)
+    paused_until: dict[ConnId, int] = field(factory=dict)
     """Until this time `wants` is false for a connection; the produce hot path reads it to save the call."""
     is_suspended: bool = False
     """Whether the backlog is full, so that a sample could make its producer wait for other clients' batches."""
     _full_at: int = 0
-    _recent_until: dict[ConnId, int] = attrs.field(factory=dict)
-    _suspects: set[ConnId] = attrs.field(factory=set)
+    _recent_until: dict[ConnId, int] = field(factory=dict)
+    _suspects: set[ConnId] = field(factory=set)
 
     def wants(self, conn: ConnId, now_ns: int) -> bool:
         """Return whether the connection's next batch is read. Asking twice gives the same answer."""

@@ -7,8 +7,6 @@ end. If that fails the error is retriable, because the id may well be registered
 from collections.abc import Callable
 from typing import Final
 
-import attrs
-
 from rafka.core.config.log import LogConfig
 from rafka.core.errors import ErrorCode
 from rafka.core.node.broker_client import BrokerClient
@@ -20,6 +18,7 @@ from rafka.core.record.schema_id import PREFIX_BYTES, SCHEMAS_TOPIC, schema_id_o
 from rafka.core.record.stream import WAIT, CpuSteps, RecordStream
 from rafka.core.record.validate import RECORD_ERRORS_MAX, BatchRejection, bounds_of
 from rafka.core.record.varint import read_varint
+from rafka.core.shape import field, mutable
 from rafka.core.tenant.names import prefix_of
 from rafka.core.types import Now
 
@@ -31,7 +30,7 @@ _Suspect = tuple[int, str, int | None]
 """A record's index, "key" or "value", and its id."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class SchemaCheck:
     """wake: continues the validations that have yielded WAIT."""
 
@@ -39,7 +38,7 @@ class SchemaCheck:
     partitions: Partitions
     codecs: Codecs
     wake: Callable[[], None]
-    _readers: dict[str, SchemaIdReader] = attrs.field(factory=dict)
+    _readers: dict[str, SchemaIdReader] = field(factory=dict)
     """By the name of the topic; each tenant has its own."""
 
     def check(self, topic: str, config: LogConfig, batch: Batch, now: Now) -> CpuSteps[BatchRejection | None]:

@@ -11,8 +11,6 @@ from contextlib import suppress
 from hashlib import blake2b
 from typing import Final
 
-import attrs
-
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.fetch_response import FetchResponse
 from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
@@ -27,6 +25,7 @@ from rafka.core.record.batch import HEADER_BYTES, Header, size_at
 from rafka.core.record.compression import Codecs
 from rafka.core.record.reader import rows_of
 from rafka.core.script import Script, run
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now, Uuid
 
 FETCH_BYTES: Final = 256 << 10
@@ -36,7 +35,7 @@ _LATEST: Final = -1
 _EARLIEST: Final = -2
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class SchemaIdReader:
     """begun, ended, succeeded: the numbers of the last such rounds. failure: the cause of the last failed one."""
 
@@ -46,13 +45,13 @@ class SchemaIdReader:
     topic: str
     topic_id: Uuid
     on_ended: Callable[[], None]
-    ids: Counter[int] = attrs.field(factory=Counter)
+    ids: Counter[int] = field(factory=Counter)
     begun: int = 0
     ended: int = 0
     succeeded: int = 0
     failure: str = ""
     begun_at: MonoNs = MonoNs(0)
-    _versions: dict[bytes, int] = attrs.field(factory=dict)
+    _versions: dict[bytes, int] = field(factory=dict)
     """The id of each version, by a digest of its subject and number."""
     _offset: int = -1
     """The next offset to read; -1 while the start of the log is unknown."""

@@ -7,8 +7,6 @@ and started again.
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-import attrs
-
 from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
@@ -26,6 +24,7 @@ from rafka.core.record.validate import (
     one_batch,
 )
 from rafka.core.replication.partition import Partition
+from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, Now
 
 if TYPE_CHECKING:
@@ -39,14 +38,14 @@ Validated = tuple[Partition | None, Header | None, Batch | BatchRejection]
 """The partition whose settings were applied, the header as sent (None: unreadable), and the batch to store."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class Validator:
     """Applies the settings of each batch's topic."""
 
     partitions: Partitions
     codecs: Codecs
     make_schema_check: "Callable[[], SchemaCheck]"
-    sampler: Sampler = attrs.field(factory=Sampler)
+    sampler: Sampler = field(factory=Sampler)
     _schemas: "SchemaCheck | None" = None
 
     def validate(self, event: Requested, now: Now, results: list[Validated]) -> CpuSteps[None]:

@@ -17,8 +17,6 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-import attrs
-
 from rafka.core.effects import SyncDir, Unlink
 from rafka.core.errors import CorruptRecord, ErrorCode, StorageError
 from rafka.core.log.directory import ensure
@@ -38,6 +36,7 @@ from rafka.core.raft.messages import SnapshotId
 from rafka.core.raft.storage.quorum_state import NAME, election_text
 from rafka.core.record.batch import Header
 from rafka.core.script import Script, run_inline
+from rafka.core.shape import field, mutable
 from rafka.core.types import Buffer, File, MonoNs, Now
 
 RETRY_NS: Final = 1_000_000_000
@@ -61,7 +60,7 @@ def snapshot_named(name: str) -> SnapshotId | None:
     return SnapshotId(int(end_offset), int(epoch)) if is_one and (end_offset + epoch).isdecimal() else None
 
 
-@attrs.define(eq=False)
+@mutable
 class RaftStorage:
     """Performs a replica's disk effects. bytes_of: encodes a batch.
 
@@ -78,16 +77,16 @@ class RaftStorage:
     on_dead: Callable[[ErrorCode, Now], None]
     on_trouble: Callable[[], None]
     on_full: Callable[[int], int | None] = lambda end_offset: None  # noqa: ARG005
-    snapshots: dict[tuple[int, int], None] = attrs.field(factory=dict)
+    snapshots: dict[tuple[int, int], None] = field(factory=dict)
     """End offset and epoch of each durable snapshot."""
     _election: SaveElection | None = None
     """The newest election state that waits to be written."""
     _is_electing: bool = False
-    _asked: deque[RaftLogEffect] = attrs.field(factory=deque)
+    _asked: deque[RaftLogEffect] = field(factory=deque)
     """Log operations that have not started."""
-    _appends: deque[tuple[int, int]] = attrs.field(factory=deque)
+    _appends: deque[tuple[int, int]] = field(factory=deque)
     """Token and end offset of each append that is not durable."""
-    _batches: deque[RaftBatch] = attrs.field(factory=deque)
+    _batches: deque[RaftBatch] = field(factory=deque)
     """The batches of those appends, kept for retries."""
     _is_busy: bool = False
     """Whether a script has exclusive use of the log."""

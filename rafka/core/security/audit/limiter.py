@@ -6,10 +6,9 @@ the next `flush`. Events beyond the budget are counted by source, without their 
 
 from typing import Final
 
-import attrs
-
 from rafka.core.quota.bucket import BucketTable
 from rafka.core.security.audit.entry import LOGIN_FAILED, AuditEntry
+from rafka.core.shape import field, mutable
 
 BURST_S: Final = 1_000
 SOURCES_AT_FULL_RATE: Final = 4
@@ -17,14 +16,14 @@ SOURCES_MAX: Final = 100
 UNLISTED: Final = "too many to list"
 
 
-@attrs.define(eq=False)
+@mutable
 class AuditLimiter:
     """rate: the entries per second of one source, which is a principal or, for logins, an address."""
 
     rate: float
-    _buckets: BucketTable = attrs.field(factory=lambda: BucketTable(BURST_S))
-    _repeats: dict[AuditEntry, int] = attrs.field(factory=dict)
-    _unlisted: dict[AuditEntry, int] = attrs.field(factory=dict)
+    _buckets: BucketTable = field(factory=lambda: BucketTable(BURST_S))
+    _repeats: dict[AuditEntry, int] = field(factory=dict)
+    _unlisted: dict[AuditEntry, int] = field(factory=dict)
 
     def admits(self, entry: AuditEntry, now_ns: int) -> bool:
         """Return whether to write an event now; if not, count it."""

@@ -6,11 +6,10 @@ A problem means that the stored log was changed or cut. A gap means that a node 
 from collections import Counter
 from typing import Final, NamedTuple
 
-import attrs
-
 from rafka.core.record.builder import Record
 from rafka.core.security.audit.chain import AuditLink, hash_of, link_of
 from rafka.core.security.audit.entry import LOST, STOP, AuditEntry, parse_entry
+from rafka.core.shape import field, mutable
 
 FINDINGS_MAX: Final = 100
 _CLOCK_SKEW_MS: Final = 3_600_000
@@ -23,23 +22,23 @@ class AuditFinding(NamedTuple):
     text: str
 
 
-@attrs.define(eq=False)
+@mutable
 class AuditVerifier:
     """heads: hashes by offset that were noted earlier. `problems` and `gaps` list the first FINDINGS_MAX."""
 
-    heads: dict[int, str] = attrs.field(factory=dict)
-    problems: list[AuditFinding] = attrs.field(factory=list)
-    gaps: list[AuditFinding] = attrs.field(factory=list)
-    writers: Counter[str] = attrs.field(factory=Counter)
+    heads: dict[int, str] = field(factory=dict)
+    problems: list[AuditFinding] = field(factory=list)
+    gaps: list[AuditFinding] = field(factory=list)
+    writers: Counter[str] = field(factory=Counter)
     records: int = 0
     first: Record | None = None
     last: Record | None = None
     _last_hash: str = ""
     _retention_ms: int | None = None
     """The shortest retention that the records name; None: unlimited."""
-    _next: dict[tuple[int, str], int] = attrs.field(factory=dict)
+    _next: dict[tuple[int, str], int] = field(factory=dict)
     """The next sequence number of each incarnation of a node."""
-    _running: dict[int, str] = attrs.field(factory=dict)
+    _running: dict[int, str] = field(factory=dict)
 
     def add(self, record: Record) -> None:
         """Check the next record."""

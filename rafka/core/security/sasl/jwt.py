@@ -10,12 +10,12 @@ import warnings
 from functools import lru_cache
 from typing import Any, Final
 
-import attrs
 from joserfc import jwk, jws
 from joserfc.errors import JoseError, SecurityWarning
 
 from rafka.core.security.sasl.login import LoginDeferred, LoginFailure, Subject
 from rafka.core.security.sasl.settings import JwtSettings
+from rafka.core.shape import mutable
 from rafka.core.types import MonoNs, Now
 
 ALGORITHMS: Final = [
@@ -55,7 +55,7 @@ def _signature_key(member: Any) -> jwk.Key | None:
     return None if isinstance(key, jwk.RSAKey) and key.public_key.key_size < RSA_BITS_MIN else key
 
 
-@attrs.define(eq=False)
+@mutable
 class JwtValidator:
     """The validator of one listener. wants_keys: whether a login waits for a fetch.
 

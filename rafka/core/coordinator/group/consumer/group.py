@@ -8,8 +8,6 @@ from collections import Counter
 from collections.abc import Collection, Iterable
 from typing import Any, ClassVar, Final, TypeVar
 
-import attrs
-
 from rafka.core.coordinator.group.consumer.reconciliation import (
     STABLE,
     UNASSIGNED,
@@ -22,6 +20,7 @@ from rafka.core.coordinator.group.modern.group import GroupError
 from rafka.core.coordinator.group.modern.static_members import StaticMembers
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
+from rafka.core.shape import field, mutable
 from rafka.core.stored.consumer_group_current_member_assignment_key import (
     ConsumerGroupCurrentMemberAssignmentKey,
 )
@@ -43,7 +42,7 @@ FIRST_EPOCH: Final = 1
 K = TypeVar("K")
 
 
-@attrs.define(eq=False)
+@mutable
 class ConsumerGroup:
     """A `ModernGroup`. Dictionaries of members are by member id."""
 
@@ -56,24 +55,24 @@ class ConsumerGroup:
     metadata_hash: int = 0
     target_epoch: int = FIRST_EPOCH
     target_timestamp: int = 0
-    members: dict[str, ConsumerGroupMemberMetadataValue] = attrs.field(factory=dict)
-    targets: dict[str, list[TopicIdPartition]] = attrs.field(factory=dict)
-    assignments: dict[str, CurrentAssignment] = attrs.field(factory=dict)
-    resolved: dict[str, list[str]] = attrs.field(factory=dict)
+    members: dict[str, ConsumerGroupMemberMetadataValue] = field(factory=dict)
+    targets: dict[str, list[TopicIdPartition]] = field(factory=dict)
+    assignments: dict[str, CurrentAssignment] = field(factory=dict)
+    resolved: dict[str, list[str]] = field(factory=dict)
     """The topics that match each subscribed regular expression."""
 
     # Indexes, so that a heartbeat costs the same in a group of any size. The counters count members.
-    instances: StaticMembers = attrs.field(factory=StaticMembers)
-    held: Counter[TopicIdPartition] = attrs.field(factory=Counter)
-    names: Counter[str] = attrs.field(factory=Counter)
-    regexes: Counter[str] = attrs.field(factory=Counter)
-    assignors: Counter[str] = attrs.field(factory=Counter)
-    classic_protocols: Counter[str] = attrs.field(factory=Counter)
+    instances: StaticMembers = field(factory=StaticMembers)
+    held: Counter[TopicIdPartition] = field(factory=Counter)
+    names: Counter[str] = field(factory=Counter)
+    regexes: Counter[str] = field(factory=Counter)
+    assignors: Counter[str] = field(factory=Counter)
+    classic_protocols: Counter[str] = field(factory=Counter)
     classic_count: int = 0
 
     # Caches, which are not stored.
-    patterns: dict[str, TopicPattern] = attrs.field(factory=dict)
-    subscribers: dict[str, tuple[str, str]] = attrs.field(factory=dict)
+    patterns: dict[str, TopicPattern] = field(factory=dict)
+    subscribers: dict[str, tuple[str, str]] = field(factory=dict)
     """With an authorizer: the principal and host of each member with a pattern, from its last heartbeat."""
     authorized_at: int = -1
     """The last change of the ACLs that `resolved` reflects."""

@@ -3,8 +3,6 @@
 from collections.abc import Hashable, Iterator
 from typing import Any
 
-import attrs
-
 from rafka.core.api.consumer_group_describe_request import ConsumerGroupDescribeRequest
 from rafka.core.api.offset_commit_request import OffsetCommitRequest
 from rafka.core.client_identity import ClientIdentity
@@ -23,15 +21,16 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.message import Message
 from rafka.core.metadata.features import GROUP_FEATURE
+from rafka.core.shape import field, mutable
 from rafka.core.types import TopicIdPartition
 
 
-@attrs.define(eq=False)
+@mutable
 class ConsumerGroupManager:
     """The `GroupManager` of consumer groups."""
 
     store: GroupStore
-    groups: dict[str, ConsumerGroup] = attrs.field(factory=dict)
+    groups: dict[str, ConsumerGroup] = field(factory=dict)
 
     def new_group(self, group_id: str) -> ConsumerGroup:
         """Return a group without records."""

@@ -10,8 +10,6 @@ from hashlib import blake2b
 from importlib import import_module
 from typing import Any, Protocol
 
-import attrs
-
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.coordinator.group.classic import Group, GroupState
 from rafka.core.coordinator.group.fan_out import unavailable
@@ -28,6 +26,7 @@ from rafka.core.message import Message, decode
 from rafka.core.metadata.configs.group_configs import group_config
 from rafka.core.metadata.features import disabled_message
 from rafka.core.metadata.image import Image, PartitionImage, TopicImage
+from rafka.core.shape import field, mutable
 from rafka.core.stored import GROUP_KEYS, GROUP_VALUES, stored_class
 from rafka.core.types import Now
 
@@ -45,7 +44,7 @@ class ClassicGroups(Protocol):
         """Return a new member id."""
 
 
-@attrs.define(eq=False)
+@mutable
 class GroupStore:
     """The modern groups of one shard."""
 
@@ -53,15 +52,15 @@ class GroupStore:
     classic: ClassicGroups
     metadata_epoch: int = 0
     """Grows with every change of topics or brokers, so that a group can cache what it derives from them."""
-    rolled_back: dict[str, None] = attrs.field(factory=dict)
+    rolled_back: dict[str, None] = field(factory=dict)
     """The ids of groups with undone records, until the shard has compared them with its classic groups."""
-    _managers: dict[str, GroupManager[Any]] = attrs.field(factory=dict)
-    _committed: dict[bytes, bytes] = attrs.field(factory=dict)
-    _pending: dict[bytes, list[ShardRecord]] = attrs.field(factory=dict)
-    _keys: dict[tuple[str, str], dict[bytes, Message]] = attrs.field(factory=dict)
+    _managers: dict[str, GroupManager[Any]] = field(factory=dict)
+    _committed: dict[bytes, bytes] = field(factory=dict)
+    _pending: dict[bytes, list[ShardRecord]] = field(factory=dict)
+    _keys: dict[tuple[str, str], dict[bytes, Message]] = field(factory=dict)
     """The keys that have a value, by group type and id."""
-    _hashes: dict[str, bytes] = attrs.field(factory=dict)
-    _parked: dict[tuple[int, int], Requested] = attrs.field(factory=dict)
+    _hashes: dict[str, bytes] = field(factory=dict)
+    _parked: dict[tuple[int, int], Requested] = field(factory=dict)
 
     def __iter__(self) -> Iterator[ModernGroup]:
         return (group for manager in self._managers.values() for group in manager.groups.values())

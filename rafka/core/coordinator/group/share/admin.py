@@ -3,8 +3,6 @@
 Each is parked until the share coordinator has made the change. After an error it can be repeated.
 """
 
-import attrs
-
 from rafka.core.api import alter_share_group_offsets_response as altered
 from rafka.core.api import delete_share_group_offsets_response as deleted
 from rafka.core.api.alter_share_group_offsets_request import AlterShareGroupOffsetsRequest
@@ -18,11 +16,12 @@ from rafka.core.coordinator.group.share.operation import ShareOperation
 from rafka.core.coordinator.group.share.state_partitions import StatePartitions
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
+from rafka.core.shape import mutable
 from rafka.core.share.state import NO_START_OFFSET
 from rafka.core.types import ZERO_UUID, Uuid
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class ShareGroupAdmin:
     """The admin requests of one shard. Each method parks its request, or raises GroupError."""
 

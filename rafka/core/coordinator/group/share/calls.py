@@ -3,8 +3,6 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
-import attrs
-
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.find_coordinator_response import FindCoordinatorResponse
 from rafka.core.api.list_offsets_request import ListOffsetsRequest, ListOffsetsTopic
@@ -21,13 +19,14 @@ from rafka.core.grouping import grouped
 from rafka.core.message import Message
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.names import SHARE_GROUP_STATE
+from rafka.core.shape import field, mutable
 from rafka.core.share.state import SharePartitionKey
 from rafka.core.types import TopicIdPartition
 
 _SHARE_KEY_TYPE: Final = 2
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class PartitionCalls:
     """api: None for ListOffsets. entries: each partition's entry in a request."""
 
@@ -35,7 +34,7 @@ class PartitionCalls:
     group_id: str
     api: StateApi | None
     entries: Mapping[TopicIdPartition, Any]
-    results: dict[TopicIdPartition, Any] = attrs.field(factory=dict)
+    results: dict[TopicIdPartition, Any] = field(factory=dict)
     """Each partition's entry in a response, once it is final."""
 
     def missing(self) -> list[TopicIdPartition]:

@@ -4,9 +4,8 @@ from collections import Counter
 from collections.abc import Collection, Iterable
 from typing import Any, ClassVar, Final, TypeVar
 
-import attrs
-
 from rafka.core.message import Message
+from rafka.core.shape import field, mutable
 from rafka.core.stored.share_group_current_member_assignment_key import ShareGroupCurrentMemberAssignmentKey
 from rafka.core.stored.share_group_current_member_assignment_value import (
     ShareGroupCurrentMemberAssignmentValue,
@@ -25,7 +24,7 @@ FIRST_EPOCH: Final = 1
 V = TypeVar("V")
 
 
-@attrs.define(eq=False)
+@mutable
 class ShareGroup:
     """The `ModernGroup` of share consumers. The three tables of members are by member id."""
 
@@ -38,18 +37,18 @@ class ShareGroup:
     metadata_hash: int = 0
     assignment_epoch: int = FIRST_EPOCH
     assigned_at_ms: int = 0
-    members: dict[str, ShareGroupMemberMetadataValue] = attrs.field(factory=dict)
-    targets: dict[str, list[TopicIdPartition]] = attrs.field(factory=dict)
-    assignments: dict[str, ShareGroupCurrentMemberAssignmentValue] = attrs.field(factory=dict)
-    initializing: list[TopicIdPartition] = attrs.field(factory=list)
+    members: dict[str, ShareGroupMemberMetadataValue] = field(factory=dict)
+    targets: dict[str, list[TopicIdPartition]] = field(factory=dict)
+    assignments: dict[str, ShareGroupCurrentMemberAssignmentValue] = field(factory=dict)
+    initializing: list[TopicIdPartition] = field(factory=list)
     """Partitions that may have state at the share coordinator."""
-    initialized: dict[Uuid, list[int]] = attrs.field(factory=dict)
+    initialized: dict[Uuid, list[int]] = field(factory=dict)
     """Partitions that have state, and so can be assigned."""
-    deleting: list[Uuid] = attrs.field(factory=list)
+    deleting: list[Uuid] = field(factory=list)
     """Topics that may still have state."""
     is_state_checked: bool = False
     """Whether this coordinator has seen to it that all of `initialized` has state. Not stored."""
-    _subscribers: Counter[str] = attrs.field(factory=Counter)
+    _subscribers: Counter[str] = field(factory=Counter)
 
     @property
     def state(self) -> str:

@@ -3,21 +3,20 @@
 from collections.abc import Callable
 from typing import Final
 
-import attrs
-
 from rafka.core.coordinator.group.modern.store import GroupStore
 from rafka.core.coordinator.group.rebalance import GroupUpdate
 from rafka.core.coordinator.group.share.calls import PartitionCalls
 from rafka.core.coordinator.shard import ShardCall, ShardDecision
 from rafka.core.events import Requested
 from rafka.core.message import Message
+from rafka.core.shape import mutable
 from rafka.core.types import Now
 
 OPERATION_TIMEOUT_MS: Final = 10_000
 _BACKOFF_MAX_MS: Final = 500
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class ShareOperation:
     """on_done: called once, with whatever results there are. event: the request that waits for it, if any."""
 

@@ -7,8 +7,6 @@ Source: Kafka's `ShareGroupStatePartitionMetadata`.
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 
-import attrs
-
 from rafka.core.api.delete_share_group_state_request import PartitionData as DeleteData
 from rafka.core.api.initialize_share_group_state_request import PartitionData as InitializeData
 from rafka.core.coordinator.group.modern.store import GroupStore
@@ -21,6 +19,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.grouping import grouped
 from rafka.core.machine import bind
+from rafka.core.shape import field, mutable
 from rafka.core.share.state import NO_START_OFFSET
 from rafka.core.stored.share_group_state_partition_metadata_key import ShareGroupStatePartitionMetadataKey
 from rafka.core.stored.share_group_state_partition_metadata_value import (
@@ -33,13 +32,13 @@ from rafka.core.types import TopicIdPartition, Uuid
 _Continuation = Callable[[ShareOperation, GroupUpdate], None]
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class StatePartitions:
     """The changes of one shard's share groups."""
 
     store: GroupStore
     groups: Mapping[str, ShareGroup]
-    in_progress: dict[str, ShareOperation] = attrs.field(factory=dict)
+    in_progress: dict[str, ShareOperation] = field(factory=dict)
 
     def initialize_subscribed(self, group: ShareGroup, update: GroupUpdate) -> None:
         """Begin to create the state that the group's topics lack. A partition added to a topic is read from 0."""

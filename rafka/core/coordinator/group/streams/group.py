@@ -11,14 +11,13 @@ Source: `StreamsGroup` of Kafka 4.4.
 from collections.abc import Collection
 from typing import Any, ClassVar, Final
 
-import attrs
-
 from rafka.core.api.streams_group_heartbeat_response import EndpointToPartitions
 from rafka.core.coordinator.group.modern.static_members import StaticMembers
 from rafka.core.coordinator.group.streams.reconciliation import NO_TASKS, STABLE, MemberTasks, member_tasks_of
 from rafka.core.coordinator.group.streams.tasks import ACTIVE, TaskId, TaskRoles, roles_of
 from rafka.core.coordinator.group.streams.topology import ConfiguredTopology, inputs_of
 from rafka.core.message import Message
+from rafka.core.shape import field, mutable
 from rafka.core.stored.streams_group_current_member_assignment_key import (
     StreamsGroupCurrentMemberAssignmentKey,
 )
@@ -41,7 +40,7 @@ _NO_TARGET: Final = StreamsGroupTargetAssignmentMetadataValue(assignment_epoch=1
 _NO_TOPOLOGY: Final = StreamsGroupTopologyValue(epoch=-1)
 
 
-@attrs.define(eq=False)
+@mutable
 class StreamsGroup:
     """One Kafka Streams application. Its members are the stream threads."""
 
@@ -52,16 +51,16 @@ class StreamsGroup:
     group_type: str = STREAMS
     metadata: StreamsGroupMetadataValue = _NO_METADATA
     topology: StreamsGroupTopologyValue = _NO_TOPOLOGY
-    members: dict[str, StreamsGroupMemberMetadataValue] = attrs.field(factory=dict)
+    members: dict[str, StreamsGroupMemberMetadataValue] = field(factory=dict)
     target_metadata: StreamsGroupTargetAssignmentMetadataValue = _NO_TARGET
-    target: dict[str, TaskRoles] = attrs.field(factory=dict)
-    current: dict[str, MemberTasks] = attrs.field(factory=dict)
+    target: dict[str, TaskRoles] = field(factory=dict)
+    current: dict[str, MemberTasks] = field(factory=dict)
 
     # Indexes of the above.
-    static_members: StaticMembers = attrs.field(factory=StaticMembers)
-    holders: dict[TaskId, dict[str, int]] = attrs.field(factory=dict)
+    static_members: StaticMembers = field(factory=StaticMembers)
+    holders: dict[TaskId, dict[str, int]] = field(factory=dict)
     """The members that may be running each task, with their roles."""
-    readers: dict[str, str] = attrs.field(factory=dict)
+    readers: dict[str, str] = field(factory=dict)
     """The subtopology that consumes each topic."""
 
     # Caches; None: to be computed.
@@ -72,8 +71,8 @@ class StreamsGroup:
     endpoints: tuple[int, list[EndpointToPartitions]] | None = None
 
     # Lost with the coordinator.
-    task_offsets: dict[str, dict[TaskId, int]] = attrs.field(factory=dict)
-    task_end_offsets: dict[str, dict[TaskId, int]] = attrs.field(factory=dict)
+    task_offsets: dict[str, dict[TaskId, int]] = field(factory=dict)
+    task_end_offsets: dict[str, dict[TaskId, int]] = field(factory=dict)
     shutdown_by: str | None = None
     creation_error: str = ""
     description: bytes | None = None

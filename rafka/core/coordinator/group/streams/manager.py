@@ -6,8 +6,6 @@ Source: KIP-1071; `GroupMetadataManager` and `StreamsGroup` of Kafka 4.4.
 from collections.abc import Hashable
 from typing import Final
 
-import attrs
-
 from rafka.core.api.offset_commit_request import OffsetCommitRequest
 from rafka.core.api.streams_group_describe_request import StreamsGroupDescribeRequest
 from rafka.core.api.streams_group_describe_response import DescribedGroup, StreamsGroupDescribeResponse
@@ -38,18 +36,19 @@ from rafka.core.events import Requested
 from rafka.core.message import Message, encode
 from rafka.core.metadata.configs.group_configs import group_config
 from rafka.core.metadata.features import STREAMS_FEATURE
+from rafka.core.shape import field, mutable
 from rafka.core.stored.streams_group_topology_key import StreamsGroupTopologyKey
 from rafka.core.stored.streams_group_topology_value import StreamsGroupTopologyValue
 
 _COMMIT_VERSION_MIN: Final = 9
 
 
-@attrs.define(eq=False)
+@mutable
 class StreamsGroupManager:
     """The `GroupManager` of streams groups."""
 
     store: GroupStore
-    groups: dict[str, StreamsGroup] = attrs.field(factory=dict)
+    groups: dict[str, StreamsGroup] = field(factory=dict)
 
     def new_group(self, group_id: str) -> StreamsGroup:
         """Return a group without records."""

@@ -3,8 +3,6 @@
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
 
-import attrs
-
 from rafka.core.api import APIS
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.settings import Settings
@@ -19,6 +17,7 @@ from rafka.core.node.security.refusals import ErrorResults, array_of, struct_of
 from rafka.core.security.acl.authorizer import Authorizer
 from rafka.core.security.acl.decision import AccessDecision, DecisionObserver, DefaultRule
 from rafka.core.security.acl.model import CLUSTER_NAME, OPERATIONS, AclOperation, ResourceType
+from rafka.core.shape import field, mutable
 from rafka.core.types import ZERO_UUID, Now
 
 _ERRORS: Final = {
@@ -51,7 +50,7 @@ class RequestDeniedError(Exception):
         self.response = response
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class AccessPolicy:
     """The parts of a node that all checks share."""
 
@@ -70,7 +69,7 @@ class AccessPolicy:
         return AccessDecision(client, api, *right, name, is_allowed, rule)
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class RequestAccess:
     """One request while it is authorized. The name of the cluster is the default of every `name`."""
 
@@ -78,11 +77,11 @@ class RequestAccess:
     request: Requested
     client: ClientIdentity
     now: Now
-    granted: dict[tuple[AccessRight, str], None] = attrs.field(factory=dict)
+    granted: dict[tuple[AccessRight, str], None] = field(factory=dict)
     """The rights by which the request is served."""
-    withheld: list[Any] = attrs.field(factory=list)
+    withheld: list[Any] = field(factory=list)
     """The results of the items that the handler does not get; they are added to its response."""
-    withheld_topics: dict[str, list[Any]] = attrs.field(factory=dict)
+    withheld_topics: dict[str, list[Any]] = field(factory=dict)
     """The same for topics inside groups, by group id."""
 
     def holds(self, right: AccessRight, name: str = CLUSTER_NAME) -> bool:

@@ -8,8 +8,6 @@ observers of decisions see that a right is still in use.
 from collections.abc import Iterable
 from typing import Any, Final
 
-import attrs
-
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
@@ -17,6 +15,7 @@ from rafka.core.node.broker_client import LOCAL_CONN
 from rafka.core.node.security.authorization import rights
 from rafka.core.node.security.authorization.access import AccessPolicy, AccessRight
 from rafka.core.security.acl.model import CLUSTER_NAME, ResourceType
+from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, Now, Uuid
 
 _CACHE_MS: Final = 60_000
@@ -26,26 +25,26 @@ _DEPARTED_MAX: Final = 4096
 TopicNameOrId = str | bytes
 
 
-@attrs.define(eq=False)
+@mutable
 class ConnectionGrants:
     """The cached rights of a connection. Only existing topics are cached, which bounds its size."""
 
     client: ClientIdentity
     changed_at: int
     until_ms: int
-    writable: dict[TopicNameOrId, None] = attrs.field(factory=dict)
-    readable: dict[TopicNameOrId, None] = attrs.field(factory=dict)
-    others: dict[tuple[AccessRight, str], None] = attrs.field(factory=dict)
+    writable: dict[TopicNameOrId, None] = field(factory=dict)
+    readable: dict[TopicNameOrId, None] = field(factory=dict)
+    others: dict[tuple[AccessRight, str], None] = field(factory=dict)
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class RecordAccess:
     """The checks of Produce, Fetch and ShareFetch. clients: the router's."""
 
     policy: AccessPolicy
     clients: dict[ConnId, ClientIdentity]
-    grants: dict[ConnId, ConnectionGrants] = attrs.field(factory=dict)
-    _departed: dict[ConnId, ClientIdentity] = attrs.field(factory=dict)
+    grants: dict[ConnId, ConnectionGrants] = field(factory=dict)
+    _departed: dict[ConnId, ClientIdentity] = field(factory=dict)
     """The clients that have disconnected last. Their requests with acks=0 may still wait for validation."""
 
     def disconnected(self, conn: ConnId) -> None:

@@ -10,8 +10,6 @@ A right that is withdrawn while a request waits no longer serves it. Records are
 from collections import Counter
 from typing import Any, Final
 
-import attrs
-
 from rafka.core.api_rules import API_KEYS, CONCURRENT, FORWARDED, RULES, Family
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.settings import Settings
@@ -34,6 +32,7 @@ from rafka.core.plain_produce import PRODUCE, PlainProduce
 from rafka.core.security.acl.authorizer import Authorizer
 from rafka.core.security.acl.decision import AccessDecision, DefaultRule
 from rafka.core.security.acl.model import CLUSTER_NAME
+from rafka.core.shape import mutable
 from rafka.core.types import ConnId, MonoNs, Now, request_id
 
 _RULES: Final = {key: ACCESS_RULES[rule.api.name] for key, rule in RULES.items()}
@@ -214,7 +213,7 @@ class AuthorizationStage:
             self._stages.out.note("info", "access denied", api=denial.api, **fields)
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class _ResponseFilter:
     """The `Amendment` of one request. changed_at: the state of the ACLs that admitted it."""
 
