@@ -13,3 +13,11 @@ def grouped(pairs: Iterable[tuple[K, V]]) -> dict[K, list[V]]:
     for key, one in pairs:
         groups.setdefault(key, []).append(one)
     return groups
+
+
+def repeated(named: Iterable[K]) -> dict[K, int]:
+    """Return the duplicates with their counts, in linear time: a request may have a million entries."""
+    counts: dict[K, int] = {}
+    for one in named:
+        counts[one] = counts.get(one, 0) + 1
+    return {one: count for one, count in counts.items() if count > 1}

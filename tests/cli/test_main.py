@@ -58,8 +58,25 @@ def test_starting_imports_neither_trio_nor_rich_nor_the_other_commands(module):
 
 def test_a_broker_starts_without_the_parts_that_a_first_record_does_not_need():
     parts = "coordinator.group.shard coordinator.transaction.shard share.partition log.compaction.cleaner"
+    parts += " metadata.topics.admin metadata.write_errors metadata.nodes.describe_cluster"
     unused = {f"rafka.core.{name}" for name in parts.split()}
-    assert imported_by("import rafka.cli.node.run, rafka.io.broker") & unused == set()
+    libraries = {
+        "asyncio",
+        "cryptography",
+        "dataclasses",
+        "hashlib",
+        "logging",
+        "pickle",
+        "ssl",
+        "subprocess",
+    }
+    statement = "import rafka.cli.node.run, rafka.cli.web.activation, rafka.io.broker"
+    assert imported_by(statement) & (unused | libraries) == set()
+
+
+def test_a_command_of_clients_imports_neither_the_broker_nor_attrs():
+    heavy = {"attrs", "rafka.cli.node.run", "rafka.core.node"}
+    assert imported_by("import rafka.cli.topic.commands, rafka.cli.broker.commands") & heavy == set()
 
 
 @pytest.mark.parametrize("arguments", [["fly"], ["run", "--fly"], ["completion", "tcsh"]])

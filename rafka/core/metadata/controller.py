@@ -32,12 +32,10 @@ from rafka.core.metadata.bootstrap_records import boot_records, cluster_records,
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
 from rafka.core.metadata.find_coordinator import find_coordinator
 from rafka.core.metadata.image import Image
-from rafka.core.metadata.nodes.describe_cluster import describe_cluster
 from rafka.core.metadata.nodes.heartbeats import Heartbeats
 from rafka.core.metadata.producer_ids import ProducerIds
 from rafka.core.metadata.topics.auto_creation import describe_automatic
 from rafka.core.metadata.topics.descriptions import describe_topic_partitions, metadata
-from rafka.core.metadata.write_errors import not_controller, refused
 from rafka.core.shape import field, mutable
 from rafka.core.stored.topic_record import TopicRecord
 from rafka.core.types import ZERO_UUID, MonoNs, NodeId, Now, Uuid
@@ -63,7 +61,7 @@ _HANDLERS: Final[dict[str, Callable[[Any, ControllerContext], ControllerResult] 
     "AlterConfigs": ("configs.alter_configs", "alter_configs"),
     "CreatePartitions": ("topics.admin", "create_partitions"),
     "IncrementalAlterConfigs": ("configs.alter_configs", "incremental_alter_configs"),
-    "DescribeCluster": describe_cluster,
+    "DescribeCluster": ("nodes.describe_cluster", "describe_cluster"),
     "ListConfigResources": ("configs.describe_configs", "list_config_resources"),
     "DescribeTopicPartitions": describe_topic_partitions,
     "DescribeAcls": ("acls", "describe_acls"),
@@ -201,6 +199,8 @@ class Controller:
             allowance=allowance,
         )
         if not self.is_active and "broker" not in APIS[event.api_key].listeners:
+            from rafka.core.metadata.write_errors import not_controller
+
             body = not_controller(event.api_key)
             return Decision([], [Reply(event.conn, event.correlation, body)])
         answer = self._decide(event, context, now)
@@ -278,6 +278,8 @@ class Controller:
 
     def refused(self, decision: Decision[Message], code: ErrorCode) -> list[Reply]:
         """Return the replies of a decision whose records could not be written."""
+        from rafka.core.metadata.write_errors import refused
+
         return [
             Reply(reply.conn, reply.correlation, refused(reply.body, decision.records, code))
             for reply in decision.replies
@@ -295,6 +297,8 @@ class Controller:
 
     def _defer_to_active(self, answer: ControllerResult, context: ControllerContext) -> ControllerResult:
         """Answer as if nothing had been decided, and ask the active controller for the topics that are missing."""
+        from rafka.core.metadata.write_errors import refused
+
         is_automatic = isinstance(answer.body, MetadataResponse | FindCoordinatorResponse)
         code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if is_automatic else ErrorCode.NOT_CONTROLLER
         body = refused(answer.body, answer.records, code)

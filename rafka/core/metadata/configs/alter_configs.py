@@ -36,6 +36,7 @@ from rafka.core.config.setting import ConfigType, Setting, entries
 from rafka.core.config.settings import check_flush, setting_of
 from rafka.core.config.topic import TOPIC_SETTINGS, check_together
 from rafka.core.errors import ConfigError, ErrorCode
+from rafka.core.grouping import repeated
 from rafka.core.message import Message
 from rafka.core.message.wire import STRING_LENGTH_MAX
 from rafka.core.metadata.configs.describe_configs import node_id_in, refusal_of_broker
@@ -49,7 +50,6 @@ from rafka.core.metadata.opaque_records import config_key
 from rafka.core.metadata.tenants.admin import alter_tenant
 from rafka.core.metadata.tenants.limits import reserve_group_settings
 from rafka.core.metadata.tenants.settings import TENANT_SETTINGS
-from rafka.core.metadata.topics.admin import repeated
 from rafka.core.metadata.topics.audit_topic import refusal_of_configs
 from rafka.core.metadata.topics.names import wrong_with
 from rafka.core.stored.clear_elr_record import ClearElrRecord

@@ -6,9 +6,6 @@ that a request names twice, by name or id, is refused.
 Source: `ControllerApis` and `ReplicationControlManager` of Kafka 4.4.
 """
 
-from collections.abc import Sequence
-from typing import TypeVar
-
 from rafka.core.api.create_partitions_request import CreatePartitionsRequest, CreatePartitionsTopic
 from rafka.core.api.create_partitions_response import CreatePartitionsResponse, CreatePartitionsTopicResult
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
@@ -16,6 +13,7 @@ from rafka.core.api.create_topics_response import CreatableTopicResult, CreateTo
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.delete_topics_response import DeletableTopicResult, DeleteTopicsResponse
 from rafka.core.errors import ErrorCode
+from rafka.core.grouping import repeated
 from rafka.core.message import Message
 from rafka.core.metadata.configs.topic_configs import created_configs
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
@@ -38,20 +36,11 @@ from rafka.core.metadata.topics.placement import place
 from rafka.core.stored.remove_topic_record import RemoveTopicRecord
 from rafka.core.types import ZERO_UUID, Uuid
 
-T = TypeVar("T")
 DUPLICATE = Refusal(ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
 TOO_MANY = Refusal(ErrorCode.POLICY_VIOLATION, "Excessively large number of partitions per request.")
 THROTTLED = Refusal(
     ErrorCode.THROTTLING_QUOTA_EXCEEDED, "The client is over its controller_mutation_rate; retry later."
 )
-
-
-def repeated(named: Sequence[T]) -> dict[T, int]:
-    """Return the duplicates with their counts, in linear time: a request may have a million entries."""
-    counts: dict[T, int] = {}
-    for one in named:
-        counts[one] = counts.get(one, 0) + 1
-    return {one: count for one, count in counts.items() if count > 1}
 
 
 # ---- create ------------------------------------------------------------------------------------

@@ -48,10 +48,10 @@ from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Measure, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import DiskEvent, Measured, Requested
+from rafka.core.grouping import repeated
 from rafka.core.machine import Outbox, bind
 from rafka.core.message import Message
 from rafka.core.metadata.image import Image
-from rafka.core.metadata.topics.admin import repeated
 from rafka.core.metadata.topics.names import is_internal
 from rafka.core.node.broker_client import LOCAL_CONN
 from rafka.core.node.partitions import Partitions
