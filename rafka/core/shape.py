@@ -43,7 +43,7 @@ def field(
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
 def value(cls: type[T]) -> type[T]:
     """Make `cls` a slotted value class with structural equality and, as a value is not hashable, no hash."""
-    return _shaped(cls, eq=True, repr=True)
+    return _shaped(cls, eq=True, repr=True, is_weakly_referable=False)
 
 
 @overload
@@ -53,7 +53,7 @@ def mutable(*, eq: bool = False, repr: bool = True) -> Callable[[type[T]], type[
 @dataclass_transform(eq_default=False, field_specifiers=(field,))
 def mutable(cls: type | None = None, /, *, eq: bool = False, repr: bool = True) -> object:
     """Make `cls` a slotted class whose fields may change. eq: compare by fields, not identity; repr: show them."""
-    shape = partial(_shaped, eq=eq, repr=repr)
+    shape = partial(_shaped, eq=eq, repr=repr, is_weakly_referable=True)
     return shape if cls is None else shape(cls)
 
 
@@ -63,7 +63,7 @@ def evolve(original: T, **changes: object) -> T:
     return type(original)(**{name: getattr(original, name) for name in names} | changes)
 
 
-def _shaped(cls: type[T], *, eq: bool, repr: bool) -> type[T]:
+def _shaped(cls: type[T], *, eq: bool, repr: bool, is_weakly_referable: bool) -> type[T]:
     """Rebuild a class with slots, which Python takes only when a class is created."""
     own = {
         name: _options_of(cls.__dict__.get(name, _ABSENT))
@@ -78,9 +78,12 @@ def _shaped(cls: type[T], *, eq: bool, repr: bool) -> type[T]:
     content = {name: one for name, one in cls.__dict__.items() if name not in own}
     content.pop("__dict__", None)
     content.pop("__weakref__", None)
+    slots = [name for name in own if name not in inherited]
+    if is_weakly_referable and "__weakref__" in cls.__dict__:  # otherwise a base has it
+        slots.append("__weakref__")
     content |= {
         "__qualname__": cls.__qualname__,
-        "__slots__": tuple(name for name in own if name not in inherited),
+        "__slots__": tuple(slots),
         "__match_args__": _arguments(cls, fields),
         "__field_options__": fields,
         "__init__": _OnFirstUse(partial(_initializer, cls, fields)),
@@ -158,19 +161,23 @@ def _needs_attrs(cls: type, own: dict[str, _FieldOptions]) -> bool:
     functions = (one for one in cls.__dict__.values() if isinstance(one, FunctionType))
     return (
         any(base not in (object, Generic) and "__field_options__" not in vars(base) for base in cls.__bases__)
-        or any(type(one.default).__module__.startswith("attr.") for one in own.values())
+        or any(_is_of_attrs(one.default) for one in own.values())
         or any("__class__" in one.__code__.co_freevars for one in functions)
     )
 
 
+def _is_of_attrs(default: object) -> bool:
+    return type(default).__module__.partition(".")[0] in ("attr", "attrs")
+
+
 def _by_attrs(cls: type[T], own: dict[str, _FieldOptions], *, eq: bool, repr: bool) -> type[T]:
-    """Let attrs make a class."""
+    """Let attrs make a class. The argument of a private field keeps its underscore, as the type checker expects."""
     import attrs
 
     for name, one in own.items():
-        if isinstance(cls.__dict__.get(name), _FieldOptions):
+        if not _is_of_attrs(one.default):
             options: dict[str, Any] = {key: it for key, it in one._asdict().items() if it is not _ABSENT}
-            setattr(cls, name, attrs.field(**options))
+            setattr(cls, name, attrs.field(alias=name, **options))
     return attrs.define(cls, eq=eq, repr=repr)
 
 

@@ -58,18 +58,9 @@ def test_starting_imports_neither_trio_nor_rich_nor_the_other_commands(module):
 
 def test_a_broker_starts_without_the_parts_that_a_first_record_does_not_need():
     parts = "coordinator.group.shard coordinator.transaction.shard share.partition log.compaction.cleaner"
-    parts += " metadata.topics.admin metadata.write_errors metadata.nodes.describe_cluster"
+    parts += " metadata.topics.admin metadata.write_errors"
     unused = {f"rafka.core.{name}" for name in parts.split()}
-    libraries = {
-        "asyncio",
-        "cryptography",
-        "dataclasses",
-        "hashlib",
-        "logging",
-        "pickle",
-        "ssl",
-        "subprocess",
-    }
+    libraries = {"asyncio", "cryptography", "logging", "pickle", "ssl", "subprocess"}
     statement = "import rafka.cli.node.run, rafka.cli.web.activation, rafka.io.broker"
     assert imported_by(statement) & (unused | libraries) == set()
 

@@ -1,6 +1,7 @@
 import copy
 import inspect
 import pickle
+import weakref
 from typing import ClassVar, Generic, TypeVar
 
 import attrs
@@ -170,6 +171,7 @@ def test_a_mutable_class_behaves_as_attrs_makes_it(eq, which):
         return (
             repr(one).rpartition(".")[2],
             attrs.asdict(one),
+            weakref.ref(one)() is one,
             (one == other, one == kind("a", [1], "known"), kind.__hash__ is None, hasattr(one, "__dict__")),
             (kind("a").items is kind("a").items, one.waiters is other.waiters),
             (kind.__match_args__, list(inspect.signature(kind).parameters), kind.KIND, kind.UNIT),
@@ -195,6 +197,7 @@ class Login:
 def test_a_mutable_object_has_an_identity_and_may_refer_to_itself():
     link = Link(_next=1)
     assert link != Link(1)
+    assert attrs.evolve(link)._next == 1
     link._next = link
     assert repr(link) == "Link(_next=...)"
     thawed = pickle.loads(pickle.dumps(link))

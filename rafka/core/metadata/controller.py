@@ -32,6 +32,7 @@ from rafka.core.metadata.bootstrap_records import boot_records, cluster_records,
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
 from rafka.core.metadata.find_coordinator import find_coordinator
 from rafka.core.metadata.image import Image
+from rafka.core.metadata.nodes.describe_cluster import describe_cluster
 from rafka.core.metadata.nodes.heartbeats import Heartbeats
 from rafka.core.metadata.producer_ids import ProducerIds
 from rafka.core.metadata.topics.auto_creation import describe_automatic
@@ -61,7 +62,7 @@ _HANDLERS: Final[dict[str, Callable[[Any, ControllerContext], ControllerResult] 
     "AlterConfigs": ("configs.alter_configs", "alter_configs"),
     "CreatePartitions": ("topics.admin", "create_partitions"),
     "IncrementalAlterConfigs": ("configs.alter_configs", "incremental_alter_configs"),
-    "DescribeCluster": ("nodes.describe_cluster", "describe_cluster"),
+    "DescribeCluster": describe_cluster,
     "ListConfigResources": ("configs.describe_configs", "list_config_resources"),
     "DescribeTopicPartitions": describe_topic_partitions,
     "DescribeAcls": ("acls", "describe_acls"),
