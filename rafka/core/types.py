@@ -51,6 +51,10 @@ class Now:
     wall: WallMs
     """For record timestamps and retention."""
 
+    def at(self, mono: MonoNs) -> "Now":
+        """Return both times of another moment, supposing that the wall clock has kept pace."""
+        return Now(mono, WallMs(self.wall + (mono - self.mono) // 1_000_000))
+
 
 class FileSlice:
     """Bytes that stay on disk; the driver moves them into a socket (sendfile) without the core seeing them.

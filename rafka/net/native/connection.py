@@ -21,7 +21,7 @@ from rafka.core.message import Message
 from rafka.core.node.requests.produce import requested
 from rafka.core.plain_produce import PlainHead, PlainProduce
 from rafka.core.script import run
-from rafka.core.types import ZERO_UUID, ConnId, MonoNs, Now, WallMs
+from rafka.core.types import ZERO_UUID, ConnId, MonoNs, Now
 from rafka.net.native.arguments import PartitionName
 from rafka.net.native.syntax import sentence
 from rafka.net.session import ClientRequest
@@ -89,14 +89,9 @@ class NativeConnection:
 
     @property
     def now(self) -> Now:
-        """The present time."""
-        return Now(MonoNs(max(self.heard_ns, self.node.router.stages.now.mono)), WallMs(self.wall_ms))
-
-    @property
-    def wall_ms(self) -> int:
-        """The present wall time. Input arrives before the node's tick, which then still has the last turn's."""
+        """The present time. Input arrives before the node's tick, which then still has the last turn's."""
         last = self.node.router.stages.now
-        return last.wall + max(self.heard_ns - last.mono, 0) // MS
+        return last.at(MonoNs(self.heard_ns)) if self.heard_ns > last.mono else last
 
     def expect(self, owner: Waiter, then: Continuation) -> int:
         """Return a new correlation, whose reply goes to a method of `owner`."""

@@ -81,7 +81,7 @@ class PlainAppender:
             return False
         reader.position = position
         reader.work += 4 + len(tags)
-        self._submit(AppendRun(partition, connection.wall_ms, tags, values))
+        self._submit(AppendRun(partition, connection.now.wall, tags, values))
         return True
 
     def acknowledge(self, run: AppendRun, offset: int, time: int) -> None:

@@ -2,7 +2,7 @@
 
 Records are never read here: a response is a list of slices of segment files. The positions of the newest batches are in
 memory. For older ones a script reads batch headers from the nearest index entry, and the fetch continues when all its
-scripts are done. Slices of encrypted logs reach consumers through `decrypted_replies.py`.
+scripts are done. Consumers of encrypted logs, and native sessions, get bytes through `loaded_replies.py`.
 
 Limits apply in the request's order of partitions: `partition_max_bytes` each, and `max_bytes` (at most fetch.max.bytes)
 in total. The first partition with data returns at least one whole batch, so that no client is stuck.
@@ -48,7 +48,6 @@ from rafka.core.log.segment import BatchLocation
 from rafka.core.machine import Outbox, bind
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
-from rafka.core.node.requests.decrypted_replies import DECRYPTED_BYTES_MAX, DecryptedReplies, EncryptedRead
 from rafka.core.node.requests.fetch_results import (
     aborted_transactions,
     empty_partition,
@@ -58,6 +57,7 @@ from rafka.core.node.requests.fetch_results import (
     with_diverging_epoch,
 )
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
+from rafka.core.node.requests.loaded_replies import LOADED_BYTES_MAX, LoadedReplies, SliceLoad
 from rafka.core.replication.fetch_session import FetchContext, FetchSessions, SessionKey
 from rafka.core.replication.idle_partitions import IdlePartition
 from rafka.core.replication.partition import NO_NODE, Partition
@@ -131,7 +131,7 @@ class _ReadResult:
     size_bytes: int = 0
     is_urgent: bool = False
     """Whether the response must leave at once, as for an error or a diverging epoch."""
-    encrypted: list[EncryptedRead] | None = None
+    loads: list[SliceLoad] | None = None
 
 
 @attrs.define(eq=False, repr=False)
@@ -150,7 +150,7 @@ class FetchHandler:
     errors: Counter[int] = attrs.field(factory=Counter)
     """How often each error code was in an answer."""
     throttle: Throttle = attrs.field(init=False)
-    _decrypted: DecryptedReplies = attrs.field(init=False)
+    _loaded: LoadedReplies = attrs.field(init=False)
     _marked: dict[Ticket, None] = attrs.field(factory=dict)
     _awaited: dict[int, int] = attrs.field(factory=dict)
     """By follower id: the time until which its fetches wait at most SOON_NS."""
@@ -161,7 +161,7 @@ class FetchHandler:
 
     def __attrs_post_init__(self) -> None:
         self.throttle = Throttle(self.hints.image.node_id)
-        self._decrypted = DecryptedReplies(self.out)
+        self._loaded = LoadedReplies(self.out)
 
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
         """Begin a fetch, and answer it if it need not wait."""
@@ -301,7 +301,7 @@ class FetchHandler:
             elif fetch.replica_id >= 0:
                 data = self._copy(fetch, key, partition, wanted, room - taken.size_bytes, taken, counted)
             elif fetch.is_native or partition.log.config.encryption_key_ids:
-                data = self._read_encrypted(fetch, key, partition, min(room, DECRYPTED_BYTES_MAX), taken)
+                data = self._read_into_memory(fetch, key, partition, min(room, LOADED_BYTES_MAX), taken)
             else:
                 data = self._read(fetch, key, partition, wanted, room - taken.size_bytes, taken)
             has_news = data.error_code != 0 or data.diverging_epoch.epoch != -1
@@ -375,14 +375,14 @@ class FetchHandler:
                 taken.is_urgent = True  # the batch will never fit into this response
         return data
 
-    def _read_encrypted(
+    def _read_into_memory(
         self, fetch: DelayedFetch, key: SessionKey, partition: Partition, limit: int, taken: _ReadResult
     ) -> PartitionData:
         wanted = fetch.context.partitions[key]
         data = self._read(fetch, key, partition, wanted, limit - taken.size_bytes, taken)
         if size_bytes := records_size(data):
-            taken.encrypted = taken.encrypted or []
-            taken.encrypted.append(EncryptedRead(partition, data))
+            taken.loads = taken.loads or []
+            taken.loads.append(SliceLoad(partition, data))
             taken.is_urgent = taken.is_urgent or taken.size_bytes + size_bytes >= limit
         return data
 
@@ -482,11 +482,11 @@ class FetchHandler:
         response = FetchResponse(
             session_id=context.session_id, responses=topics, node_endpoints=list(hinted.values())
         )
-        if taken.encrypted is None:
+        if taken.loads is None:
             self.out.effects.append(Reply(fetch.conn, fetch.correlation, response))
         else:
             reply = Reply(fetch.conn, fetch.correlation, response)
-            self._decrypted.send(reply, taken.encrypted, is_native=fetch.is_native)
+            self._loaded.send(reply, taken.loads, is_native=fetch.is_native)
 
     def _mark_idle(self, fetch: DelayedFetch, key: SessionKey) -> None:
         """Skip a partition until it changes, if the reader is caught up and knows the high watermark."""

@@ -26,7 +26,7 @@ from rafka.core.security.sasl.scram import SCRAM_MECHANISMS, ScramMechanism
 from rafka.core.security.sasl.server import OAuthBearerServer, PlainServer, ScramServer
 from rafka.core.security.sasl.settings import SaslListener, peer_credentials, sasl_listeners
 from rafka.core.stored.user_scram_credential_record import UserScramCredentialRecord
-from rafka.core.types import ConnId, MonoNs, Now, WallMs
+from rafka.core.types import ConnId, MonoNs, Now
 
 if TYPE_CHECKING:
     from rafka.core.security.sasl.jwt import JwtValidator
@@ -83,8 +83,7 @@ class Authentication:
 
     def time_at(self, mono: MonoNs) -> Now:
         """Add the wall time to a session's monotonic time."""
-        last = self.router.stages.now
-        return Now(mono, WallMs(last.wall + (mono - last.mono) // 1_000_000))
+        return self.router.stages.now.at(mono)
 
     def authenticated(self, conn: ConnId, subject: Subject) -> None:
         """Give a connection the identity that its first login has proven."""

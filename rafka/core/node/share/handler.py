@@ -23,8 +23,8 @@ from rafka.core.metadata.configs.group_configs import group_config
 from rafka.core.metadata.features import SHARE_FEATURE, disabled_message
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
-from rafka.core.node.requests.decrypted_replies import DECRYPTED_BYTES_MAX, DecryptedReplies, EncryptedRead
 from rafka.core.node.requests.leader_hints import LeaderHints
+from rafka.core.node.requests.loaded_replies import LOADED_BYTES_MAX, LoadedReplies, SliceLoad
 from rafka.core.node.share.context import ShareContext
 from rafka.core.node.share.leader import SharePartitionLeader
 from rafka.core.node.share.manager import NOT_LEADER, SharePartitionManager
@@ -99,7 +99,7 @@ class ShareFetchHandler:
         self.manager = SharePartitionManager(context, partitions, LeaderHints(context.image), self._wake)
         self._purgatory = purgatory
         self._bytes_max = bytes_max
-        self._decrypted = DecryptedReplies(context.out)
+        self._loaded = LoadedReplies(context.out)
         self._woken: dict[Ticket, None] = {}
         self._latest: dict[ShareSession, DelayedShareRequest] = {}
         """Each session's last request, while it is unanswered."""
@@ -257,7 +257,7 @@ class ShareFetchHandler:
             return until
         bytes_max = min(fetch.max_bytes, self._bytes_max)
         if any(sources[key].partition.log.config.encryption_key_ids for key in sizes):
-            bytes_max = min(bytes_max, DECRYPTED_BYTES_MAX)
+            bytes_max = min(bytes_max, LOADED_BYTES_MAX)
         budget = FetchBudget(
             delayed.session.member_id,
             fetch.max_records,
@@ -345,8 +345,8 @@ class ShareFetchHandler:
         )
         lock_ms = group_config(self.context.image, session.group_id).share_record_lock_duration_ms
         reply = Reply(event.conn, event.correlation, build(outcomes, self.manager.hints, lock_ms))
-        if reads := _encrypted_reads(reply.body, delayed):
-            self._decrypted.send(reply, reads, is_native=delayed.is_native)
+        if reads := _slice_loads(reply.body, delayed):
+            self._loaded.send(reply, reads, is_native=delayed.is_native)
         else:
             self.context.out.effects.append(reply)
 
@@ -358,7 +358,7 @@ class ShareFetchHandler:
         )
 
 
-def _encrypted_reads(response: object, delayed: DelayedShareRequest) -> list[EncryptedRead]:
+def _slice_loads(response: object, delayed: DelayedShareRequest) -> list[SliceLoad]:
     sources = delayed.sources or {}
     topics = response.responses if isinstance(response, ShareFetchResponse) else []
     parts = (
@@ -368,7 +368,7 @@ def _encrypted_reads(response: object, delayed: DelayedShareRequest) -> list[Enc
         if data.records
     )
     return [
-        EncryptedRead(partition, data)
+        SliceLoad(partition, data)
         for partition, data in parts
         if delayed.is_native or partition.log.config.encryption_key_ids
     ]

@@ -46,7 +46,7 @@ class AppendCommand(NativeCommand):
             else:
                 producer = arguments.number("a producer's id", 0, INT64_MAX)
                 epoch, sequence = arguments.number("an epoch", 0, (1 << 15) - 1), arguments.number("a number")
-        records, now_ms = _records(arguments, need_time=producer >= 0), self.connection.wall_ms
+        records, now_ms = _records(arguments, need_time=producer >= 0), self.connection.now.wall
         self._may_be_repeat = producer >= 0
         self._last, self._count = records[-1], len(records)
         self._time = now_ms if self._last.timestamp is None else self._last.timestamp

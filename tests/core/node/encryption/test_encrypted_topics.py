@@ -17,7 +17,7 @@ from rafka.core.config.settings import Settings
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.configs.encryption import registered_features
 from rafka.core.metadata.image import TOPIC
-from rafka.core.node.requests.decrypted_replies import DECRYPTED_BYTES_MAX, PIPELINED_MAX
+from rafka.core.node.requests.loaded_replies import LOADED_BYTES_MAX, PIPELINED_MAX
 from rafka.core.record.batch import split, stamp
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.encryption import fingerprint_in, fingerprint_of
@@ -134,7 +134,7 @@ def test_responses_have_whole_batches_and_bounded_size():
         write(world, bytes(900_000))
     assert len(values(read(world, limit=1))) == 1
     largest = read(world, min_bytes=1 << 30, max_wait_ms=1000).records
-    assert len(split(memoryview(largest))) == DECRYPTED_BYTES_MAX // 900_000
+    assert len(split(memoryview(largest))) == LOADED_BYTES_MAX // 900_000
     client = world.connect()
     for _ in range(10):
         client.send(fetching(limit=1), 12)

@@ -1,6 +1,6 @@
-"""Holds a response to Fetch or ShareFetch back until its slices of encrypted logs are replaced by plain batches.
+"""Holds a response to Fetch or ShareFetch back until its slices of files are replaced by plain batches in memory.
 
-A native session turns batches into lines, so for it the slices of any log are replaced.
+That is needed for an encrypted log, and for a native session, which turns batches into lines.
 """
 
 from collections import Counter
@@ -20,13 +20,13 @@ from rafka.core.types import ConnId, FileSlice, Now
 if TYPE_CHECKING:
     from rafka.core.api.share_fetch_response import PartitionData as SharePartitionData
 
-DECRYPTED_BYTES_MAX: Final = 4 << 20
-"""A response of this size takes no more encrypted batches, which unlike slices are held in memory."""
+LOADED_BYTES_MAX: Final = 4 << 20
+"""A response of this size takes no more loaded batches, which unlike slices are held in memory."""
 PIPELINED_MAX: Final = 4
 """Further concurrent responses of a connection leave without their encrypted batches."""
 
 
-class EncryptedRead:
+class SliceLoad:
     """One partition's part of a response, in the turn in which its slices were cut."""
 
     __slots__ = ("data", "generation", "partition")
@@ -49,13 +49,13 @@ class EncryptedRead:
 
 
 @attrs.define(eq=False, repr=False)
-class DecryptedReplies:
+class LoadedReplies:
     """The responses of one handler."""
 
     out: Outbox
     _pending: Counter[ConnId] = attrs.field(factory=Counter)
 
-    def send(self, reply: Reply, reads: list[EncryptedRead], *, is_native: bool) -> None:
+    def send(self, reply: Reply, reads: list[SliceLoad], *, is_native: bool) -> None:
         """Send a response once its reads are complete. A native session limits its own requests."""
         if is_native or self._pending[reply.conn] < PIPELINED_MAX:
             self._pending[reply.conn] += 1
@@ -72,7 +72,7 @@ class DecryptedReplies:
         self.out.effects.append(reply)
 
 
-def _read_all(reads: list[EncryptedRead]) -> Script[None]:
+def _read_all(reads: list[SliceLoad]) -> Script[None]:
     for read in reads:
         plain, slices = bytearray(), cast("list[FileSlice]", read.data.records)
         read.complete(plain, (yield from read_decrypted(read.partition.log, read.generation, slices, plain)))
