@@ -56,19 +56,21 @@ def measure(broker, args) -> None:
             f"{f'map of {TOPICS * PARTITIONS:,} partitions':28}{'median ms':>10}{'most ms':>9}{'broker ms':>11}"
         )
         show("Kafka, Metadata", broker, [lambda: metadata(wire)] * args.rounds)
-        show("native, LIST", broker, [lambda: listing(broker.client)] * args.rounds, "   goal 1000")
+        show("native, LIST", broker, [lambda: listing(broker.client)] * args.rounds, 1000)
         maps = broker.client.follow_map("many-*")
         next(maps)
         changes = [lambda index=index: change(wire, maps, index) for index in range(CHANGES)]
-        show("native, a new leader", broker, changes, "   goal 10")
+        show("native, a new leader", broker, changes, 10)
         maps.close()
 
 
-def show(name: str, broker, runs, goal: str = "") -> None:
+def show(name: str, broker, runs, goal_ms: int = 0) -> None:
     before = broker.cpu_seconds()
     times = [1e3 * run() for run in runs]
     used = 1e3 * (broker.cpu_seconds() - before) / len(runs)
-    print(f"  {name:26}{statistics.median(times):10.1f}{max(times):9.1f}{used:11.1f}{goal}")
+    median = statistics.median(times)
+    verdict = f"   goal < {goal_ms}: {'met' if median < goal_ms else 'missed'}" if goal_ms else ""
+    print(f"  {name:26}{median:10.1f}{max(times):9.1f}{used:11.1f}{verdict}", flush=True)
 
 
 def register(control: socket.socket, cluster_id: str, number: int, broker) -> None:

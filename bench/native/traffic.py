@@ -3,19 +3,33 @@
 import re
 import select
 import socket
+import struct
 import time
 from contextlib import ExitStack
+from typing import NamedTuple
 
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
-from rafka.core.record.builder import build_batch
+from rafka.core.record.batch import CRC_STARTS
+from rafka.core.record.builder import Record, build_batch
+from rafka.core.record.crc32c import crc32c
 from rafka.net.kafka.session import request_bytes
 
 CONNECTIONS = 32
 VALUE_BYTES = 100
+KEY = b"key-0001"
 PERIOD_S = 0.001
 PATIENCE_S = 30
 MARK = re.compile(rb"<<(\d{8})>>")
+PRODUCER_AT = 43
+"""Where a batch has its producer's id and epoch, and its sequence."""
+
+
+class Form(NamedTuple):
+    """What a request holds. is_sdk: its records have a key and a time, and it has a sequence number."""
+
+    is_sdk: bool
+    records: int = 1
 
 
 class KafkaWire:
@@ -23,15 +37,25 @@ class KafkaWire:
 
     has_greeting = False
 
-    def __init__(self, topic: str) -> None:
-        self.topic = topic
+    def __init__(self, topic: str, form: Form) -> None:
+        self.topic, self.form = topic, form
         self.answer_bytes = 0
 
-    def append(self, number: int, value: bytes) -> bytes:
-        data = PartitionProduceData(index=0, records=build_batch([value], timestamp=time.time_ns() // 10**6))
-        topics = [TopicProduceData(name=self.topic, partition_data=[data])]
-        request = ProduceRequest(acks=-1, timeout_ms=30_000, topic_data=topics)
-        return bytes(request_bytes(request, api_key=0, version=8, correlation_id=number, client_id="bench"))
+    def appends(self, producer: int, value: bytes, numbers: range) -> list[bytes]:
+        records = [Record(KEY if self.form.is_sdk else None, value)] * self.form.records
+        batch = build_batch(records, timestamp=time.time_ns() // 10**6)
+        data = PartitionProduceData(index=0, records=batch)
+        request = ProduceRequest(
+            acks=-1, timeout_ms=30_000, topic_data=[TopicProduceData(name=self.topic, partition_data=[data])]
+        )
+        frame = bytearray(request_bytes(request, api_key=0, version=8, correlation_id=0, client_id="bench"))
+        view, frames = memoryview(frame)[-len(batch) :], []
+        for number in numbers:
+            if self.form.is_sdk:
+                struct.pack_into(">qhi", view, PRODUCER_AT, producer, 0, number * len(records))
+                struct.pack_into(">I", view, CRC_STARTS - 4, crc32c(view[CRC_STARTS:]))
+            frames.append(bytes(frame))
+        return frames
 
     def answers(self, data: bytes, bytes_before: int) -> int:
         size = self.answer_bytes = self.answer_bytes or 4 + int.from_bytes(data[:4])
@@ -48,15 +72,23 @@ class KafkaWire:
 
 
 class NativeWire:
-    """APPEND of a value, and IDLE."""
+    """APPEND and IDLE."""
 
     has_greeting = True
 
-    def __init__(self, topic: str) -> None:
-        self.partition = f"{topic}/0".encode()
+    def __init__(self, topic: str, form: Form) -> None:
+        self.partition, self.form = f"{topic}/0".encode(), form
 
-    def append(self, number: int, value: bytes) -> bytes:
-        return b"a%d APPEND %b {%d+}\r\n%b\r\n" % (number, self.partition, len(value), value)
+    def appends(self, producer: int, value: bytes, numbers: range) -> list[bytes]:
+        record, count = literal(value), self.form.records
+        if self.form.is_sdk:
+            record = b"(TIME %d KEY %b VALUE %b)" % (time.time_ns() // 10**6, literal(KEY), record)
+        records = b" ".join([record] * count)
+        options = [b"SEQUENCE %d 0 %d " % (producer, n * count) if self.form.is_sdk else b"" for n in numbers]
+        return [
+            b"a%d APPEND %b %b%b\r\n" % (number, self.partition, option, records)
+            for number, option in zip(numbers, options, strict=True)
+        ]
 
     def answers(self, data: bytes, bytes_before: int) -> int:
         return data.count(b"\n")
@@ -70,10 +102,8 @@ class NativeWire:
         return data.endswith(b"\n")
 
 
-class TimedNativeWire(NativeWire):
-    def append(self, number: int, value: bytes) -> bytes:
-        record = b"(TIME %d VALUE {%d+}\r\n%b)" % (time.time_ns() // 10**6, len(value), value)
-        return b"a%d APPEND %b %b\r\n" % (number, self.partition, record)
+def literal(data: bytes) -> bytes:
+    return b"{%d+}\r\n%b" % (len(data), data)
 
 
 def connect(address, wire, stack: ExitStack) -> socket.socket:
@@ -91,41 +121,58 @@ def receive(sock: socket.socket) -> bytes:
     return data
 
 
-def flood(address, wire, depth: int, seconds: float) -> tuple[int, float, float]:
-    """Keep `depth` requests open on each connection. Return the records, the time, and this process's CPU time."""
-    requests = [wire.append(number, b"x" * VALUE_BYTES) for number in range(depth)]
-    size, ring = len(requests[0]), b"".join(requests * 2)
-    with ExitStack() as stack:
-        poller = stack.enter_context(select.epoll())
-        states = {}  # the socket, the answers, and their bytes
-        for sock in [connect(address, wire, stack) for _ in range(CONNECTIONS)]:
-            states[sock.fileno()] = [sock, 0, 0]
-            poller.register(sock, select.EPOLLIN)
-        began, cpu = time.perf_counter(), time.process_time()
-        for sock, *_ in states.values():
-            sock.sendall(ring[: depth * size])
-        sent, answered = depth * CONNECTIONS, 0
-        while answered < sent:
+class Writer:
+    """One connection of a flood. Its first request is answered before the clock starts."""
+
+    def __init__(self, sock: socket.socket, wire, requests: list[bytes]) -> None:
+        self.sock, self.wire, self.requests = sock, wire, requests
+        self.sent = self.received_bytes = 0
+        self.send(1)
+        while not self.read():
+            pass
+
+    def send(self, count: int) -> None:
+        if some := self.requests[self.sent : self.sent + count]:
+            self.sock.sendall(b"".join(some))
+            self.sent += count
+
+    def read(self) -> int:
+        data = receive(self.sock)
+        count = self.wire.answers(data, self.received_bytes)
+        self.received_bytes += len(data)
+        return count
+
+
+def writers_for(address, wire, requests: int, stack: ExitStack) -> list[Writer]:
+    """Return connections that have so many requests left, each as a producer of its own."""
+    return [
+        Writer(connect(address, wire, stack), wire, wire.appends(n, b"x" * VALUE_BYTES, range(1 + requests)))
+        for n in range(CONNECTIONS)
+    ]
+
+
+def flood(writers: list[Writer], depth: int) -> None:
+    """Send all requests, keeping `depth` of them open on each connection."""
+    left = sum(len(one.requests) - one.sent for one in writers)
+    by_number = {one.sock.fileno(): one for one in writers}
+    with select.epoll() as poller:
+        for writer in writers:
+            poller.register(writer.sock, select.EPOLLIN)
+            writer.send(depth)
+        while left:
             ready = poller.poll(PATIENCE_S)
             if not ready:
                 raise TimeoutError("the broker does not answer")
-            goes_on = time.perf_counter() < began + seconds
             for number, _ in ready:
-                state = states[number]
-                data = receive(state[0])
-                count, first = wire.answers(data, state[2]), state[1] % depth
-                state[1] += count
-                state[2] += len(data)
-                answered += count
-                if goes_on and count:
-                    state[0].sendall(ring[first * size : (first + count) * size])
-                    sent += count
-        return answered, time.perf_counter() - began, time.process_time() - cpu
+                writer = by_number[number]
+                left -= (count := writer.read())
+                writer.send(count)
 
 
 def trickle(address, wire, count: int) -> list[float]:
     """Send a record every millisecond, whatever is open. Return the seconds until each was read."""
-    requests = [wire.append(number, (b"<<%08d>>" % number).ljust(VALUE_BYTES)) for number in range(count)]
+    values = [(b"<<%08d>>" % number).ljust(VALUE_BYTES) for number in range(count)]
+    requests = [wire.appends(0, value, range(number, number + 1))[0] for number, value in enumerate(values)]
     sent_at, delays, unread = [], [], b""
     with ExitStack() as stack:
         writer, reader = connect(address, wire, stack), connect(address, wire, stack)

@@ -99,12 +99,25 @@ class TopicLeaders(NamedTuple):
 
 @attrs.define
 class MapChange:
-    """A change of the partition map. is_reset: forget all topics first; topics: None for a deleted one."""
+    """A change of the partition map. is_reset: forget all topics first; topics: None for a deleted one.
+
+    leaders: those of single partitions, by topic. They are newer than `topics`.
+    """
 
     version: str = ""
     is_reset: bool = False
     brokers: dict[int, tuple[str, int]] = attrs.field(factory=dict)
     topics: dict[str, TopicLeaders | None] = attrs.field(factory=dict)
+    leaders: dict[str, dict[int, int]] = attrs.field(factory=dict)
+
+    def add(self, later: "MapChange") -> None:
+        """Include the next change, which is no reset."""
+        self.version, self.brokers = later.version, later.brokers
+        self.topics |= later.topics
+        for name in later.topics:
+            self.leaders.pop(name, None)
+        for name, moved in later.leaders.items():
+            self.leaders.setdefault(name, {}).update(moved)
 
 
 @attrs.define
@@ -125,3 +138,10 @@ class PartitionMap:
                 self.topics.pop(name, None)
             else:
                 self.topics[name] = topic
+        for name, moved in change.leaders.items():
+            if (topic := self.topics.get(name)) is not None:
+                leaders = list(topic.leaders)
+                for number, leader in moved.items():
+                    if 0 <= number < len(leaders):
+                        leaders[number] = leader
+                self.topics[name] = TopicLeaders(topic.id, tuple(leaders))

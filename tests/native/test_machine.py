@@ -10,7 +10,7 @@ from rafka.client.outputs import Dial, Transmit
 from rafka.client.settings import ClientSettings
 from rafka.core.record.hashing import record_hash
 from rafka.core.types import Now
-from rafka.native import Conflict, MaybeStored, NewRecord, Refused, Unproven, WrongHash
+from rafka.native import Conflict, MaybeStored, NewRecord, PartitionMap, Refused, Unproven, WrongHash
 from rafka.native.machine.client import NativeMachine
 from rafka.native.settings import NativeClientSettings
 from rafka.sim.random_streams import RandomStream
@@ -282,6 +282,16 @@ def test_changes_of_the_map_that_wait_are_merged_and_a_cut_resumes_at_the_versio
     play.cut()
     play.turn(200)
     assert play.texts("LIST") == ['LIST "*" SINCE 6 FOLLOW']
+
+
+def test_new_leaders_apply_in_their_order_among_whole_topics():
+    play, followed = Play(), PartitionMap()
+    follower = play.machine.follow_map()
+    play.data("LIST", "RESET", "TOPIC t x (1 1)", "TOPIC u y (1 1)", "VERSION 5")
+    play.data("LIST", "LEADERS t (0 2 1 2)", "LEADERS u (0 2)", "LEADERS gone (0 2)", "VERSION 6")
+    play.data("LIST", "LEADERS t (1 -1 9 3)", "TOPIC u z (3)", "VERSION 7")
+    followed.apply(follower.take())
+    assert (followed.version, followed.topics) == ("7", {"t": ("x", (2, -1)), "u": ("z", (3,))})
 
 
 def test_closing_ends_every_call_and_reader():

@@ -19,7 +19,9 @@ MODULES = {
     "core/replication": "fetch_session follower idle_partitions isr leader partition throttle",
     "net": "frame memory_pool peers server",
     "net/kafka": "codes fetch meter plain_produce produce request_order session",
-    "net/native": "command_reader connection plain_append session syntax transport",
+    "net/native": (
+        "append_scanner command_reader connection cursor feed plain_append scanned_records session syntax transport"
+    ),
     "observe": "tally",
 }
 if sys.platform == "linux":  # these use calls that other systems lack

@@ -183,6 +183,11 @@ class Producers:
         state = self._states.get(producer)
         return -1 if state is None else state[0]
 
+    def batches_of(self, producer: int, epoch: int) -> tuple[BatchMetadata, ...]:
+        """Return a producer's remembered batches, oldest first, if this is its latest epoch."""
+        state = self._states.get(producer)
+        return state[1] if state is not None and state[0] == epoch else ()
+
     def last_offset(self, producer: int) -> int:
         """Return the base offset of an active producer's last batch; -1 if none is remembered."""
         batches = self._states[producer][1]

@@ -16,8 +16,6 @@ from rafka.core.types import Buffer
 
 _start = Struct(">xqqi").pack
 _length = Struct(">i").pack
-_keyless = Struct(">xqqii").pack
-_NO_HEADERS = _length(0)
 
 
 def record_hash(
@@ -44,11 +42,6 @@ def record_hash(
             content or b"",
         )
     return sha256(b"".join(parts)).digest()
-
-
-def value_hash(offset: int, timestamp: int, value: bytes) -> bytes:
-    """Return `record_hash` of a record without key and headers, at less cost."""
-    return sha256(_keyless(offset, timestamp, -1, len(value)) + value + _NO_HEADERS).digest()
 
 
 def hash_batches(data: Buffer) -> bytes:

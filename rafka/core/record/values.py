@@ -5,20 +5,14 @@ Such records differ only in the value, two lengths and the offset. All pieces bu
 """
 
 from collections.abc import Sequence
-from functools import cache, lru_cache
-from struct import Struct
+from functools import cache
 
-from rafka.core.record.batch import CRC_STARTS, LENGTH_OVERHEAD, MAGIC
-from rafka.core.record.crc32c import summed
 from rafka.core.record.varint import write_varint
 
 SHORT = 1 << 6
 """The number of offset deltas that take one byte."""
 BLOCK = 1 << 13
 """The number that take at most two. Within each later block of this size, only the first two bytes differ."""
-_uncovered = Struct(">qiibI").pack
-_covered = Struct(">hiqqqhii").pack
-"""A batch's header, before and behind the beginning of what its CRC covers."""
 
 
 def pack_values(values: Sequence[bytes]) -> bytes:
@@ -30,25 +24,6 @@ def pack_values(values: Sequence[bytes]) -> bytes:
         some = values[block * BLOCK : (block + 1) * BLOCK]
         packed.append(_pack(some, _beginnings(), _varint(block >> 1 ^ -(block & 1))))
     return b"".join(packed)
-
-
-def value_batch(values: Sequence[bytes], timestamp: int) -> bytearray:
-    """Return the same as `build_batch` without options, at a fraction of its cost for few values."""
-    count = len(values)
-    if count > SHORT:
-        body = pack_values(values)
-    else:
-        body = b"\0".join([_record_start(len(one), delta) + one for delta, one in enumerate(values)]) + b"\0"
-    covered = _covered(0, count - 1, timestamp, timestamp, -1, -1, -1, count) + body
-    return bytearray(
-        _uncovered(0, len(covered) + CRC_STARTS - LENGTH_OVERHEAD, -1, MAGIC, summed(covered, 0)) + covered
-    )
-
-
-@lru_cache(maxsize=4096)
-def _record_start(size: int, delta: int) -> bytes:
-    fields = b"\0\0" + _varint(delta) + b"\x01" + _varint(size)
-    return _varint(len(fields) + size + 1) + fields
 
 
 def _pack(values: Sequence[bytes], deltas: Sequence[bytes], rest: bytes) -> bytes:

@@ -70,10 +70,10 @@ class MapFollower:
         if response.name == "VERSION":
             change, self._lines = _change_in(self._lines), []
             self._version = change.version
-            if self._untaken is not None and not change.is_reset:
-                self._untaken.topics |= change.topics
-                change.is_reset, change.topics = self._untaken.is_reset, self._untaken.topics
-            self._untaken = change
+            if self._untaken is None or change.is_reset:
+                self._untaken = change
+            else:
+                self._untaken.add(change)
             self._attempts.succeeded()
             self.signal.start()
             self.signal.notify()
@@ -87,6 +87,12 @@ def _change_in(lines: Iterable[BrokerResponse]) -> MapChange:
             if type(leaders) is not list:
                 raise BrokenProtocol("the broker's TOPIC has no list of leaders")
             change.topics[text_in(name)] = TopicLeaders(text_in(topic_id), tuple(map(number_in, leaders)))
+        elif line.name == "LEADERS":
+            name, pairs = leading(line, 2)
+            if type(pairs) is not list or len(pairs) % 2:
+                raise BrokenProtocol("the broker's LEADERS has no list of pairs")
+            numbers = [number_in(one) for one in pairs]
+            change.leaders[text_in(name)] = dict(zip(numbers[::2], numbers[1::2], strict=True))
         elif line.name == "DELETED":
             change.topics[text_in(leading(line, 1)[0])] = None
         elif line.name == "BROKER":

@@ -18,8 +18,10 @@ from rafka.core.events import Requested
 from rafka.core.log.read.batch_scan import read_batch_at
 from rafka.core.machine import bind
 from rafka.core.message import Message
+from rafka.core.metadata.image import PartitionImage
 from rafka.core.node.requests.produce import requested
 from rafka.core.plain_produce import PlainHead, PlainProduce
+from rafka.core.replication.partition import Partition
 from rafka.core.script import run
 from rafka.core.types import ZERO_UUID, ConnId, MonoNs, Now
 from rafka.net.native.arguments import PartitionName
@@ -92,6 +94,15 @@ class NativeConnection:
         """The present time. Input arrives before the node's tick, which then still has the last turn's."""
         last = self.node.router.stages.now
         return last.at(MonoNs(self.heard_ns)) if self.heard_ns > last.mono else last
+
+    def partitions_of(self, topic: str) -> list[PartitionImage]:
+        """Return the image of a topic that the client has named. No stage sees this."""
+        found = self.node.image.topic(self.client.tenant + topic)
+        return [] if found is None else found.partitions
+
+    def hosted(self, topic: str, number: int) -> Partition | None:
+        """Return this node's replica of a partition that the client has named. No stage sees this."""
+        return self.node.partitions.find(self.client.tenant + topic, number)
 
     def expect(self, owner: Waiter, then: Continuation) -> int:
         """Return a new correlation, whose reply goes to a method of `owner`."""

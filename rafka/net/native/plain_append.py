@@ -1,127 +1,147 @@
-"""The fast path of APPEND: one value in a literal, recognised by its bytes.
+"""The fast path of APPEND: from the scanner to a `PlainProduce`, and from its offset to the completions.
 
-A run of them that has arrived together, for one partition, shares a batch and a `PlainProduce`. They become commands
-only if the node refuses that.
+APPENDs for one target that have arrived together share a batch, unless the topic might refuse one and not the others.
+They become commands only if the node's response is unusual.
+
+With SEQUENCE they share one only if the log expects the first of them next, so a repeat goes alone. The log knows no
+repeat of a part of a batch, and refuses it as out of order; `AppendCommand` then finds its place.
 """
 
-import re
-from binascii import hexlify
-from collections.abc import Callable
 from typing import Final
 
-from rafka.core.plain_produce import PlainHead
-from rafka.core.record.hashing import value_hash
-from rafka.core.record.values import value_batch
-from rafka.net.native.arguments import PartitionName
+from rafka.core.config.log import INT64_MAX, LogConfig
+from rafka.core.log.producers import SEQUENCES
+from rafka.net.native.append_scanner import AppendScanner, ScannedAppend
 from rafka.net.native.command_reader import CommandReader
 from rafka.net.native.connection import NativeConnection
-from rafka.net.native.syntax import TAG
+from rafka.net.native.scanned_records import batch_of
 
 SHARED_BYTES_MAX: Final = 16 << 10
-_RECORD_OVERHEAD: Final = 16
+CUTS_MAX: Final = 8
+"""How often an incomplete command is scanned. Then the reader takes it, which never begins anew."""
+_RECORD_OVERHEAD: Final = 24
 _BATCH_OVERHEAD: Final = 128
 """The header, and what encryption adds."""
-_match: Final[Callable[[bytes, int], re.Match[bytes] | None]] = re.compile(
-    rb"(%b) APPEND (?:([\w.-]{1,249}/\d{1,9}) )?\{(\d{1,5})\+\}\r\n" % TAG
-).match
-
-
-class AppendRun:
-    """The APPENDs of one batch."""
-
-    __slots__ = ("partition", "tags", "time", "values")
-
-    def __init__(self, partition: PartitionName, time: int, tags: list[bytes], values: list[bytes]) -> None:
-        self.partition = partition
-        self.time = time
-        self.tags = tags
-        self.values = values
 
 
 class PlainAppender:
-    """The fast path of one connection. runs: the open ones, by correlation."""
+    """The fast path of one connection.
 
-    __slots__ = ("_connection", "_head", "_name", "_partition", "runs")
+    runs: the APPENDs of each open batch, by correlation. is_waiting: for the rest of the command that `take` has left.
+    """
+
+    __slots__ = ("_connection", "_cuts", "_scanner", "is_waiting", "runs")
 
     def __init__(self, connection: NativeConnection) -> None:
-        self.runs: dict[int, AppendRun] = {}
+        self.runs: dict[int, list[ScannedAppend]] = {}
+        self.is_waiting = False
         self._connection = connection
-        self._name = b""
-        self._partition: PartitionName | None = None
-        self._head: PlainHead | None = None
+        self._scanner = AppendScanner(connection)
+        self._cuts = 0
 
-    def take(self, reader: CommandReader, count_max: int) -> bool:
-        """Start the run at the reader's position; return False if there is none."""
-        connection, buffer, position = self._connection, reader.buffer, reader.position
-        found = _match(buffer, position)
-        if found is None:
-            return False
-        name: bytes | None = found[2]
-        partition = connection.selected if name is None else self._named(name)
-        if partition is None:
-            return False
-        tags: list[bytes] = []
-        values: list[bytes] = []
-        size, room = _BATCH_OVERHEAD, 0
-        while found is not None and found[2] == name and len(tags) < count_max:
-            tag, start = found[1], found.end()
-            end = start + int(found[3])
-            size += end - start + _RECORD_OVERHEAD
-            if tags and size > (room := room or self._room(partition)):
-                break
-            if buffer[end : end + 2] != b"\r\n" or size > reader.bytes_max:
-                break
-            if connection.standing and tag.decode() in connection.standing:
-                break
-            tags.append(tag)
-            values.append(buffer[start:end])
-            position = end + 2
-            found = _match(buffer, position) if position < len(buffer) else None
-        if not tags:
-            return False
-        reader.position = position
-        reader.work += 4 + len(tags)
-        self._submit(AppendRun(partition, connection.now.wall, tags, values))
-        return True
+    def take(self, reader: CommandReader, count_max: int, work_max: int) -> bool:
+        """Start the APPENDs at the reader's position; return False if there is none."""
+        self.is_waiting = False
+        run: list[ScannedAppend] = []
+        config: LogConfig | None = None
+        size = 0
+        while count_max > 0 and reader.work < work_max and (append := self._next(reader)) is not None:
+            count_max -= 1
+            own_size = append.size + _RECORD_OVERHEAD * len(append.records)
+            size += own_size
+            if run and size <= SHARED_BYTES_MAX and _follows(append, run[-1]):
+                config = self._sharing_config(run[0]) if len(run) == 1 else config
+                if config is not None and _fits(size, config) and self._is_faultless(append, config):
+                    run.append(append)
+                    continue
+            if run:
+                self._submit(run)
+            run, size = [append], own_size
+        if run:
+            self._submit(run)
+        return bool(run)
 
-    def acknowledge(self, run: AppendRun, offset: int, time: int) -> None:
-        """Complete the APPENDs of a committed run."""
-        connection, values = self._connection, run.values
-        connection.appends -= len(values)
-        connection.outcomes["APPEND", "OK"] += len(values)
-        for index, tag in enumerate(run.tags):
-            digits = hexlify(value_hash(offset, time, values[index]))
+    def forget(self) -> None:
+        """Note that the reader has taken a command, which may change the client's id or its partition."""
+        self._scanner.target = None
+        self._cuts = 0
+
+    def acknowledge(self, run: list[ScannedAppend], offset: int, stamped: int) -> None:
+        """Complete the APPENDs of a committed batch. stamped: the broker's timestamp, or -1."""
+        connection = self._connection
+        connection.appends -= len(run)
+        connection.outcomes["APPEND", "OK"] += len(run)
+        for append in run:
+            record, last = append.records[-1], offset + len(append.records) - 1
+            time = record.time if stamped < 0 else stamped
+            digits = record.hash_digits(last, time)
             connection.output.append(
-                b"%b OK [APPENDED %d %d %d %b]\r\n" % (tag, offset, offset, time, digits)
+                b"%b OK [APPENDED %d %d %d %b]\r\n" % (append.tag, offset, last, time, digits)
             )
-            offset += 1
+            offset = last + 1
 
-    def _submit(self, run: AppendRun) -> None:
-        connection, head = self._connection, self._head
-        topic, number = run.partition
-        if (
-            head is None
-            or head.topic != topic
-            or head.index != number
-            or head.client_id != connection.client_id
-        ):
-            head = self._head = connection.produce_head(run.partition)
-        connection.appends += len(run.tags)
-        connection.commands += len(run.tags)
+    def _next(self, reader: CommandReader) -> ScannedAppend | None:
+        if reader.position == len(reader.buffer):
+            return None
+        append = self._scanner.scan(reader.buffer, reader.position, reader.bytes_max)
+        if append is None:
+            self._cuts += 1
+            self.is_waiting = self._scanner.is_cut and self._cuts <= CUTS_MAX
+            return None
+        standing = self._connection.standing
+        if standing and append.tag.decode() in standing:
+            return None
+        self._cuts = 0
+        reader.position += append.size
+        reader.work += 2 + 2 * len(append.records) + (append.size >> 7)
+        return append
+
+    def _submit(self, run: list[ScannedAppend]) -> None:
+        connection, first = self._connection, run[0]
+        records = first.records if len(run) == 1 else [one for append in run for one in append.records]
+        target = first.target
+        connection.appends += len(run)
+        connection.commands += len(run)
         connection.last_correlation += 1
         self.runs[connection.last_correlation] = run
-        connection.produce(head, value_batch(run.values, run.time), connection.last_correlation)
+        batch = batch_of(records, target.producer, target.epoch, first.sequence)
+        connection.produce(target.head, batch, connection.last_correlation)
 
-    def _named(self, name: bytes) -> PartitionName | None:
-        if name != self._name:
-            topic, _, number = name.partition(b"/")
-            self._name, self._partition = name, PartitionName(topic.decode(), int(number))
-        return self._partition
+    def _sharing_config(self, first: ScannedAppend) -> LogConfig | None:
+        """Return the partition's settings if other APPENDs may join this one."""
+        target = first.target
+        partition = self._connection.hosted(target.head.topic, target.head.index)
+        if partition is None:
+            return None
+        config = partition.log.config
+        if (
+            config.key_schema_validation
+            or config.value_schema_validation
+            or config.message_timestamp_type != "CreateTime"
+            or config.message_timestamp_before_max_ms != INT64_MAX
+        ):
+            return None
+        if target.producer >= 0:
+            batches = partition.log.producers.batches_of(target.producer, target.epoch)
+            if not batches or (batches[-1][1] + 1) % SEQUENCES != first.sequence:
+                return None
+        return config if self._is_faultless(first, config) else None
 
-    def _room(self, partition: PartitionName) -> int:
-        """Return the size up to which a shared batch is not refused for its size."""
-        connection = self._connection
-        found = connection.node.partitions.find(connection.client.tenant + partition.topic, partition.number)
-        if found is None:
-            return -1
-        return min(SHARED_BYTES_MAX, found.log.config.max_message_bytes, found.log.config.segment_bytes)
+    def _is_faultless(self, append: ScannedAppend, config: LogConfig) -> bool:
+        now = self._connection.now.wall
+        for record in append.records:
+            if record.time - now > config.message_timestamp_after_max_ms:
+                return False
+            if record.key is None and config.cleanup_compact:
+                return False
+        return True
+
+
+def _follows(append: ScannedAppend, last: ScannedAppend) -> bool:
+    return append.target is last.target and (
+        append.sequence < 0 or append.sequence == (last.sequence + len(last.records)) % SEQUENCES
+    )
+
+
+def _fits(size: int, config: LogConfig) -> bool:
+    return size + _BATCH_OVERHEAD <= min(config.max_message_bytes, config.segment_bytes)

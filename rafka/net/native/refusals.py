@@ -96,9 +96,14 @@ class Refused(Exception):
 def check(error_code: int, message: str | None = None) -> None:
     """Raise Refused if a response has an error. message: the broker's own sentence, which is preferred."""
     if error_code:
-        name = ErrorCode(error_code).name
-        code, text = _ANSWERS.get(name, ("CANNOT", f"the broker answers {name}"))
-        raise Refused(code, message or text)
+        raise refusal_for(error_code, message)
+
+
+def refusal_for(error_code: int, message: str | None = None) -> Refused:
+    """Translate an error."""
+    name = ErrorCode(error_code).name
+    code, text = _ANSWERS.get(name, ("CANNOT", f"the broker answers {name}"))
+    return Refused(code, message or text)
 
 
 def only(parts: list[T]) -> T:

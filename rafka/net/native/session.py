@@ -101,7 +101,7 @@ class NativeSession:
         run = self._appender.runs.pop(produce.correlation, None)
         if run is None or self._connection.has_ended:
             return self.answer(produce.correlation, produce)
-        self._appender.acknowledge(run, produce.base_offset, run.time)
+        self._appender.acknowledge(run, produce.base_offset, -1)
         return ()
 
     def error_for(self, _correlation: int) -> None:
@@ -175,9 +175,10 @@ class NativeSession:
             self._next = ParsedCommand([], "")  # the login that is under way decides how to read on
             return True
         reader.may_have_literals = is_open = gate is None or gate.is_open
-        may_be_plain = is_open and not connection.others and reader.is_between_commands
-        if may_be_plain and self._appender.take(reader, appends_max):
-            return True
+        if is_open and not connection.others and reader.is_between_commands:
+            has_read = self._appender.take(reader, appends_max, WORK_MAX)
+            if has_read or self._appender.is_waiting:
+                return has_read
         self._next = reader.command(WORK_MAX)
         connection.output += [b"+ go on\r\n"] * reader.prompts
         reader.prompts = 0
@@ -197,6 +198,7 @@ class NativeSession:
         if not (items or command.mistake):
             return  # an empty line
         connection.commands += 1
+        self._appender.forget()
         self.frames.work += COMMAND_WORK
         is_shut = gate is not None and not gate.is_open
         if is_shut and connection.commands > EARLY_COMMANDS_MAX:

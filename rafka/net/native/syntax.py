@@ -8,6 +8,8 @@ Item: TypeAlias = "str | bytes | list[Item] | None"
 
 DEPTH_MAX: Final = 2
 ITEMS_MAX: Final = 10_000
+RECORDS_MAX: Final = 1000
+EPOCH_MAX: Final = (1 << 15) - 1
 TAG: Final = rb"(?!(?i:OK|NO|BAD|BYE|DONE)(?![\w.-]))[\w.-]{1,32}"
 
 _TOKEN: Final = re.compile(

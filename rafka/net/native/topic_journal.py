@@ -1,13 +1,16 @@
-"""Which topics have changed since a version of the metadata. A version is an offset of the metadata log."""
+"""Which topics and partitions have changed since a version, which is an offset of the metadata log."""
 
-from itertools import takewhile
+from itertools import islice
 from typing import Final, Protocol
 
 import attrs
 
 from rafka.core.metadata.image import Image
 
-DELETED_MAX: Final = 10_000
+CHANGES_MAX: Final = 10_000
+"""The journal keeps so many, and one more for each topic."""
+WHOLE: Final = -1
+"""In place of a partition: the topic was created or deleted, or has grown."""
 
 
 class JournalFollower(Protocol):
@@ -24,27 +27,37 @@ class TopicJournal:
     version: int = -1
     followers: dict[JournalFollower, None] = attrs.field(factory=dict)
     _known_from: int = -1
-    _changed_at: dict[str, int] = attrs.field(factory=dict)
-    """By stored name, the latest last. A node may see a change at a later version than another, never at an earlier."""
+    _changed_at: dict[tuple[str, int], int] = attrs.field(factory=dict)
+    """By stored name and partition or WHOLE, the latest last.
+
+    A node may see a change at a later version than another, never at an earlier.
+    """
 
     def observe(self, image: Image) -> None:
         """Note the image's changes."""
         if self.version < 0:
             self._known_from = image.offset
         self.version, changes = image.offset, image.changes
-        changed = [topic for topic, _ in (*changes.created, *changes.led)] + changes.deleted
-        for name in dict.fromkeys([topic.name for topic in changed]):
-            self._changed_at.pop(name, None)
-            self._changed_at[name] = self.version
-        while len(self._changed_at) > len(image.topics) + DELETED_MAX:
-            self._known_from = self._changed_at.pop(next(iter(self._changed_at)))
+        changed = [(topic.name, number) for topic, number in changes.led]
+        changed += [(topic.name, WHOLE) for topic, _ in changes.created]
+        changed += [(topic.name, WHOLE) for topic in changes.deleted]
+        for key in dict.fromkeys(changed):
+            self._changed_at.pop(key, None)
+            self._changed_at[key] = self.version
+        surplus = len(self._changed_at) - len(image.topics) - CHANGES_MAX
+        for key in list(islice(self._changed_at, max(surplus, 0))):
+            self._known_from = self._changed_at.pop(key)
         if changed or changes.brokers:
             for follower in self.followers:
                 follower.topics_changed()
 
-    def since(self, version: int) -> list[str] | None:
-        """Return the stored names of the topics that have changed after a version; None if that is unknown."""
+    def since(self, version: int) -> dict[str, list[int]] | None:
+        """Return the changed partitions or WHOLE, by stored name; None if the version is not known."""
         if not 0 <= self._known_from <= version:
             return None
-        changed_at = self._changed_at
-        return list(takewhile(lambda name: changed_at[name] > version, reversed(changed_at)))
+        found: dict[str, list[int]] = {}
+        for (name, number), changed_at in reversed(self._changed_at.items()):
+            if changed_at <= version:
+                break
+            found.setdefault(name, []).append(number)
+        return found

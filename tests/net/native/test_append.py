@@ -2,14 +2,10 @@ import hashlib
 import struct
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.record.batch import split
-from rafka.core.record.builder import Record, build_batch, records_of
-from rafka.core.record.hashing import value_hash
-from rafka.core.record.values import value_batch
+from rafka.core.record.builder import Record, records_of
 from tests.core.node.world import WALL_MS
 from tests.net.native.world import NativeWorld, hash_in, records
 
@@ -43,13 +39,6 @@ def test_a_kafka_client_reads_the_record_whose_hash_was_acknowledged(world):
     assert stored(world) == [[Record(b'k"', b"\0\xff", (("h", None),), 5, 0)]]
     fields = struct.pack(">xqqi2si2sii1si", 0, 5, 2, b'k"', 2, b"\0\xff", 1, 1, b"h", -1)
     assert done == f"t OK [APPENDED 0 0 5 {hashlib.sha256(fields).hexdigest()}]"
-
-
-@given(st.lists(st.binary(max_size=200), min_size=1, max_size=70))
-def test_the_fast_path_makes_the_same_batch_and_hash(values):
-    assert value_batch(values, 5) == build_batch([Record(None, one) for one in values], timestamp=5)
-    fields = struct.pack(">xqqii", 7, 5, -1, len(values[0])) + values[0] + bytes(4)
-    assert value_hash(7, 5, values[0]) == hashlib.sha256(fields).digest()
 
 
 @pytest.mark.parametrize("has_plain", [True, False])

@@ -3,6 +3,7 @@ import pytest
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError
+from rafka.core.stored.partition_change_record import PartitionChangeRecord
 from rafka.io.native_setup import with_native
 from tests.net.native.world import SETTINGS, NativeWorld
 
@@ -30,6 +31,30 @@ def test_a_list_since_a_version_has_only_the_changes():
     assert listed(client.ok(f'LIST "*d" SINCE {version + 99}')) == ["RESET", "TOPIC d"]
     world.restart()
     assert listed(world.dial().ok(f"LIST SINCE {version}")) == ["RESET", "TOPIC a", "TOPIC c", "TOPIC d"]
+
+
+def test_a_change_of_leaders_names_only_their_partitions(monkeypatch):
+    world = NativeWorld()
+    world.create("t", 4)
+    client, image = world.dial(), world.node.image
+    version = client.say("l LIST FOLLOW")[-1].split()[-1]
+
+    def lose_leaders(*numbers):
+        for number in numbers:
+            change = PartitionChangeRecord(topic_id=image.topic("t").topic_id, partition_id=number, leader=-1)
+            image._partition_change(change)
+        image.offset += 1
+        world.server.listener_protocols["NATIVE"].journal.observe(image)
+        image.changes.clear()
+
+    lose_leaders(3, 1)
+    assert client.say()[1:-1] == ["* l LEADERS t (1 -1 3 -1)"]
+    lose_leaders(0)
+    assert client.say()[1:-1] == ["* l LEADERS t (0 -1)"]
+    assert client.ok(f"LIST SINCE {version}")[1] == "* t LEADERS t (0 -1 1 -1 3 -1)"
+    monkeypatch.setattr("rafka.net.native.topic_journal.CHANGES_MAX", 1)
+    lose_leaders(0)
+    assert listed(client.ok(f"LIST SINCE {version}")) == ["RESET", "TOPIC t"]
 
 
 def test_a_follower_hears_of_each_change_until_it_leaves():

@@ -125,11 +125,13 @@ def _unusable(topic: MetadataRequestTopic) -> MetadataResponseTopic:
 
 
 def _known(topic: TopicImage, context: ControllerContext) -> MetadataResponseTopic:
+    """Describe a topic. A native session reads the few leaders that it needs from the image."""
+    partitions = [] if context.client.listener.is_native else topic.partitions
     return MetadataResponseTopic(
         name=topic.name,
         topic_id=topic.topic_id,
         is_internal=is_internal(topic.name),
-        partitions=[_partition(partition, context) for partition in topic.partitions],
+        partitions=[_partition(partition, context) for partition in partitions],
     )
 
 

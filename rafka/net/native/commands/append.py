@@ -1,13 +1,12 @@
 """APPEND and PRODUCER. An APPEND becomes one batch in a Produce; `plain_append.py` has its fast path."""
 
-from typing import Final
-
 from rafka.core.api.describe_producers_response import DescribeProducersResponse
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.init_producer_id_response import InitProducerIdResponse
 from rafka.core.api.produce_response import ProduceResponse
 from rafka.core.config.setting import INT32_MAX, INT64_MAX
 from rafka.core.errors import ErrorCode
+from rafka.core.log.producers import SEQUENCES
 from rafka.core.machine import bind
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.receipts.documents import ProofKind
@@ -15,15 +14,14 @@ from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.hashing import record_hash
 from rafka.core.record.reader import Headers
+from rafka.net.native.append_scanner import ScannedAppend
 from rafka.net.native.arguments import Arguments, HashedPosition, PartitionName, text_of
 from rafka.net.native.commands.command import CommandContext, NativeCommand
 from rafka.net.native.commands.proofs import document_of, proof_request
 from rafka.net.native.commands.reading import LogReader
-from rafka.net.native.plain_append import AppendRun, PlainAppender
-from rafka.net.native.refusals import Refused, check, only
-from rafka.net.native.syntax import BadCommand, string
-
-RECORDS_MAX: Final = 1000
+from rafka.net.native.plain_append import PlainAppender
+from rafka.net.native.refusals import Refused, check, only, refusal_for
+from rafka.net.native.syntax import EPOCH_MAX, RECORDS_MAX, BadCommand, string
 
 
 class AppendCommand(NativeCommand):
@@ -32,32 +30,47 @@ class AppendCommand(NativeCommand):
         '(KEY "key" VALUE "value" TIME time HEADERS ("name" "value"))'
     )
     _correlation = 0
+    _producer = _epoch = _sequence = -1
+    _wants_receipt = _has_shared = False
 
     def start(self, arguments: Arguments) -> None:
         self._partition = arguments.partition()
         self._at: HashedPosition | None = None
-        self._wants_receipt = False
-        producer, epoch, sequence = -1, -1, -1
         for option in arguments.options("AT", "SEQUENCE", "RECEIPT"):
             if option == "AT":
                 self._at = arguments.position()
             elif option == "RECEIPT":
                 self._wants_receipt = True
             else:
-                producer = arguments.number("a producer's id", 0, INT64_MAX)
-                epoch, sequence = arguments.number("an epoch", 0, (1 << 15) - 1), arguments.number("a number")
-        records, now_ms = _records(arguments, need_time=producer >= 0), self.connection.now.wall
-        self._may_be_repeat = producer >= 0
+                self._producer = arguments.number("a producer's id", 0, INT64_MAX)
+                self._epoch = arguments.number("an epoch", 0, EPOCH_MAX)
+                self._sequence = arguments.number("a number")
+        records, now_ms = _records(arguments, need_time=self._producer >= 0), self.connection.now.wall
         self._last, self._count = records[-1], len(records)
         self._time = now_ms if self._last.timestamp is None else self._last.timestamp
         self._batch = build_batch(
-            records, timestamp=now_ms, producer_id=producer, producer_epoch=epoch, base_sequence=sequence
+            records,
+            timestamp=now_ms,
+            producer_id=self._producer,
+            producer_epoch=self._epoch,
+            base_sequence=self._sequence,
         )
         if self._at is not None and self._at.previous:
             self._reader = LogReader(self, self._partition, self._at)
             self._reader.fetch(self._verify, 1)
         else:
             self._produce()
+
+    def adopt(self, append: ScannedAppend, response: ProduceResponse, *, has_shared: bool) -> None:
+        """Go on from the response to an APPEND of the fast path. has_shared: its batch with other APPENDs."""
+        target, last = append.target, append.records[-1]
+        self._partition = PartitionName(target.head.topic, target.head.index)
+        self._producer, self._epoch, self._sequence = target.producer, target.epoch, append.sequence
+        headers = tuple((name.decode(), content) for name, content in last.headers or ())
+        self._last, self._count = Record(last.key, last.value, headers), len(append.records)
+        self._time, self._has_shared = last.time, has_shared
+        self.overlap()
+        self.resume(self._produced, response)
 
     def ended(self) -> None:
         """See `NativeCommand`."""
@@ -87,14 +100,38 @@ class AppendCommand(NativeCommand):
         connection.produce(head, batch, self._correlation, may_be_plain=self._at is None)
 
     def _produced(self, response: ProduceResponse | PlainProduce) -> None:
-        stored = _stored(self, self._partition, response)
-        if stored is None:
+        if isinstance(response, PlainProduce):
+            self._acknowledge(response.base_offset, self._time)
             return
-        first, stamped = stored
-        if stamped >= 0 and self._may_be_repeat:
+        result = only(only(response.responses).partition_responses)
+        if result.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            raise _conflict(result.base_offset)
+        if result.error_code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
+            self._acknowledge(self._place_of_repeat(), self._time)
+            return
+        cause = result.record_errors[0].batch_index_error_message if result.record_errors else None
+        if not self.is_served(self._partition, result.error_code, cause or result.error_message):
+            return
+        first, stamped = result.base_offset, result.log_append_time_ms
+        if stamped >= 0 and self._producer >= 0:
             self.connection.read_batch(self._partition, first, self, bind(self._read_back, first))
         else:
             self._acknowledge(first, self._time if stamped < 0 else stamped)
+
+    def _place_of_repeat(self) -> int:
+        """Return the offset of an APPEND that is out of order because it is stored, in a batch with others."""
+        partition = self.connection.hosted(*self._partition)
+        if partition is None:
+            raise Refused("UNAVAILABLE", "the partition has left this broker: try again shortly")
+        for first, last, base_offset in partition.log.producers.batches_of(self._producer, self._epoch):
+            before = (self._sequence - first) % SEQUENCES
+            if before + self._count <= (last - first) % SEQUENCES + 1:
+                if base_offset + before + self._count > partition.high_watermark:
+                    raise Refused("UNAVAILABLE", "the records are not yet committed: try again shortly")
+                return base_offset + before
+        if self._has_shared:
+            raise Refused("UNAVAILABLE", "an earlier attempt has come in between: try again shortly")
+        raise refusal_for(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
 
     def _read_back(self, first: int, batch: memoryview | ErrorCode | None) -> None:
         """Take the broker's timestamp from the log, because the response to a repeat has a later one."""
@@ -123,42 +160,19 @@ class AppendCommand(NativeCommand):
         self.complete(outcome)
 
 
-class _FailedAppend(NativeCommand):
-    usage = AppendCommand.usage
-
-    def explain(self, partition: PartitionName, response: ProduceResponse) -> None:
-        _stored(self, partition, response)
-
-
 def answer_run(
-    context: CommandContext, appender: PlainAppender, run: AppendRun, response: ProduceResponse
+    context: CommandContext, appender: PlainAppender, run: list[ScannedAppend], response: ProduceResponse
 ) -> None:
-    """Complete the APPENDs of a run that the node has served on its general path."""
+    """Complete the APPENDs of a batch of the fast path that the node has served on its general path."""
     results = [one for topic in response.responses for one in topic.partition_responses]
     if results and not results[0].error_code:
         stamped = results[0].log_append_time_ms
-        appender.acknowledge(run, results[0].base_offset, run.time if stamped < 0 else stamped)
-        return
-    context.connection.appends -= len(run.tags)
-    for tag in run.tags:
-        failed = _FailedAppend(context, tag.decode())
-        failed.overlap()
-        failed.resume(bind(failed.explain, run.partition), response)
-
-
-def _stored(
-    command: NativeCommand, partition: PartitionName, response: ProduceResponse | PlainProduce
-) -> tuple[int, int] | None:
-    """Return a batch's first offset, and the broker's timestamp or -1. None: the command is ending with NO."""
-    if isinstance(response, PlainProduce):
-        return response.base_offset, -1
-    result = only(only(response.responses).partition_responses)
-    if result.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
-        raise _conflict(result.base_offset)
-    causes = [one.batch_index_error_message for one in result.record_errors[:1]]
-    if not command.is_served(partition, result.error_code, next(iter(causes), None) or result.error_message):
-        return None
-    return result.base_offset, result.log_append_time_ms
+        if stamped < 0 or run[0].sequence < 0 or len(run) > 1:  # otherwise a repeat needs its first time
+            appender.acknowledge(run, results[0].base_offset, stamped)
+            return
+    context.connection.appends -= len(run)
+    for append in run:
+        AppendCommand(context, append.tag.decode()).adopt(append, response, has_shared=len(run) > 1)
 
 
 def _conflict(end: int) -> Refused:

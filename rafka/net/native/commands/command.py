@@ -16,7 +16,7 @@ from rafka.net.native.arguments import Arguments, PartitionName
 from rafka.net.native.connection import TIMEOUT_MS, Continuation, NativeConnection
 from rafka.net.native.feed import Feed
 from rafka.net.native.login_gate import LoginGate
-from rafka.net.native.refusals import MOVED, Refused, check, only
+from rafka.net.native.refusals import MOVED, Refused, check, only, refusal_for
 from rafka.net.native.syntax import BadCommand, sentence
 from rafka.net.native.topic_journal import TopicJournal
 from rafka.net.native.transport import NativeTransport
@@ -146,6 +146,16 @@ class NativeCommand:
         check(error_code, message)
         return True
 
+    def leader_of(self, partition: PartitionName, response: MetadataResponse) -> int:
+        """Return a partition's leader or -1, if the response for its topic lets the client know."""
+        check(only(response.topics).error_code)
+        partitions = self.connection.partitions_of(partition.topic)
+        if not partitions:
+            raise refusal_for(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        if partition.number >= len(partitions):
+            raise Refused("NONEXISTENT", f"the last partition is {partition.topic}/{len(partitions) - 1}")
+        return partitions[partition.number].leader
+
     def _offset_found(self, asked: tuple[PartitionName, Continuation], response: ListOffsetsResponse) -> None:
         partition, then = asked
         found = only(only(response.topics).partitions)
@@ -153,18 +163,14 @@ class NativeCommand:
             then(found.offset)
 
     def _refer(self, partition: PartitionName, response: MetadataResponse) -> None:
-        topic = only(response.topics)
-        check(topic.error_code)
-        if partition.number >= len(topic.partitions):
-            raise Refused(
-                "NONEXISTENT", f"the last partition is {partition.topic}/{len(topic.partitions) - 1}"
-            )
-        found = topic.partitions[partition.number]
-        check(found.error_code)
-        for broker in response.brokers:
-            if broker.node_id == found.leader_id != self.connection.node.identity.node_id:
-                raise referral(broker.node_id, broker.host, broker.port, f"leads {partition}")
-        check(ErrorCode.LEADER_NOT_AVAILABLE)
+        node, leader = self.connection.node, self.leader_of(partition, response)
+        if leader != node.identity.node_id:
+            for broker in response.brokers:
+                if broker.node_id == leader:
+                    raise referral(broker.node_id, broker.host, broker.port, f"leads {partition}")
+            if leader in node.image.brokers and not node.image.brokers[leader].fenced:
+                raise refusal_for(ErrorCode.LISTENER_NOT_FOUND)
+        raise refusal_for(ErrorCode.LEADER_NOT_AVAILABLE)
 
 
 def referral(node_id: int, host: str, port: int, role: str) -> Refused:
@@ -173,7 +179,7 @@ def referral(node_id: int, host: str, port: int, role: str) -> Refused:
 
 
 def metadata_of(topics: list[str]) -> MetadataRequest:
-    """Return the request that describes the brokers and these topics."""
+    """Return the request that describes the brokers, and these topics without their partitions."""
     return MetadataRequest(
         topics=[MetadataRequestTopic(name=one) for one in topics], allow_auto_topic_creation=False
     )

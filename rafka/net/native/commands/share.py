@@ -122,10 +122,9 @@ class ShareSubscription:
             self._command.connection.tell(self._acknowledgement(CLOSING_EPOCH))
 
     def _described(self, response: MetadataResponse) -> None:
-        topic = only(response.topics)
-        check(topic.error_code)
-        self._topic_id, leaders = topic.topic_id, [one.leader_id for one in topic.partitions]
-        is_here = leaders[self._partition.number :][:1] == [self._command.connection.node.identity.node_id]
+        leader = self._command.leader_of(self._partition, response)
+        self._topic_id = response.topics[0].topic_id
+        is_here = leader == self._command.connection.node.identity.node_id
         if self._command.is_served(self._partition, 0 if is_here else ErrorCode.NOT_LEADER_OR_FOLLOWER):
             self._fetch(0)  # opens the session
 

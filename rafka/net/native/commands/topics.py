@@ -22,8 +22,11 @@ from rafka.net.native.commands.command import (
 from rafka.net.native.connection import TIMEOUT_MS
 from rafka.net.native.refusals import Refused, check, only
 from rafka.net.native.syntax import BadCommand
+from rafka.net.native.topic_journal import WHOLE
 
-PAGE_PARTITIONS: Final = 1000
+PAGE_WORK: Final = 10_000
+"""The work of one turn of a LIST, in partitions."""
+TOPIC_WORK: Final = 20
 FOLLOWERS_MAX: Final = 4
 WILDCARDS_MAX: Final = 8
 STATUS_MAX: Final = 1000
@@ -49,7 +52,7 @@ class CreateCommand(NativeCommand):
 
 
 class ListCommand(NativeCommand):
-    """The image only says which topics to ask for. All that is sent comes from Metadata, a page in each turn."""
+    """A page of topics in each turn. Metadata decides what the client may see; the leaders come from the image."""
 
     usage = "LIST [pattern] [SINCE version] [FOLLOW]"
 
@@ -90,11 +93,11 @@ class ListCommand(NativeCommand):
         check(response.error_code)
         image = self.connection.node.image
         is_known = image.acls.changed_at <= self._since <= image.offset
-        names = self.context.journal.since(self._since) if is_known else None
-        self._is_whole, self._since = names is None, image.offset
-        if names is None:
+        self._changes = self.context.journal.since(self._since) if is_known else None
+        self._since = image.offset
+        if self._changes is None:
             self.data(b"RESET")
-        self._names = sorted(image.topics if names is None else names, reverse=True)
+        self._names = sorted(image.topics if self._changes is None else self._changes, reverse=True)
         for one in response.brokers:
             self.data(f"BROKER {one.node_id} {one.host} {one.port}".encode())
         self._next_page(None)
@@ -103,9 +106,9 @@ class ListCommand(NativeCommand):
         image, tenant = self.connection.node.image, self.connection.client.tenant
         page: list[str] = []
         work = 0
-        while self._names and work < PAGE_PARTITIONS:
+        while self._names and work < PAGE_WORK:
             name = self._names.pop()
-            work += 2
+            work += TOPIC_WORK
             if (
                 name.startswith(tenant)
                 and _matches(name[len(tenant) :], self._pattern)
@@ -130,13 +133,23 @@ class ListCommand(NativeCommand):
         )
 
     def _described(self, response: MetadataResponse) -> None:
+        shown = {one.node_id: str(one.node_id) for one in response.brokers}
         for topic in response.topics:
-            name = f'"{topic.name}"' if str(topic.name).upper() == "NIL" else topic.name
-            if not topic.error_code:
-                leaders = " ".join([str(one.leader_id) for one in topic.partitions])
-                self.data(f"TOPIC {name} {uuid_text(topic.topic_id)} ({leaders})".encode())
-            elif topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and not self._is_whole:
-                self.data(f"DELETED {name}".encode())
+            name = str(topic.name)
+            atom = f'"{name}"' if name.upper() == "NIL" else name
+            partitions = [] if topic.error_code else self.connection.partitions_of(name)
+            changed = (
+                [WHOLE] if self._changes is None else self._changes[self.connection.client.tenant + name]
+            )
+            if partitions and WHOLE in changed:
+                leaders = " ".join([shown.get(one.leader, "-1") for one in partitions])
+                self.data(f"TOPIC {atom} {uuid_text(topic.topic_id)} ({leaders})".encode())
+            elif partitions:
+                moved = [partitions[number] for number in sorted(changed) if number < len(partitions)]
+                pairs = " ".join([f"{one.index} {shown.get(one.leader, -1)}" for one in moved])
+                self.data(f"LEADERS {atom} ({pairs})".encode())
+            elif topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and self._changes is not None:
+                self.data(f"DELETED {atom}".encode())
         self._next_page(None)
 
     def _finish(self) -> None:
