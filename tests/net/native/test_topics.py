@@ -54,7 +54,7 @@ def test_a_change_of_leaders_names_only_their_partitions(monkeypatch):
     assert client.ok(f"LIST SINCE {version}")[1] == "* t LEADERS t (0 -1 1 -1 3 -1)"
     monkeypatch.setattr("rafka.net.native.topic_journal.CHANGES_MAX", 1)
     lose_leaders(0)
-    assert listed(client.ok(f"LIST SINCE {version}")) == ["RESET", "TOPIC t"]
+    assert listed(world.dial().ok(f"LIST SINCE {version}")) == ["RESET", "TOPIC t"]
 
 
 def test_a_follower_hears_of_each_change_until_it_leaves():
