@@ -59,6 +59,7 @@ def measure(broker, args) -> None:
         show("native, LIST", broker, [lambda: listing(broker.client)] * args.rounds, 1000)
         maps = broker.client.follow_map("many-*")
         next(maps)
+        change(wire, maps, CHANGES)  # the broker imports the handlers
         changes = [lambda index=index: change(wire, maps, index) for index in range(CHANGES)]
         show("native, a new leader", broker, changes, 10)
         maps.close()

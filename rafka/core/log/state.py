@@ -54,6 +54,16 @@ class PendingWrite:
 
 
 @value
+class KeptWrite:
+    """A copy of what was written at a position, in a generation of the log."""
+
+    generation: int
+    file: File
+    position: int
+    data: bytes
+
+
+@value
 class RollLimits:
     """The bounds within which `segment` takes a batch without a check of the rules in `roll.py`.
 
@@ -176,6 +186,8 @@ class LogState:
         # ---- writes and syncs ------------------------------------------------------------------------
         "queue": "Writes that are not issued yet.",
         "in_flight": "Issued Writes, oldest first.",
+        "is_awaited": "Whether a reader that needs its batches in memory has come to the end since the last write.",
+        "kept_write": "The last write, if it was awaited and small.",
         "writes": "The number of Writes issued.",
         "written_position": "The file position at written_offset.",
         "written_chain": "The chain at written_offset.",
@@ -246,6 +258,8 @@ class LogState:
         self.traffic = Traffic()
         self.queue: deque[PendingWrite] = deque()
         self.in_flight: deque[PendingWrite] = deque()
+        self.is_awaited = False
+        self.kept_write: KeptWrite | None = None
         self.writes = 0
         self.written_position = 0
         self.written_chain = self.seed

@@ -15,9 +15,11 @@ from rafka.core.events import DiskEvent, Failed, Synced, Written
 from rafka.core.log import disk_errors
 from rafka.core.log.directory import make
 from rafka.core.log.recovery import recovery_point
-from rafka.core.log.state import LogState, PendingWrite
+from rafka.core.log.state import KeptWrite, LogState, PendingWrite
 from rafka.core.script import run_inline
 from rafka.core.types import NO_ANSWER, Now, Token
+
+KEPT_BYTES_MAX = 8 << 10
 
 
 def flush(log: LogState, now: Now) -> None:
@@ -100,6 +102,11 @@ def _on_written(log: LogState, token: Token) -> None:
         log.written_position = chunk.position + chunk.size_bytes
         log.written_chain = chunk.chain
         log.failed = None
+        log.kept_write = None
+        if log.is_awaited and chunk.size_bytes <= KEPT_BYTES_MAX:
+            data = b"".join(chunk.buffers)
+            log.kept_write = KeptWrite(log.generation, chunk.segment.file, chunk.position, data)
+        log.is_awaited = False
         if chunk.segment is log.unnamed and not log.name_token:
             log.name_token = log.out.token(log)
             log.out.effects.append(SyncDir(log.directory, log.name_token))

@@ -62,13 +62,15 @@ class AppendScanner:
 
     target: that of the last APPEND, or None if another command may have changed its meaning.
     is_cut: whether the last scan has failed in a usual APPEND whose end has yet to come.
+    wall_ms: the time of records without one; set by the caller.
     """
 
-    __slots__ = ("_at", "_buffer", "_connection", "_end_max", "_items", "is_cut", "target")
+    __slots__ = ("_at", "_buffer", "_connection", "_end_max", "_items", "is_cut", "target", "wall_ms")
 
     def __init__(self, connection: NativeConnection) -> None:
         self.target: AppendTarget | None = None
         self.is_cut = False
+        self.wall_ms = 0
         self._connection = connection
         self._buffer = b""
         self._at = self._end_max = self._items = 0
@@ -142,7 +144,7 @@ class AppendScanner:
         if record.time == NO_TIME:
             if needs_time:
                 raise _Unusual
-            record.time = self._connection.now.wall
+            record.time = self.wall_ms
         return record
 
     def _fields(self, record: ScannedRecord) -> None:

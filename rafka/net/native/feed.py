@@ -139,8 +139,10 @@ class Feed:
         }
         was_paused, self._is_paused = self._is_paused, True
         for partition, subscriber in asked:
-            code = response.error_code or ErrorCode.TOPIC_AUTHORIZATION_FAILED
-            subscriber.fetched(parts.get(partition) or PartitionData(error_code=code))
+            data = parts.get(partition)
+            if data is None:
+                data = PartitionData(error_code=response.error_code or ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+            subscriber.fetched(data)
         self._is_paused = was_paused
         if not was_paused:
             self._go_on(may_fetch=not self._fetches)  # others may be answered in this turn, too

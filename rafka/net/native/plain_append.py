@@ -42,6 +42,7 @@ class PlainAppender:
     def take(self, reader: CommandReader, count_max: int, work_max: int) -> bool:
         """Start the APPENDs at the reader's position; return False if there is none."""
         self.is_waiting = False
+        self._scanner.wall_ms = self._connection.now.wall
         run: list[ScannedAppend] = []
         config: LogConfig | None = None
         size = 0
@@ -128,9 +129,8 @@ class PlainAppender:
         return config if self._is_faultless(first, config) else None
 
     def _is_faultless(self, append: ScannedAppend, config: LogConfig) -> bool:
-        now = self._connection.now.wall
         for record in append.records:
-            if record.time - now > config.message_timestamp_after_max_ms:
+            if record.time - self._scanner.wall_ms > config.message_timestamp_after_max_ms:
                 return False
             if record.key is None and config.cleanup_compact:
                 return False

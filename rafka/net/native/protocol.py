@@ -41,6 +41,7 @@ class NativeProtocol:
     def open(self, conn: ConnId, frame_bytes_max: int) -> NativeSession:
         """Return the session for a new connection."""
         connection = NativeConnection(conn, self.node, self.kafka.has_plain, self.outcomes)
+        self.node.produces.backlog.validator.sampler.exempt(conn)
         reader = CommandReader(frame_bytes_max)
         transport = NativeTransport(reader, None if self.origins is None else WebSocket(self.origins))
         context = CommandContext(

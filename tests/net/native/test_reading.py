@@ -1,3 +1,5 @@
+import re
+
 import pytest
 
 from rafka.core.api.delete_records_request import (
@@ -9,6 +11,7 @@ from rafka.core.api.delete_topics_request import DeleteTopicsRequest
 from rafka.core.api.end_txn_request import EndTxnRequest
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
+from rafka.core.effects import Read
 from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import GZIP, NONE, ZSTD
@@ -177,3 +180,20 @@ def test_an_unreadable_batch_is_named_and_can_be_passed(world):
     assert refusal.startswith("t NO [CANNOT]")
     assert refusal.endswith("go on from offset 1")
     assert fetch_all(client, offset=1) == [1]
+
+
+def test_a_reader_at_the_end_gets_a_small_write_without_a_read(monkeypatch):
+    world = NativeWorld()
+    world.create("t")
+    client, effects, perform = world.dial(), [], world.perform
+    client.say("i IDLE t/0 0 CREDIT 99")
+    monkeypatch.setattr(world, "perform", lambda effect: (effects.append(type(effect)), perform(effect)))
+    has_read = []
+    for offset, size in enumerate([1, 2, 3, 9000, 4]):
+        effects.clear()
+        world.produce("t", [b"x" * size])
+        (line,) = client.say()
+        has_read.append(Read in effects)
+        assert line.partition(" RECORD ")[2] == client.ok(f"FETCH t/0 {offset}")[0].partition(" RECORD ")[2]
+        assert f" NIL {'x' * size} " in re.sub(r'"|{\d+}\r\n', "", line)
+    assert has_read == [True, False, False, True, False]

@@ -1,6 +1,7 @@
 """Holds a response to Fetch or ShareFetch back until its slices of files are replaced by plain batches in memory.
 
 That is needed for an encrypted log, and for a native session, which turns batches into lines.
+A session that follows a log's end gets the last write from memory, in the turn of its commit.
 """
 
 from collections import Counter
@@ -36,6 +37,20 @@ class SliceLoad:
         self.data = data
         self.generation = partition.log.generation
 
+    def recall(self) -> bool:
+        """Complete it without a read if its slice is the log's kept write, and have the next write kept."""
+        log, slices = self.partition.log, cast("list[FileSlice]", self.data.records)
+        piece, kept = slices[0], log.kept_write
+        if log.config.encryption_key_ids or len(slices) > 1:
+            return False
+        log.is_awaited = log.is_awaited or piece.position + piece.length == log.written_position
+        if kept is None or kept.generation != self.generation or kept.file != piece.file:
+            return False
+        if kept.position != piece.position or len(kept.data) != piece.length:
+            return False
+        self.data.records = bytearray(kept.data)
+        return True
+
     def complete(self, plain: bytearray, result: bool | ErrorCode) -> None:
         """Put the outcome of `read_decrypted` into the response."""
         data = self.data
@@ -57,7 +72,8 @@ class LoadedReplies:
 
     def send(self, reply: Reply, reads: list[SliceLoad], *, is_native: bool) -> None:
         """Send a response once its reads are complete. A native session limits its own requests."""
-        if is_native or self._pending[reply.conn] < PIPELINED_MAX:
+        reads = [read for read in reads if not (is_native and read.recall())]
+        if reads and (is_native or self._pending[reply.conn] < PIPELINED_MAX):
             self._pending[reply.conn] += 1
             run(_read_all(reads), self.out, bind(self._finished, reply))
             return

@@ -59,6 +59,10 @@ class Sampler:
         self._suspects.add(conn)
         self.paused_until.pop(conn, None)
 
+    def exempt(self, conn: ConnId) -> None:
+        """Take no samples of a connection whose batches the broker builds itself."""
+        self.paused_until[conn] = 1 << 61
+
     def forget(self, conn: ConnId) -> None:
         """Drop the state of a closed connection."""
         self._suspects.discard(conn)

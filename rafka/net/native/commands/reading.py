@@ -53,10 +53,11 @@ class LogReader:
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             self.command.find_offset(self.partition, EARLIEST, bind(self._out_of_range, then))
         elif self.command.is_served(self.partition, data.error_code):
-            if self.fetched_bytes and self._current_leadership() != self._leadership:
+            leadership = self._current_leadership()
+            if self.fetched_bytes and leadership != self._leadership:
                 # It may be another log now, which the client's hash will show.
                 check(ErrorCode.FENCED_LEADER_EPOCH)
-            self._leadership = self._current_leadership()
+            self._leadership = leadership
             self.end = data.last_stable_offset
             self.cursor.load(data.records, data.aborted_transactions)
             self.fetched_bytes += 1 + (len(data.records) if isinstance(data.records, bytearray) else 0)
