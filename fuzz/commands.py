@@ -31,6 +31,7 @@ FORMS = (
     ),
     *("APPEND <p> <s>", "APPEND <p> <s>", "APPEND <p> AT <at> RECEIPT <s> <s>", "APPEND <s>"),
     "APPEND <p> SEQUENCE <n> <n> <n> (KEY <s> VALUE <s> TIME <n> HEADERS (<s> <s>))",
+    "APPEND <p> SEQUENCE 7 0 <n> (TIME <n> KEY <literal> VALUE <literal> HEADERS (<literal> NIL)) (TIME 1)",
     *(
         "FETCH <p> <at>:* LIMIT <n>",
         "FETCH <p> <n>:<n>",
@@ -96,6 +97,7 @@ class Guest:
                 "p": ("t/0", "t/0", "t/0", "t/1", "t/9", "g/0", "__consumer_offsets/0"),
                 "n": (str(number),),
                 "s": ('"v"', "NIL", f"{{{len(text)}+}}\r\n{text}"),
+                "literal": (f"{{{len(text)}+}}\r\n{text}",),
                 "at": (str(number), f"{rng.randrange(1, 6)}@{rng.choice(self.hashes)}"),
                 "tag": self.tags[-8:],
                 "hash": self.hashes[-4:],

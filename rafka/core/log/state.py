@@ -245,10 +245,7 @@ class LogState:
         self.epochs = Epochs()
         self.producers = Producers()
         self.transactions: LogTransactions | None = None
-        self.log_start_offset = 0
-        self.durable_offset = 0
-        self.written_offset = 0
-        self.log_end_offset = 0
+        self.log_start_offset = self.durable_offset = self.written_offset = self.log_end_offset = 0
         self.generation = 0
         self.active: Segment | None = None
         self.roll_limits: RollLimits | None = None
