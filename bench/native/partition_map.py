@@ -55,7 +55,7 @@ def measure(broker, args) -> None:
         print(
             f"{f'map of {TOPICS * PARTITIONS:,} partitions':28}{'median ms':>10}{'most ms':>9}{'broker ms':>11}"
         )
-        show("Kafka, Metadata", broker, [lambda: metadata(wire)] * args.rounds)
+        show("Kafka, Metadata", broker, [lambda: metadata(wire)] * 2)
         show("native, LIST", broker, [lambda: listing(broker.client)] * args.rounds, 1000)
         maps = broker.client.follow_map("many-*")
         next(maps)
