@@ -165,14 +165,53 @@ def fetch(brokers: Brokers, name: str):
     return one_round
 
 
-def transaction(brokers: Brokers, name: str, count: int = 4):
-    """Commit one record on each connection, in protocol version 2."""
-    topic_id, names = brokers.create(name, count), [f"{name}-{index}" for index in range(count)]
+def transactional_producers(brokers: Brokers, name: str, count: int) -> tuple[list[str], list]:
+    """Start a producer on each of `count` new connections; return their transactional ids and states."""
+    names = [f"{name}-{index}" for index in range(count)]
     brokers.connect(count)
     lookup = FindCoordinatorRequest(key_type=1, coordinator_keys=names)
     brokers.until(lookup, lambda response: not any(one.error_code for one in response.coordinators))
     starts = [InitProducerIdRequest(transactional_id=one, transaction_timeout_ms=600_000) for one in names]
-    states = [brokers.until(one, lambda response: not response.error_code) for one in starts]
+    return names, [brokers.until(one, lambda response: not response.error_code) for one in starts]
+
+
+def open_transactions(brokers: Brokers, name: str, count: int = 32):
+    """Add one record on each connection to a transaction that stays open."""
+    request = partial(produce_request, brokers.create(name, 1), [0], SMALL, transactional=True)
+    names, states = transactional_producers(brokers, name, count)
+    ids = [{"producer_id": one.producer_id, "producer_epoch": one.producer_epoch} for one in states]
+    sequences = iter(range(1 << 30))
+
+    def one_round() -> int:
+        sequence = next(sequences)
+        return produced(brokers, [request(names[n], base_sequence=sequence, **ids[n]) for n in range(count)])
+
+    return one_round
+
+
+def idempotent(brokers: Brokers, name: str, count: int = 32):
+    """Produce one record on each connection, with a producer id."""
+    request = partial(produce_request, brokers.create(name, 1), [0], SMALL, producer_epoch=0)
+    brokers.connect(count)
+    ids = [
+        brokers.until(
+            InitProducerIdRequest(transactional_id=None), lambda one: not one.error_code
+        ).producer_id
+        for _ in range(count)
+    ]
+    sequences = iter(range(1 << 30))
+
+    def one_round() -> int:
+        sequence = next(sequences)
+        return produced(brokers, [request(producer_id=one, base_sequence=sequence) for one in ids])
+
+    return one_round
+
+
+def transaction(brokers: Brokers, name: str, count: int = 4):
+    """Commit one record on each connection, in protocol version 2."""
+    topic_id = brokers.create(name, count)
+    names, states = transactional_producers(brokers, name, count)
 
     def one_round() -> int:
         ids = [{"producer_id": one.producer_id, "producer_epoch": one.producer_epoch} for one in states]
@@ -194,6 +233,9 @@ LOADS = {
     "small-1": (1, partial(produce, connections=1)),
     "small-32": (1, partial(produce, connections=32)),
     "general-32": (1, partial(produce, connections=32, config={"message.timestamp.type": "LogAppendTime"})),
+    "idempotent-32": (1, idempotent),
+    "transactional-32": (1, open_transactions),
+    "compressed-32": (1, partial(produce, connections=32, config={"compression.type": "lz4"})),
     "partitions-8": (1, partial(produce, connections=4, partitions=8)),
     "produce-16k": (1, partial(produce, connections=4, values=KIB_16)),
     "fsync-32": (1, partial(produce, connections=32, config={"flush.messages": "1"})),
@@ -219,7 +261,7 @@ def main() -> None:
             brokers = Brokers(nodes, Path(temp), stack)
             for name in (name for name in names if LOADS[name][0] == nodes):
                 for node, (count, profile) in brokers.count(LOADS[name][1](brokers, name)).items():
-                    print(f"{name:14}{node:12}{count:12,.0f}", flush=True)
+                    print(f"{name:18}{node:12}{count:12,.0f}", flush=True)
                     if args.profiles:
                         args.profiles.mkdir(parents=True, exist_ok=True)
                         (args.profiles / f"{name}-{node}").write_text(profile.read_text())

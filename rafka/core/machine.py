@@ -272,8 +272,9 @@ class Timeouts:
         self.earliest = min([queue[0][0] for queue in self._queues.values()]) if self._queues else NEVER
 
     def _prune(self, timeout_ms: int) -> None:
+        """Drop the first entry of a queue, which has finished, and the finished ones behind it."""
         queue = self._queues[timeout_ms]
-        was_earliest = queue[0][0] == self.earliest
+        was_earliest = queue.popleft()[0] == self.earliest
         while queue and queue[0][1] not in self._live:
             queue.popleft()
         if not queue:

@@ -123,7 +123,7 @@ class Server(Generic[W]):
 
     def handle(self, event: Event, now: Now) -> None:
         """Handle a connection event, and pass any other to the node."""
-        kind = event.__class__
+        kind = type(event)
         if kind is Received:
             self._received(event, now)  # type: ignore[arg-type]  # here and below: `kind` has the type
         elif kind is Filled:
@@ -156,11 +156,11 @@ class Server(Generic[W]):
     def drain(self) -> list[Effect]:
         """Return the turn's effects: the node's own, then one Send per connection with responses."""
         for effect in self.node.drain():
-            kind = effect.__class__
-            if kind is Acknowledge:
-                self._acknowledge(effect.produces)  # type: ignore[union-attr]  # here and below: `kind` has the type
+            kind = type(effect)
+            if isinstance(effect, Acknowledge):
+                self._acknowledge(effect.produces)
             elif kind is Reply:
-                self._answer(effect)  # type: ignore[arg-type]
+                self._answer(effect)  # type: ignore[arg-type]  # here and below: `kind` has the type
             elif kind is Ask:
                 self._ask(effect)  # type: ignore[arg-type]
             elif kind is Mute:

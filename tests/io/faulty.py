@@ -1,7 +1,7 @@
 """A disk that fails on demand, under the real drivers: `python -m tests.io.faulty CONTROL run …` is a `rafka run`
 whose operations fail as CONTROL says, a file of lines `OP ERRNO PART`, read at every operation: "sync 5 /orders-0/".
 
-The system calls below `rafka.io.storage.disk` and `rafka.io.drivers.sockets` are replaced, so all of the drivers' own code runs:
+The system calls below `rafka.io.storage` and `rafka.io.drivers` are replaced, so all of the drivers' own code runs:
 a write puts half of its bytes down before it fails; a sync and a read fail in the background, some turns later.
 """
 
@@ -10,7 +10,6 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from rafka.io.drivers import sockets
 from rafka.io.drivers.portable import PortableDriver
 from rafka.io.drivers.uring import UringDriver
 from rafka.io.storage import disk, files
@@ -38,21 +37,24 @@ def replacements(judge: Judge) -> list[tuple[object, str, object]]:
     def problem(op: str, fd: int) -> int:
         return judge(op, str(Path(f"/proc/self/fd/{fd}").readlink()))
 
-    def write_all(fd, position, buffers):
+    real_pwritev, real_sendfile = os.pwritev, os.sendfile
+
+    def pwritev(fd, buffers, position):
         number = problem("write", fd)
         if number:
             data = b"".join(buffers)
             os.pwrite(fd, data[: len(data) // 2], position)
             raise OSError(number, os.strerror(number))
-        files.write_all(fd, position, buffers)
+        return real_pwritev(fd, buffers, position)
 
-    def read_some(fd, length, position):
+    def pwrite(fd, data, position):
+        return pwritev(fd, [data], position)
+
+    def pread(fd, length, position):
         number = problem("send", fd)
         if number:
             raise OSError(number, os.strerror(number))
-        return files.read_some(fd, length, position)
-
-    real_sendfile = os.sendfile
+        return os.pread(fd, length, position)
 
     def sendfile(to, fd, offset, count):
         number = problem("send", fd)
@@ -79,7 +81,8 @@ def replacements(judge: Judge) -> list[tuple[object, str, object]]:
 
         return read
 
-    found = [(disk, "write_all", write_all), (sockets, "read_some", read_some), (os, "sendfile", sendfile)]
+    found = [(files, "pwrite", pwrite), (os, "pwritev", pwritev), (files, "pread", pread)]
+    found.append((os, "sendfile", sendfile))
     found.append((disk, "read_cached", lambda *_: None))  # only reads from the device can fail
     for driver in (PortableDriver, UringDriver):
         found.append((driver, "sync", sync_of(driver.sync)))

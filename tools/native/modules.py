@@ -12,7 +12,7 @@ MODULES = {
     "core/message": "wire",
     "core/node": "broker_client log_events node partition_events partitions purgatory router",
     "core/node/replicas": "alter_partition fetcher manager",
-    "core/node/requests": "fetch fetch_results produce",
+    "core/node/requests": "fetch fetch_results produce produce_messages",
     "core/node/transactions": "markers verifier writes",
     "core/node/validation": "backlog sampler validator",
     "core/record": "batch marker stream validate values varint",
@@ -23,7 +23,7 @@ MODULES = {
     "observe": "tally",
 }
 if sys.platform == "linux":  # these use calls that other systems lack
-    MODULES |= {"io": "clock", "io/drivers": "engine ring sockets uring", "io/storage": "disk"}
+    MODULES |= {"io": "clock", "io/drivers": "engine ring sockets uring", "io/storage": "disk files"}
 PATHS = [f"rafka/{package}/{name}.py" for package, names in MODULES.items() for name in names.split()]
 
 INTERPRETED_BASES = {"Server"}

@@ -4,6 +4,9 @@
 
 #include <Python.h>
 #include <structmember.h>
+#ifdef __linux__
+#include <unistd.h>
+#endif
 
 #define CACHE_SIZE 4096
 #define ARGUMENTS_MAX 24
@@ -122,6 +125,22 @@ int rafka_set_attribute(PyObject *object, PyObject *name, PyObject *value) {
     return PyObject_SetAttr(object, name, value);
 }
 
+static PyObject *interned(PyObject **place, const char *text) {
+    if (!*place && !(*place = PyUnicode_InternFromString(text)))
+        Py_FatalError("out of memory");
+    return *place;
+}
+
+/* Whether a call is `object.__new__(cls)` for a concrete slotted class, which only allocates. */
+static int is_bare_new(PyObject *name, PyObject *const *args, Py_ssize_t count, PyObject *kwnames) {
+    static PyObject *new_name;
+    if (args[0] != (PyObject *)&PyBaseObject_Type || count != 2 || kwnames || !PyType_Check(args[1]))
+        return 0;
+    PyTypeObject *type = (PyTypeObject *)args[1];
+    return name == interned(&new_name, "__new__") && type->tp_new == PyBaseObject_Type.tp_new && !has_dict(type) &&
+           !(type->tp_flags & Py_TPFLAGS_IS_ABSTRACT);
+}
+
 typedef PyObject *(*FastMethod)(PyObject *, PyObject *const *, Py_ssize_t, PyObject *);
 
 PyObject *rafka_call_method(PyObject *name, PyObject *const *args, size_t nargsf, PyObject *kwnames) {
@@ -138,14 +157,10 @@ PyObject *rafka_call_method(PyObject *name, PyObject *const *args, size_t nargsf
         PyObject *result = PyObject_Vectorcall(function, args, count, kwnames);
         Py_DECREF(function);
         return result;
+    } else if (is_bare_new(name, args, count, kwnames)) {
+        return ((PyTypeObject *)args[1])->tp_alloc((PyTypeObject *)args[1], 0);
     }
     return PyObject_VectorcallMethod(name, args, nargsf, kwnames);
-}
-
-static PyObject *interned(PyObject **place, const char *text) {
-    if (!*place && !(*place = PyUnicode_InternFromString(text)))
-        Py_FatalError("out of memory");
-    return *place;
 }
 
 /* Make an instance of a slotted Python class, without the tuple and the dict of arguments that `type` would build. */
@@ -232,3 +247,56 @@ int rafka_is_instance(PyObject *object, PyObject *cls) {
     }
     return PyObject_IsInstance(object, cls);
 }
+
+#ifdef __linux__
+#define SYSCALL_WORDS 7
+
+/* Store an int, None, or the content of a ctypes object of a word's size. Return -1 with an exception otherwise. */
+static int read_word(PyObject *argument, long *word) {
+    if (argument == Py_None)
+        return 0;
+    if (PyLong_Check(argument))
+        return (*word = PyLong_AsLong(argument)) == -1 && PyErr_Occurred() ? -1 : 0;
+    Py_buffer buffer;
+    if (PyObject_GetBuffer(argument, &buffer, PyBUF_SIMPLE) < 0)
+        return -1;
+    int is_word = buffer.len == sizeof *word;
+    if (is_word)
+        memcpy(word, buffer.buf, sizeof *word);
+    else
+        PyErr_SetString(PyExc_TypeError, "an argument of a system call has the size of a pointer");
+    PyBuffer_Release(&buffer);
+    return is_word ? 0 : -1;
+}
+
+/* libc's `syscall` as ctypes calls it with `use_errno`: after a failure, `ctypes.get_errno()` has the reason. */
+static PyObject *direct_syscall(PyObject *Py_UNUSED(self), PyObject *const *args, Py_ssize_t count) {
+    long words[SYSCALL_WORDS] = {0}, result;
+    int error;
+    if (count < 1 || count > SYSCALL_WORDS)
+        return PyErr_Format(PyExc_TypeError, "a system call has a number and at most %d arguments", SYSCALL_WORDS - 1);
+    for (Py_ssize_t index = 0; index < count; index++)
+        if (read_word(args[index], &words[index]) < 0)
+            return NULL;
+    Py_BEGIN_ALLOW_THREADS
+    result = syscall(words[0], words[1], words[2], words[3], words[4], words[5], words[6]);
+    error = errno;
+    Py_END_ALLOW_THREADS
+    if (result == -1) {
+        static PyObject *ctypes;
+        if (!ctypes && !(ctypes = PyImport_ImportModule("ctypes")))
+            return NULL;
+        PyObject *previous = PyObject_CallMethod(ctypes, "set_errno", "i", error);
+        if (!previous)
+            return NULL;
+        Py_DECREF(previous);
+    }
+    return PyLong_FromLong(result);
+}
+
+/* Called through ctypes, once for each ring. */
+PyObject *rafka_syscall_function(void) {
+    static PyMethodDef definition = {"syscall", (PyCFunction)(void (*)(void))direct_syscall, METH_FASTCALL, NULL};
+    return PyCFunction_New(&definition, NULL);
+}
+#endif

@@ -60,7 +60,7 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "compression.lz4.level",
         ConfigType.INT,
         "9",
-        "The level of lz4 when compression.type is lz4.",
+        "The level of lz4 when compression.type is lz4. As in Kafka, 9 means the fast compressor.",
         low=1,
         high=17,
         synonyms=("compression.lz4.level",),

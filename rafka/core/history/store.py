@@ -182,13 +182,13 @@ class HistoryStore:
             self._followed[log] = epoch, produces, len(produces), now
 
     def _add_produces(self, log: Log, epoch: int, produces: list[PlainProduce], now: Now) -> None:
-        number_of, mono, wall, entries = self._numbers.get, now.mono, now.wall, []
+        mono, wall, entries = now.mono, now.wall, []
         conn: ConnId | None = None
         head: PlainHead | None = None
         for one in produces:
             if one.conn != conn or one.head is not head:
                 conn, head = one.conn, one.head
-                number = number_of((conn, head.client_id)) or self._producer(conn, head.client_id)
+                number = self._numbers.get((conn, head.client_id)) or self._producer(conn, head.client_id)
                 entries.append(_pack(_APPENDED, head.acks, epoch, one.base_offset, number, mono, wall))
         self._add(log, b"".join(entries))
 

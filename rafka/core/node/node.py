@@ -205,7 +205,7 @@ class Node:
         if isinstance(event, PlainProduce):  # most events are
             if not self.shutdown.has_begun:
                 self.router.route_plain(event, now)
-        elif event.__class__ in _DISK_EVENTS:
+        elif type(event) in _DISK_EVENTS:
             if not self.out.route(event, now) and isinstance(event, Failed):  # type: ignore[arg-type]  # a DiskEvent
                 self.out.note("error", "operation failed", op=event.op, file=event.file, text=event.text)
         elif isinstance(event, Requested):

@@ -21,7 +21,7 @@ Source: KIP-98, "Message Format"; Kafka's `DefaultRecordBatch`.
 from struct import Struct
 
 from rafka.core.errors import CorruptRecord
-from rafka.core.record.crc32c import crc32c
+from rafka.core.record.crc32c import summed
 from rafka.core.types import Buffer
 
 HEADER_BYTES = 61
@@ -47,6 +47,8 @@ _place = Struct(">qii")
 _base_offset = Struct(">q")
 _epoch = Struct(">i")
 _start = Struct(">qi")
+_crc = Struct(">I")
+_attributes = Struct(">H")
 assert _header.size == HEADER_BYTES
 
 
@@ -158,7 +160,7 @@ def check(data: memoryview, position: int = 0) -> Header:
     end = position + header.length + LENGTH_OVERHEAD
     if header.length < HEADER_BYTES - LENGTH_OVERHEAD or end > len(data):
         raise CorruptRecord(position, f"length {header.length} does not fit")
-    if crc32c(data[position + CRC_STARTS : end]) != header.crc:
+    if summed(data[position + CRC_STARTS : end], 0) != header.crc:
         raise CorruptRecord(position, "the CRC does not match")
     if header.last_offset_delta < 0 or header.count < 0:
         raise CorruptRecord(position, "a negative count")
@@ -203,8 +205,8 @@ def place(view: memoryview, base_offset: int, epoch: int) -> None:
 
 def stamp(view: memoryview | bytearray, wall_ms: int, timestamp_type: int = LOG_APPEND_TIME) -> Header:
     """Set max_timestamp and the timestamp type (0: CreateTime) in place, and update the CRC."""
-    attributes = int.from_bytes(view[21:23], "big") & ~LOG_APPEND_TIME | timestamp_type
-    view[21:23] = attributes.to_bytes(2, "big")
+    (attributes,) = _attributes.unpack_from(view, CRC_STARTS)
+    _attributes.pack_into(view, CRC_STARTS, attributes & ~LOG_APPEND_TIME | timestamp_type)
     _base_offset.pack_into(view, 35, wall_ms)
-    view[17:21] = crc32c(memoryview(view)[CRC_STARTS:]).to_bytes(4, "big")
+    _crc.pack_into(view, 17, summed(memoryview(view)[CRC_STARTS:], 0))
     return Header(view)

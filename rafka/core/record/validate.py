@@ -45,6 +45,8 @@ EXPANSION = 32
 """The bounds on decompression are at least this multiple of max.message.bytes."""
 RECORD_ERRORS_MAX = 10_000
 """A response names at most this many records of a batch."""
+LZ4_FAST_LEVEL = 9
+"""The default of compression.lz4.level, which stands for the fast compressor (Kafka's `Lz4BlockOutputStream`)."""
 MAGIC_AT = 16
 ENTRY_BYTES_MIN = 26
 """The smallest entry of a log in any format: an empty message of magic 0."""
@@ -92,9 +94,8 @@ def check_header(header: Header, config: LogConfig) -> BatchRejection | None:
         return _invalid(f"the base offset of a produced batch is {header.base_offset}, not 0")
     if attributes & CONTROL:
         return _invalid("clients may not write control batches")
-    if (
-        attributes & DELETE_HORIZON and config.receipts
-    ):  # its hash tree would take the batch for a changed one
+    if attributes & DELETE_HORIZON and config.receipts:
+        # The hash tree would take the batch for one that compaction has changed.
         return _invalid("only compaction may give a batch of a topic with receipts a delete horizon")
     if header.producer_id >= 0 and header.base_sequence < 0:
         return _invalid(f"producer {header.producer_id} sent the negative sequence {header.base_sequence}")
@@ -248,7 +249,8 @@ def _level(codec: int, config: LogConfig) -> int | None:
     if codec == GZIP:
         return config.compression_gzip_level
     if codec == LZ4:
-        return config.compression_lz4_level
+        level = config.compression_lz4_level
+        return None if level == LZ4_FAST_LEVEL else level
     return config.compression_zstd_level if codec == ZSTD else None
 
 

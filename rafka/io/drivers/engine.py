@@ -215,9 +215,8 @@ class Engine:
         events = self.events[:]
         self.events.clear()
         machine = self.machine
-        handle = machine.handle
         for event in events:
-            handle(event, now)
+            machine.handle(event, now)
         machine.tick(now)
         perform = self._perform
         for effect in machine.drain():
@@ -259,7 +258,7 @@ class Engine:
     def _receive_all(self) -> None:
         ready, self._ready = self._ready, []
         share = TURN_BYTES_MAX
-        slab, events, rearm = self._slab, self.events, self.poller.rearm
+        slab, events, poller = self._slab, self.events, self.poller
         for index, conn in enumerate(ready):
             if share <= 0:
                 self._ready = ready[index:] + self._ready
@@ -281,10 +280,10 @@ class Engine:
                     self._end(conn, "closed by the peer")
                     continue
                 events.append(Received(conn.id, data))
-                rearm(conn, is_drained=not (slab.is_full if conn.tls is None else conn.tls.has_more))
+                poller.rearm(conn, is_drained=not (slab.is_full if conn.tls is None else conn.tls.has_more))
                 share -= len(data)
             except BlockingIOError:
-                rearm(conn, is_drained=conn.tls is None or not conn.tls.has_more)
+                poller.rearm(conn, is_drained=conn.tls is None or not conn.tls.has_more)
             except OSError as error:
                 self._end(conn, error.strerror or "connection lost")
         self.tally.received_bytes += TURN_BYTES_MAX - share

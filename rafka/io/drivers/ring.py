@@ -23,9 +23,11 @@ import errno
 import mmap
 import os
 import platform
-import struct
 from collections.abc import Callable
+from struct import Struct
 from typing import Protocol
+
+from rafka.compiled import FINDER
 
 SETUP, ENTER = 425, 426
 SETUP_CQSIZE = 1 << 3
@@ -53,8 +55,10 @@ MORE = 1 << 1
 Completion = tuple[int, int, int]
 """user_data, result, flags."""
 
-_SQE = struct.Struct("<BBHiQQIIQQQQ")
-_CQE = struct.Struct("<QiI")
+_SQE = Struct("<BBHiQQIIQQQQ")
+_CQE = Struct("<QiI")
+_TIMESPEC = Struct("<qq")
+_SECOND_NS = 1_000_000_000
 _PARAMS_SIZE = 120
 
 
@@ -78,11 +82,7 @@ class Linux:
     """The real kernel."""
 
     def __init__(self) -> None:
-        # `argtypes` is not set: it would take 1.5 us of 2.6 us per call. Plain ints are passed as 32 bits, so wider
-        # arguments must be ctypes objects.
-        function = ctypes.CDLL(None, use_errno=True).syscall
-        function.restype = ctypes.c_long
-        self.syscall: Callable[..., int] = function
+        self.syscall = _syscall_function()
 
     def map(self, fd: int, size: int, offset: int) -> mmap.mmap:
         """Map a ring's memory, shared with the kernel."""
@@ -92,6 +92,20 @@ class Linux:
     def close(self, fd: int) -> None:
         """Close a ring's descriptor."""
         os.close(fd)
+
+
+def _syscall_function() -> Callable[..., int]:
+    """Return `RingKernel.syscall`. A compiled build has its own (tools/native/shortcuts.c), which bypasses libffi."""
+    if spec := FINDER.find_spec(__name__):
+        find = ctypes.PyDLL(spec.origin).rafka_syscall_function
+        find.restype = ctypes.py_object
+        direct: Callable[..., int] = find()
+        return direct
+    # `argtypes` is not set: it would take 1.5 us of 2.6 us per call. Plain ints are passed as 32 bits, so wider
+    # arguments must be ctypes objects.
+    function = ctypes.CDLL(None, use_errno=True).syscall
+    function.restype = ctypes.c_long
+    return function
 
 
 class Ring:
@@ -184,7 +198,7 @@ class Ring:
         elif wait_ns == 0:
             result = self._syscall(ENTER, self.fd, count, 0, ENTER_GETEVENTS, None, None)
         else:
-            self._timespec[0], self._timespec[1] = divmod(wait_ns, 1_000_000_000)
+            _TIMESPEC.pack_into(self._timespec, 0, wait_ns // _SECOND_NS, wait_ns % _SECOND_NS)
             flags = ENTER_GETEVENTS | ENTER_EXT_ARG
             result = self._syscall(ENTER, self.fd, count, 1, flags, self._arg_at, self._arg_size)
         if result < 0:

@@ -30,7 +30,9 @@ IOV_MAX = 1024
 HAS_PWRITEV = hasattr(os, "pwritev")
 RENAMES_OPEN_FILES = os.name != "nt"
 """Windows neither renames nor removes a file that is open."""
-BINARY = getattr(os, "O_BINARY", 0)
+BINARY: int = getattr(os, "O_BINARY", 0)
+_EXISTING = os.O_RDWR | BINARY
+_CREATED = _EXISTING | os.O_CREAT
 
 
 class OpenFile:
@@ -93,11 +95,11 @@ class OpenFiles:
 
     def existing(self, file: str) -> OpenFile:
         """Open an existing file."""
-        return self._opened(file, os.O_RDWR | BINARY)
+        return self._opened(file, _EXISTING)
 
     def created(self, file: str) -> OpenFile:
         """Open a file, creating it if necessary."""
-        return self._opened(file, os.O_RDWR | os.O_CREAT | BINARY)
+        return self._opened(file, _CREATED)
 
     def _opened(self, file: str, flags: int) -> OpenFile:
         opened = self._open.get(file)
@@ -121,12 +123,12 @@ class OpenFiles:
 
     def _evict(self, count: int, keep: OpenFile | None = None) -> int:
         """Evict up to `count` least recently used files that are not held; return how many were closed."""
-        idle = (
-            opened
-            for opened in self._open.values()
-            if not (opened.holds or opened.sync_error or opened is keep)
-        )
-        victims = [opened for opened, _ in zip(idle, range(count), strict=False)]
+        victims: list[OpenFile] = []
+        for opened in self._open.values():
+            if len(victims) == count:
+                break
+            if not (opened.holds or opened.sync_error or opened is keep):
+                victims.append(opened)
         for victim in victims:
             if victim.is_dirty and victim.name.endswith(".log") and self.sync_before_close is not None:
                 self._closing += 1

@@ -27,6 +27,7 @@ from rafka.core.message.base import Records
 from rafka.core.message.wire import put_uvarint
 from rafka.core.types import ZERO_UUID, FileSlice, Piece
 
+_VERSIONS = frozenset(FetchRequest.VERSIONS)
 _SESSIONS_FROM = 7
 _READ_REPLICA_FROM = 11
 _FLEXIBLE_FROM = 12
@@ -70,7 +71,7 @@ def decode_request(version: int, body: memoryview) -> FetchRequest:
             request = _one_fixed(version, body)
     except (StructError, IndexError, UnicodeDecodeError):
         request = None
-    if request is None or version not in FetchRequest.VERSIONS:
+    if request is None or version not in _VERSIONS:
         return decode_prefix(FetchRequest, version, body)
     return request
 
@@ -183,7 +184,7 @@ def encode_response(version: int, response: FetchResponse) -> list[Piece]:
 
     Raises: LocalProtocolError if the version cannot express the response.
     """
-    if version not in FetchResponse.VERSIONS:
+    if version not in _VERSIONS:
         raise LocalProtocolError(f"FetchResponse has no version {version}")
     try:
         return _one_partition(version, response) or _pieces(version, response)

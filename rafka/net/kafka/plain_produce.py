@@ -82,7 +82,7 @@ class PrefixCache:
                 end = id_length + (40 if version >= IDS_FROM else frame[id_length + 19] + 24)
                 form = self._forms.get(bytes(frame[CLIENT_ID_AT:end]))
                 if form is not None:
-                    records = records_before_tags(frame, end + 1, frame[end])
+                    records = records_before_tags(frame, end)
         except (StructError, IndexError):
             return None
         return None if form is None or records is None else (form, records)

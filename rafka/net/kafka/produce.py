@@ -1,15 +1,15 @@
 """A hand-written codec for Produce (key 0), the most frequent request and response.
 
-Nearly every Produce request is for one partition of one topic, outside a transaction and without tagged fields.
-Then all fields but the topic's name and the records have fixed places, and two struct calls read them:
+The generated codecs are interpreted in every build, and this one is compiled. It reads requests without tagged fields:
 
-    v9-13   transactional id 00 | acks i16 | timeout i32 | topics 02 | name (compact) or id 16 bytes (v13)
-            | partitions 02 | index i32 | records (compact) | 00 00 00 tagged sections
-    v3-8    transactional id ffff | acks i16 | timeout i32 | topics i32 1 | name (i16 length)
-            | partitions i32 1 | index i32 | records (i32 length)
+    v9-13   transactional id | acks i16 | timeout i32 | topics | 00                  lengths are compact
+            a topic: name, or id 16 bytes (v13) | partitions | 00
+            a partition: index i32 | records | 00
+    v3-8    the same without the 00; a string's length is an i16, any other an i32
 
-Everything else, and everything malformed, is left to the compiled codec, which gives the same results.
-Records are never copied: they are views of the request. Source: Kafka's ProduceRequest.json, ProduceResponse.json.
+It writes responses without messages and leader hints. Everything else, and everything malformed, is left to the
+generated codec, which gives the same results. Records are never copied: they are views of the request.
+Source: Kafka's ProduceRequest.json, ProduceResponse.json.
 """
 
 from __future__ import annotations
@@ -17,31 +17,35 @@ from __future__ import annotations
 from struct import Struct
 from struct import error as StructError  # noqa: N812  # an exception by its usual spelling
 
-from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
-from rafka.core.api.produce_response import ProduceResponse
+from rafka.core.api.produce_request import ProduceRequest
+from rafka.core.api.produce_response import PartitionProduceResponse, ProduceResponse, TopicProduceResponse
+from rafka.core.errors import RemoteProtocolError
 from rafka.core.message import decode_prefix, encode
-from rafka.core.message.wire import read_uvarint
-from rafka.core.types import ZERO_UUID, Buffer, Piece, Uuid
+from rafka.core.message.wire import ARRAY_LENGTH_MAX, STRING_LENGTH_MAX, put_uvarint, read_uvarint
+from rafka.core.node.requests.produce_messages import partition_data, produce_request, topic_data
+from rafka.core.types import ZERO_UUID, Piece
 
+_LOG_START_FROM = 5
 _ERRORS_FROM = 8
 FLEXIBLE_FROM = 9
 IDS_FROM = 13
-"""The first version with a producer's errors by record; with compact lengths and tags; with topic ids."""
+"""The first version with the log start offset; with errors by record; with compact lengths and tags; with topic ids."""
+_VERSIONS = frozenset(ProduceRequest.VERSIONS)
 
-_FIXED_HEAD = Struct(">hhiih")
-_FIXED_PARTITION = Struct(">iii")
-_NAME_HEAD = Struct(">BhiBB")
-_NAME_PARTITION = Struct(">BiB")
-_ID_HEAD = Struct(">BhiB16sBiB")
-
-_FIXED_NAME = Struct(">ih")
-_ID_TOPIC = Struct(">B16sB")
+_BYTE = Struct(">B")
+_TWO_BYTES = Struct(">BB")
+_THREE_TAGS = Struct(">HB")
+_INT16 = Struct(">h")
 _INT32 = Struct(">i")
+_UUID = Struct(">16s")
+_FLEXIBLE_HEAD = Struct(">hi")
+_FIXED_HEAD = Struct(">hii")
+_FIXED_PARTITION = Struct(">ii")
 _NUMBERS = Struct(">ihqqq")
-_FLEXIBLE_END = Struct(">HHiB")
-_FIXED_NOTHING_WRONG = b"\0\0\0\0\xff\xff"
-_NOTHING_WRONG = 0x0100
-"""No record errors (an empty compact array) and no error message (a null compact string)."""
+_FLEXIBLE_END = Struct(">iB")
+_FIXED_NO_ERRORS = b"\0\0\0\0\xff\xff"
+_FLEXIBLE_NO_ERRORS = b"\x01\0\0"
+"""An empty array of record errors, a null message and, in flexible versions, no tags."""
 
 
 def decode_request(version: int, body: memoryview) -> ProduceRequest:
@@ -49,18 +53,109 @@ def decode_request(version: int, body: memoryview) -> ProduceRequest:
 
     Raises: RemoteProtocolError if it is malformed or of an unknown version.
     """
-    try:
+    if version in _VERSIONS:
+        try:
+            return _read_flexible(version, body) if version >= FLEXIBLE_FROM else _read_fixed(body)
+        except (StructError, IndexError, ValueError, RemoteProtocolError):
+            pass
+    return decode_prefix(ProduceRequest, version, body)
+
+
+def _read_flexible(version: int, body: memoryview) -> ProduceRequest:
+    length, at = _compact_length(body, 0)
+    transactional_id = None if length < 0 else _text(body, at, length)
+    at += max(length, 0)
+    acks, timeout_ms = _FLEXIBLE_HEAD.unpack_from(body, at)
+    topic_count, at = _compact_length(body, at + _FLEXIBLE_HEAD.size)
+    topics = []
+    for _ in range(_checked(topic_count)):
         if version >= IDS_FROM:
-            request = _one_by_id(body)
-        elif version >= FLEXIBLE_FROM:
-            request = _one_by_name(body)
+            name, topic_id, length = "", _UUID.unpack_from(body, at)[0], _UUID.size
         else:
-            request = _one_fixed(body)
-    except (StructError, IndexError, UnicodeDecodeError):
-        request = None
-    if request is None or version not in ProduceRequest.VERSIONS:
-        return decode_prefix(ProduceRequest, version, body)
-    return request
+            length, at = _compact_length(body, at)
+            name, topic_id = _text(body, at, length), ZERO_UUID
+        count, at = _compact_length(body, at + length)
+        partitions = []
+        for _ in range(_checked(count)):
+            (index,) = _INT32.unpack_from(body, at)
+            length, at = _compact_length(body, at + _INT32.size)
+            partitions.append(partition_data(index, _part(body, at, length)))
+            at = _after_no_tags(body, at + length)
+        topics.append(topic_data(name, topic_id, partitions))
+        at = _after_no_tags(body, at)
+    _after_no_tags(body, at)
+    return produce_request(transactional_id, acks, timeout_ms, topics)
+
+
+def _read_fixed(body: memoryview) -> ProduceRequest:
+    (length,) = _INT16.unpack_from(body, 0)
+    transactional_id = None if length == -1 else _text(body, _INT16.size, length)
+    at = _INT16.size + max(length, 0)
+    acks, timeout_ms, topic_count = _FIXED_HEAD.unpack_from(body, at)
+    at += _FIXED_HEAD.size
+    topics = []
+    for _ in range(_checked(topic_count)):
+        (length,) = _INT16.unpack_from(body, at)
+        name = _text(body, at + _INT16.size, length)
+        at += _INT16.size + length
+        (count,) = _INT32.unpack_from(body, at)
+        at += _INT32.size
+        partitions = []
+        for _ in range(_checked(count)):
+            index, length = _FIXED_PARTITION.unpack_from(body, at)
+            at += _FIXED_PARTITION.size
+            partitions.append(partition_data(index, _part(body, at, length)))
+            at += length
+        topics.append(topic_data(name, ZERO_UUID, partitions))
+    return produce_request(transactional_id, acks, timeout_ms, topics)
+
+
+def _compact_length(body: memoryview, at: int) -> tuple[int, int]:
+    """Return a length, which is -1 for null, and the position after it. At least one more byte must follow."""
+    low, high = _TWO_BYTES.unpack_from(body, at)
+    if low < 0x80:
+        return low - 1, at + 1
+    if high < 0x80:
+        return (low & 0x7F | high << 7) - 1, at + 2
+    length, at = read_uvarint(body, at)
+    return length - 1, at
+
+
+def _checked(count: int) -> int:
+    if not 0 <= count <= ARRAY_LENGTH_MAX:
+        raise ValueError("a null, or an array that is too long")
+    return count
+
+
+def _part(body: memoryview, at: int, length: int) -> memoryview:
+    if not 0 <= length <= len(body) - at:
+        raise ValueError("a null, or a length past the end")
+    return body[at : at + length]
+
+
+def _text(body: memoryview, at: int, length: int) -> str:
+    if length > STRING_LENGTH_MAX:
+        raise ValueError("a string that is too long")
+    return str(_part(body, at, length), "utf-8")
+
+
+def _after_no_tags(body: memoryview, at: int) -> int:
+    if _BYTE.unpack_from(body, at)[0]:
+        raise ValueError("tagged fields")
+    return at + 1
+
+
+def records_before_tags(body: memoryview, at: int) -> memoryview | None:
+    """Return the records whose compact length is at `at`, if three empty tagged sections and nothing else follow.
+
+    Raises: struct.error, IndexError or RemoteProtocolError for a malformed length.
+    """
+    length, start = _compact_length(body, at)
+    end = start + length
+    if length < 0 or end + _THREE_TAGS.size != len(body):
+        return None
+    first_two, third = _THREE_TAGS.unpack_from(body, end)
+    return None if first_two or third else body[start:end]
 
 
 def encode_response(version: int, response: ProduceResponse) -> list[Piece]:
@@ -68,119 +163,67 @@ def encode_response(version: int, response: ProduceResponse) -> list[Piece]:
 
     Raises: LocalProtocolError if the version cannot express the response.
     """
-    encoded = _encode_one(version, response)
-    return [encode(response, version) if encoded is None else encoded]
+    if version in _VERSIONS and version >= _LOG_START_FROM and not response.node_endpoints:
+        try:
+            return [_written(version, response)]
+        except (StructError, ValueError):
+            pass
+    return [encode(response, version)]
 
 
-def _one_by_id(body: memoryview) -> ProduceRequest | None:
-    """Read a request of version 13 for one partition; None if it is any other."""
-    head = _ID_HEAD.unpack_from(body)
-    transactional, acks, timeout_ms, topics, topic_id, partitions, index, length = head
-    if transactional or topics != 2 or partitions != 2:
-        return None
-    records = records_before_tags(body, _ID_HEAD.size, length)
-    if records is None:
-        return None
-    return _request(acks, timeout_ms, "", topic_id, index, records)
-
-
-def _one_by_name(body: memoryview) -> ProduceRequest | None:
-    """Read a request of versions 9 to 12 for one partition; None if it is any other."""
-    transactional, acks, timeout_ms, topics, name_length = _NAME_HEAD.unpack_from(body)
-    if transactional or topics != 2 or not 0 < name_length < 0x80:
-        return None
-    end = _NAME_HEAD.size + name_length - 1
-    partitions, index, length = _NAME_PARTITION.unpack_from(body, end)
-    if partitions != 2:
-        return None
-    records = records_before_tags(body, end + _NAME_PARTITION.size, length)
-    if records is None:
-        return None
-    return _request(acks, timeout_ms, str(body[_NAME_HEAD.size : end], "utf-8"), ZERO_UUID, index, records)
-
-
-def _one_fixed(body: memoryview) -> ProduceRequest | None:
-    """Read a request of versions 3 to 8 for one partition; None if it is any other."""
-    transactional, acks, timeout_ms, topics, name_length = _FIXED_HEAD.unpack_from(body)
-    if transactional != -1 or topics != 1 or name_length < 0:
-        return None
-    end = _FIXED_HEAD.size + name_length
-    partitions, index, length = _FIXED_PARTITION.unpack_from(body, end)
-    start = end + _FIXED_PARTITION.size
-    if partitions != 1 or length < 0 or start + length != len(body):
-        return None
-    name = str(body[_FIXED_HEAD.size : end], "utf-8")
-    return _request(acks, timeout_ms, name, ZERO_UUID, index, body[start:])
-
-
-def records_before_tags(body: memoryview, start: int, length: int) -> memoryview | None:
-    """Return the records at start if three empty tagged sections, and nothing else, follow them.
-
-    length: the first byte of their compact length, which stands right before.
-    """
-    if length > 0x7F:
-        length, start = read_uvarint(body, start - 1)
-    end = start + length - 1
-    if not length or end + 3 != len(body) or body[end] or body[end + 1] or body[end + 2]:
-        return None
-    return body[start:end]
-
-
-def _request(
-    acks: int, timeout_ms: int, name: str, topic_id: Uuid, index: int, records: Buffer
-) -> ProduceRequest:
-    """Build a request for one partition. Assigning the slots directly costs half as much as the constructors."""
-    partition = object.__new__(PartitionProduceData)
-    partition.index = index
-    partition.records = records
-    topic = object.__new__(TopicProduceData)
-    topic.name = name
-    topic.topic_id = topic_id
-    topic.partition_data = [partition]
-    request = object.__new__(ProduceRequest)
-    request.transactional_id = None
-    request.acks = acks
-    request.timeout_ms = timeout_ms
-    request.topic_data = [topic]
-    return request
-
-
-def _encode_one(version: int, response: ProduceResponse) -> bytes | None:
-    """Encode a response for one partition without record errors, message or leader hint; None for any other."""
-    if len(response.responses) != 1 or response.node_endpoints:
-        return None
-    topic = response.responses[0]
-    if len(topic.partition_responses) != 1:
-        return None
-    partition = topic.partition_responses[0]
-    leader = partition.current_leader
-    if partition.record_errors or partition.error_message is not None:
-        return None
-    if leader.leader_id != -1 or leader.leader_epoch != -1:
-        return None
+def _written(version: int, response: ProduceResponse) -> bytes:
+    is_flexible = version >= FLEXIBLE_FROM
+    no_errors = _FLEXIBLE_NO_ERRORS if is_flexible else _FIXED_NO_ERRORS if version == _ERRORS_FROM else b""
+    parts = [_count(version, len(response.responses))]
+    for topic in response.responses:
+        results = topic.partition_responses
+        parts.append(_name_or_id(version, topic))
+        parts.append(_count(version, len(results)))
+        for result in results:
+            parts.append(_numbers(result))
+            parts.append(no_errors)
+        if is_flexible:
+            parts.append(b"\0")
     throttle_ms = response.throttle_time_ms
-    try:
-        numbers = _NUMBERS.pack(
-            partition.index,
-            partition.error_code,
-            partition.base_offset,
-            partition.log_append_time_ms,
-            partition.log_start_offset,
-        )
-        if version == IDS_FROM and len(topic.topic_id) == 16:
-            return (
-                _ID_TOPIC.pack(2, topic.topic_id, 2)
-                + numbers
-                + _FLEXIBLE_END.pack(_NOTHING_WRONG, 0, throttle_ms, 0)
-            )
-        name = topic.name.encode()
-        if FLEXIBLE_FROM <= version < IDS_FROM and len(name) < 0x7F:
-            end = _FLEXIBLE_END.pack(_NOTHING_WRONG, 0, throttle_ms, 0)
-            return b"\x02%c%b\x02%b%b" % (len(name) + 1, name, numbers, end)
-        if 5 <= version <= _ERRORS_FROM:
-            errors = _FIXED_NOTHING_WRONG if version == _ERRORS_FROM else b""
-            start = _FIXED_NAME.pack(1, len(name)) + name + _INT32.pack(1)
-            return start + numbers + errors + _INT32.pack(throttle_ms)
-    except (StructError, UnicodeEncodeError):
-        return None
-    return None
+    parts.append(_FLEXIBLE_END.pack(throttle_ms, 0) if is_flexible else _INT32.pack(throttle_ms))
+    return b"".join(parts)
+
+
+def _name_or_id(version: int, topic: TopicProduceResponse) -> bytes:
+    if version >= IDS_FROM:
+        if len(topic.topic_id) != _UUID.size:
+            raise ValueError("not a topic id")
+        return topic.topic_id
+    name = topic.name.encode()
+    length = _INT16.pack(len(name))  # also the limit of a compact string
+    return (_compact(len(name)) if version >= FLEXIBLE_FROM else length) + name
+
+
+def _numbers(result: PartitionProduceResponse) -> bytes:
+    leader = result.current_leader
+    if (
+        result.record_errors
+        or result.error_message is not None
+        or leader.leader_id != -1
+        or leader.leader_epoch != -1
+    ):
+        raise ValueError("more than numbers")
+    return _NUMBERS.pack(
+        result.index,
+        result.error_code,
+        result.base_offset,
+        result.log_append_time_ms,
+        result.log_start_offset,
+    )
+
+
+def _count(version: int, count: int) -> bytes:
+    return _compact(count) if version >= FLEXIBLE_FROM else _INT32.pack(count)
+
+
+def _compact(length: int) -> bytes:
+    if length < 0x7F:
+        return _BYTE.pack(length + 1)
+    out = bytearray()
+    put_uvarint(out, length + 1)
+    return bytes(out)

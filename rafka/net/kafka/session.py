@@ -325,7 +325,6 @@ class KafkaSession:
     def _requests(self, frames: Sequence[memoryview]) -> list[ClientRequest]:
         """Decode frames into requests, except those that the session answers itself."""
         requests: list[ClientRequest] = []
-        dialect_of = self._protocol.dialect
         for frame in frames:
             if self.authenticator is not None and self.authenticator.takes(frame):
                 continue
@@ -333,7 +332,7 @@ class KafkaSession:
                 api_key, version, correlation_id, id_length = _HEADER.unpack_from(frame, 0)
             except StructError:
                 raise RemoteProtocolError(f"a request of {len(frame)} bytes has no whole header") from None
-            dialect = dialect_of(api_key, version)
+            dialect = self._protocol.dialect(api_key, version)
             if dialect is None:
                 self._refuse(api_key, version, correlation_id)
                 continue

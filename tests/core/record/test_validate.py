@@ -229,6 +229,16 @@ def test_a_batch_with_too_many_headers_is_too_large(records, headers, batch_byte
     )
 
 
+def test_the_default_level_of_lz4_is_the_fast_compressor():
+    values = [b"%d squared is %d" % (n, n * n) for n in range(1000)]
+    fast, default, high = (
+        prepared(batch_of(values), LogConfig(compression_type="lz4", compression_lz4_level=level))[0]
+        for level in (1, 9, 10)
+    )
+    assert default == fast
+    assert len(high) < len(fast)
+
+
 def test_a_batch_of_60_megabytes_is_recompressed_in_bounded_memory():
     values = [bytes([n]) * 300_000 for n in range(200)]
     view = batch_of(values, codec=LZ4, codecs=Compression())

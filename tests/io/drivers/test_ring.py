@@ -5,13 +5,25 @@ import errno
 import os
 import select
 import socket
+import sys
 from itertools import pairwise
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rafka.io.drivers.ring import CANCEL, FLAGS, NOP, POLL_ADD, POLL_MULTISHOT, READ, Ring, address_of
+from rafka.io.drivers.ring import (
+    CANCEL,
+    ENTER,
+    FLAGS,
+    NOP,
+    POLL_ADD,
+    POLL_MULTISHOT,
+    READ,
+    Linux,
+    Ring,
+    address_of,
+)
 from rafka.sim.random_streams import RandomStream
 from tests.io.drivers.sim_kernel import CALM, MORE, KernelFaults, SimKernel
 
@@ -140,6 +152,17 @@ def test_a_descriptor_closed_under_an_operation_is_found_out(tmp_path):
     os.close(fd)
     with pytest.raises(AssertionError, match="closed before its completion"):
         ring.enter(None)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="calls the Linux kernel")
+def test_the_real_system_call_reports_failures_through_errno_too():
+    ctypes.set_errno(0)
+    assert Linux().syscall(ENTER, -1, 0, 0, 0, None, ctypes.c_size_t(0)) == -1
+    assert ctypes.get_errno() in (
+        errno.EBADF,
+        errno.ENOSYS,
+        errno.EPERM,
+    )  # io_uring may be absent or forbidden
 
 
 def test_failures_are_reported_through_errno():

@@ -17,6 +17,7 @@ from rafka.core.api.produce_response import (
 )
 from rafka.core.errors import LocalProtocolError, RemoteProtocolError
 from rafka.core.message import decode, decode_prefix, encode
+from rafka.core.message.wire import ARRAY_LENGTH_MAX
 from rafka.core.types import Uuid
 from rafka.net.kafka import produce
 from tests.core.message import fill
@@ -47,6 +48,19 @@ def one_response(version: int) -> ProduceResponse:
     else:
         topic.name = "orders"
     return ProduceResponse(responses=[topic], throttle_time_ms=9)
+
+
+def wide_request(version: int, random: Random) -> ProduceRequest:
+    """A request for several topics and partitions, which may belong to a transaction."""
+    request = one_request(version, b"")
+    request.transactional_id = random.choice((None, "", "billing", "é" * 100))
+    request.topic_data = []
+    for name in random.choices(("", "orders", "x" * 249), k=random.randint(0, 3)):
+        (topic,) = one_request(version, b"", name).topic_data
+        sizes = random.choices((0, 5, 126, 127, 130), k=random.randint(0, 3))
+        topic.partition_data = [PartitionProduceData(index=size, records=bytes(size)) for size in sizes]
+        request.topic_data.append(topic)
+    return request
 
 
 def test_version_13_for_one_partition_is_these_bytes() -> None:
@@ -84,9 +98,8 @@ def test_any_request_is_read_as_the_compiled_codec_reads_it(version: int, seed: 
 @given(VERSIONS, SEEDS)
 def test_a_damaged_request_is_read_or_refused_as_the_compiled_codec_does(version: int, seed: int) -> None:
     random = Random(seed)
-    body = fill.damaged(
-        encode(one_request(version, random.randbytes(random.choice((0, 5, 130)))), version), random
-    )
+    narrow = one_request(version, random.randbytes(random.choice((0, 5, 130))))
+    body = fill.damaged(encode(random.choice((narrow, wide_request(version, random))), version), random)
     try:
         expected = decode_prefix(ProduceRequest, version, body)
     except RemoteProtocolError:
@@ -94,6 +107,31 @@ def test_a_damaged_request_is_read_or_refused_as_the_compiled_codec_does(version
             produce.decode_request(version, memoryview(body))
     else:
         assert produce.decode_request(version, memoryview(body)) == expected
+
+
+@pytest.mark.parametrize("version", ProduceRequest.VERSIONS)
+def test_several_partitions_and_a_transaction_need_no_generated_codec(version: int) -> None:
+    for seed in range(20):
+        request = wide_request(version, Random(seed))
+        body = memoryview(encode(request, version))
+        read = produce._read_flexible(version, body) if version >= 9 else produce._read_fixed(body)
+        assert read == request
+
+
+@pytest.mark.parametrize("version", range(5, 14))
+@pytest.mark.parametrize("count", [0, 2, 126, 127, 300])
+def test_an_answer_for_several_partitions_needs_no_generated_codec(version: int, count: int) -> None:
+    response = one_response(version)
+    response.responses[0].partition_responses *= count
+    response.responses *= 2
+    assert produce._written(version, response) == encode(response, version)
+
+
+def test_more_partitions_than_kafka_reads_are_refused_at_once() -> None:
+    count = ARRAY_LENGTH_MAX + 1
+    head = encode(one_request(8, b""), 8)[:-12]
+    with pytest.raises(RemoteProtocolError):
+        produce.decode_request(8, memoryview(head + count.to_bytes(4, "big") + bytes(8 * count)))
 
 
 @pytest.mark.parametrize("version", [-1, 0, 2, 14, 99])

@@ -52,6 +52,7 @@ from rafka.core.node.requests.decrypted_replies import DECRYPTED_BYTES_MAX, Decr
 from rafka.core.node.requests.fetch_results import (
     aborted_transactions,
     empty_partition,
+    fetch_response,
     records_size,
     refused_partition,
     topic_entry,
@@ -479,9 +480,7 @@ class FetchHandler:
             if not (size_bytes or data.error_code or has_parted) and context.remembers(key):
                 self._mark_idle(fetch, key)
         self._forget(fetch)
-        response = FetchResponse(
-            session_id=context.session_id, responses=topics, node_endpoints=list(hinted.values())
-        )
+        response = fetch_response(context.session_id, topics, list(hinted.values()) if hinted else [])
         if taken.encrypted is None:
             self.out.effects.append(Reply(fetch.conn, fetch.correlation, response))
         else:

@@ -5,7 +5,9 @@ from rafka.core.api.fetch_response import (
     AbortedTransaction,
     EpochEndOffset,
     FetchableTopicResponse,
+    FetchResponse,
     LeaderIdAndEpoch,
+    NodeEndpoint,
     PartitionData,
     SnapshotId,
 )
@@ -13,7 +15,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.log.log import Log
 from rafka.core.replication.fetch_session import SessionKey
 from rafka.core.replication.partition import Partition
-from rafka.core.types import ZERO_UUID, FileSlice
+from rafka.core.types import ZERO_UUID, FileSlice, Uuid
 
 _NO_EPOCH = EpochEndOffset()
 _NO_LEADER = LeaderIdAndEpoch()
@@ -80,7 +82,23 @@ def records_size(data: PartitionData) -> int:
 def topic_entry(topics: list[FetchableTopicResponse], key: SessionKey) -> FetchableTopicResponse:
     """Return the entry of a partition's topic; partitions of one topic that follow each other share it."""
     name = key[0] if isinstance(key[0], str) else ""
-    topic_id = ZERO_UUID if isinstance(key[0], str) else key[0]
+    topic_id = ZERO_UUID if isinstance(key[0], str) else Uuid(key[0])
     if not topics or topics[-1].topic != name or topics[-1].topic_id != topic_id:
-        topics.append(FetchableTopicResponse(topic=name, topic_id=topic_id))  # type: ignore[arg-type]
+        entry = object.__new__(FetchableTopicResponse)
+        entry.topic = name
+        entry.topic_id = topic_id
+        entry.partitions = []
+        topics.append(entry)
     return topics[-1]
+
+
+def fetch_response(
+    session_id: int, topics: list[FetchableTopicResponse], endpoints: list[NodeEndpoint]
+) -> FetchResponse:
+    """Build a response without a top-level error, slot by slot."""
+    response = object.__new__(FetchResponse)
+    response.throttle_time_ms = response.error_code = 0
+    response.session_id = session_id
+    response.responses = topics
+    response.node_endpoints = endpoints
+    return response

@@ -22,13 +22,11 @@ from typing import TYPE_CHECKING
 
 import attrs
 
-from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.api.produce_response import (
     BatchIndexAndErrorMessage,
-    LeaderIdAndEpoch,
     PartitionProduceResponse,
     ProduceResponse,
-    TopicProduceResponse,
 )
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, INT64_MAX, SEGMENT_BYTES_MIN
@@ -42,6 +40,14 @@ from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
+from rafka.core.node.requests.produce_messages import (
+    accepted,
+    partition_data,
+    produce_request,
+    produce_response,
+    topic_data,
+    topic_results,
+)
 from rafka.core.node.validation.backlog import Backlog
 from rafka.core.node.validation.validator import IDS_FROM, Validated, Validator
 from rafka.core.plain_produce import PLAIN_FROM, PRODUCE, Acknowledge, PlainProduce
@@ -326,7 +332,7 @@ class ProduceHandler:
         batches = iter(validated)
         request = event.body
         assert isinstance(request, ProduceRequest)
-        response = ProduceResponse()
+        response = produce_response([])
         parked = DelayedProduce(event.conn, event.correlation, response, request.acks)
         parked.is_hinted = event.api_version >= HINTS_FROM
         refusal = None if -1 <= request.acks <= 1 else _ACKS
@@ -335,7 +341,7 @@ class ProduceHandler:
             found = self.partitions.by_id(topic.topic_id) if by_id else self.partitions.by_name(topic.name)
             results = []
             for data in topic.partition_data:
-                result = _accepted(data.index)
+                result = accepted(data.index)
                 results.append(result)
                 batch = next(batches)
                 partition = None if found is None else found.get(data.index)
@@ -348,9 +354,7 @@ class ProduceHandler:
                 else:
                     name = topic.topic_id if by_id else topic.name
                     self._fail(result, self.hints.refusal(name, data.index))
-            response.responses.append(
-                TopicProduceResponse(name=topic.name, topic_id=topic.topic_id, partition_responses=results)
-            )
+            response.responses.append(topic_results(topic.name, topic.topic_id, results))
         if request.acks == 0:
             self._answer_nothing(event, response)
         elif parked.missing:
@@ -394,14 +398,10 @@ class ProduceHandler:
     def refuse_together(self, cohort: Cohort, code: ErrorCode) -> None:
         """Answer every request of a cohort, which is not parked any more, with an error."""
         for one in cohort.members:
-            result = _accepted(one.head.index)
+            result = accepted(one.head.index)
             self._fail(result, code, cohort.partition)
-            topic = TopicProduceResponse(
-                name=one.head.topic, topic_id=one.head.topic_id, partition_responses=[result]
-            )
-            refused = DelayedProduce(
-                one.conn, one.correlation, ProduceResponse(responses=[topic]), one.head.acks
-            )
+            response = produce_response([topic_results(one.head.topic, one.head.topic_id, [result])])
+            refused = DelayedProduce(one.conn, one.correlation, response, one.head.acks)
             refused.is_hinted = one.head.api_version >= HINTS_FROM
             self._reply(refused)
 
@@ -540,9 +540,8 @@ def requested(one: PlainProduce) -> Requested:
     """Convert a plain produce into a general request."""
     head = one.head
     assert head.api_version >= PLAIN_FROM
-    data = PartitionProduceData(index=head.index, records=one.records)
-    topic = TopicProduceData(name=head.topic, topic_id=head.topic_id, partition_data=[data])
-    body = ProduceRequest(acks=head.acks, timeout_ms=head.timeout_ms, topic_data=[topic])
+    topic = topic_data(head.topic, head.topic_id, [partition_data(head.index, one.records)])
+    body = produce_request(None, head.acks, head.timeout_ms, [topic])
     return Requested(one.conn, one.correlation, PRODUCE, head.api_version, head.client_id, body)
 
 
@@ -582,18 +581,3 @@ def _awaits_disk(partition: Partition, acks: int) -> bool:
     leading, log = partition.leading, partition.log
     is_alone = leading is None or (partition.replicas == 1 and leading.has_enough)
     return (acks == 1 or is_alone) and log.durable_offset < log.log_end_offset
-
-
-_NO_LEADER = LeaderIdAndEpoch()
-
-
-def _accepted(index: int) -> PartitionProduceResponse:
-    """Build a successful partition response slot by slot, at half the cost of the constructor."""
-    result = object.__new__(PartitionProduceResponse)
-    result.index = index
-    result.error_code = result.base_offset = 0
-    result.log_append_time_ms = result.log_start_offset = -1
-    result.record_errors = []
-    result.error_message = None
-    result.current_leader = _NO_LEADER
-    return result

@@ -76,6 +76,9 @@ class TransactionVerifier:
 
     def verify(self, write: Verification, now: Now) -> None:
         """Call a write's waiter, at once if its transaction is already open in all its partitions."""
+        if write.transactional_id not in self._queues and self._is_open(write):
+            write.waiter.verified({}, now)
+            return
         queue = self._queues.setdefault(write.transactional_id, deque())
         queue.append(write)
         if len(queue) == 1:
@@ -119,6 +122,9 @@ class TransactionVerifier:
             if code is not ErrorCode.NONE:
                 errors[partition] = code or UNVERIFIED
         write.waiter.verified(errors, now)
+
+    def _is_open(self, write: Verification) -> bool:
+        return all(self._known(one, write.producer) is ErrorCode.NONE for one in write.partitions)
 
     def _known(self, partition: Partition, producer: ProducerIdAndEpoch) -> ErrorCode | None:
         """Return the verdict that needs no coordinator, if there is one."""
