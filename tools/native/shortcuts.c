@@ -142,6 +142,7 @@ static int is_bare_new(PyObject *name, PyObject *const *args, Py_ssize_t count, 
 }
 
 typedef PyObject *(*FastMethod)(PyObject *, PyObject *const *, Py_ssize_t, PyObject *);
+typedef PyObject *(*PositionalMethod)(PyObject *, PyObject *const *, Py_ssize_t);
 
 PyObject *rafka_call_method(PyObject *name, PyObject *const *args, size_t nargsf, PyObject *kwnames) {
     const Meaning *meaning = meaning_of(Py_TYPE(args[0]), name);
@@ -150,6 +151,8 @@ PyObject *rafka_call_method(PyObject *name, PyObject *const *args, size_t nargsf
         PyMethodDef *method = meaning->c_method;
         if (method->ml_flags == (METH_FASTCALL | METH_KEYWORDS))
             return ((FastMethod)(void (*)(void))method->ml_meth)(args[0], args + 1, count - 1, kwnames);
+        if (!kwnames && method->ml_flags == METH_FASTCALL)
+            return ((PositionalMethod)(void (*)(void))method->ml_meth)(args[0], args + 1, count - 1);
         if (!kwnames && count <= 2 && method->ml_flags == (count == 2 ? METH_O : METH_NOARGS))
             return method->ml_meth(args[0], count == 2 ? args[1] : NULL);
     } else if (meaning->kind == METHOD) {
@@ -182,12 +185,6 @@ static Py_NO_INLINE PyObject *construct(PyTypeObject *type, PyObject *const *arg
     return self;
 }
 
-PyObject *rafka_call(PyObject *callable, PyObject *const *args, size_t nargsf, PyObject *kwnames) {
-    if (Py_IS_TYPE(callable, &PyType_Type) && ((PyTypeObject *)callable)->tp_new == PyBaseObject_Type.tp_new)
-        return construct((PyTypeObject *)callable, args, nargsf, kwnames);
-    return PyObject_Vectorcall(callable, args, nargsf, kwnames);
-}
-
 /* Return a memoryview's buffer if it is a row of bytes, otherwise NULL. */
 Py_buffer *rafka_bytes_of_view(PyObject *object) {
     PyMemoryViewObject *view = (PyMemoryViewObject *)object;
@@ -197,6 +194,27 @@ Py_buffer *rafka_bytes_of_view(PyObject *object) {
     Py_buffer *buffer = &view->view;
     int is_row = buffer->ndim == 1 && buffer->strides[0] == 1 && !buffer->suboffsets;
     return is_row && buffer->format[0] == 'B' && !buffer->format[1] ? buffer : NULL;
+}
+
+/* Call a built-in class. `memoryview(view)`, `bytes(view)` and `str(view, "utf-8")` need no parser of arguments. */
+static Py_NO_INLINE PyObject *convert(PyTypeObject *type, PyObject *const *args, size_t nargsf, PyObject *kwnames) {
+    static PyObject *utf_8;
+    Py_ssize_t count = PyVectorcall_NARGS(nargsf);
+    Py_buffer *buffer = count && !kwnames ? rafka_bytes_of_view(args[0]) : NULL;
+    if (buffer && count == 1 && type == &PyMemoryView_Type)
+        return PyMemoryView_FromObject(args[0]);
+    if (buffer && count == 1 && type == &PyBytes_Type)
+        return PyBytes_FromStringAndSize(buffer->buf, buffer->len);
+    if (buffer && count == 2 && type == &PyUnicode_Type && args[1] == interned(&utf_8, "utf-8"))
+        return PyUnicode_DecodeUTF8(buffer->buf, buffer->len, NULL);
+    return PyObject_Vectorcall((PyObject *)type, args, nargsf, kwnames);
+}
+
+PyObject *rafka_call(PyObject *callable, PyObject *const *args, size_t nargsf, PyObject *kwnames) {
+    if (!Py_IS_TYPE(callable, &PyType_Type))
+        return PyObject_Vectorcall(callable, args, nargsf, kwnames);
+    PyTypeObject *type = (PyTypeObject *)callable;
+    return (type->tp_new == PyBaseObject_Type.tp_new ? construct : convert)(type, args, nargsf, kwnames);
 }
 
 /* Return an index, or `absent` for None; -1 for a negative or unusual one. */

@@ -42,10 +42,10 @@ _FLEXIBLE_HEAD = Struct(">hi")
 _FIXED_HEAD = Struct(">hii")
 _FIXED_PARTITION = Struct(">ii")
 _NUMBERS = Struct(">ihqqq")
+_FIXED_RESULT = Struct(">ihqqqih")
+_FLEXIBLE_RESULT = Struct(">ihqqqBBB")
+"""A partition's numbers, its empty array of record errors, its null message and, if flexible, its empty tags."""
 _FLEXIBLE_END = Struct(">iB")
-_FIXED_NO_ERRORS = b"\0\0\0\0\xff\xff"
-_FLEXIBLE_NO_ERRORS = b"\x01\0\0"
-"""An empty array of record errors, a null message and, in flexible versions, no tags."""
 
 
 def decode_request(version: int, body: memoryview) -> ProduceRequest:
@@ -173,15 +173,13 @@ def encode_response(version: int, response: ProduceResponse) -> list[Piece]:
 
 def _written(version: int, response: ProduceResponse) -> bytes:
     is_flexible = version >= FLEXIBLE_FROM
-    no_errors = _FLEXIBLE_NO_ERRORS if is_flexible else _FIXED_NO_ERRORS if version == _ERRORS_FROM else b""
     parts = [_count(version, len(response.responses))]
     for topic in response.responses:
         results = topic.partition_responses
         parts.append(_name_or_id(version, topic))
         parts.append(_count(version, len(results)))
         for result in results:
-            parts.append(_numbers(result))
-            parts.append(no_errors)
+            parts.append(_result(version, result))  # noqa: PERF401  # compiled, this saves a list
         if is_flexible:
             parts.append(b"\0")
     throttle_ms = response.throttle_time_ms
@@ -199,7 +197,7 @@ def _name_or_id(version: int, topic: TopicProduceResponse) -> bytes:
     return (_compact(len(name)) if version >= FLEXIBLE_FROM else length) + name
 
 
-def _numbers(result: PartitionProduceResponse) -> bytes:
+def _result(version: int, result: PartitionProduceResponse) -> bytes:
     leader = result.current_leader
     if (
         result.record_errors
@@ -208,13 +206,13 @@ def _numbers(result: PartitionProduceResponse) -> bytes:
         or leader.leader_epoch != -1
     ):
         raise ValueError("more than numbers")
-    return _NUMBERS.pack(
-        result.index,
-        result.error_code,
-        result.base_offset,
-        result.log_append_time_ms,
-        result.log_start_offset,
-    )
+    index, code, offset = result.index, result.error_code, result.base_offset
+    time_ms, start = result.log_append_time_ms, result.log_start_offset
+    if version >= FLEXIBLE_FROM:
+        return _FLEXIBLE_RESULT.pack(index, code, offset, time_ms, start, 1, 0, 0)
+    if version == _ERRORS_FROM:
+        return _FIXED_RESULT.pack(index, code, offset, time_ms, start, 0, -1)
+    return _NUMBERS.pack(index, code, offset, time_ms, start)
 
 
 def _count(version: int, count: int) -> bytes:

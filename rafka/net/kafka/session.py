@@ -43,8 +43,8 @@ _JOIN_BYTES = 1 << 10
 
 Decoder = Callable[[int, memoryview], Message]
 """From a version and a request's body to the request."""
-Encoder = Callable[[int, Message], Sequence[Piece]]
-"""From a version and a response to the pieces of its body."""
+Encoder = Callable[[int, Message], list[Piece]]
+"""From a version and a response to a new list with the pieces of its body."""
 
 
 class Authenticator(Protocol):
@@ -408,24 +408,24 @@ def _framed(slot: _Slot | _PlainSlot, body: object) -> list[Piece]:
         assert isinstance(body, bytes), "an answer is a message, a bare SASL message or None"
         return [frame_of(body)]
     dialect = slot.dialect
-    head = dialect.head
     if dialect.encode is None:
+        head = dialect.head
         out = bytearray(head.size)
         codec(body.__class__, dialect.version).encode(body, out)
         head.pack_into(out, 0, len(out) - SIZE.size, slot.correlation_id, *dialect.head_tags)
         return [out]
     pieces = dialect.encode(dialect.version, body)
-    size = head.size - SIZE.size
+    size = 0
     for piece in pieces:
         size += piece.length if isinstance(piece, FileSlice) else len(piece)
     first = pieces[0]
     assert not isinstance(first, FileSlice), "a body begins with bytes"
-    answer: list[Piece] = [
-        _ANSWER.pack(size, slot.correlation_id) + (b"\0" if dialect.head_tags else b"") + first
-    ]
-    if len(pieces) > 1:
-        answer += pieces[1:]
-    return answer
+    if dialect.head_tags:
+        prefix = _TAGGED_ANSWER.pack(size + _TAGGED_ANSWER.size - SIZE.size, slot.correlation_id, 0)
+    else:
+        prefix = _ANSWER.pack(size + _ANSWER.size - SIZE.size, slot.correlation_id)
+    pieces[0] = prefix + first
+    return pieces
 
 
 def _join(pieces: list[Piece], small: int) -> None:

@@ -87,6 +87,21 @@ def test_compaction_of_a_large_batch():
     assert_short_turns(costs)
 
 
+def test_a_batch_that_wakes_many_consumers():
+    topic = Topic(record_validation="header")
+    topic.write(b"first")
+    consumers = [topic.world.connect() for _ in range(450)]
+    for consumer in consumers:
+        consumer.send(topic.want((0, 1), max_wait_ms=60_000))
+    topic.world.run()
+    with counted() as costs:
+        topic.write(b"second")
+    for consumer in consumers:
+        assert [values(rows(one)[0]) for one in consumer.answers().values()] == [[b"second"]]
+    assert costs.total > TURN_BYTECODES
+    assert_short_turns(costs)
+
+
 # ---- work that is done in one turn, and the size up to which that turn is short --------------------
 
 SAMPLE = 50

@@ -16,7 +16,7 @@ outside the ISR gets no records while its quota is spent (`replication/throttle.
 
 A fetch that finds less than `min_bytes` and no error waits on all its partitions. A partition that was already missing
 on arrival does not end the wait, or a consumer of a deleted topic would spin. A partition that changes marks its
-fetches, and marked fetches are retried once per turn.
+fetches, and marked fetches are retried at the end of the turn.
 
 A follower with a parked fetch cannot add a partition that this broker has since begun to lead, and nothing is committed
 there until it does. So for AWAITED_NS after such a change its fetches wait at most SOON_NS.
@@ -27,6 +27,7 @@ Sources: KIP-73, KIP-74, KIP-227, KIP-320, KIP-392, KIP-516, KIP-595; Kafka's `R
 
 from collections import Counter
 from collections.abc import Iterable
+from itertools import islice
 from typing import TYPE_CHECKING
 
 import attrs
@@ -64,7 +65,7 @@ from rafka.core.replication.idle_partitions import IdlePartition
 from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.replication.throttle import Throttle
 from rafka.core.script import StartedScript, run
-from rafka.core.types import ConnId, Now, Ticket, Uuid
+from rafka.core.types import ConnId, MonoNs, Now, Ticket, Uuid
 
 if TYPE_CHECKING:
     from rafka.core.node.requests.replica_selector import RackAwareSelector
@@ -78,6 +79,8 @@ REPLICA_STATE_FROM = 15
 HINTS_FROM = 16
 AWAITED_NS = 1_000_000_000
 SOON_NS = 20_000_000
+RETRIES_MAX = 100
+"""For one `tick`. A turn has at most two: the node's and an alarm."""
 STORAGE_ERROR_FROM = 6
 """Clients of older versions do not know the code, and look for another leader instead."""
 
@@ -207,14 +210,18 @@ class FetchHandler:
                 self._marked[parked.ticket] = None
 
     def tick(self, now: Now) -> None:
-        """Retry the marked fetches."""
-        while self._marked:
-            marked, self._marked = self._marked, {}
-            for ticket in marked:
+        """Retry the marked fetches, oldest mark first. Those beyond RETRIES_MAX follow in the next turns."""
+        left = RETRIES_MAX
+        while self._marked and left:
+            for ticket in list(islice(self._marked, left)):
+                left -= 1
+                del self._marked[ticket]
                 fetch = self.purgatory.find(ticket)
                 if isinstance(fetch, DelayedFetch):
                     self._unpark(fetch)
                     self._try_complete(fetch, now)
+        if self._marked:
+            self.out.alarms.set(self.tick, MonoNs(0))
 
     def _found(
         self, lookup: tuple[DelayedFetch, SessionKey], place: BatchLocation | ErrorCode, now: Now

@@ -29,7 +29,7 @@ from rafka.core.api.produce_response import (
     ProduceResponse,
 )
 from rafka.core.client_identity import ClientIdentity
-from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, INT64_MAX, SEGMENT_BYTES_MIN
+from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, INT64_MAX, SEGMENT_BYTES_MIN, LogConfig
 from rafka.core.effects import Close, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
@@ -212,13 +212,13 @@ class ProduceHandler:
         """
         view = one.records
         size_bytes = len(view)
-        if size_bytes < HEADER_BYTES:
+        log = partition.log
+        config = log.config
+        if size_bytes < HEADER_BYTES or not _stores_unread(config):
             return False
         base, length, _, magic, crc, attributes, delta, earliest, latest, producer, _, sequence, count = (
             fields(view)
         )
-        log = partition.log
-        config = log.config
         if not (
             magic == MAGIC
             and length + LENGTH_OVERHEAD == size_bytes <= config.max_message_bytes
@@ -228,12 +228,7 @@ class ProduceHandler:
             and 0 < count == delta + 1
             and latest - now.wall <= config.message_timestamp_after_max_ms
             and (earliest == latest or (earliest < latest and count > 1))
-            and config.message_timestamp_before_max_ms == INT64_MAX
             and (not attributes or config.max_decompressed_message_bytes == DECOMPRESSED_BYTES_MAX)
-            and config.record_validation != "full"
-            and config.compression_type == "producer"
-            and config.message_timestamp_type == "CreateTime"
-            and not config.cleanup_compact
             and summed(view[CRC_STARTS:], 0) == crc
         ):
             return False
@@ -436,9 +431,8 @@ class ProduceHandler:
         now: Now,
         part: PartitionAppend,
     ) -> None:
-        result, request = part.result, event.body
-        assert isinstance(request, ProduceRequest)
-        batch = _accept(partition, validated, event, now)
+        result, request = part.result, part.request
+        batch = _accept(partition, validated, event.client_id, request.acks, now)
         if isinstance(batch, BatchRejection):
             self._refuse(result, batch, None if validated[1] is None else partition)
             return
@@ -473,7 +467,7 @@ class ProduceHandler:
         if header.attributes & LOG_APPEND_TIME:
             result.log_append_time_ms = header.max_timestamp
         if not is_committed:
-            part.request.expect(part)
+            request.expect(part)
             partition.lines[request.acks].wait(log.log_end_offset, part)
 
     def _refuse_sequence(self, part: PartitionAppend, verdict: ErrorCode, event: Requested, now: Now) -> None:
@@ -545,18 +539,29 @@ def requested(one: PlainProduce) -> Requested:
     return Requested(one.conn, one.correlation, PRODUCE, head.api_version, head.client_id, body)
 
 
-def _accept(partition: Partition, validated: Validated, event: Requested, now: Now) -> Batch | BatchRejection:
+def _stores_unread(config: LogConfig) -> bool:
+    """Return whether a topic may store a batch as it came, without reading its records."""
+    return (
+        config.message_timestamp_type == "CreateTime"
+        and config.compression_type == "producer"
+        and config.record_validation != "full"
+        and config.message_timestamp_before_max_ms == INT64_MAX
+        and not config.cleanup_compact
+    )
+
+
+def _accept(
+    partition: Partition, validated: Validated, client_id: str | None, acks: int, now: Now
+) -> Batch | BatchRejection:
     """Apply the rules that depend on the moment of the append, which may be some turns after validation."""
-    request = event.body
-    assert isinstance(request, ProduceRequest)
     if partition.topic in INTERNAL_TOPICS and (
-        event.client_id != ADMIN_CLIENT_ID or partition.topic == AUDIT_TOPIC
+        client_id != ADMIN_CLIENT_ID or partition.topic == AUDIT_TOPIC
     ):
         return BatchRejection(ErrorCode.INVALID_TOPIC_EXCEPTION, "clients may not write to an internal topic")
     validated_for, header, batch = validated
     if header is None:
         return batch
-    refusal = partition.append_refusal(acks=request.acks, now=now)
+    refusal = partition.append_refusal(acks=acks, now=now)
     if refusal is not None or validated_for is not partition:
         partition.log.producers.refused(header, now.wall)
         return BatchRejection(refusal or ErrorCode.NOT_LEADER_OR_FOLLOWER, "")
