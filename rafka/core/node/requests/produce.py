@@ -22,16 +22,14 @@ from typing import TYPE_CHECKING
 
 import attrs
 
-from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.api.produce_response import (
     BatchIndexAndErrorMessage,
-    LeaderIdAndEpoch,
     PartitionProduceResponse,
     ProduceResponse,
-    TopicProduceResponse,
 )
 from rafka.core.client_identity import ClientIdentity
-from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, INT64_MAX, SEGMENT_BYTES_MIN
+from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, INT64_MAX, SEGMENT_BYTES_MIN, LogConfig
 from rafka.core.effects import Close, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
@@ -42,6 +40,14 @@ from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
+from rafka.core.node.requests.produce_messages import (
+    accepted,
+    partition_data,
+    produce_request,
+    produce_response,
+    topic_data,
+    topic_results,
+)
 from rafka.core.node.validation.backlog import Backlog
 from rafka.core.node.validation.validator import IDS_FROM, Validated, Validator
 from rafka.core.plain_produce import PLAIN_FROM, PRODUCE, Acknowledge, PlainProduce
@@ -206,13 +212,13 @@ class ProduceHandler:
         """
         view = one.records
         size_bytes = len(view)
-        if size_bytes < HEADER_BYTES:
+        log = partition.log
+        config = log.config
+        if size_bytes < HEADER_BYTES or not _stores_unread(config):
             return False
         base, length, _, magic, crc, attributes, delta, earliest, latest, producer, _, sequence, count = (
             fields(view)
         )
-        log = partition.log
-        config = log.config
         if not (
             magic == MAGIC
             and length + LENGTH_OVERHEAD == size_bytes <= config.max_message_bytes
@@ -222,12 +228,7 @@ class ProduceHandler:
             and 0 < count == delta + 1
             and latest - now.wall <= config.message_timestamp_after_max_ms
             and (earliest == latest or (earliest < latest and count > 1))
-            and config.message_timestamp_before_max_ms == INT64_MAX
             and (not attributes or config.max_decompressed_message_bytes == DECOMPRESSED_BYTES_MAX)
-            and config.record_validation != "full"
-            and config.compression_type == "producer"
-            and config.message_timestamp_type == "CreateTime"
-            and not config.cleanup_compact
             and summed(view[CRC_STARTS:], 0) == crc
         ):
             return False
@@ -326,7 +327,7 @@ class ProduceHandler:
         batches = iter(validated)
         request = event.body
         assert isinstance(request, ProduceRequest)
-        response = ProduceResponse()
+        response = produce_response([])
         parked = DelayedProduce(event.conn, event.correlation, response, request.acks)
         parked.is_hinted = event.api_version >= HINTS_FROM
         refusal = None if -1 <= request.acks <= 1 else _ACKS
@@ -335,7 +336,7 @@ class ProduceHandler:
             found = self.partitions.by_id(topic.topic_id) if by_id else self.partitions.by_name(topic.name)
             results = []
             for data in topic.partition_data:
-                result = _accepted(data.index)
+                result = accepted(data.index)
                 results.append(result)
                 batch = next(batches)
                 partition = None if found is None else found.get(data.index)
@@ -348,9 +349,7 @@ class ProduceHandler:
                 else:
                     name = topic.topic_id if by_id else topic.name
                     self._fail(result, self.hints.refusal(name, data.index))
-            response.responses.append(
-                TopicProduceResponse(name=topic.name, topic_id=topic.topic_id, partition_responses=results)
-            )
+            response.responses.append(topic_results(topic.name, topic.topic_id, results))
         if request.acks == 0:
             self._answer_nothing(event, response)
         elif parked.missing:
@@ -394,14 +393,10 @@ class ProduceHandler:
     def refuse_together(self, cohort: Cohort, code: ErrorCode) -> None:
         """Answer every request of a cohort, which is not parked any more, with an error."""
         for one in cohort.members:
-            result = _accepted(one.head.index)
+            result = accepted(one.head.index)
             self._fail(result, code, cohort.partition)
-            topic = TopicProduceResponse(
-                name=one.head.topic, topic_id=one.head.topic_id, partition_responses=[result]
-            )
-            refused = DelayedProduce(
-                one.conn, one.correlation, ProduceResponse(responses=[topic]), one.head.acks
-            )
+            response = produce_response([topic_results(one.head.topic, one.head.topic_id, [result])])
+            refused = DelayedProduce(one.conn, one.correlation, response, one.head.acks)
             refused.is_hinted = one.head.api_version >= HINTS_FROM
             self._reply(refused)
 
@@ -436,9 +431,8 @@ class ProduceHandler:
         now: Now,
         part: PartitionAppend,
     ) -> None:
-        result, request = part.result, event.body
-        assert isinstance(request, ProduceRequest)
-        batch = _accept(partition, validated, event, now)
+        result, request = part.result, part.request
+        batch = _accept(partition, validated, event.client_id, request.acks, now)
         if isinstance(batch, BatchRejection):
             self._refuse(result, batch, None if validated[1] is None else partition)
             return
@@ -473,7 +467,7 @@ class ProduceHandler:
         if header.attributes & LOG_APPEND_TIME:
             result.log_append_time_ms = header.max_timestamp
         if not is_committed:
-            part.request.expect(part)
+            request.expect(part)
             partition.lines[request.acks].wait(log.log_end_offset, part)
 
     def _refuse_sequence(self, part: PartitionAppend, verdict: ErrorCode, event: Requested, now: Now) -> None:
@@ -540,24 +534,34 @@ def requested(one: PlainProduce) -> Requested:
     """Convert a plain produce into a general request."""
     head = one.head
     assert head.api_version >= PLAIN_FROM
-    data = PartitionProduceData(index=head.index, records=one.records)
-    topic = TopicProduceData(name=head.topic, topic_id=head.topic_id, partition_data=[data])
-    body = ProduceRequest(acks=head.acks, timeout_ms=head.timeout_ms, topic_data=[topic])
+    topic = topic_data(head.topic, head.topic_id, [partition_data(head.index, one.records)])
+    body = produce_request(None, head.acks, head.timeout_ms, [topic])
     return Requested(one.conn, one.correlation, PRODUCE, head.api_version, head.client_id, body)
 
 
-def _accept(partition: Partition, validated: Validated, event: Requested, now: Now) -> Batch | BatchRejection:
+def _stores_unread(config: LogConfig) -> bool:
+    """Return whether a topic may store a batch as it came, without reading its records."""
+    return (
+        config.message_timestamp_type == "CreateTime"
+        and config.compression_type == "producer"
+        and config.record_validation != "full"
+        and config.message_timestamp_before_max_ms == INT64_MAX
+        and not config.cleanup_compact
+    )
+
+
+def _accept(
+    partition: Partition, validated: Validated, client_id: str | None, acks: int, now: Now
+) -> Batch | BatchRejection:
     """Apply the rules that depend on the moment of the append, which may be some turns after validation."""
-    request = event.body
-    assert isinstance(request, ProduceRequest)
     if partition.topic in INTERNAL_TOPICS and (
-        event.client_id != ADMIN_CLIENT_ID or partition.topic == AUDIT_TOPIC
+        client_id != ADMIN_CLIENT_ID or partition.topic == AUDIT_TOPIC
     ):
         return BatchRejection(ErrorCode.INVALID_TOPIC_EXCEPTION, "clients may not write to an internal topic")
     validated_for, header, batch = validated
     if header is None:
         return batch
-    refusal = partition.append_refusal(acks=request.acks, now=now)
+    refusal = partition.append_refusal(acks=acks, now=now)
     if refusal is not None or validated_for is not partition:
         partition.log.producers.refused(header, now.wall)
         return BatchRejection(refusal or ErrorCode.NOT_LEADER_OR_FOLLOWER, "")
@@ -582,18 +586,3 @@ def _awaits_disk(partition: Partition, acks: int) -> bool:
     leading, log = partition.leading, partition.log
     is_alone = leading is None or (partition.replicas == 1 and leading.has_enough)
     return (acks == 1 or is_alone) and log.durable_offset < log.log_end_offset
-
-
-_NO_LEADER = LeaderIdAndEpoch()
-
-
-def _accepted(index: int) -> PartitionProduceResponse:
-    """Build a successful partition response slot by slot, at half the cost of the constructor."""
-    result = object.__new__(PartitionProduceResponse)
-    result.index = index
-    result.error_code = result.base_offset = 0
-    result.log_append_time_ms = result.log_start_offset = -1
-    result.record_errors = []
-    result.error_message = None
-    result.current_leader = _NO_LEADER
-    return result
