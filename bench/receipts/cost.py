@@ -17,7 +17,6 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from rafka.client.receipts.requests import proof_request
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.config import LogConfig
@@ -27,6 +26,7 @@ from rafka.core.receipts import checkpoint
 from rafka.core.receipts.documents import ProofKind
 from rafka.core.receipts.kept_hashes import KeptHashes
 from rafka.core.receipts.merkle import inclusion_spans
+from rafka.core.receipts.requests import proof_request
 from rafka.core.record.builder import build_batch
 from rafka.io.storage.script_runner import ReadWriteRunner
 from rafka.net.kafka.session import request_bytes

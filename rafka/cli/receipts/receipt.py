@@ -8,9 +8,10 @@ from rafka.cli.network.scripts import perform
 from rafka.cli.options import suggested, with_broker
 from rafka.cli.receipts.files import DOCUMENT_FILE, head_in, read_document
 from rafka.cli.terminal.output import show_json
-from rafka.client.receipts.requests import fetch_document, proof_request
+from rafka.client.receipts.requests import fetch_document
 from rafka.core.errors import RafkaError
 from rafka.core.receipts.documents import ProofDocument, ProofKind
+from rafka.core.receipts.requests import proof_request
 
 _NUMBER = click.IntRange(0, (1 << 63) - 1)
 
@@ -65,9 +66,10 @@ def receipt(  # noqa: PLR0913 – the command's options
         raise click.UsageError("give TOPIC and PARTITION, as in `rafka receipt orders 0 --head`")
     earlier = None if extends is None else head_in(read_document(extends), extends)
     kinds = {ProofKind.KEYS: wants_keys, ProofKind.HEAD: wants_head, ProofKind.CONSISTENCY: earlier}
+    place = None if topic is None or partition is None else (topic, partition)
     request = proof_request(
         next((kind for kind, is_wanted in kinds.items() if is_wanted), ProofKind.RECEIPT),
-        (topic or "", partition or 0),
+        place,
         offset=-1 if offset is None else offset,
         size=-1 if size is None else size,
         from_size=-1 if earlier is None else earlier["size"],
@@ -75,9 +77,7 @@ def receipt(  # noqa: PLR0913 – the command's options
     )
     with ConnectionPool(bootstrap, [] if topic is None else [topic]) as cluster:
         if earlier is not None:
-            head = perform(
-                cluster, fetch_document, proof_request(ProofKind.HEAD, (topic or "", partition or 0))
-            )
+            head = perform(cluster, fetch_document, proof_request(ProofKind.HEAD, place))
             _check_same_tree(earlier, head)
         show_json(perform(cluster, fetch_document, request))
 

@@ -6,7 +6,6 @@ from typing import Any, Final
 
 from rafka.client.consumer.completed_fetch import records_from
 from rafka.client.receipts import parse_document, trusted_keys
-from rafka.client.receipts.requests import proof_request
 from rafka.core.api.alter_partition_reassignments_request import (
     AlterPartitionReassignmentsRequest,
     ReassignablePartition,
@@ -32,6 +31,7 @@ from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.image import TOPIC
 from rafka.core.receipts.documents import ProofKind
+from rafka.core.receipts.requests import proof_request
 from rafka.core.record.builder import Record, build_batch
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
 from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript, WorkloadSubscript
@@ -183,7 +183,8 @@ class ReceiptWorkload:
 
     def _ask(self, route: BrokerRoute, topic: str, kind: ProofKind, **fields: Any) -> WorkloadSubscript:
         """Return a document, or the code of the refusal."""
-        response = yield from route.ask(proof_request(kind, (topic, 0), wait_ms=_WAIT_MS, **fields))
+        place = None if kind is ProofKind.KEYS else (topic, 0)
+        response = yield from route.ask(proof_request(kind, place, wait_ms=_WAIT_MS, **fields))
         if not response:
             return ErrorCode.NETWORK_EXCEPTION
         if response.proof:

@@ -2,12 +2,13 @@
 
 from rafka.client.errors import BrokerError
 from rafka.client.network.discovery import fetch_metadata
-from rafka.client.receipts.requests import fetch_document, proof_request
+from rafka.client.receipts.requests import fetch_document
 from rafka.client.script import Steps, persist
 from rafka.core.api.describe_producers_request import DescribeProducersRequest
 from rafka.core.config.log import INT64_MAX
 from rafka.core.errors import ErrorCode
 from rafka.core.receipts.documents import ProofKind
+from rafka.core.receipts.requests import proof_request
 from rafka.web.errors import HttpError
 from rafka.web.json_api import JsonObject, integer
 from rafka.web.rest.call import RestCall

@@ -11,13 +11,14 @@ from rafka.core.errors import ErrorCode
 from rafka.core.machine import bind
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.receipts.documents import ProofKind
+from rafka.core.receipts.requests import proof_request
 from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.hashing import record_hash
 from rafka.core.record.reader import Headers
 from rafka.net.native.arguments import Arguments, HashedPosition, PartitionName, text_of
 from rafka.net.native.commands.command import CommandContext, NativeCommand
-from rafka.net.native.commands.proofs import document_of, proof_request
+from rafka.net.native.commands.proofs import PROOF_WAIT_MS, document_of
 from rafka.net.native.commands.reading import LogReader
 from rafka.net.native.plain_append import AppendRun, PlainAppender
 from rafka.net.native.refusals import Refused, check, only
@@ -109,8 +110,7 @@ class AppendCommand(NativeCommand):
         digits = record_hash(last, time, record.key, record.value, record.headers).hex()
         outcome = f"OK [APPENDED {first} {last} {time} {digits}]"
         if self._wants_receipt:
-            request = proof_request(ProofKind.RECEIPT, self._partition)
-            request.proof_offset = last
+            request = proof_request(ProofKind.RECEIPT, self._partition, offset=last, wait_ms=PROOF_WAIT_MS)
             self.ask(request, bind(self._proved, outcome))
         else:
             self.complete(outcome)

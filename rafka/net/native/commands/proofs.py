@@ -1,19 +1,19 @@
 """HEAD, PROVE, CONSIST and KEYS, which pass on the node's signed documents."""
 
-from rafka.core.api.describe_producers_request import DescribeProducersRequest, TopicRequest
+from typing import Final
+
+from rafka.core.api.describe_producers_request import DescribeProducersRequest
 from rafka.core.api.describe_producers_response import DescribeProducersResponse
 from rafka.core.config.setting import INT64_MAX
 from rafka.core.receipts.documents import ProofKind
+from rafka.core.receipts.requests import proof_request
 from rafka.net.native.arguments import Arguments, PartitionName
 from rafka.net.native.commands.command import NativeCommand
 from rafka.net.native.refusals import MOVED, Refused, check, only
 from rafka.net.native.syntax import string
 
-
-def proof_request(kind: ProofKind, partition: PartitionName) -> DescribeProducersRequest:
-    """Return the request for a document of a partition."""
-    topic = TopicRequest(name=partition.topic, partition_indexes=[partition.number])
-    return DescribeProducersRequest(topics=[topic], proof_kind=kind)
+PROOF_WAIT_MS: Final = 10_000
+"""How long a command waits for its record's commit, and for the end of its transaction."""
 
 
 def document_of(response: DescribeProducersResponse) -> bytes:
@@ -31,7 +31,7 @@ def document_of(response: DescribeProducersResponse) -> bytes:
 class _ProofCommand(NativeCommand):
     def request(self, request: DescribeProducersRequest, arguments: Arguments) -> None:
         arguments.end()
-        self._request = request
+        self._request, request.proof_wait_ms = request, PROOF_WAIT_MS
         self.ask(request, self._answered)
 
     def _answered(self, response: DescribeProducersResponse) -> None:
@@ -82,4 +82,4 @@ class KeysCommand(_ProofCommand):
     usage = "KEYS"
 
     def start(self, arguments: Arguments) -> None:
-        self.request(DescribeProducersRequest(proof_kind=ProofKind.KEYS), arguments)
+        self.request(proof_request(ProofKind.KEYS), arguments)

@@ -1,14 +1,14 @@
 """What the tests of receipts ask of a broker in memory."""
 
 from rafka.client.receipts import parse_document, trusted_keys, verify_receipt
-from rafka.client.receipts.requests import proof_request
 from rafka.core.errors import ErrorCode
 from rafka.core.receipts.documents import ProofKind
+from rafka.core.receipts.requests import proof_request
 
 
 def ask(client, kind, topic="t", **fields):
     """Return a document, or the code and the message of the refusal."""
-    correlation = client.send(proof_request(kind, (topic, 0), **fields))
+    correlation = client.send(proof_request(kind, None if kind is ProofKind.KEYS else (topic, 0), **fields))
     for _ in range(400):
         client.world.run()
         if response := client.answers().get(correlation):

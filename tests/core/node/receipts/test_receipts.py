@@ -6,7 +6,6 @@ from random import Random
 import pytest
 
 from rafka.client.receipts import verify_consistency
-from rafka.client.receipts.requests import proof_request
 from rafka.core.api.delete_records_request import (
     DeleteRecordsPartition,
     DeleteRecordsRequest,
@@ -16,6 +15,7 @@ from rafka.core.api.delete_topics_request import DeleteTopicsRequest
 from rafka.core.effects import SECRET_FILE, Sync
 from rafka.core.errors import ErrorCode
 from rafka.core.receipts.documents import ProofKind
+from rafka.core.receipts.requests import proof_request
 from rafka.core.record.batch import DELETE_HORIZON, split, stamp
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.hashing import record_hash

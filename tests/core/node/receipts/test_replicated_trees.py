@@ -9,7 +9,6 @@ from rafka.client.receipts import (
     verify_consistency,
     verify_receipt,
 )
-from rafka.client.receipts.requests import proof_request
 from rafka.core.api.alter_partition_reassignments_request import (
     AlterPartitionReassignmentsRequest,
     ReassignablePartition,
@@ -31,6 +30,7 @@ from rafka.core.node.receipts.copier import DIFFER
 from rafka.core.node.receipts.service import MAY_BE_BROKEN
 from rafka.core.receipts import checkpoint
 from rafka.core.receipts.documents import ProofKind
+from rafka.core.receipts.requests import proof_request
 from rafka.core.record.builder import Record, build_batch
 from tests.core.node.fleet import Fleet
 from tests.core.node.requests.test_produce import only, producing

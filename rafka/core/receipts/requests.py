@@ -1,0 +1,31 @@
+"""The request for a document: a DescribeProducers with tags of Rafka's own."""
+
+from typing import Final
+
+from rafka.core.api.describe_producers_request import DescribeProducersRequest, TopicRequest
+from rafka.core.receipts.documents import ProofKind
+
+WAIT_MS: Final = 3_000
+"""How long the broker may wait for a record's commit: less than any timeout of a request."""
+
+
+def proof_request(
+    kind: ProofKind,
+    place: tuple[str, int] | None = None,
+    *,
+    offset: int = -1,
+    size: int = -1,
+    from_size: int = -1,
+    with_record: bool = False,
+    wait_ms: int = WAIT_MS,
+) -> DescribeProducersRequest:
+    """Return the request for a document. place: topic and partition. size: of the head; -1 for the current one."""
+    return DescribeProducersRequest(
+        topics=[] if place is None else [TopicRequest(name=place[0], partition_indexes=[place[1]])],
+        proof_kind=kind,
+        proof_offset=offset,
+        proof_size=size,
+        proof_from_size=from_size,
+        proof_with_record=with_record,
+        proof_wait_ms=wait_ms,
+    )
