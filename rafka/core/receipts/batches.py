@@ -23,7 +23,7 @@ from rafka.core.log.read.segment_reader import Moved
 from rafka.core.receipts.merkle import HASH_BYTES, parents
 from rafka.core.record.batch import ENCRYPTED, HEADER_BYTES, Batch, Header, check, size_at
 from rafka.core.record.compression import NONE, Codecs
-from rafka.core.record.hashing import leaf_hash, record_hash
+from rafka.core.record.hashing import leaf_hash, row_hashes
 from rafka.core.record.reader import RecordRow, rows_in, rows_of
 from rafka.core.record.stream import ITEM_NS, RUN_ITEMS, CpuSteps, RecordStream
 from rafka.core.script import Script, T
@@ -121,11 +121,13 @@ def hash_records(batch: Batch, codecs: Codecs, wanted: int = -1) -> CpuSteps[Rec
     try:
         for rows, run_bytes, cost in _runs(batch, codecs):
             size_bytes += run_bytes
-            offsets += [row[4] for row in rows]
-            found.hashes |= {
-                at: record_hash(at, time, key, value, more) for key, value, more, time, at in rows
-            }
-            found.rows |= {row[4]: row for row in rows if size_bytes <= _KEPT_ROWS_BYTES or row[4] == wanted}
+            some = [row[4] for row in rows]
+            offsets += some
+            found.hashes.update(zip(some, row_hashes(rows), strict=True))
+            if size_bytes <= _KEPT_ROWS_BYTES:
+                found.rows.update(zip(some, rows, strict=True))
+            elif wanted in some:
+                found.rows[wanted] = rows[some.index(wanted)]
             yield 3 * cost + run_bytes
     except CorruptRecord as error:
         raise _unreadable(error.reason) from None

@@ -11,6 +11,9 @@ A full tile never changes. Tiles are stored in the order in which they fill, eac
 of tiles. A tile fills after all tiles below it, so old files can be deleted without harm to the later leaves.
 """
 
+from bisect import bisect_right
+from collections.abc import Sequence
+from operator import itemgetter
 from struct import Struct
 from typing import Final
 from zlib import crc32
@@ -21,7 +24,7 @@ from rafka.core.effects import Read
 from rafka.core.errors import CorruptRecord
 from rafka.core.events import Loaded
 from rafka.core.log.directory import ensure
-from rafka.core.receipts.merkle import LeafSpan, joined, perfect_parts, root_of
+from rafka.core.receipts.merkle import LeafSpan, inclusion_spans, joined, parents, perfect_parts, root_of
 from rafka.core.script import Script
 from rafka.core.shape import value
 from rafka.core.types import File, Uuid
@@ -30,8 +33,9 @@ HEIGHT: Final = 4
 WIDTH: Final = 1 << HEIGHT
 ENTRY: Final = Struct(">qi32s")
 STORED_TILE_BYTES: Final = WIDTH * ENTRY.size + 4
+_HASHES: Final = Struct(">" + "12x32s" * WIDTH)
 _HASH_AT: Final = 12
-_CACHED_TILES: Final = 16
+_CACHED_TILES: Final = 64
 _CACHED_ROOTS: Final = 128
 NO_EPOCH: Final = -1
 
@@ -95,6 +99,10 @@ class HashTree:
             self.unsaved[full_tiles(self.size - 1) + tier] = tile
             edge[tier], leaf, tier = b"", _root_in(tile, 0, WIDTH), tier + 1
 
+    def forget(self) -> None:
+        """Free the tiles and roots that were kept for the next proof."""
+        self._tiles, self._roots = {}, {}
+
     # ---- reading. Each script raises StorageError or CorruptRecord. ------------------------------------
 
     def roots(self, spans: list[LeafSpan]) -> Script[list[bytes]]:
@@ -110,6 +118,18 @@ class HashTree:
         if len(known) > _CACHED_ROOTS:
             self._roots = {}
         return found
+
+    def path(self, index: int, size: int) -> Script[list[bytes]]:
+        """Return the roots of a leaf's `inclusion_spans`. Each tile that was full at that size gives four at once."""
+        path: list[bytes] = []
+        tier, slot = 0, index
+        while slot // WIDTH + 1 << HEIGHT * (tier + 1) <= size:
+            level: Sequence[bytes] = _HASHES.unpack((yield from self._tile(tier, slot // WIDTH)))
+            while len(level) > 1:
+                path.append(level[slot % len(level) ^ 1])
+                level, slot = parents(level), slot // 2
+            tier += 1
+        return path + (yield from self.roots(inclusion_spans(index, size)[len(path) :]))
 
     def root(self, size: int) -> Script[bytes]:
         """Return the root that the tree had at a size."""
@@ -131,7 +151,7 @@ class HashTree:
         index = 0
         for tier in reversed(range(len(self.edge))):
             entries = list(ENTRY.iter_unpack((yield from self._tile(tier, index))))
-            slot = sum(end_offset <= offset for end_offset, _, _ in entries)
+            slot = bisect_right(entries, offset, key=itemgetter(0))
             index = index * WIDTH + slot
             if tier == 0:
                 return index, entries[slot]
@@ -173,7 +193,10 @@ class HashTree:
         if self.size < full_at:
             return self.edge[tier]
         number = full_tiles(full_at - 1) + tier
-        if tile := self.unsaved.get(number) or self._tiles.get(number):
+        if tile := self.unsaved.get(number):
+            return tile
+        if tile := self._tiles.pop(number, None):
+            self._tiles[number] = tile  # the upper tiers are used most, and so stay
             return tile
         file_number, slot = divmod(number, self.layout.file_tiles)
         file, position = self.layout.file(file_number), slot * STORED_TILE_BYTES
@@ -191,7 +214,10 @@ class HashTree:
 
 def full_tiles(size: int) -> int:
     """Return the number of full tiles in a tree of a size, which is the number of the next to fill."""
-    return sum(size >> shift for shift in range(HEIGHT, size.bit_length(), HEIGHT))
+    count = 0
+    while size := size >> HEIGHT:
+        count += size
+    return count
 
 
 def edge_counts(size: int) -> list[int]:

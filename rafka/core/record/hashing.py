@@ -12,6 +12,7 @@ from struct import Struct
 
 from rafka.core.errors import CorruptRecord
 from rafka.core.record.batch import HEADER_BYTES, check
+from rafka.core.record.reader import RecordRow
 from rafka.core.types import Buffer
 
 _start = Struct(">xqqi").pack
@@ -44,6 +45,20 @@ def record_hash(
             content or b"",
         )
     return sha256(b"".join(parts)).digest()
+
+
+def row_hashes(rows: list[RecordRow]) -> list[bytes]:
+    """Return `record_hash` of each record, at less cost for those without headers."""
+    return [
+        record_hash(offset, time, key, value, headers)
+        if headers or value is None
+        else sha256(
+            _keyless(offset, time, -1, len(value)) + value + _NO_HEADERS
+            if key is None
+            else _start(offset, time, len(key)) + key + _length(len(value)) + value + _NO_HEADERS
+        ).digest()
+        for key, value, headers, time, offset in rows
+    ]
 
 
 def value_hash(offset: int, timestamp: int, value: bytes) -> bytes:

@@ -52,7 +52,7 @@ class Stored:
             return stop.value
 
     def proves(self, index, size):
-        path = self.run(self.tree.roots(merkle.inclusion_spans(index, size)))
+        path = self.run(self.tree.path(index, size))
         return merkle.is_included(LEAVES[index], index, size, path, merkle.root_of(LEAVES[:size]))
 
     def extends(self, earlier, size):

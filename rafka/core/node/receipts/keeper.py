@@ -179,6 +179,8 @@ class TreeKeeper:
         """Free the memory that serves clients, unless one has asked since the last call."""
         if not self.is_asked:
             self._recent = []
+            if self.tree is not None:
+                self.tree.forget()
         self.is_asked = False
 
     def work(self, now: Now, *, may_grow: bool = True) -> None:

@@ -28,7 +28,7 @@ from rafka.core.receipts.batches import (
 )
 from rafka.core.receipts.documents import VERSION, ProofDocument, ProofKind, head_statement, record_statement
 from rafka.core.receipts.kept_hashes import KeptHashReader
-from rafka.core.receipts.merkle import consistency_spans, inclusion_spans
+from rafka.core.receipts.merkle import consistency_spans
 from rafka.core.receipts.signing import SigningKey
 from rafka.core.receipts.tree import HashTree
 from rafka.core.record.batch import Header
@@ -292,7 +292,7 @@ class Prover:
                 "leaf": batch.leaf.hex(),
                 "count": len(levels[0]),
                 "root": levels[-1][0].hex(),
-                "path": _in_hex((yield from tree.roots(inclusion_spans(batch.index, head["size"])))),
+                "path": _in_hex((yield from tree.path(batch.index, head["size"]))),
             },
             "head": head,
         }
