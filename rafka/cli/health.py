@@ -3,6 +3,7 @@
 Ongoing reassignments are shown but are no problem. Exit codes: 0 healthy, 1 unhealthy, 2 usage error.
 """
 
+import attrs
 import click
 
 from rafka.cli.command import Command
@@ -13,7 +14,7 @@ from rafka.cli.network.scripts import run
 from rafka.cli.options import with_bootstrap, with_json
 from rafka.cli.terminal.output import show_json
 from rafka.client.reports.health import ClusterHealth, cluster_health
-from rafka.client.reports.problems import problems, summary
+from rafka.client.reports.problems import notices, problems, summary
 from rafka.client.reports.replication import BELOW_MIN, LEADERLESS, UNDER_REPLICATED
 
 UNHEALTHY = 1
@@ -58,7 +59,7 @@ def health(ctx: click.Context, *, wait_s: float, bootstrap: str, as_json: bool) 
     if as_json:
         show_json(as_data(found, troubles))
     else:
-        click.echo("\n".join(troubles or [summary(found)]))
+        click.echo("\n".join([*(troubles or [summary(found)]), *notices(found)]))
     ctx.exit(0 if found.is_healthy else UNHEALTHY)
 
 
@@ -87,6 +88,7 @@ def as_data(found: ClusterHealth, troubles: list[str]) -> dict[str, object]:
             {"broker": node, "replicas": list(map(str, names))}
             for node, names in found.offline_replicas.items()
         ],
+        "receipts": [attrs.asdict(one) for one in found.receipts],  # type: ignore[arg-type]  # an attrs class
         "moving": [{"topic": topic, "partition": index} for topic, index in found.reassigning],
     }
 

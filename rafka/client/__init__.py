@@ -48,6 +48,7 @@ if TYPE_CHECKING:
     from rafka.client.reports.lag import GroupLag, PartitionLag
     from rafka.client.reports.quorum import QuorumReplica, QuorumStatus
     from rafka.client.reports.quotas import ClientQuota
+    from rafka.client.reports.receipts import ReceiptIncident
     from rafka.client.reports.replication import UnhealthyPartition
     from rafka.client.reports.topic import TopicStatus
     from rafka.client.reports.transactions import ActiveProducer, TransactionDescription
@@ -89,6 +90,7 @@ else:
             "reports.lag": "GroupLag PartitionLag",
             "reports.quorum": "QuorumReplica QuorumStatus",
             "reports.quotas": "ClientQuota",
+            "reports.receipts": "ReceiptIncident",
             "reports.replication": "UnhealthyPartition",
             "reports.topic": "TopicStatus",
             "reports.usage": "PartitionUsage TopicUsage",
@@ -141,6 +143,7 @@ __all__ = [
     "ProducerTransaction",
     "QuorumReplica",
     "QuorumStatus",
+    "ReceiptIncident",
     "ResourceType",
     "Revoked",
     "ShareConsumer",

@@ -13,6 +13,7 @@ from rafka.core.api.describe_configs_response import (
     DescribeConfigsResponse,
     DescribeConfigsResult,
 )
+from rafka.core.api.describe_producers_response import DescribeProducersResponse
 from rafka.core.api.describe_quorum_response import DescribeQuorumResponse
 from rafka.core.api.describe_topic_partitions_response import (
     Cursor,
@@ -55,6 +56,7 @@ class Cluster:
             ),
             "DescribeQuorumRequest": described([state(1), state(2), state(3)], []),
             "ListPartitionReassignmentsRequest": ListPartitionReassignmentsResponse(),
+            "DescribeProducersRequest": DescribeProducersResponse(),
             "DescribeConfigsRequest": self.settings,
             "DescribeTopicPartitionsRequest": self.elr,
         }
@@ -115,7 +117,7 @@ def cluster(scripted):
 
 def test_one_line_and_few_requests_if_all_is_well(cluster):
     assert cluster.ask(code=0) == "healthy: 3 brokers, 3 voters, 1 topic, 2 partitions\n"
-    assert len(cluster.scripted.asked) == 4
+    assert len(cluster.scripted.asked) == 4 + len(cluster.addresses)
     told = json.loads(cluster.ask("--json", code=0))
     assert told["healthy"] is True
     assert told["problems"] == []
@@ -163,6 +165,32 @@ def test_moves_are_told_and_nothing_wrong(cluster):
     )
     assert cluster.ask(code=0) == "healthy: 3 brokers, 3 voters, 1 topic, 1 partition, 1 on the move\n"
     assert json.loads(cluster.ask("--json", code=0))["moving"] == [{"topic": "a", "partition": 0}]
+
+
+@pytest.mark.parametrize(
+    ("kind", "code", "words"),
+    [
+        ("differs", 1, "differs from its leader's"),
+        ("changed", 1, "has changed on disk"),
+        ("stalled", 1, "has stalled"),
+        ("broken", 0, "unclean election has broken receipts"),
+        ("may_be_broken", 0, "unclean election may have broken receipts"),
+    ],
+)
+def test_incidents_of_receipts_are_named_and_only_lasting_ones_are_unhealthy(cluster, kind, code, words):
+    incident = {"kind": kind, "topic": "orders", "partition": 1, "from_offset": 14, "to_offset": 16}
+    cluster.scripted.answers["DescribeProducersRequest"] = DescribeProducersResponse(
+        proof=json.dumps([incident]).encode()
+    )
+    line = cluster.ask(code=code).splitlines()[-1]
+    assert words in line
+    assert "(orders-1 from offset 14 on broker 1, " in line
+    assert json.loads(cluster.ask("--json", code=code))["receipts"][2] == incident | {"broker": 3}
+
+
+def test_a_broker_that_cannot_be_asked_about_receipts_is_healthy(cluster):
+    cluster.scripted.lacking = {DescribeProducersResponse.API_KEY}
+    assert cluster.ask(code=0).startswith("healthy")
 
 
 def test_a_disk_that_has_failed_under_a_broker_that_runs(cluster):

@@ -5,7 +5,7 @@ advertised address forever.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from rafka.client.errors import ClientError, NotAuthorized, Unsupported, is_retriable
 from rafka.client.network.discovery import fetch_metadata
@@ -13,6 +13,7 @@ from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.brokers import describe_brokers
 from rafka.client.reports.quorum import QuorumStatus, describe_quorum
+from rafka.client.reports.receipts import ReceiptIncident, receipt_incidents
 from rafka.client.reports.replication import UnhealthyPartition, reassignments, unhealthy_partitions
 from rafka.client.script import PROBE_MS, RequestStep, Steps
 from rafka.core.api.api_versions_request import ApiVersionsRequest
@@ -31,7 +32,8 @@ class ClusterHealth:
     """quorum: None without an active controller, or with ZooKeeper; topics, partitions: their numbers.
 
     down: brokers that are registered or hold replicas, but do not run; unreachable: running brokers that do not answer,
-    with their addresses; offline_replicas: those on failed disks of running brokers, by broker id.
+    with their addresses; offline_replicas: those on failed disks of running brokers, by broker id; receipts: the
+    incidents of hash trees.
     """
 
     cluster_id: str
@@ -45,11 +47,14 @@ class ClusterHealth:
     unhealthy: list[UnhealthyPartition]
     offline_replicas: dict[int, list[TopicPartition]]
     reassigning: list[TopicPartition]
+    receipts: Sequence[ReceiptIncident] = ()
 
     @property
     def is_healthy(self) -> bool:
         """Whether all controllers, brokers and replicas are available. A reassignment is not a problem."""
         if not self.has_controller or (self.quorum is not None and (self.quorum.silent or self.quorum.late)):
+            return False
+        if not all(one.is_past for one in self.receipts):
             return False
         return not (self.down or self.unreachable or self.offline_replicas or self.unhealthy)
 
@@ -63,6 +68,7 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
     brokers = yield from describe_brokers(metadata)
     unreachable = yield from _unreachable(metadata)
     unhealthy = yield from unhealthy_partitions(metadata.topics, adding)
+    incidents = yield from receipt_incidents(sorted(up - unreachable.keys()))
     return ClusterHealth(
         cluster_id=metadata.cluster_id or "",
         has_controller=has_controller,
@@ -75,6 +81,7 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         unhealthy=unhealthy,
         offline_replicas=_offline_replicas(metadata.topics, up),
         reassigning=sorted(adding),
+        receipts=incidents,
     )
 
 

@@ -48,6 +48,23 @@ def problems(found: ClusterHealth) -> Iterator[str]:
             have = "has" if len(unhealthy) == 1 else "have"
             places = _some(f"{one.topic}-{one.partition}" for one in unhealthy)
             yield f"{_count(len(unhealthy), 'partition')} {have} {what} ({places}): {remedy(unhealthy, found)}"
+    yield from _receipt_lines(found, RECEIPT_TROUBLES)
+
+
+def notices(found: ClusterHealth) -> Iterator[str]:
+    """Yield a line for each past event that leaves the cluster healthy, but that its users must hear of."""
+    return _receipt_lines(found, RECEIPT_NOTICES)
+
+
+def _receipt_lines(found: ClusterHealth, texts: dict[str, str]) -> Iterator[str]:
+    for kind, text in texts.items():
+        places = [
+            f"{one.topic}-{one.partition} from offset {one.from_offset} on broker {one.broker}"
+            for one in found.receipts
+            if one.kind == kind
+        ]
+        if places:
+            yield text.format(_some(places))
 
 
 def _lead(unhealthy: Sequence[UnhealthyPartition], found: ClusterHealth) -> str:
@@ -70,6 +87,23 @@ TROUBLES: dict[str, tuple[str, Callable[[Sequence[UnhealthyPartition], ClusterHe
     LEADERLESS: ("no leader, so produce and fetch requests fail", _lead),
     BELOW_MIN: ("fewer replicas in sync than min.insync.replicas, so acks=all is refused", _catch_up),
     UNDER_REPLICATED: ("replicas that are not in sync", _catch_up),
+}
+RECEIPT_TROUBLES = {
+    "differs": (
+        "a replica's hash tree differs from its leader's ({}): one of the two has altered records; "
+        "compare them with a receipt, and move the partition off the broker that is wrong"
+    ),
+    "changed": "a batch has changed on disk, and gets no receipts ({}): move the partition off that broker",
+    "stalled": (
+        "a hash tree has stalled, and holds up retention ({}): "
+        "start the other replicas, or turn the topic's receipts off and on"
+    ),
+}
+RECEIPT_NOTICES = {
+    "broken": "an unclean election has broken receipts ({}): tell their holders that those records are lost",
+    "may_be_broken": (
+        "an unclean election may have broken receipts ({}): check earlier ones with `rafka receipt --extends`"
+    ),
 }
 
 

@@ -1,12 +1,14 @@
 """`receipts.checkpoint`, the file that says which part of a tree's other files is valid.
 
     version int16, start int64, file_tiles int32, size int64, first int64, first_offset int64,
-    the four numbers of `KeptHashes` as int64, the tiles of the edge, crc uint32
+    the four numbers of `KeptHashes` as int64, the number of incidents int16,
+    each incident (kind int8, from_offset int64, to_offset int64), the tiles of the edge, crc uint32
 
 It is replaced atomically once all that it names is durable. Whatever lies beyond it is computed from the log again
 after a crash, and written over. Retention and compaction never pass a checkpoint, so the log still has those batches.
 """
 
+from collections.abc import Sequence
 from struct import Struct
 from typing import Final
 
@@ -16,6 +18,7 @@ from rafka.core.grouping import grouped
 from rafka.core.log.directory import RECEIPTS_PREFIX, content, ensure, entries_of
 from rafka.core.log.formats.checkpoint import replace
 from rafka.core.log.log import Log
+from rafka.core.receipts.incidents import IncidentKind, TreeIncident
 from rafka.core.receipts.kept_hashes import KEPT, KeptHashes, file_of
 from rafka.core.receipts.tree import STORED_TILE_BYTES, WIDTH, HashTree, TreeLayout, edge_in, full_tiles
 from rafka.core.script import Script
@@ -24,7 +27,8 @@ from rafka.core.types import NO_ANSWER, File
 CHECKPOINT: Final = f"{RECEIPTS_PREFIX}.checkpoint"
 FILE_TILES_MAX: Final = 2048
 _VERSION: Final = 1
-_HEAD: Final = Struct(">hqiqqqqqqq")
+_HEAD: Final = Struct(">hqiqqqqqqqh")
+_INCIDENT: Final = Struct(">bqq")
 _SEGMENT_BYTES_PER_TILE: Final = 16 << 10
 
 
@@ -34,7 +38,7 @@ def empty_tree(log: Log, start: int) -> HashTree:
     return HashTree(TreeLayout(log.directory, log.identity[0], start, file_tiles))
 
 
-def load(log: Log, start: int) -> Script[tuple[HashTree, KeptHashes] | None]:
+def load(log: Log, start: int) -> Script[tuple[HashTree, KeptHashes, list[TreeIncident]] | None]:
     """Read the stored tree, if it begins at `start`. Raises StorageError, CorruptRecord."""
     sizes = {f"{log.directory}/{one.name}": one.size for one in (yield from entries_of(log.directory)) or ()}
     file = File(f"{log.directory}/{CHECKPOINT}")
@@ -43,21 +47,24 @@ def load(log: Log, start: int) -> Script[tuple[HashTree, KeptHashes] | None]:
     data = yield from content(file, sizes[file])
     if len(data) < _HEAD.size + 4 or empty_tree(log, start).layout.crc(0, data[:-4]) != data[-4:]:
         raise CorruptRecord(0, f"{file} does not match its CRC")
-    version, stored_start, file_tiles, size, first, first_offset, *numbers = _HEAD.unpack_from(data)
+    version, stored_start, file_tiles, size, first, first_offset, *numbers, count = _HEAD.unpack_from(data)
     if version != _VERSION:
         raise CorruptRecord(0, f"{file} has the unknown version {version}")
     if stored_start != start:
         return None
     layout = TreeLayout(log.directory, log.identity[0], start, file_tiles)
-    tree = HashTree(layout, size, edge_in(data[_HEAD.size : -4], size), first, first_offset)
+    edge_at = _HEAD.size + count * _INCIDENT.size
+    stored = _INCIDENT.iter_unpack(data[_HEAD.size : edge_at])
+    incidents = [TreeIncident(IncidentKind(kind), *offsets) for kind, *offsets in stored]
+    tree = HashTree(layout, size, edge_in(data[edge_at:-4], size), first, first_offset)
     kept = KeptHashes(*numbers)
     for needed, size_bytes in _files(tree, kept).items():
         if sizes.get(needed, 0) < size_bytes:
             raise CorruptRecord(0, f"{needed} is missing, or shorter than it was")
-    return tree, kept
+    return tree, kept, incidents
 
 
-def save(log: Log, tree: HashTree, kept: KeptHashes) -> Script[int]:
+def save(log: Log, tree: HashTree, kept: KeptHashes, incidents: Sequence[TreeIncident] = ()) -> Script[int]:
     """Make a tree durable as it is now, delete what retention has made needless, and return the saved end offset.
 
     The tree may grow meanwhile. After a failure the next save writes the same tiles again. Raises StorageError.
@@ -65,9 +72,9 @@ def save(log: Log, tree: HashTree, kept: KeptHashes) -> Script[int]:
     layout = tree.layout
     first, first_offset = yield from needed_from(log, tree)
     size, end, tiles = tree.size, tree.end, dict(tree.unsaved)
-    numbers = (kept.number, kept.count, kept.end, kept.complete_to)
+    numbers = (kept.number, kept.count, kept.end, kept.complete_to, len(incidents))
     data = _HEAD.pack(_VERSION, layout.start, layout.file_tiles, size, first, first_offset, *numbers)
-    data += b"".join(tree.edge)
+    data += b"".join([*(_INCIDENT.pack(*one) for one in incidents), *tree.edge])
     for file_number, some in grouped((number // layout.file_tiles, number) for number in tiles).items():
         file, position = layout.file(file_number), some[0] % layout.file_tiles * STORED_TILE_BYTES
         ensure((yield Write(file, position, [b"".join(tiles[n] + layout.crc(n, tiles[n]) for n in some)])))

@@ -19,6 +19,8 @@ class ProofKind(IntEnum):
     KEYS = 4
     REPLICA = 5
     """Between brokers: a part of the tree itself."""
+    INCIDENTS = 6
+    """For `rafka health`: the troubles of all trees of one broker, unsigned."""
 
 
 def head_statement(head: Mapping[str, Any]) -> bytes:

@@ -39,7 +39,7 @@ class Stored:
         self.run(checkpoint.sweep(self.log, self.tree, KeptHashes()))
 
     def reload(self):
-        self.tree, _ = self.run(checkpoint.load(self.log, START))
+        self.tree, *_ = self.run(checkpoint.load(self.log, START))
         return self.tree
 
     def run(self, script):

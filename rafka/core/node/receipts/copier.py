@@ -23,6 +23,7 @@ from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.receipts.keeper import BROKEN, RETRY_NS, SECOND, CopiedLeaves, TreeKeeper, guarded
 from rafka.core.receipts.batches import ProofRefusal
 from rafka.core.receipts.documents import ProofKind
+from rafka.core.receipts.incidents import IncidentKind, TreeIncident
 from rafka.core.receipts.kept_hashes import KEPT, KeptHashReader, collect
 from rafka.core.receipts.tree import ENTRY, HashTree, edge_in
 from rafka.core.replication.partition import NO_NODE
@@ -113,6 +114,12 @@ class TreeCopier:
         elif following is not None and now.mono >= self._compare_at and self._state(tree) != self._agreed:
             self._compare_at = now.mono + COMPARE_NS
             self._ask(tree, tree.size, following.leader_id)
+
+    @property
+    def incidents(self) -> list[TreeIncident]:
+        """Those of the keeper, and the stall."""
+        stall = TreeIncident(IncidentKind.STALLED, max(self._progress[0], 0))
+        return self.keeper.incidents + [stall] * self.is_stalled
 
     def _watch_progress(self, now: Now) -> None:
         """Report a tree that is stuck although its partition has a leader. Replication then goes on without it."""
@@ -234,6 +241,8 @@ class TreeCopier:
         else:
             keeper.counts.broken += 1
             keeper.out.note("error", BROKEN, **fields)
+        kind = IncidentKind.DIFFERS if end == theirs.end else IncidentKind.BROKEN
+        keeper.remember(TreeIncident(kind, offset, end[0]))
         keeper.copy_until = theirs.end[0]
         keeper.cut(index, offset)
 

@@ -32,6 +32,7 @@ from rafka.core.receipts.batches import (
     read_batches,
     read_leaves,
 )
+from rafka.core.receipts.incidents import IncidentKind, TreeIncident, lasting
 from rafka.core.receipts.kept_hashes import KeptHashes, KeptHashReader
 from rafka.core.receipts.tree import HashTree, TreeEntry
 from rafka.core.record.batch import Batch
@@ -96,6 +97,8 @@ class TreeKeeper:
     """Whether a client has lately asked for a document."""
     trouble: str = ""
     """The last failure, until a script of its kind succeeds."""
+    _incidents: list[TreeIncident] = attrs.field(factory=list)
+    _saved_incidents: list[TreeIncident] = attrs.field(factory=list)
     _is_loaded: bool = False
     _checked_generation: int = -1
     _cut_size: int | None = None
@@ -142,6 +145,7 @@ class TreeKeeper:
         if start != self.start:
             self.start, self.tree, self.kept, self._is_loaded = start, None, KeptHashes(), False
             self._cut_size = self._copied = None
+            self._incidents, self._saved_incidents = [], []
             self.copy_until, self.is_blocked = 0, False
             self.log.release_to(0, 0)
         if start is None:
@@ -159,6 +163,15 @@ class TreeKeeper:
         """Drop the leaves from an index on, which begin at an offset."""
         self._cut_size = size
         self.log.release_to(min(self.log.hashed_offset, end_offset), min(self.log.kept_offset, end_offset))
+
+    @property
+    def incidents(self) -> list[TreeIncident]:
+        """What has happened to this tree, at offsets that are not deleted."""
+        return lasting(self._incidents, self.log.log_start_offset)
+
+    def remember(self, incident: TreeIncident) -> None:
+        """Keep an incident, also across a restart."""
+        self._incidents = lasting([*self._incidents, incident], self.log.log_start_offset)
 
     def adopt(self, copied: CopiedLeaves) -> None:
         """Add another replica's leaves."""
@@ -291,6 +304,7 @@ class TreeKeeper:
                 return
             self.counts.broken += 1
             self.out.note("error", BROKEN, log=log.directory, from_offset=end_offset, to_offset=tree.end)
+            self.remember(TreeIncident(IncidentKind.BROKEN, end_offset, tree.end))
             self.cut(low, end_offset)
         if self.tree is tree:
             self._checked_generation, self.is_blocked = generation, False
@@ -318,7 +332,7 @@ class TreeKeeper:
             return None
         if self._copied is not None:
             return self._adopt(tree, self._copied)
-        if log.hashed_offset < log.altered_offset <= tree.end:
+        if log.hashed_offset < log.altered_offset <= tree.end or self._incidents != self._saved_incidents:
             return self._save(tree, self.kept)
         if now.mono < self._survey_at:
             return None
@@ -349,11 +363,12 @@ class TreeKeeper:
             found = None if start is None else (yield from checkpoint.load(log, start))
         except CorruptRecord as error:
             self.out.note("error", "hash tree begun anew", log=log.directory, reason=error.reason)
-        yield from checkpoint.remove(log) if found is None else checkpoint.sweep(log, *found)
+        yield from checkpoint.remove(log) if found is None else checkpoint.sweep(log, *found[:2])
         if start == self.start:
             self._is_loaded, self._checked_generation, self._save_at = True, -1, now.mono + SAVE_NS
             if start is not None:
-                tree, kept = found or (checkpoint.empty_tree(log, start), KeptHashes())
+                tree, kept, stored = found or (checkpoint.empty_tree(log, start), KeptHashes(), [])
+                self._incidents, self._saved_incidents = lasting(stored + self._incidents, 0), stored
                 self._saved(tree, kept, tree.end)
 
     def _save(self, tree: HashTree, kept: KeptHashes) -> Script[None]:
@@ -362,10 +377,11 @@ class TreeKeeper:
         if kept.count and kept.end <= log_start:
             kept = KeptHashes(kept.number + 1, 0, kept.end, kept.complete_to)
         before = (former, tree.first, self.kept.number)
-        end = yield from checkpoint.save(log, tree, kept)
+        incidents = self._incidents
+        end = yield from checkpoint.save(log, tree, kept, incidents)
         if self.tree is not former:
             return
-        self._pruned_for = log_start
+        self._pruned_for, self._saved_incidents = log_start, incidents
         if tree is not former:
             self._cut_size, self._checked_generation, self._recent = None, -1, []
         self._saved(tree, kept, end)

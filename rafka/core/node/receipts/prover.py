@@ -27,6 +27,7 @@ from rafka.core.receipts.batches import (
     tree_levels,
 )
 from rafka.core.receipts.documents import VERSION, ProofDocument, ProofKind, head_statement, record_statement
+from rafka.core.receipts.incidents import IncidentKind, TreeIncident
 from rafka.core.receipts.kept_hashes import KeptHashReader
 from rafka.core.receipts.merkle import consistency_spans
 from rafka.core.receipts.signing import SigningKey
@@ -343,6 +344,7 @@ class Prover:
     def _changed(self, header: Header) -> ProofRefusal:
         keeper = self.keeper
         keeper.counts.differences += 1
+        keeper.remember(TreeIncident(IncidentKind.CHANGED, header.base_offset, header.last_offset + 1))
         keeper.out.note("error", CHANGED, log=keeper.log.directory, offset=header.base_offset)
         why = f"The batch at offset {header.base_offset} on this broker is not the one that was committed."
         return ProofRefusal(ErrorCode.CORRUPT_MESSAGE, why)

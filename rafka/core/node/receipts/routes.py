@@ -8,6 +8,7 @@ from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.topic import RECEIPTS
 from rafka.core.events import Requested
 from rafka.core.node.receipts.parts import ReceiptParts
+from rafka.core.receipts.documents import ProofKind
 from rafka.core.types import Now
 
 if TYPE_CHECKING:
@@ -28,6 +29,8 @@ class ReceiptRoutes:
         """Serve a request for a document, or hold a DeleteRecords. It is a `RequestCheck`."""
         body = request.body
         if isinstance(body, DescribeProducersRequest) and body.proof_kind:
+            if body.proof_kind == ProofKind.INCIDENTS and self.service is None:
+                return False  # it names no topic, so the usual answer is empty
             self._built().handle(request, body, client, now)
             return True
         if isinstance(body, DeleteRecordsRequest) and self.service is not None:

@@ -5,6 +5,7 @@ large steps, and a request for a document makes its tree catch up at once.
 """
 
 import json
+from heapq import nsmallest
 from typing import Final
 
 from rafka.core.api.delete_records_request import DeleteRecordsRequest
@@ -30,6 +31,7 @@ from rafka.core.node.receipts.publisher import FactPublisher
 from rafka.core.node.requests.partition_queries import LATEST
 from rafka.core.receipts.batches import ProofRefusal
 from rafka.core.receipts.documents import VERSION, ProofDocument, ProofKind
+from rafka.core.receipts.incidents import IncidentKind, TreeIncident
 from rafka.core.replication.partition import Partition
 from rafka.core.script import run
 from rafka.core.shape import value
@@ -42,6 +44,8 @@ BUSY_NS: Final = SECOND // 10
 WAITING_NS: Final = SECOND // 100
 """The interval at which waiting requests are looked at, for the events that call nobody."""
 MAY_BE_BROKEN: Final = "receipts may be broken by an unclean election"
+INCIDENTS_MAX: Final = 1000
+"""The incidents in one answer."""
 _KINDS: Final = frozenset(ProofKind)
 
 
@@ -78,6 +82,8 @@ class ReceiptService:
         self._deletions: list[_HeldDeletion] = []
         self._unclean: dict[TopicIdPartition, int] = {}
         """The leader epoch of each partition's last report of an unclean election."""
+        self._elected: dict[Partition, TreeIncident] = {}
+        """The unclean elections that their trees have yet to hear of."""
         self._rest_at = 0
 
     def configured(self, topics: list[str], now: Now) -> None:
@@ -99,6 +105,7 @@ class ReceiptService:
                 self._unclean[topic.topic_id, index] = state.leader_epoch
                 self.counts.broken += 1
                 log = partition.log
+                self._elected[partition] = TreeIncident(IncidentKind.MAY_BE_BROKEN, log.log_end_offset)
                 self._node.out.note("error", MAY_BE_BROKEN, log=log.directory, from_offset=log.log_end_offset)
 
     # ---- requests ------------------------------------------------------------------------------------
@@ -111,6 +118,9 @@ class ReceiptService:
             keys = [{"broker": node_id, "key": key} for node_id, key in public_keys(self._node.image)]
             cluster = self._node.control.controller.cluster_id
             self._reply(event, {"type": "keys", "version": VERSION, "cluster": cluster, "keys": keys})
+            return
+        if body.proof_kind == ProofKind.INCIDENTS:
+            self._reply(event, json.dumps([] if client.tenant else self._incidents()).encode())
             return
         try:
             tree = self._tree_for(body, client)
@@ -127,6 +137,19 @@ class ReceiptService:
         if tree.prover.is_waiting:
             keeper.work(now)
             self._watch(tree, now)
+
+    def _incidents(self) -> list[dict[str, object]]:
+        found = ((partition, one) for partition, tree in self.trees.items() for one in tree.copier.incidents)
+        return [
+            {
+                "kind": one.kind.name.lower(),
+                "topic": partition.topic,
+                "partition": partition.index,
+                "from_offset": one.from_offset,
+                "to_offset": None if one.to_offset < 0 else one.to_offset,
+            }
+            for partition, one in nsmallest(INCIDENTS_MAX, found, key=lambda pair: pair[1].kind)
+        ]
 
     def _tree_for(self, body: DescribeProducersRequest, client: ClientIdentity) -> ReplicaTree:
         is_of_replica = body.proof_kind == ProofKind.REPLICA
@@ -213,12 +236,15 @@ class ReceiptService:
             tree = self.trees[partition] = ReplicaTree(keeper, TreeCopier(keeper, node.brokers), prover)
         topic = node.image.topic_by_id(partition.topic_id)
         tree.keeper.follow(None if topic is None else tree_start(node.image, topic.name, partition.index))
+        if (election := self._elected.pop(partition, None)) and tree.keeper.start is not None:
+            tree.keeper.remember(election)
         return tree
 
     def _round(self, now: Now) -> None:
         """Let every tree catch up, and forget those that have ended."""
         node = self._node
         self._topics = {name: None for name in self._topics if has_receipts(node.image, name)}
+        self._elected = {one: it for one, it in self._elected.items() if node.partitions.of_log(one.log)}
         if node.shutdown.has_begun or node.image.node_id not in node.image.brokers:
             return
         new = (one for name in self._topics for one in (node.partitions.by_name(name) or {}).values())

@@ -1,5 +1,7 @@
 """What the tests of receipts ask of a broker in memory."""
 
+import json
+
 from rafka.client.receipts import parse_document, trusted_keys, verify_receipt
 from rafka.core.errors import ErrorCode
 from rafka.core.receipts.documents import ProofKind
@@ -18,6 +20,13 @@ def ask(client, kind, topic="t", **fields):
             return ErrorCode(result.error_code), result.error_message
         getattr(client.world, "cluster", client.world).wait(10)
     raise AssertionError("no answer")
+
+
+def incidents(response):
+    """Return the kind and the offsets of each incident in the answer to INCIDENTS."""
+    return [
+        (one["kind"], one["from_offset"], one["to_offset"]) for one in json.loads(response.proof or b"[]")
+    ]
 
 
 def keys(world):

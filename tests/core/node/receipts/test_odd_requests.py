@@ -17,6 +17,7 @@ from tests.core.node.requests.test_produce import send
 
 LARGEST = b"\xfe" + b"\xff" * 8 + b"\x01"
 """The varint of the largest int64."""
+DOCUMENTS = [kind for kind in ProofKind if kind is not ProofKind.INCIDENTS]
 NUMBERS = (-1 << 63, -2, -1, 0, 1, 15, 16, 17, 31, 32, 33, 39, 40, 41, (1 << 63) - 1)
 
 
@@ -77,7 +78,7 @@ def test_requests_with_odd_numbers_are_answered(configs):
     client, trusted, valid = world.connect(), keys(world), 0
     for _ in range(300):
         offset, size, from_size = chance.choices(NUMBERS, k=3)
-        kind = chance.choice([*ProofKind, ProofKind.RECEIPT, -1, 127])
+        kind = chance.choice([*DOCUMENTS, ProofKind.RECEIPT, -1, 127])
         found = ask(client, kind, offset=offset, size=size, from_size=from_size, with_record=True, wait_ms=-1)
         if isinstance(found, dict) and kind == ProofKind.RECEIPT:
             verify_receipt(found, trusted)

@@ -5,6 +5,7 @@ from rafka.core.api.incremental_alter_configs_request import IncrementalAlterCon
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.configs.receipts import key_proposal
 from rafka.core.receipts.documents import ProofKind
+from rafka.core.receipts.requests import proof_request
 from tests.core.node.encryption.test_encrypted_topics import alter, write
 from tests.core.node.receipts.proofs import ask
 from tests.core.node.security.acl_cases import AclWorld, acl
@@ -27,6 +28,9 @@ def test_a_writer_gets_receipts_without_records_and_no_client_acts_as_a_broker()
     assert ask(writer, 0)[0] is DENIED
     assert ask(admin, ProofKind.HEAD)[0] is DENIED
     assert ask(reader, ProofKind.REPLICA)[0] is ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+    world.grant(acl("monitor", "Cluster.Describe"))
+    assert world.login("monitor").ask(proof_request(ProofKind.INCIDENTS)).proof == b"[]"
+    assert not reader.ask(proof_request(ProofKind.INCIDENTS)).proof
     forged = admin.ask(IncrementalAlterConfigsRequest(resources=[key_proposal(1, "ab" * 32)]))
     assert forged.responses[0].error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
     assert len(ask(admin, ProofKind.KEYS)["keys"]) == 1

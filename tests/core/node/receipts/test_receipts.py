@@ -4,6 +4,7 @@ from base64 import b64decode
 from random import Random
 
 import pytest
+from crc32c import crc32c
 
 from rafka.client.receipts import verify_consistency
 from rafka.core.api.delete_records_request import (
@@ -14,6 +15,7 @@ from rafka.core.api.delete_records_request import (
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest
 from rafka.core.effects import SECRET_FILE, Sync
 from rafka.core.errors import ErrorCode
+from rafka.core.receipts import checkpoint
 from rafka.core.receipts.documents import ProofKind
 from rafka.core.receipts.requests import proof_request
 from rafka.core.record.batch import DELETE_HORIZON, split, stamp
@@ -21,7 +23,7 @@ from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.hashing import record_hash
 from rafka.core.recording.frozen import freeze, thaw
 from tests.core.node.encryption.test_encrypted_topics import COMPACTED, A, B, alter, write
-from tests.core.node.receipts.proofs import ask, head, keys, receipt
+from tests.core.node.receipts.proofs import ask, head, incidents, keys, receipt
 from tests.core.node.requests.test_produce import send
 from tests.core.node.world import World
 
@@ -125,6 +127,7 @@ def test_a_broker_without_receipts_has_no_key_and_no_service():
     world = World()
     world.create("t")
     write(world, b"a")
+    assert not world.connect().ask(proof_request(ProofKind.INCIDENTS)).proof
     assert world.node.receipts.service is None
     assert keys(world) == set()
     assert SECRET_FILE not in world.disk.files
@@ -177,6 +180,45 @@ def test_compaction_keeps_the_receipts_of_what_remains_and_frees_the_other_hashe
         )
     (size_bytes,) = (size for name, size in files(world).items() if name.endswith(".hashes"))
     assert size_bytes <= (3 + 2 * 8) * 44
+
+
+def test_tiles_grow_despite_compaction_until_the_topic_is_trimmed(monkeypatch):
+    monkeypatch.setattr(checkpoint, "FILE_TILES_MAX", 2)
+    world = broker(**COMPACTED)
+
+    def tile_bytes():
+        return sum(size for name, size in files(world).items() if name.endswith(".tiles"))
+
+    for _ in range(70):
+        keyed(world, "a")
+    keyed(world, "b")
+    world.wait(31_000)
+    assert receipt(world, 68)[0] is ErrorCode.INVALID_RECORD
+    assert tile_bytes() == 708 * (71 // 16)
+    before = receipt(world, 69)
+    assert alter(world.connect(), cleanup_policy="compact,delete", retention_ms="-1") is None
+    assert trim(world, 69).low_watermark == 69
+    world.wait(2000)
+    assert (tile_bytes(), receipt(world, 69)) == (0, before)
+    assert ask(world.connect(), ProofKind.CONSISTENCY, from_size=64)["head"] == before["head"]
+    assert "the oldest has size 64" in ask(world.connect(), ProofKind.CONSISTENCY, from_size=63)[1]
+
+
+def test_a_batch_that_has_changed_on_disk_is_an_incident_until_it_is_deleted():
+    world = broker()
+    write(world, b"pay 10")
+    write(world, b"other")
+    head(world)
+    world.wait(3000)
+    data = world.disk.files[world.node.partitions.find("t", 0).log.segments[0].file].data
+    batch, header = next(iter(split(bytes(data))))
+    forged = bytearray(bytes(batch).replace(b"pay 10", b"pay 99"))
+    forged[17:21] = crc32c(forged[21:]).to_bytes(4)
+    data[: header.size_bytes] = forged
+    assert receipt(world, 0)[0] is ErrorCode.CORRUPT_MESSAGE
+    assert incidents(world.connect().ask(proof_request(ProofKind.INCIDENTS))) == [("changed", 0, 1)]
+    trim(world, 1)
+    assert incidents(world.connect().ask(proof_request(ProofKind.INCIDENTS))) == []
 
 
 def test_deleted_records_have_no_receipts_and_the_others_keep_theirs():

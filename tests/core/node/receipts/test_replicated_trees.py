@@ -33,6 +33,7 @@ from rafka.core.receipts.documents import ProofKind
 from rafka.core.receipts.requests import proof_request
 from rafka.core.record.builder import Record, build_batch
 from tests.core.node.fleet import Fleet
+from tests.core.node.receipts.proofs import incidents
 from tests.core.node.requests.test_produce import only, producing
 
 
@@ -88,6 +89,14 @@ class Replicas:
     def start(self, node_id):
         self.fleet.down.remove(node_id)
         self.fleet.hosts[node_id].boot()
+
+    def incidents(self, node_id):
+        return incidents(self.fleet.hosts[node_id].answer(proof_request(ProofKind.INCIDENTS)))
+
+    def restart(self, node_id):
+        self.fleet.hosts[node_id].boot()
+        self.fleet.until(lambda: self.fleet.hosts[node_id].node.receipts.service, 60_000)
+        self.fleet.wait(15_000)
 
     def reports(self, node_id, name):
         return [fields for found, fields in self.fleet.hosts[node_id].notes if found == name]
@@ -149,8 +158,12 @@ def test_a_replica_that_differs_names_the_batch_and_takes_the_leaders_leaf(monke
     cluster.fleet.until(lambda: cluster.reports(3, DIFFER))
     cluster.fleet.wait(2000)
     assert cluster.reports(3, DIFFER) == [{"log": "t-0", "leader": 2, "from_offset": 14, "to_offset": 16}]
+    cluster.restart(3)
+    assert (cluster.incidents(2), cluster.incidents(3)) == ([], [("differs", 14, 16)])
     cluster.settle_on(3)
     assert cluster.document(ProofKind.HEAD)["root"] == earlier["root"]
+    cluster.settle_on(2)
+    assert cluster.incidents(3) == []
 
 
 def test_an_unclean_election_is_reported_by_both_replicas_and_found_by_the_auditor():
@@ -170,6 +183,7 @@ def test_an_unclean_election_is_reported_by_both_replicas_and_found_by_the_audit
     fleet.until(lambda: cluster.reports(2, keeper.BROKEN))
     assert cluster.reports(3, MAY_BE_BROKEN) == [{"log": "t-0", "from_offset": 1}]
     assert cluster.reports(2, keeper.BROKEN) == [{"log": "t-0", "from_offset": 1, "to_offset": 2}]
+    assert (cluster.incidents(3), cluster.incidents(2)) == ([("may_be_broken", 1, None)], [("broken", 1, 2)])
     proof = cluster.document(ProofKind.CONSISTENCY, from_size=2)
     with pytest.raises(InvalidProof, match="an unclean election has lost records"):
         verify_consistency(proof, earlier, cluster.keys())

@@ -134,6 +134,8 @@ def producers_or_proof(access: RequestAccess, body: Any) -> Any:
     if body.proof_kind == ProofKind.REPLICA:
         access.require(rights.CLUSTER_ACTION)
         return body
+    if body.proof_kind == ProofKind.INCIDENTS:
+        access.require(rights.DESCRIBE_CLUSTER)
 
     def check(topic: Any) -> Refusal | None:
         is_for_writer = body.proof_kind and not body.proof_with_record
