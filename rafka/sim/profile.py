@@ -124,6 +124,7 @@ PROFILES: Mapping[str, Profile] = {
         flush_os=0.0,
         knobs={
             "native_clients": 2,
+            "cleaner_backoff_ms": 200,
             "producers": 1,
             "readers": 1,
             "groups": 0,

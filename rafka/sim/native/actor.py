@@ -6,15 +6,17 @@ from typing import TypeVar
 import attrs
 
 from rafka.client.outputs import Pending
+from rafka.client.security.settings import ClientSecurity
 from rafka.core.types import Now
 from rafka.native.machine.client import NativeMachine, NativeReader
 from rafka.native.settings import NativeClientSettings
 from rafka.native.values import Record
+from rafka.sim.authentication.settings import USER
 from rafka.sim.clients.library import DELIVERY_MS, settings_of
 from rafka.sim.clients.library_driver import LibraryClient, TimedWait, User, UserStep
 from rafka.sim.clients.scripted_client import Wait
 from rafka.sim.clients.shared_state import SharedState
-from rafka.sim.native.listener import NATIVE_PORT
+from rafka.sim.native.listener import GUARDED_PORT, MECHANISMS, NATIVE_PORT
 from rafka.sim.native.oracle import NativeOracle, TagWatch
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.world import World
@@ -53,11 +55,14 @@ class NativeActor:
         self.chance = chance
         self.is_patient = timeout_ms == DELIVERY_MS
         self.is_last = shared.is_over
-        servers = sorted(
-            (f"{host.address}:{NATIVE_PORT}" for host in world.hosts), key=lambda _: chance.draw()
-        )
+        mechanism = chance.one_of(None, None, *MECHANISMS)
+        port = NATIVE_PORT if mechanism is None else GUARDED_PORT
+        servers = sorted((f"{host.address}:{port}" for host in world.hosts), key=lambda _: chance.draw())
         settings = attrs.evolve(  # type: ignore[misc]  # a value is an attrs class
-            settings_of(name, shared), bootstrap_servers=servers, operation_timeout_ms=timeout_ms
+            settings_of(name, shared),
+            bootstrap_servers=servers,
+            operation_timeout_ms=timeout_ms,
+            security=_security(mechanism),
         )
         native = NativeClientSettings(
             compress=chance.happens(0.2),
@@ -105,3 +110,10 @@ class NativeActor:
 
     def _watch_of(self, link: int) -> TagWatch:
         return self._watches.get(link) or self._watches.setdefault(link, TagWatch(self.oracle.ledger))
+
+
+def _security(mechanism: str | None) -> ClientSecurity | None:
+    if mechanism is None:
+        return None
+    login = {"sasl.mechanism": mechanism, "sasl.username": USER[0], "sasl.password": USER[1]}
+    return ClientSecurity({"security.protocol": "SASL_PLAINTEXT", **login})

@@ -6,6 +6,8 @@
     NP4  a subscriber gets each committed record once and in order
     NP5  a group's stored position never passes a record that no member has processed
     NP6  a record that a share group has accepted does not come back
+    NP7  a reader of a log with transactions and compaction gets what it must: see sparse/oracle.py
+    NP8  no command is served without a valid session, and a valid password is never refused: see stranger.py
 
 The ledger's rules apply too, because these clients share their topics with those of Kafka's protocol.
 """
@@ -35,12 +37,16 @@ class TagWatch:
         self._ledger = ledger
         self._parser = ResponseParser()
         self._completed: set[str] = set()
+        self._has_logged_in = False
 
     def received(self, data: memoryview) -> None:
         """Check the responses that these bytes complete."""
         for response in self._parser.feed(data):
             if response.name == "BAD":
                 raise Violation("NP1", f"{response.tag} BAD {response.text}")
+            if response.name == "OK" and response.text == "logged in":
+                self._ledger.count("native: logins renewed" if self._has_logged_in else "native: logins")
+                self._has_logged_in = True
             if response.tag in self._completed:
                 raise Violation("NP1", f"{response.name} follows the completion of {response.tag}")
             if not response.is_data and response.tag not in ("*", "+"):

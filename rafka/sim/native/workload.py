@@ -6,6 +6,7 @@ from functools import partial
 from typing import Final
 
 from rafka.client.admin import GROUP, AdminMachine
+from rafka.sim.clients.broker_route import RoutedClients
 from rafka.sim.clients.library import DELIVERY_MS, settings_of
 from rafka.sim.clients.library_driver import LibraryClient, User
 from rafka.sim.clients.scripted_client import SimClient
@@ -13,6 +14,10 @@ from rafka.sim.clients.shared_state import SharedState
 from rafka.sim.native import readers
 from rafka.sim.native.actor import NativeActor
 from rafka.sim.native.oracle import NativeOracle
+from rafka.sim.native.sparse import readers as sparse_readers
+from rafka.sim.native.sparse import writers as sparse_writers
+from rafka.sim.native.sparse.oracle import COMPACTED, WHOLE, SparseOracle
+from rafka.sim.native.stranger import NativeStranger
 from rafka.sim.native.writers import RACE, NativeAppender, race
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.world import World
@@ -21,6 +26,7 @@ IMPATIENT_MS: Final = 900
 """The timeout of some writers, which many faults outlast."""
 _SHARE_GROUP_SETTINGS: Final = {
     "share.auto.offset.reset": "earliest",
+    "share.isolation.level": "read_committed",
     "share.delivery.count.limit": "25",
     "share.record.lock.duration.ms": "1000",
 }
@@ -33,7 +39,25 @@ _ROLES: Final[dict[str, Callable[[NativeActor], User]]] = {
     "auditor": readers.audit_positions,
     "mapper": readers.follow_map,
 }
-_SINGLE: Final = ("subscriber", "auditor", "mapper")
+_CROWDED: Final = ("appender", "racer", "consumer", "worker")
+"""The roles with `native_clients` clients each. The others have one."""
+_SPARSE_ROLES: Final[dict[str, Callable[[SparseOracle, NativeActor], User]]] = {
+    "updater": sparse_writers.update,
+    "whole-follower": partial(sparse_readers.follow, WHOLE),
+    "compacted-follower": partial(sparse_readers.follow, COMPACTED),
+    "browser": sparse_readers.browse,
+    "sparse-consumer": sparse_readers.consume,
+    "sparse-worker": sparse_readers.work,
+}
+_LAST: Final = (
+    "subscriber", "consumer", "worker", "whole-follower", "compacted-follower", "sparse-consumer", "sparse-worker"
+)  # fmt: skip
+_COMPACTS: Final = {
+    "cleanup.policy": "compact",
+    "min.cleanable.dirty.ratio": "0",
+    "segment.ms": "200",
+    "receipts": "on",
+}
 
 
 class NativeWorkload:
@@ -44,44 +68,65 @@ class NativeWorkload:
         self._shared = shared
         self._chance = chance
         self._oracle = NativeOracle(shared.ledger, is_alone=shared.knobs.nodes == 1)
+        self._sparse = SparseOracle(shared.ledger)
+        self._roles = _ROLES | {role: partial(script, self._sparse) for role, script in _SPARSE_ROLES.items()}
+        self._transactors = RoutedClients(world, chance)
         self._incarnations: Counter[str] = Counter()
 
     def set_up(self) -> None:
-        """Start the client that creates the racers' topic and configures the share group."""
+        """Start the client that creates the topics of these clients and configures the share groups."""
         chance = self._chance.fork("set-up")
         admin = AdminMachine(settings_of("native-set-up", self._shared), chance)
 
         def user() -> User:
-            group = readers.NATIVE_SHARE_GROUP
-            yield (altered := admin.alter_configs(group, _SHARE_GROUP_SETTINGS, client.now, kind=GROUP))
-            altered.result()
-            yield admin.create_topic(RACE.topic, client.now, partitions=1)
+            for group in (readers.NATIVE_SHARE_GROUP, sparse_readers.SPARSE_SHARE_GROUP):
+                yield (altered := admin.alter_configs(group, _SHARE_GROUP_SETTINGS, client.now, kind=GROUP))
+                altered.result()
+            # A follower that is away for longer than delete.retention.ms would miss markers.
+            horizon = {"delete.retention.ms": str(300 if self._shared.knobs.nodes == 1 else 1 << 50)}
+            for topic, configs in {RACE.topic: {}, WHOLE: {}, COMPACTED: _COMPACTS | horizon}.items():
+                yield (created := admin.create_topic(topic, client.now, partitions=1, configs=configs))
+                created.result()
             yield admin.describe_group(group, client.now)  # creates the coordinator's topic before the faults
             yield admin.close()
 
         client = LibraryClient("native-set-up", admin, user, self._world, chance)
         self._world.join(client)
+        self._transactors.start("native-coordinator", sparse_writers.await_coordinator, timeout_ms=0)
 
     def factories(self) -> dict[str, Callable[[], SimClient]]:
         """Return the function that starts the next incarnation of each client."""
         count = self._shared.knobs.native_clients
-        return {
-            f"native-{role}-{number}": partial(self._start, role, number)
-            for role in _ROLES
-            for number in range(1 if role in _SINGLE else count)
-        }
+        factories: dict[str, Callable[[], SimClient]] = {"native-stranger": self._start_stranger}
+        for role in self._roles:
+            for number in range(count if role in _CROWDED else 1):
+                factories[f"native-{role}-{number}"] = partial(self._start, role, number)
+        transact = partial(sparse_writers.transact, self._shared, self._sparse)
+        for name in (f"native-transactor-{number}" for number in range(count)):
+            factories[name] = partial(self._transactors.start, name, transact, 900)
+        return factories
 
     def drain(self) -> None:
         """Start a reader of each kind, which ends once it has dealt with every acknowledged record."""
-        for role in ("subscriber", "consumer", "worker"):
+        for role in _LAST:
             self._start(role, 0)
 
     def _start(self, role: str, number: int) -> SimClient:
-        name = f"native-{role}-{number}"
-        self._incarnations[name] += 1
-        own = f"{name}.{self._incarnations[name]}"
+        own = self._next_name(f"native-{role}-{number}")
         chance = self._chance.fork(own)
         timeout_ms = IMPATIENT_MS if role in ("appender", "racer") and chance.happens(0.3) else DELIVERY_MS
-        actor = NativeActor(own, _ROLES[role], self._world, self._shared, self._oracle, chance, timeout_ms)
+        actor = NativeActor(
+            own, self._roles[role], self._world, self._shared, self._oracle, chance, timeout_ms
+        )
         self._world.join(actor.client)
         return actor.client
+
+    def _start_stranger(self) -> SimClient:
+        own = self._next_name("native-stranger")
+        stranger = NativeStranger(own, self._world, self._shared, self._chance.fork(own))
+        self._world.join(stranger.client)
+        return stranger.client
+
+    def _next_name(self, name: str) -> str:
+        self._incarnations[name] += 1
+        return f"{name}.{self._incarnations[name]}"

@@ -46,6 +46,8 @@ PROMISES = {
     "NP4": "A subscriber gets each committed record once and in order",
     "NP5": "A group's stored position never passes a record that no member has processed",
     "NP6": "A record that a share group has accepted does not come back",
+    "NP7": "A reader gets each committed record once, and no other, despite transactions and compaction",
+    "NP8": "No native command is served without a valid session",
     "AU1": "A wrong credential is refused, and a connection without a login is not served",
     "AU2": "A valid password is never refused",
     "AU3": "No request is served after its session or token has expired",

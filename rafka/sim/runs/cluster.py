@@ -32,7 +32,7 @@ from rafka.sim.clients.library import FETCH_WAIT_MS, LibraryReader
 from rafka.sim.clients.voter_replacement import VoterReplacer
 from rafka.sim.encryption.oracle import decrypted_segment
 from rafka.sim.knobs import SOON_MINUTES, Knobs
-from rafka.sim.native.listener import with_native_listener
+from rafka.sim.native.listener import with_native_listeners
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.oracles.liveness import unmet, wrong_clocks
 from rafka.sim.oracles.metadata import MetadataOracle
@@ -182,7 +182,7 @@ class ReplicatedRun(MultiHostRun):
         if self.knobs.tenant_clients:
             pairs = with_tenant_listeners(pairs, address)
         if self.knobs.native_clients:
-            pairs = with_native_listener(pairs, address)
+            pairs = with_native_listeners(pairs, address)
         pairs |= self._node_settings(number)
         beyond = {**self.knobs.beyond(), "replica.fetch.max.bytes": str(self.knobs.copy_bytes)}
         return beyond_bounds(Settings.from_pairs(pairs), beyond)

@@ -28,7 +28,7 @@ from rafka.sim.consumer_groups.workload import ConsumerGroupWorkload
 from rafka.sim.encryption.oracle import EncryptionOracle
 from rafka.sim.encryption.workload import EncryptionWorkload
 from rafka.sim.knobs import SOON_MINUTES, Knobs, as_dict
-from rafka.sim.native.listener import with_native_listener
+from rafka.sim.native.listener import with_native_listeners
 from rafka.sim.native.workload import NativeWorkload
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.oracles.memory_audit import audit_start
@@ -158,7 +158,7 @@ class Run:
         if self.knobs.tenant_clients:
             pairs = with_tenant_listeners(pairs, "127.0.0.1")
         if self.knobs.native_clients:
-            pairs = with_native_listener(pairs, "127.0.0.1")
+            pairs = with_native_listeners(pairs, "127.0.0.1")
         return [broker(pairs, self.knobs.beyond(), self.knobs.requests_max)]
 
     def _build_world(self, boots: list[Boot], *, keep_trace: bool, only: Iterable[str] | None) -> World:

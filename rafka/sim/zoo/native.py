@@ -9,6 +9,8 @@ from rafka.native.machine.inbox import RecordInbox
 from rafka.net.native.commands.append import AppendCommand
 from rafka.net.native.commands.command import NativeCommand
 from rafka.net.native.commands.share import ShareSubscription
+from rafka.net.native.cursor import RecordCursor
+from rafka.net.native.login_gate import LoginGate
 from rafka.sim.zoo.registry import Plant, family
 
 BUGS, bug = family("native protocol", "native")
@@ -94,3 +96,45 @@ def _stores_too_soon(plant: Plant) -> None:
         return records
 
     plant.patch(GroupConsumer, "take", take)
+
+
+@bug("N07", "KIP-98", "a reader is given the records of aborted transactions", "NP7")
+def _reads_aborted(plant: Plant) -> None:
+    def load(original: Any, cursor: RecordCursor, batches: object, aborted: Any) -> None:
+        if aborted:
+            plant.hit()
+        original(cursor, batches, None)
+
+    plant.patch(RecordCursor, "load", load)
+
+
+@bug("N08", "KIP-58", "a batch that has lost records to compaction is said to have vanished whole", "NP7")
+def _skips_compacted(plant: Plant) -> None:
+    def add(original: Any, cursor: RecordCursor, rows: Any) -> None:
+        if rows and cursor._header is not None and not cursor._header.is_intact:
+            plant.hit()
+        else:
+            original(cursor, rows)
+
+    plant.patch(RecordCursor, "_add", add)
+
+
+@bug("N09", "RFC 9051", "commands are served before the login", "NP8")
+def _serves_strangers(plant: Plant) -> None:
+    def is_open(original: Any, gate: LoginGate) -> bool:
+        if not original(gate):
+            plant.hit()
+        return True
+
+    plant.patch_property(LoginGate, "is_open", is_open)
+
+
+@bug("N10", "KIP-368", "a session outlasts the lifetime that it was given", "NP8")
+def _never_expires(plant: Plant) -> None:
+    def shut(original: Any, gate: LoginGate, why: tuple[str, str], response: None) -> None:
+        if why[0] == "expired":
+            plant.hit()
+        else:
+            original(gate, why, response)
+
+    plant.patch(LoginGate, "_shut", shut)

@@ -1,0 +1,101 @@
+"""The writers of the sparse topics: transactions by Kafka's protocol, and native appends between them."""
+
+from collections import Counter
+from typing import Final
+
+from rafka.core.api.end_txn_request import EndTxnRequest
+from rafka.core.api.init_producer_id_request import InitProducerIdRequest
+from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.record.builder import Record, build_batch
+from rafka.native.errors import Unproven
+from rafka.native.values import NewRecord
+from rafka.sim.clients.broker_route import BrokerRoute
+from rafka.sim.clients.library_driver import User
+from rafka.sim.clients.scripted_client import Wait, WorkloadScript
+from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.native.actor import NativeActor
+from rafka.sim.native.sparse.oracle import (
+    COMPACTED,
+    HOT_KEYS,
+    SPARSE_TOPICS,
+    PlacedRecord,
+    SparseOracle,
+    SparseTransaction,
+)
+from rafka.sim.random_streams import RandomStream
+
+_TRANSACTION: Final = 1
+"""The type of a coordinator's key."""
+
+
+def await_coordinator(name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+    """Have the topic of the transaction coordinators created before the faults begin."""
+    while not (yield from route.to_coordinator(name, _TRANSACTION)):
+        pass
+
+
+def transact(
+    shared: SharedState, oracle: SparseOracle, name: str, route: BrokerRoute, chance: RandomStream
+) -> WorkloadScript:
+    """Write transactions of a few batches. Commit one, abort it, or leave it to the next one or to its timeout."""
+    owner = name.partition(".")[0]
+    while not shared.is_over:
+        yield Wait(chance.below(150) + shared.rest_ms)
+        request = InitProducerIdRequest(transactional_id=owner, transaction_timeout_ms=1200)
+        begun = (yield from route.to_coordinator(owner, _TRANSACTION)) and (yield from route.ask(request, 5))
+        if not begun or begun.error_code:
+            continue
+        producer = {"producer_id": begun.producer_id, "producer_epoch": begun.producer_epoch}
+        transaction, sequences, is_whole = SparseTransaction(), Counter[str](), True
+        for _ in range(chance.one_of(1, 2, 4)):
+            topic, pairs = chance.one_of(*SPARSE_TOPICS), _keyed_names(shared, name, chance)
+            oracle.sends(transaction, [one for _, one in pairs])
+            records = [Record(key, one.encode()) for key, one in pairs]
+            fields = producer | {"base_sequence": sequences[topic], "transactional": True}
+            batch = build_batch(
+                records, timestamp=1, codec=shared.knobs.codec, codecs=shared.codecs, **fields
+            )
+            data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(records=batch)])
+            produce = ProduceRequest(transactional_id=owner, acks=-1, timeout_ms=600, topic_data=[data])
+            response = (yield from route.to_leader(topic, 0)) and (yield from route.ask(produce, 12))
+            if not response or (result := response.responses[0].partition_responses[0]).error_code:
+                is_whole = False
+                break
+            transaction.placed += [
+                PlacedRecord(topic, at, *pair) for at, pair in enumerate(pairs, result.base_offset)
+            ]
+            sequences[topic] += len(pairs)
+            yield Wait(chance.below(30))
+        if chance.happens(0.9) and (yield from route.to_coordinator(owner, _TRANSACTION)):
+            transaction.may_commit = is_whole and chance.happens(0.6)
+            end = EndTxnRequest(transactional_id=owner, committed=transaction.may_commit, **producer)
+            ended = yield from route.ask(end, 5)
+            if transaction.may_commit and ended and not ended.error_code:
+                oracle.commits(transaction)
+
+
+def update(oracle: SparseOracle, actor: NativeActor) -> User:
+    """Append records with keys, some with their receipt, which the client verifies."""
+    shared, chance = actor.shared, actor.chance
+    while not shared.is_over:
+        yield Wait(chance.below(100) + shared.rest_ms)
+        topic, pairs = chance.one_of(*SPARSE_TOPICS), _keyed_names(shared, actor.name, chance)
+        records, wants_receipt = (
+            [NewRecord(name, key) for key, name in pairs],
+            topic == COMPACTED and chance.happens(0.3),
+        )
+        try:
+            first = (
+                yield from actor.result(actor.machine.writer.append(topic, records, 0, receipt=wants_receipt))
+            ).first
+            shared.ledger.count("native: receipts", wants_receipt)
+        except Unproven as unproven:
+            first = unproven.first
+        for offset, pair in enumerate(pairs, first):
+            oracle.stored(PlacedRecord(topic, offset, *pair))
+
+
+def _keyed_names(shared: SharedState, writer: str, chance: RandomStream) -> list[tuple[bytes, str]]:
+    """Return the keys and names of a batch. Some keys occur once, so compaction must keep their records."""
+    names = [shared.value(writer) for _ in range(chance.one_of(1, 2, 5))]
+    return [(name.encode() if chance.happens(0.3) else chance.one_of(*HOT_KEYS), name) for name in names]
