@@ -61,11 +61,6 @@ def row_hashes(rows: list[RecordRow]) -> list[bytes]:
     ]
 
 
-def value_hash(offset: int, timestamp: int, value: bytes) -> bytes:
-    """Return `record_hash` of a record without key and headers, at less cost."""
-    return sha256(_keyless(offset, timestamp, -1, len(value)) + value + _NO_HEADERS).digest()
-
-
 def hash_batches(data: Buffer) -> bytes:
     """Return the answer to `HashBatches`: each batch's header and leaf hash, up to a cut or corrupt batch."""
     parts: list[bytes] = []
