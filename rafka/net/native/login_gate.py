@@ -3,12 +3,13 @@
 from typing import Final
 
 from rafka.core.config.security.sasl import LOGIN_TIMEOUT
-from rafka.core.machine import bind
+from rafka.core.machine import NEVER, bind
 from rafka.core.security.sasl.login import Subject
 from rafka.net.login import REAUTH_PAUSE_MS, ConnectionLogin
 from rafka.net.native.connection import MS, Continuation, NativeConnection
 
 EARLY_COMMANDS_MAX: Final = 16
+_EXPIRED: Final = "expired", "the session has expired, and the client did not log in again"
 
 
 class LoginGate:
@@ -19,6 +20,7 @@ class LoginGate:
         self.renews_from_ns = 0
         self._connection = connection
         self._login_timer = self._session_timer = 0
+        self._ends_ns: int = NEVER
 
     @property
     def is_open(self) -> bool:
@@ -41,10 +43,15 @@ class LoginGate:
         lifetime_ms = self.login.accept(subject, connection.now)
         connection.cancel(self._login_timer)
         connection.cancel(self._session_timer)
+        self._ends_ns = connection.now.mono + lifetime_ms * MS if lifetime_ms else NEVER
         if lifetime_ms:
-            why = "expired", "the session has expired, and the client did not log in again"
-            self._session_timer = connection.sleep(lifetime_ms, self, bind(self._shut, why))
+            self._session_timer = connection.sleep(lifetime_ms, self, bind(self._shut, _EXPIRED))
         return lifetime_ms
+
+    def shut_if_expired(self) -> None:
+        """End a session that is over. After a pause of the broker, input arrives before the timer rings."""
+        if self._connection.heard_ns >= self._ends_ns:
+            self._shut(_EXPIRED, None)
 
     def resume(self, then: Continuation, response: object) -> None:
         """See `Waiter`."""

@@ -72,6 +72,8 @@ class NativeSession:
         """See `Session`. A violation gets its BYE, so nothing is raised."""
         connection, reader = self._connection, self.frames
         connection.heard_ns, reader.work = self.now, 0
+        if self._context.gate is not None:
+            self._context.gate.shut_if_expired()
         try:
             reader.rest = self._take(data, connection.appends + requests_max)
         except RemoteProtocolError as error:

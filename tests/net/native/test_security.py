@@ -88,6 +88,17 @@ def test_a_session_lasts_only_while_its_user_renews_it():
     assert client.say(wait_ms=1000)[0].startswith("* BYE the session has expired")
 
 
+@pytest.mark.parametrize("command", ['APPEND t/0 "late"', "SELECT t/0"])
+def test_a_broker_that_was_paused_serves_no_command_after_the_session(command):
+    world = NativeWorld(connections_max_reauth_ms="10000")
+    world.create("t")
+    client = logged_in(world)
+    world.mono_ns += 11_000_000_000
+    (answer,) = client.say(f"t {command}")
+    assert answer.startswith("* BYE the session has expired")
+    assert world.node.partitions.find("t", 0).log.log_end_offset == 0
+
+
 def test_acls_decide_every_command():
     world = NativeWorld(**AUTHORIZER)
     for name in ("mine", "secret"):
