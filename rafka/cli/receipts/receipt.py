@@ -79,7 +79,10 @@ def receipt(  # noqa: PLR0913 – the command's options
         if earlier is not None:
             head = perform(cluster, fetch_document, proof_request(ProofKind.HEAD, place))
             _check_same_tree(earlier, head)
-        show_json(perform(cluster, fetch_document, request))
+        document = perform(cluster, fetch_document, request)
+    if wants_keys and not document["keys"]:
+        raise RafkaError("the brokers have no keys yet: they make them when the first topic gets receipts=on")
+    show_json(document)
 
 
 def _check_same_tree(earlier: ProofDocument, head: ProofDocument) -> None:

@@ -66,6 +66,15 @@ def read_batches(log: Log, offset: int, size_bytes: int = ON_LOOP_BYTES) -> Scri
     return _unless_failed((yield from search.with_retries(log, attempt)))
 
 
+def read_header(log: Log, offset: int) -> Script[Header]:
+    """Return the header of the first batch that ends after `offset`, which needs no key. Raises ProofRefusal."""
+
+    def attempt() -> Script[Header]:
+        return check((yield from _bytes_of(log, (yield from _slice_at(log, offset, 1)))))
+
+    return _unless_failed((yield from search.with_retries(log, attempt)))
+
+
 def read_leaves(log: Log, offset: int, *, is_urgent: bool) -> Script[list[HashedBatch]]:
     """Hash batches, from the first that ends after `offset`. Raises ProofRefusal.
 
@@ -184,11 +193,15 @@ def _slice_at(log: Log, offset: int, size_bytes: int) -> Script[FileSlice]:
     return pieces[0]
 
 
-def _read(log: Log, piece: FileSlice) -> Script[list[Batch]]:
+def _bytes_of(log: Log, piece: FileSlice) -> Script[memoryview]:
     segment = next((one for one in reversed(log.segments) if one.file == piece.file), None)
     if segment is None:
         raise Moved
-    data = memoryview((yield from segment_reader.read(log, segment, piece.position, piece.length)))
+    return memoryview((yield from segment_reader.read(log, segment, piece.position, piece.length)))
+
+
+def _read(log: Log, piece: FileSlice) -> Script[list[Batch]]:
+    data = yield from _bytes_of(log, piece)
     batches: list[Batch] = []
     while not batches or (len(data) >= HEADER_BYTES and size_at(data, 0)[1] <= len(data)):
         header = check(data)

@@ -9,6 +9,8 @@ from click.testing import CliRunner
 
 from rafka.cli.main import rafka
 from rafka.client import Producer
+from rafka.core.api.describe_producers_response import DescribeProducersResponse
+from rafka.core.api.metadata_response import MetadataResponse
 
 
 @pytest.fixture(scope="module")
@@ -123,3 +125,12 @@ def test_a_malformed_document_is_refused_with_the_cause(verify, content, words):
 @pytest.mark.usefixtures("documents")
 def test_a_refusal_is_a_sentence(cli, line, code, words):
     assert words in cli(f"receipt {line}", code).stderr
+
+
+def test_an_empty_list_of_keys_is_not_printed(scripted):
+    empty = {"type": "keys", "version": 1, "cluster": "c", "keys": []}
+    scripted.answers["DescribeProducersRequest"] = DescribeProducersResponse(proof=json.dumps(empty).encode())
+    scripted.answers["MetadataRequest"] = MetadataResponse()
+    result = CliRunner().invoke(rafka, ["receipt", "--keys", "--bootstrap", scripted.bootstrap])
+    assert (result.exit_code, result.stdout) == (1, "")
+    assert "no keys yet" in result.stderr

@@ -74,6 +74,14 @@ def test_every_earlier_size_keeps_its_root_and_proofs(size):
     assert (shorter.end, shorter.edge) == (START + 3 * size, Stored(size).tree.edge)
 
 
+def test_a_path_by_tiles_is_that_of_the_plain_tree():
+    stored = Stored(600)
+    for size in (16, 31, 256, 272, 513, 600):
+        for index in range(0, size, 7):
+            spans = merkle.inclusion_spans(index, size)
+            assert stored.run(stored.tree.path(index, size)) == stored.run(stored.tree.roots(spans))
+
+
 def test_a_proof_reads_one_tile_of_each_tier_and_memory_holds_only_the_edge():
     stored = Stored()
     tree, stored.reads = stored.reload(), 0

@@ -29,7 +29,7 @@ from rafka.core.receipts.batches import (
     HashedBatch,
     ProofRefusal,
     first_intact_offset,
-    read_batches,
+    read_header,
     read_leaves,
 )
 from rafka.core.receipts.incidents import IncidentKind, TreeIncident, lasting
@@ -317,7 +317,7 @@ class TreeKeeper:
             return True
         if end > log.written_offset:
             return False
-        header = (yield from read_batches(log, end - 1, 1))[0][1]
+        header = yield from read_header(log, end - 1)
         return header.base_offset >= end or (header.last_offset + 1, header.leader_epoch) == (end, epoch)
 
     # ---- changing the files --------------------------------------------------------------------------

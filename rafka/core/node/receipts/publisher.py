@@ -47,7 +47,7 @@ class FactPublisher:
             return
         if self._key is None:
             self._is_busy = True
-            run(self._load(), self.out, self._ended)
+            run(self._load(), self.out, self._loaded)
             return
         starts = [
             (one.partition.topic_id, (one.partition.index, one.proposal))
@@ -74,6 +74,11 @@ class FactPublisher:
         except (StorageError, CorruptRecord) as error:
             return str(error)
         return ""
+
+    def _loaded(self, trouble: str, now: Now) -> None:
+        """Publish the key at once: a user lists the keys right after creating the first topic."""
+        self._ended(trouble, now)
+        self.work((), now)
 
     def _ended(self, trouble: str, now: Now) -> None:
         if trouble and trouble != self.trouble:

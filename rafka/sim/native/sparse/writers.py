@@ -1,7 +1,7 @@
 """The writers of the sparse topics: transactions by Kafka's protocol, and native appends between them."""
 
 from collections import Counter
-from typing import Final
+from typing import Any, Final
 
 from rafka.core.api.end_txn_request import EndTxnRequest
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
@@ -51,7 +51,7 @@ def transact(
             topic, pairs = chance.one_of(*SPARSE_TOPICS), _keyed_names(shared, name, chance)
             oracle.sends(transaction, [one for _, one in pairs])
             records = [Record(key, one.encode()) for key, one in pairs]
-            fields = producer | {"base_sequence": sequences[topic], "transactional": True}
+            fields: dict[str, Any] = producer | {"base_sequence": sequences[topic], "transactional": True}
             batch = build_batch(
                 records, timestamp=1, codec=shared.knobs.codec, codecs=shared.codecs, **fields
             )

@@ -22,7 +22,7 @@ from rafka.core.record.batch import DELETE_HORIZON, split, stamp
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.hashing import record_hash
 from rafka.core.recording.frozen import freeze, thaw
-from tests.core.node.encryption.test_encrypted_topics import COMPACTED, A, B, alter, write
+from tests.core.node.encryption.test_encrypted_topics import COMPACTED, A, B, alter, restart, write
 from tests.core.node.receipts.proofs import ask, head, incidents, keys, receipt
 from tests.core.node.requests.test_produce import send
 from tests.core.node.world import World
@@ -219,6 +219,22 @@ def test_a_batch_that_has_changed_on_disk_is_an_incident_until_it_is_deleted():
     assert incidents(world.connect().ask(proof_request(ProofKind.INCIDENTS))) == [("changed", 0, 1)]
     trim(world, 1)
     assert incidents(world.connect().ask(proof_request(ProofKind.INCIDENTS))) == []
+
+
+def test_a_lost_encryption_key_leaves_the_heads_and_the_receipts_under_other_keys():
+    world = broker({"encryption_keys": f"{A},{B}"}, encryption_key="b")
+    write(world, b"stays")
+    assert alter(world.connect(), encryption_key="a") is None
+    write(world, b"erased")
+    before = receipt(world, 0)
+    world.wait(31_000)
+    restart(world, B, allows_missing="true")
+    assert receipt(world, 0) == before
+    assert receipt(world, 1)[0] is ErrorCode.KAFKA_STORAGE_ERROR
+
+
+def test_the_key_is_listed_as_soon_as_a_topic_has_receipts():
+    assert len(keys(broker())) == 1
 
 
 def test_deleted_records_have_no_receipts_and_the_others_keep_theirs():
