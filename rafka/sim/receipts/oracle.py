@@ -5,6 +5,7 @@ RE2  A receipt is for the record that was acknowledged at its offset, and never 
 RE3  No two documents of one tree contradict each other, unless a broker has reported an unclean election.
 RE4  A committed record that the log keeps has a receipt, and a tree that is never turned off starts at offset 0.
 RE5  No replica reports a difference, or a broken receipt, without a cause.
+RE6  A tree grows only over offsets that some replica has known to be committed.
 """
 
 from collections.abc import Iterator
@@ -18,8 +19,10 @@ from rafka.core.node.receipts.keeper import BROKEN
 from rafka.core.node.receipts.prover import CHANGED
 from rafka.core.node.receipts.service import MAY_BE_BROKEN
 from rafka.core.receipts.documents import ProofDocument
+from rafka.core.receipts.tree import HashTree
 from rafka.core.record.builder import Record
 from rafka.core.record.hashing import record_hash
+from rafka.sim.authentication.client import node_on
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.world.process import MS, SimProcess
 from rafka.sim.world.world import World
@@ -42,12 +45,15 @@ class ReceiptOracle:
         self._world = world
         self._ledger = ledger
         self._processes: dict[SimProcess, None] = {}
+        self._committed: dict[str, int] = {}
+        self._ends: dict[HashTree, int] = {}
         self._records: dict[tuple[str, int], str] = {}
         self._batches: dict[tuple[TreeName, int], tuple[object, ...]] = {}
 
     def watch(self, _subject: None = None) -> None:
-        """Remember every process, whose log output must outlive it."""
+        """Remember every process, whose log output must outlive it, and look at its trees."""
         self._processes |= dict.fromkeys(host.process for host in self._world.hosts if host.process)
+        self._check_growth()
         if self.is_watching:
             self._world.at(self._world.time_ns + _WATCH_NS, self.watch, None)
 
@@ -114,6 +120,19 @@ class ReceiptOracle:
             for key, fields in self._reports(name):
                 self.wrong("RE5", key, f"a broker reports `{name}`: {fields}")
         self._ledger.count("RE5")
+
+    def _check_growth(self) -> None:
+        services = (node.receipts.service for node in map(node_on, self._world.hosts) if node)
+        keepers = [one.keeper for service in services if service for one in service.trees.values()]
+        for keeper in keepers:
+            key = keeper.log.directory
+            self._committed[key] = max(self._committed.get(key, 0), keeper.partition.high_watermark)
+        before, self._ends = self._ends, {one.tree: one.tree.end for one in keepers if one.tree}
+        for tree, end in self._ends.items():
+            if end > before.get(tree, end):
+                self._ledger.count("RE6")
+                if end > self._committed[key := tree.layout.directory]:
+                    self.wrong("RE6", key, f"a tree ends at {end}, and the commits at {self._committed[key]}")
 
     def _is_at(self, key: str, offset: int, hashed: str) -> None:
         if self._records.setdefault((key, offset), hashed) != hashed:

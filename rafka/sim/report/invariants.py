@@ -62,6 +62,7 @@ PROMISES = {
     "RE3": "No head or receipt is ever contradicted, unless an unclean election is reported",
     "RE4": "Every committed record that a topic with receipts keeps has a receipt",
     "RE5": "The hash trees of all replicas agree",
+    "RE6": "A hash tree covers only committed batches",
     "SG1": "No task of a streams group is active on two members",
     "SG2": "No process runs two replicas of one task",
     "SG3": "A member of a streams group and its epoch survive a change of coordinator",

@@ -87,7 +87,7 @@ def _resumes_too_late(plant: Plant) -> None:
     plant.patch(RecordInbox, "take", take)
 
 
-@bug("N06", "KIP-848", "the SDK counts a record as processed as soon as it hands it out", "NP5")
+@bug("N06", "KIP-848", "the SDK counts a record as processed as soon as it hands it out", "NP5", think_ms=10)
 def _stores_too_soon(plant: Plant) -> None:
     def take(original: Any, member: GroupConsumer, limit: int) -> Any:
         if records := original(member, limit):

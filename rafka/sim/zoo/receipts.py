@@ -17,7 +17,7 @@ def _instead(plant: Plant, right: Any, wrong: Any) -> Any:
     return wrong
 
 
-@bug("RE01", "RFC 9162", "a tree takes batches that are not committed", "RE2", "RE3", "RE5", nodes=3)
+@bug("RE01", "RFC 9162", "a tree takes batches that are not committed", "RE2", "RE3", "RE5", "RE6", nodes=3)
 def _hashes_uncommitted(plant: Plant) -> None:
     def limit(original: Any, one: TreeKeeper) -> Any:
         return _instead(plant, original(one), one.log.recoverable_offset())
