@@ -55,10 +55,11 @@ def measure(broker, args) -> None:
         print(
             f"{f'map of {TOPICS * PARTITIONS:,} partitions':28}{'median ms':>10}{'most ms':>9}{'broker ms':>11}"
         )
-        show("Kafka, Metadata", broker, [lambda: metadata(wire)] * args.rounds)
+        show("Kafka, Metadata", broker, [lambda: metadata(wire)] * 2)
         show("native, LIST", broker, [lambda: listing(broker.client)] * args.rounds, 1000)
         maps = broker.client.follow_map("many-*")
         next(maps)
+        change(wire, maps, CHANGES)  # the broker imports the handlers
         changes = [lambda index=index: change(wire, maps, index) for index in range(CHANGES)]
         show("native, a new leader", broker, changes, 10)
         maps.close()
