@@ -13,8 +13,3 @@ def test_receipts_hold_under_faults(nodes, seeds):
     assert [one.violation for one in outcomes] == [""] * seeds
     assert all(any(one.checked.get(f"RE{rule}") for one in outcomes) for rule in range(1, 7))
     assert run(1, profile, time_ms=4000).trace_hash == outcomes[0].trace_hash
-
-
-def test_an_unclean_leader_that_was_elected_while_it_was_down_reports_it():
-    outcome = run(5, with_nodes(profile_of("receipts"), 3))
-    assert (outcome.violation, "receipts after a reported loss" in outcome.excused) == ("", True)

@@ -190,3 +190,22 @@ def test_an_unclean_election_is_reported_by_both_replicas_and_found_by_the_audit
     fleet.until(lambda: len(cluster.state.isr) == 2)
     cluster.settle_on(2)
     assert cluster.document(ProofKind.HEAD)["root"] == proof["head"]["root"]
+
+
+def test_an_unclean_leader_that_was_elected_while_it_was_down_reports_it():
+    cluster = Replicas([2, 3], unclean_leader_election_enable="true", min_insync_replicas="1")
+    fleet = cluster.fleet
+    fleet.down.add(3)
+    fleet.until(lambda: cluster.state.isr == (2,))
+    cluster.write("lost")
+    fleet.down.add(2)
+    cluster.start(3)
+    fleet.wait(4000)  # its session now outlasts the leader's
+    fleet.down.add(3)
+    assert cluster.state.leader == 2
+    fleet.until(lambda: cluster.state.leader == 3)
+    assert not cluster.reports(3, MAY_BE_BROKEN)
+    cluster.start(3)
+    fleet.until(lambda: cluster.reports(3, MAY_BE_BROKEN), 60_000)
+    fleet.wait(2000)
+    assert cluster.incidents(3) == [("may_be_broken", 0, None)]
