@@ -129,7 +129,14 @@ def _serves_strangers(plant: Plant) -> None:
     plant.patch_property(LoginGate, "is_open", is_open)
 
 
-@bug("N10", "KIP-368", "a session outlasts the lifetime that it was given", "NP8")
+@bug(
+    "N10",
+    "KIP-368",
+    "a session outlasts the lifetime that it was given",
+    "NP8",
+    profile="calm",
+    native_clients=1,
+)
 def _never_expires(plant: Plant) -> None:
     def shut(original: Any, gate: LoginGate, why: tuple[str, str], response: None) -> None:
         if why[0] == "expired":

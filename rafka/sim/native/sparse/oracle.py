@@ -125,11 +125,11 @@ class SparseOracle:
             and (topic == WHOLE or self._latest[topic, known[offset].key] == offset)
         ]
 
-    def audit(self) -> None:
-        """Check every passage against all that is known by now."""
+    def audit(self, topic: str) -> None:
+        """Check every passage through a topic, which a reader has just read to its end."""
         hidden = {one[:2] for txn in self._undecided.values() if not txn.may_commit for one in txn.placed}
-        for passage in self._passages:
-            topic, known = passage.topic, self._committed[passage.topic]
+        known = self._committed[topic]
+        for passage in (one for one in self._passages if one.topic == topic):
             offsets = range(passage.start, passage.end)
             for record in self.missed(topic, passage.got, offsets):
                 if passage.key in (None, record.key):

@@ -42,7 +42,11 @@ def follow(topic: str, oracle: SparseOracle, actor: NativeActor) -> User:
         if not shared.is_over and chance.happens(0.3):
             position = Position(chance.below(position.offset + 1))
             passage = oracle.begin(actor.name, topic, position.offset)
-    oracle.audit()
+    if actor.is_last:
+        # The record that has replaced a missing one may lie beyond all that any client knows of.
+        for record in (yield from actor.result(actor.machine.fetch(place, position, 1 << 20))):
+            oracle.seen(record)
+        oracle.audit(topic)
 
 
 def browse(oracle: SparseOracle, actor: NativeActor) -> User:
@@ -82,7 +86,6 @@ def consume(oracle: SparseOracle, actor: NativeActor) -> User:
             yield actor.rest(0.2)
         actor.wake()
         yield member.close(is_clean=True)
-    oracle.audit()
 
 
 def work(oracle: SparseOracle, actor: NativeActor) -> User:
@@ -105,7 +108,6 @@ def work(oracle: SparseOracle, actor: NativeActor) -> User:
                         raise
     actor.wake()
     yield member.close(is_clean=True)
-    oracle.audit()
 
 
 def _has_work(group: str, oracle: SparseOracle, actor: NativeActor) -> bool:
