@@ -21,7 +21,7 @@ from rafka.core.log.read.segment_reader import Moved
 from rafka.core.receipts.merkle import HASH_BYTES, parents
 from rafka.core.record.batch import ENCRYPTED, HEADER_BYTES, Batch, Header, check, size_at
 from rafka.core.record.compression import NONE, Codecs
-from rafka.core.record.hashing import leaf_hash, record_hash
+from rafka.core.record.hashing import leaf_hash, row_hashes
 from rafka.core.record.reader import RecordRow, rows_in, rows_of
 from rafka.core.record.stream import ITEM_NS, RUN_ITEMS, CpuSteps, RecordStream
 from rafka.core.script import Script, T
@@ -61,6 +61,15 @@ def read_batches(log: Log, offset: int, size_bytes: int = ON_LOOP_BYTES) -> Scri
 
     def attempt() -> Script[list[Batch]]:
         return (yield from _read(log, (yield from _slice_at(log, offset, size_bytes))))
+
+    return _unless_failed((yield from search.with_retries(log, attempt)))
+
+
+def read_header(log: Log, offset: int) -> Script[Header]:
+    """Return the header of the first batch that ends after `offset`, which needs no key. Raises ProofRefusal."""
+
+    def attempt() -> Script[Header]:
+        return check((yield from _bytes_of(log, (yield from _slice_at(log, offset, 1)))))
 
     return _unless_failed((yield from search.with_retries(log, attempt)))
 
@@ -120,11 +129,13 @@ def hash_records(batch: Batch, codecs: Codecs, wanted: int = -1) -> CpuSteps[Rec
     try:
         for rows, run_bytes, cost in _runs(batch, codecs):
             size_bytes += run_bytes
-            offsets += [row[4] for row in rows]
-            found.hashes |= {
-                at: record_hash(at, time, key, value, more) for key, value, more, time, at in rows
-            }
-            found.rows |= {row[4]: row for row in rows if size_bytes <= _KEPT_ROWS_BYTES or row[4] == wanted}
+            some = [row[4] for row in rows]
+            offsets += some
+            found.hashes.update(zip(some, row_hashes(rows), strict=True))
+            if size_bytes <= _KEPT_ROWS_BYTES:
+                found.rows.update(zip(some, rows, strict=True))
+            elif wanted in some:
+                found.rows[wanted] = rows[some.index(wanted)]
             yield 3 * cost + run_bytes
     except CorruptRecord as error:
         raise _unreadable(error.reason) from None
@@ -181,11 +192,15 @@ def _slice_at(log: Log, offset: int, size_bytes: int) -> Script[FileSlice]:
     return pieces[0]
 
 
-def _read(log: Log, piece: FileSlice) -> Script[list[Batch]]:
+def _bytes_of(log: Log, piece: FileSlice) -> Script[memoryview]:
     segment = next((one for one in reversed(log.segments) if one.file == piece.file), None)
     if segment is None:
         raise Moved
-    data = memoryview((yield from segment_reader.read(log, segment, piece.position, piece.length)))
+    return memoryview((yield from segment_reader.read(log, segment, piece.position, piece.length)))
+
+
+def _read(log: Log, piece: FileSlice) -> Script[list[Batch]]:
+    data = yield from _bytes_of(log, piece)
     batches: list[Batch] = []
     while not batches or (len(data) >= HEADER_BYTES and size_at(data, 0)[1] <= len(data)):
         header = check(data)

@@ -39,7 +39,7 @@ class Stored:
         self.run(checkpoint.sweep(self.log, self.tree, KeptHashes()))
 
     def reload(self):
-        self.tree, _ = self.run(checkpoint.load(self.log, START))
+        self.tree, *_ = self.run(checkpoint.load(self.log, START))
         return self.tree
 
     def run(self, script):
@@ -52,7 +52,7 @@ class Stored:
             return stop.value
 
     def proves(self, index, size):
-        path = self.run(self.tree.roots(merkle.inclusion_spans(index, size)))
+        path = self.run(self.tree.path(index, size))
         return merkle.is_included(LEAVES[index], index, size, path, merkle.root_of(LEAVES[:size]))
 
     def extends(self, earlier, size):
@@ -72,6 +72,14 @@ def test_every_earlier_size_keeps_its_root_and_proofs(size):
     assert stored.extends(size, SIZE)
     shorter = stored.run(tree.prefix(size))
     assert (shorter.end, shorter.edge) == (START + 3 * size, Stored(size).tree.edge)
+
+
+def test_a_path_by_tiles_is_that_of_the_plain_tree():
+    stored = Stored(600)
+    for size in (16, 31, 256, 272, 513, 600):
+        for index in range(0, size, 7):
+            spans = merkle.inclusion_spans(index, size)
+            assert stored.run(stored.tree.path(index, size)) == stored.run(stored.tree.roots(spans))
 
 
 def test_a_proof_reads_one_tile_of_each_tier_and_memory_holds_only_the_edge():

@@ -1,14 +1,16 @@
 """What the tests of receipts ask of a broker in memory."""
 
+import json
+
 from rafka.client.receipts import parse_document, trusted_keys, verify_receipt
-from rafka.client.receipts.requests import proof_request
 from rafka.core.errors import ErrorCode
 from rafka.core.receipts.documents import ProofKind
+from rafka.core.receipts.requests import proof_request
 
 
 def ask(client, kind, topic="t", **fields):
     """Return a document, or the code and the message of the refusal."""
-    correlation = client.send(proof_request(kind, (topic, 0), **fields))
+    correlation = client.send(proof_request(kind, None if kind is ProofKind.KEYS else (topic, 0), **fields))
     for _ in range(400):
         client.world.run()
         if response := client.answers().get(correlation):
@@ -18,6 +20,13 @@ def ask(client, kind, topic="t", **fields):
             return ErrorCode(result.error_code), result.error_message
         getattr(client.world, "cluster", client.world).wait(10)
     raise AssertionError("no answer")
+
+
+def incidents(response):
+    """Return the kind and the offsets of each incident in the answer to INCIDENTS."""
+    return [
+        (one["kind"], one["from_offset"], one["to_offset"]) for one in json.loads(response.proof or b"[]")
+    ]
 
 
 def keys(world):
