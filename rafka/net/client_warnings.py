@@ -4,9 +4,8 @@ A client that speaks another protocol may reconnect ten times a second indefinit
 logged once a minute, and at most `LINES_MAX` different ones. The next period's first line counts the suppressed ones.
 """
 
-import attrs
-
 from rafka.core.effects import Note
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs
 
 PERIOD_NS = 60_000_000_000
@@ -14,18 +13,18 @@ LINES_MAX = 5
 ADDRESSES_MAX = 1000
 
 
-@attrs.define(eq=False)
+@mutable
 class _Period:
     until: MonoNs
-    lines: dict[str, None] = attrs.field(factory=dict)
+    lines: dict[str, None] = field(factory=dict)
     left_out: int = 0
 
 
-@attrs.define(eq=False)
+@mutable
 class ClientWarnings:
     """The warnings of the last minute, by address."""
 
-    _said: dict[str, _Period] = attrs.field(factory=dict)
+    _said: dict[str, _Period] = field(factory=dict)
 
     def of(self, peer: str, name: str, now: MonoNs, **fields: object) -> list[Note]:
         """Return the note to log about a peer, "host:port" or "host"; no note if it is suppressed."""

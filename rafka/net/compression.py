@@ -21,11 +21,10 @@ from collections.abc import Iterable, Iterator
 from struct import Struct
 from typing import Protocol, cast
 
-import attrs
-
 from rafka.core.errors import CorruptRecord
 from rafka.core.record.compression import GZIP, LZ4, PIECE_BYTES, SNAPPY, ZSTD, TooLarge
 from rafka.core.record.lz4 import Lz4Frame, first_frame
+from rafka.core.shape import mutable
 from rafka.core.types import Buffer
 
 XERIAL_HEADER = b"\x82SNAPPY\x00" + Struct(">ii").pack(1, 1)
@@ -69,7 +68,7 @@ class _Compressor(Protocol):
         """End the stream and return the remaining output."""
 
 
-@attrs.define(eq=False)
+@mutable
 class Compression:
     """The `Codecs` of a real node. The libraries are imported at first use: they cost start-up time."""
 

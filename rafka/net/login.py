@@ -2,14 +2,13 @@
 
 from typing import Final
 
-import attrs
-
 from rafka.core.config.security.sasl import RECEIVE_SIZE
 from rafka.core.machine import NEVER
 from rafka.core.node.security.authentication import Authentication
 from rafka.core.security.sasl.login import LoginFailure, ServerMechanism, Subject
 from rafka.core.security.sasl.server import OAuthBearerServer
 from rafka.core.security.sasl.settings import SaslListener
+from rafka.core.shape import mutable
 from rafka.core.tenant.names import RESERVED_USER, prefix_of_principal
 from rafka.core.types import ConnId, Now
 from rafka.net.client_warnings import ClientWarnings
@@ -20,7 +19,7 @@ REAUTH_PAUSE_MS: Final = 1_000
 """The least time between two re-authentications."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class ConnectionLogin:
     """subject: of the last login that succeeded. reason: why the connection is being closed."""
 

@@ -15,15 +15,14 @@ its bytes arrive (`frame.py`), not when its size is announced:
 
 from collections import deque
 
-import attrs
-
+from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId
 
 STALLED_MS = 10_000
 """A client that sends `frame.FILL_BYTES_MAX` within this time is slow, but not stalled."""
 
 
-@attrs.define(eq=False)
+@mutable
 class MemoryPool:
     """The request memory of one server. bytes_max: 0 or less means unlimited.
 
@@ -32,10 +31,10 @@ class MemoryPool:
 
     bytes_max: int
     held: int = 0
-    waiting: dict[ConnId, int] = attrs.field(factory=dict)
-    under_way: dict[ConnId, int] = attrs.field(factory=dict)
+    waiting: dict[ConnId, int] = field(factory=dict)
+    under_way: dict[ConnId, int] = field(factory=dict)
     """The cost of each connection's incomplete request."""
-    whole: dict[ConnId, deque[tuple[int, int]]] = attrs.field(factory=dict)
+    whole: dict[ConnId, deque[tuple[int, int]]] = field(factory=dict)
     """The sequence number and cost of each connection's complete but unanswered requests."""
     _ahead: ConnId | None = None
     """The connection that may exceed the limit."""

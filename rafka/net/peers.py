@@ -30,8 +30,6 @@ Sources: Kafka's NetworkClient, ClusterConnectionStates and InterBrokerSendThrea
 from collections import deque
 from collections.abc import Hashable
 
-import attrs
-
 from rafka.core.effects import Ask, Close, Dial, Effect, Fill, Note, Send
 from rafka.core.errors import LocalProtocolError, LoginRefused, RemoteProtocolError
 from rafka.core.events import Answered, Dialled, Disconnected, Filled, PeerEvent, Received, Unanswered
@@ -39,7 +37,7 @@ from rafka.core.machine import Alarms, Entropy, Timeouts
 from rafka.core.message import Message
 from rafka.core.node.channels import SASL_PROBE
 from rafka.core.security.sasl.client import SaslCredentials, SaslLogin
-from rafka.core.shape import value
+from rafka.core.shape import field, mutable, value
 from rafka.core.types import ConnId, MonoNs, Now, Ticket, Token
 from rafka.net.kafka.client_session import RESPONSE_BYTES_MAX, ClientSession
 
@@ -71,17 +69,17 @@ class PeerLimits:
     backoff_ms_max: int = 1_000
 
 
-@attrs.define(eq=False)
+@mutable
 class _Lane:
     """One address and lane, and its connection if there is one."""
 
     key: LaneKey
     session: ClientSession
     conn: ConnId = NO_CONNECTION
-    waiting: deque[Ask] = attrs.field(factory=deque)
-    in_flight: deque[Ask] = attrs.field(factory=deque)
+    waiting: deque[Ask] = field(factory=deque)
+    in_flight: deque[Ask] = field(factory=deque)
     """Sent requests, oldest first, which is the order of the responses."""
-    unsent: list[bytes] = attrs.field(factory=list)
+    unsent: list[bytes] = field(factory=list)
     """Encoded requests for this turn's Send."""
     active: MonoNs = MonoNs(0)
     """The time of the last request, response or disconnect."""
@@ -105,7 +103,7 @@ class _Lane:
         return bool(self.in_flight or self.waiting)
 
 
-@attrs.define(eq=False)
+@mutable
 class Peers:
     """All lanes of one node. name: the prefix of their client ids. lanes: those in recent use.
 
@@ -116,24 +114,24 @@ class Peers:
 
     name: str
     entropy: Entropy
-    limits: PeerLimits = attrs.field(factory=PeerLimits)
-    lanes: dict[LaneKey, _Lane] = attrs.field(factory=dict)
-    logins: dict[str, SaslCredentials] = attrs.field(factory=dict)
+    limits: PeerLimits = field(factory=PeerLimits)
+    lanes: dict[LaneKey, _Lane] = field(factory=dict)
+    logins: dict[str, SaslCredentials] = field(factory=dict)
     """This node's credentials, by the kind of listener."""
     has_effects: bool = False
     dialled: int = 0
     """The number of connection attempts. `failed` counts those that ended in a failure."""
     failed: int = 0
-    _asked: dict[Token, _Lane] = attrs.field(factory=dict)
+    _asked: dict[Token, _Lane] = field(factory=dict)
     """Outstanding requests, except those with a result in `_answers`."""
-    _conns: dict[ConnId, _Lane] = attrs.field(factory=dict)
-    _closing: dict[ConnId, None] = attrs.field(factory=dict)
+    _conns: dict[ConnId, _Lane] = field(factory=dict)
+    _closing: dict[ConnId, None] = field(factory=dict)
     """Closed connections whose Disconnected event has not arrived yet."""
-    _answers: list[PeerEvent] = attrs.field(factory=list)
-    _effects: list[Effect] = attrs.field(factory=list)
-    _sendable: dict[ConnId, _Lane] = attrs.field(factory=dict)
-    _timeouts: Timeouts = attrs.field(factory=Timeouts)
-    _alarms: Alarms[Hashable] = attrs.field(factory=Alarms)
+    _answers: list[PeerEvent] = field(factory=list)
+    _effects: list[Effect] = field(factory=list)
+    _sendable: dict[ConnId, _Lane] = field(factory=dict)
+    _timeouts: Timeouts = field(factory=Timeouts)
+    _alarms: Alarms[Hashable] = field(factory=Alarms)
     """The setup deadline of each lane, and the next sweep for idle lanes."""
     _last_conn: int = 0
 

@@ -24,14 +24,12 @@ A client's violation ends its own connection and nothing else.
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-import attrs
-
 from rafka.core.effects import Ask, Close, Effect, Fill, Limit, Mute, Note, Pause, Reply, Resume, Send, Unread
 from rafka.core.errors import LocalProtocolError, RemoteProtocolError
 from rafka.core.events import Connected, Dialled, Disconnected, Event, Filled, Received
 from rafka.core.machine import Entropy, Machine
 from rafka.core.plain_produce import Acknowledge, PlainProduce
-from rafka.core.shape import value
+from rafka.core.shape import field, mutable, value
 from rafka.core.types import ConnId, MonoNs, Now, WallMs
 from rafka.net.client_warnings import ClientWarnings
 from rafka.net.memory_pool import STALLED_MS, MemoryPool
@@ -73,7 +71,7 @@ class PeersFactory:
         return Peers(self.name, self.entropy, PeerLimits(idle_ms_max=self.idle_ms_max))
 
 
-@attrs.define(eq=False)
+@mutable
 class _Connection:
     session: Session
     peer: str
@@ -85,7 +83,7 @@ class _Connection:
     is_muted: bool = False
 
 
-@attrs.define(eq=False)
+@mutable
 class Server(Generic[W]):
     """Connects clients to `node`, a Machine that takes Requested and emits Reply.
 
@@ -95,19 +93,19 @@ class Server(Generic[W]):
 
     node: Machine
     protocol: W
-    limits: Limits = attrs.field(factory=Limits)
+    limits: Limits = field(factory=Limits)
     peers: "Peers | None" = None
     peers_factory: PeersFactory | None = None
-    listener_protocols: dict[str, WireProtocol] = attrs.field(factory=dict)
-    room: MemoryPool = attrs.field()
-    _connections: dict[ConnId, _Connection] = attrs.field(factory=dict)
-    _effects: list[Effect] = attrs.field(factory=list)
-    _complaints: ClientWarnings = attrs.field(factory=ClientWarnings)
-    _per_ip: dict[str, int] = attrs.field(factory=dict)
+    listener_protocols: dict[str, WireProtocol] = field(factory=dict)
+    room: MemoryPool = field(init=False)
+    _connections: dict[ConnId, _Connection] = field(factory=dict)
+    _effects: list[Effect] = field(factory=list)
+    _complaints: ClientWarnings = field(factory=ClientWarnings)
+    _per_ip: dict[str, int] = field(factory=dict)
     """How many connections each address has; none with 0."""
-    _sendable: dict[ConnId, _Connection] = attrs.field(factory=dict)
+    _sendable: dict[ConnId, _Connection] = field(factory=dict)
     """Connections whose session may have answers to send, in the order they got them."""
-    _released: list[ClientRequest] = attrs.field(factory=list)
+    _released: list[ClientRequest] = field(factory=list)
     """Requests that were held back and may be worked at in the next turn."""
     _sweep_at: MonoNs | None = None
     _now: Now = Now(MonoNs(0), WallMs(0))
@@ -117,9 +115,8 @@ class Server(Generic[W]):
     refused: int = 0
     _dynamic: Limit | None = None
 
-    @room.default
-    def _all_the_room(self) -> MemoryPool:
-        return MemoryPool(self.limits.queued_bytes_max)
+    def __attrs_post_init__(self) -> None:
+        self.room = MemoryPool(self.limits.queued_bytes_max)
 
     def handle(self, event: Event, now: Now) -> None:
         """Handle a connection event, and pass any other to the node."""

@@ -18,8 +18,6 @@ Sources: Kafka's `SaslServerAuthenticator` and `KafkaChannel`; KIP-43, KIP-152, 
 from enum import Enum, auto
 from typing import Final
 
-import attrs
-
 from rafka.core.api.sasl_authenticate_request import SaslAuthenticateRequest
 from rafka.core.api.sasl_authenticate_response import SaslAuthenticateResponse
 from rafka.core.api.sasl_handshake_request import SaslHandshakeRequest
@@ -33,6 +31,7 @@ from rafka.core.message import Message
 from rafka.core.node.security.authentication import Authentication
 from rafka.core.security.sasl.login import LoginDeferred, LoginFailure, Subject
 from rafka.core.security.sasl.settings import SaslListener
+from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now
 from rafka.net.client_warnings import ClientWarnings
 from rafka.net.kafka.session import API_VERSIONS, KafkaProtocol, KafkaSession
@@ -56,14 +55,14 @@ class SaslState(Enum):
     CLOSING = auto()
 
 
-@attrs.define(eq=False)
+@mutable
 class SaslProtocol:
     """The `WireProtocol` of a SASL listener: Kafka's sessions, each with an authenticator."""
 
     kafka: KafkaProtocol
     listener: SaslListener
     node: Authentication
-    warnings: ClientWarnings = attrs.field(factory=ClientWarnings)
+    warnings: ClientWarnings = field(factory=ClientWarnings)
 
     def open(self, conn: ConnId, frame_bytes_max: int) -> KafkaSession:
         """Return the session for a new connection."""
@@ -78,7 +77,7 @@ class SaslProtocol:
         """Do nothing: the authenticators use the node's alarms."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class SaslAuthenticator:
     """The logins of one connection. frame_bytes_max: the limit once it is authenticated."""
 

@@ -9,8 +9,6 @@ from collections import Counter
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-import attrs
-
 from rafka.core.api import APIS
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Close, Reply
@@ -23,6 +21,7 @@ from rafka.core.node.requests.produce import requested
 from rafka.core.plain_produce import PlainHead, PlainProduce
 from rafka.core.replication.partition import Partition
 from rafka.core.script import run
+from rafka.core.shape import field, mutable
 from rafka.core.types import ZERO_UUID, ConnId, MonoNs, Now
 from rafka.net.native.arguments import PartitionName
 from rafka.net.native.syntax import sentence
@@ -55,7 +54,7 @@ class StandingCommand(Protocol):
         """Complete with OK."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class NativeConnection:
     """One client. has_plain: whether produces may take the fast path.
 
@@ -72,17 +71,17 @@ class NativeConnection:
     commands: int = 0
     appends: int = 0
     others: int = 0
-    standing: dict[str, StandingCommand] = attrs.field(factory=dict)
+    standing: dict[str, StandingCommand] = field(factory=dict)
     on_line: tuple[Waiter, Continuation] | None = None
     """The command that takes the client's next line."""
     heard_ns: int = 0
     """When the client last sent something."""
     has_ended: bool = False
-    output: list[bytes] = attrs.field(factory=list)
-    requests: list[ClientRequest] = attrs.field(factory=list)
-    waiting: dict[int, tuple[Waiter, Continuation]] = attrs.field(factory=dict)
+    output: list[bytes] = field(factory=list)
+    requests: list[ClientRequest] = field(factory=list)
+    waiting: dict[int, tuple[Waiter, Continuation]] = field(factory=dict)
     last_correlation: int = 0
-    _timers: set[int] = attrs.field(factory=set)
+    _timers: set[int] = field(factory=set)
 
     @property
     def client(self) -> ClientIdentity:

@@ -3,10 +3,9 @@
 from collections import Counter
 from typing import TYPE_CHECKING
 
-import attrs
-
 from rafka.core.config.security.native import WEBSOCKET_LISTENERS, WEBSOCKET_ORIGINS, native_listeners
 from rafka.core.config.setting import entries
+from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs
 from rafka.net.client_warnings import ClientWarnings
 from rafka.net.kafka.session import KafkaProtocol
@@ -25,7 +24,7 @@ if TYPE_CHECKING:
     from rafka.core.node.node import Node
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class NativeProtocol:
     """kafka: says whether produces may take the fast path. origins: None unless the listener is for WebSockets."""
 
@@ -35,8 +34,8 @@ class NativeProtocol:
     journal: TopicJournal
     members: dict[tuple[str, str], NativeCommand]
     origins: tuple[str, ...] | None
-    warnings: ClientWarnings = attrs.field(factory=ClientWarnings)
-    outcomes: Counter[tuple[str, str]] = attrs.field(factory=Counter)
+    warnings: ClientWarnings = field(factory=ClientWarnings)
+    outcomes: Counter[tuple[str, str]] = field(factory=Counter)
 
     def open(self, conn: ConnId, frame_bytes_max: int) -> NativeSession:
         """Return the session for a new connection."""

@@ -3,9 +3,8 @@
 from itertools import islice
 from typing import Final, Protocol
 
-import attrs
-
 from rafka.core.metadata.image import Image
+from rafka.core.shape import field, mutable
 
 CHANGES_MAX: Final = 10_000
 """The journal keeps so many, and one more for each topic."""
@@ -20,14 +19,14 @@ class JournalFollower(Protocol):
         """Send the changes in a later turn."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class TopicJournal:
     """The journal of one node. version: that of the latest change, or -1 before the node has any."""
 
     version: int = -1
-    followers: dict[JournalFollower, None] = attrs.field(factory=dict)
+    followers: dict[JournalFollower, None] = field(factory=dict)
     _known_from: int = -1
-    _changed_at: dict[tuple[str, int], int] = attrs.field(factory=dict)
+    _changed_at: dict[tuple[str, int], int] = field(factory=dict)
     """By stored name and partition or WHOLE, the latest last.
 
     A node may see a change at a later version than another, never at an earlier.

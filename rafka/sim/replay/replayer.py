@@ -429,7 +429,7 @@ def broker_of(header: RecordingHeader, chance: Entropy) -> CheckedBroker:
 def _checked(server: Server[KafkaProtocol], node: Node) -> CheckedBroker:
     """Wrap a server's state in a broker that checks invariants."""
     broker = CheckedBroker(node, server.protocol, server.limits, server.peers)
-    for field in attrs.fields(Server):
+    for field in attrs.fields(Server):  # type: ignore[arg-type]  # it is an attrs class
         setattr(broker, field.name, getattr(server, field.name))
     return broker
 

@@ -12,8 +12,6 @@ continue this tree, the answer begins with the edge of the oldest tree that it h
 from struct import Struct, error
 from typing import Final
 
-import attrs
-
 from rafka.core.api.describe_producers_request import DescribeProducersRequest, TopicRequest
 from rafka.core.api.describe_producers_response import DescribeProducersResponse
 from rafka.core.errors import CorruptRecord, ErrorCode, RafkaError
@@ -28,7 +26,7 @@ from rafka.core.receipts.kept_hashes import KEPT, KeptHashReader, collect
 from rafka.core.receipts.tree import ENTRY, HashTree, edge_in
 from rafka.core.replication.partition import NO_NODE
 from rafka.core.script import Script, run
-from rafka.core.shape import value
+from rafka.core.shape import mutable, value
 from rafka.core.types import Now
 
 COMPARE_NS: Final = 5 * SECOND
@@ -78,7 +76,7 @@ def answer_replica(keeper: TreeKeeper, question: bytes) -> Script[bytes]:
     return _ANSWER.pack(first, tree_end, size, *end, root, len(edge), len(entries)) + edge + entries + hashes
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class TreeCopier:
     """The questions of one replica, one at a time."""
 

@@ -14,8 +14,6 @@ from bisect import bisect_right
 from collections.abc import Callable
 from typing import Final, cast
 
-import attrs
-
 from rafka.core.errors import CorruptRecord, ErrorCode, RafkaError, StorageError
 from rafka.core.events import DiskEvent
 from rafka.core.log.compaction.cleaner import survey
@@ -39,7 +37,7 @@ from rafka.core.record.batch import Batch
 from rafka.core.record.compression import Codecs
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, T, run
-from rafka.core.shape import value
+from rafka.core.shape import field, mutable, value
 from rafka.core.types import Now
 
 SECOND: Final = 1_000_000_000
@@ -53,7 +51,7 @@ SURVEY_NS: Final = SECOND // 20
 BROKEN: Final = "receipts broken by an unclean election"
 
 
-@attrs.define(eq=False)
+@mutable
 class ReceiptCounts:
     """The events of a node's trees, for its metrics."""
 
@@ -73,7 +71,7 @@ class CopiedLeaves:
     hashes: bytes
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class TreeKeeper:
     """The tree of one replica. on_change: called when a script has ended."""
 
@@ -87,7 +85,7 @@ class TreeKeeper:
     proposal: int | None = None
     """The start that this replica would propose as leader."""
     tree: HashTree | None = None
-    kept: KeptHashes = attrs.field(factory=KeptHashes)
+    kept: KeptHashes = field(factory=KeptHashes)
     is_blocked: bool = False
     copy_until: int = 0
     """Leaves before this offset come from the leader, because those of this log differ."""
@@ -97,14 +95,14 @@ class TreeKeeper:
     """Whether a client has lately asked for a document."""
     trouble: str = ""
     """The last failure, until a script of its kind succeeds."""
-    _incidents: list[TreeIncident] = attrs.field(factory=list)
-    _saved_incidents: list[TreeIncident] = attrs.field(factory=list)
+    _incidents: list[TreeIncident] = field(factory=list)
+    _saved_incidents: list[TreeIncident] = field(factory=list)
     _is_loaded: bool = False
     _checked_generation: int = -1
     _cut_size: int | None = None
     _copied: CopiedLeaves | None = None
     _has_copied: bool = False
-    _recent: list[Batch] = attrs.field(factory=list)
+    _recent: list[Batch] = field(factory=list)
     _is_reading: bool = False
     _is_writing: bool = False
     _read_at: int = 0

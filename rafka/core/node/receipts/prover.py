@@ -10,8 +10,6 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-import attrs
-
 from rafka.core.api.describe_producers_request import DescribeProducersRequest
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.events import Requested
@@ -36,6 +34,7 @@ from rafka.core.record.batch import Header
 from rafka.core.record.hashing import leaf_hash
 from rafka.core.record.reader import RecordRow
 from rafka.core.script import Script, run
+from rafka.core.shape import field, mutable
 from rafka.core.types import Now, uuid_text
 
 WAIT_MS_MAX: Final = 60_000
@@ -45,7 +44,7 @@ CHANGED: Final = "batch differs from its leaf"
 NOT_LEADER: Final = "This broker does not lead the partition."
 
 
-@attrs.define(eq=False)
+@mutable
 class ProofRequest:
     """An open request. topic: as its client knows it. committed: no earlier head has gone beyond this offset."""
 
@@ -58,7 +57,7 @@ class ProofRequest:
     is_transactional: bool = False
 
 
-@attrs.define(eq=False)
+@mutable
 class _ProvedBatch:
     """A batch with its leaf's index and hash, and the tree of the records that it was appended with."""
 
@@ -70,7 +69,7 @@ class _ProvedBatch:
     generation: int
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class Prover:
     """The open requests of one partition. reply: sends a document, or the reason why there is none."""
 
@@ -78,8 +77,8 @@ class Prover:
     publisher: FactPublisher
     cluster_id: str
     reply: Callable[[Requested, ProofDocument | RafkaError], None]
-    _waiting: list[ProofRequest] = attrs.field(factory=list)
-    _ready: deque[ProofRequest] = attrs.field(factory=deque)
+    _waiting: list[ProofRequest] = field(factory=list)
+    _ready: deque[ProofRequest] = field(factory=deque)
     _is_proving: bool = False
     _awaits_commit: bool = False
     _cached_for: HashTree | None = None

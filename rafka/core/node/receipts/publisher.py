@@ -3,8 +3,6 @@
 from collections.abc import Iterable
 from typing import Final
 
-import attrs
-
 from rafka.core.api.incremental_alter_configs_request import IncrementalAlterConfigsRequest
 from rafka.core.api.incremental_alter_configs_response import IncrementalAlterConfigsResponse
 from rafka.core.errors import CorruptRecord, StorageError
@@ -17,13 +15,14 @@ from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.receipts.keeper import RETRY_NS, TreeKeeper
 from rafka.core.receipts.signing import SigningKey, load_signing_key
 from rafka.core.script import Script, run
+from rafka.core.shape import mutable
 from rafka.core.types import Now
 
 STARTS_MAX: Final = 1000
 """The starts in one request."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class FactPublisher:
     """The facts that one broker adds to the metadata log. trouble: the last failure."""
 

@@ -10,8 +10,6 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
-import attrs
-
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.security.sasl import SIGNING_KEY, SWEEP_INTERVAL
@@ -23,6 +21,7 @@ from rafka.core.metadata.controller import Controller
 from rafka.core.metadata.image import Image
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.replication.partition import Partition
+from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
 
 if TYPE_CHECKING:
@@ -51,7 +50,7 @@ class _ProposedDecision:
         self._control.lost(self.decision, code, now)
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class ControllerRuntime:
     """Runs the controller of one node."""
 
@@ -64,7 +63,7 @@ class ControllerRuntime:
     """Set once the node has quotas."""
     authorization: "AuthorizationStage | None" = None
     _is_deciding: bool = False
-    _line: deque[tuple[Requested, ClientIdentity]] = attrs.field(factory=deque)
+    _line: deque[tuple[Requested, ClientIdentity]] = field(factory=deque)
     _boot: Decision[Message] | None = None
     """The start-up records, until they are committed or lost."""
     _is_booting: bool = False

@@ -30,8 +30,6 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import TYPE_CHECKING
 
-import attrs
-
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest
 from rafka.core.api.fetch_response import (
     FetchableTopicResponse,
@@ -65,6 +63,7 @@ from rafka.core.replication.idle_partitions import IdlePartition
 from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.replication.throttle import Throttle
 from rafka.core.script import StartedScript, run
+from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now, Ticket, Uuid
 
 if TYPE_CHECKING:
@@ -126,19 +125,19 @@ class DelayedFetch:
         self.waits_in: list[Partition] = []
 
 
-@attrs.define(eq=False)
+@mutable
 class _ReadResult:
     """The result of one attempt over all partitions."""
 
     at: Now
-    rows: list[tuple[SessionKey, PartitionData]] = attrs.field(factory=list)
+    rows: list[tuple[SessionKey, PartitionData]] = field(factory=list)
     size_bytes: int = 0
     is_urgent: bool = False
     """Whether the response must leave at once, as for an error or a diverging epoch."""
     loads: list[SliceLoad] | None = None
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class FetchHandler:
     """Serves Fetch over the node's partitions. bytes_max: fetch.max.bytes."""
 
@@ -151,16 +150,16 @@ class FetchHandler:
     nearest: "RackAwareSelector | None" = None
     """The selector of preferred read replicas, if one is configured."""
     access: "RecordAccess | None" = None
-    errors: Counter[int] = attrs.field(factory=Counter)
+    errors: Counter[int] = field(factory=Counter)
     """How often each error code was in an answer."""
-    throttle: Throttle = attrs.field(init=False)
-    _loaded: LoadedReplies = attrs.field(init=False)
-    _marked: dict[Ticket, None] = attrs.field(factory=dict)
-    _awaited: dict[int, int] = attrs.field(factory=dict)
+    throttle: Throttle = field(init=False)
+    _loaded: LoadedReplies = field(init=False)
+    _marked: dict[Ticket, None] = field(factory=dict)
+    _awaited: dict[int, int] = field(factory=dict)
     """By follower id: the time until which its fetches wait at most SOON_NS."""
-    _of_conn: dict[ConnId, dict[DelayedFetch, None]] = attrs.field(factory=dict)
+    _of_conn: dict[ConnId, dict[DelayedFetch, None]] = field(factory=dict)
     """Fetches without an answer, by connection, so that none outlives it."""
-    _last_given: dict[int, dict[SessionKey, int]] = attrs.field(factory=dict)
+    _last_given: dict[int, dict[SessionKey, int]] = field(factory=dict)
     """The offset of the last records returned, by connection (or ~id of a follower) and partition."""
 
     def __attrs_post_init__(self) -> None:

@@ -3,11 +3,10 @@
 Source: KIP-951; Kafka's `KafkaApis.getCurrentLeader`.
 """
 
-import attrs
-
 from rafka.core.api.produce_response import LeaderIdAndEpoch, NodeEndpoint, ProduceResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.image import Image, PartitionImage
+from rafka.core.shape import mutable
 from rafka.core.types import Uuid
 
 HINTED = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
@@ -19,7 +18,7 @@ HintedEndpoint = tuple[int, str, int, str | None]
 """Node id, host, port and rack."""
 
 
-@attrs.define(eq=False)
+@mutable
 class LeaderHints:
     """Reads the committed metadata. A broker with several listeners gets no address: a client may reach only one."""
 

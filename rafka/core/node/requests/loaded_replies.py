@@ -7,8 +7,6 @@ A session that follows a log's end gets the last write from memory, in the turn 
 from collections import Counter
 from typing import TYPE_CHECKING, Final, cast
 
-import attrs
-
 from rafka.core.api.fetch_response import PartitionData
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
@@ -16,6 +14,7 @@ from rafka.core.log.read.decryption import read_decrypted
 from rafka.core.machine import Outbox, bind
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run
+from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, FileSlice, Now
 
 if TYPE_CHECKING:
@@ -63,12 +62,12 @@ class SliceLoad:
             data.error_code = self.partition.read_refusal(result)
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class LoadedReplies:
     """The responses of one handler."""
 
     out: Outbox
-    _pending: Counter[ConnId] = attrs.field(factory=Counter)
+    _pending: Counter[ConnId] = field(factory=Counter)
 
     def send(self, reply: Reply, reads: list[SliceLoad], *, is_native: bool) -> None:
         """Send a response once its reads are complete. A native session limits its own requests."""

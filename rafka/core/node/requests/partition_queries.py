@@ -6,8 +6,6 @@ raises the log start offset (KIP-107) on the leader, then waits up to its timeou
 and DescribeProducers follow KIP-113, KIP-827 and KIP-664.
 """
 
-import attrs
-
 from rafka.core.api import APIS
 from rafka.core.api.delete_records_request import DeleteRecordsRequest
 from rafka.core.api.delete_records_response import (
@@ -61,6 +59,7 @@ from rafka.core.node.requests.time_lookups import TimeLookups, TimestampLookupRe
 from rafka.core.record.compression import Codecs
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run, run_inline
+from rafka.core.shape import field, mutable
 from rafka.core.types import File, Now, Ticket
 
 LATEST = -1
@@ -136,7 +135,7 @@ class VolumeQuery:
         self.result = result
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class PartitionQueries:
     """Serves the requests of this file. image: the committed metadata; only read here."""
 
@@ -146,7 +145,7 @@ class PartitionQueries:
     image: Image
     purgatory: Purgatory
     hints: LeaderHints
-    _lookups: TimeLookups = attrs.field(init=False)
+    _lookups: TimeLookups = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self._lookups = TimeLookups(self.out, self.partitions, self.codecs)

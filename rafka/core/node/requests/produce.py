@@ -20,8 +20,6 @@ from collections import Counter
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-import attrs
-
 from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.api.produce_response import (
     BatchIndexAndErrorMessage,
@@ -66,6 +64,7 @@ from rafka.core.record.compression import ZSTD, Codecs
 from rafka.core.record.crc32c import summed
 from rafka.core.record.validate import BatchRejection
 from rafka.core.replication.partition import Partition
+from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, Now, Ticket
 
 if TYPE_CHECKING:
@@ -157,7 +156,7 @@ class Cohort:
         self.owner.lost_together(self, code)
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class ProduceHandler:
     """Serves Produce over the node's partitions."""
 
@@ -167,18 +166,18 @@ class ProduceHandler:
     codecs: Codecs
     hints: LeaderHints
     brokers: BrokerClient
-    errors: Counter[int] = attrs.field(factory=Counter)
+    errors: Counter[int] = field(factory=Counter)
     """How often each error code was given to a partition."""
     authorization: "AuthorizationStage | None" = None
-    conditions: dict[tuple[ConnId, int], int] = attrs.field(factory=dict)
+    conditions: dict[tuple[ConnId, int], int] = field(factory=dict)
     """By connection and correlation: the offset at which a native session's request must begin."""
-    _cohorts: dict[Partition, Cohort] = attrs.field(factory=dict)
+    _cohorts: dict[Partition, Cohort] = field(factory=dict)
     """The cohorts that may still grow in this turn."""
     _is_sent_on: bool = False
     """Whether any request has been refused because another broker leads."""
-    serve_transactional: Callable[[Requested, list[Validated], Now], None] = attrs.field(init=False)
+    serve_transactional: Callable[[Requested, list[Validated], Now], None] = field(init=False)
     """Verifies the transaction of a request, and then calls `serve`."""
-    backlog: Backlog = attrs.field(init=False)
+    backlog: Backlog = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self.backlog = Backlog(

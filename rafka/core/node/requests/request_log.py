@@ -5,8 +5,6 @@ It is the first stage, and exists only while its logger has one of these levels.
 
 from typing import Any, Final
 
-import attrs
-
 from rafka.core.api import APIS
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.loggers import REQUEST_LOGGER, LoggerLevels
@@ -14,12 +12,13 @@ from rafka.core.events import Requested
 from rafka.core.node.audit.summary import SUCCESS, outcomes
 from rafka.core.node.security.stages import RequestStages
 from rafka.core.plain_produce import PlainProduce
+from rafka.core.shape import mutable
 from rafka.core.types import ConnId, MonoNs, Now, request_id
 
 CLIENT_ID_CHARS: Final = 200
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class RequestLog:
     """A `RequestStage` that logs each request when it is answered."""
 
@@ -48,7 +47,7 @@ class RequestLog:
         """Do nothing: the stages forget a connection's amendments."""
 
 
-@attrs.define(eq=False, repr=False)
+@mutable(repr=False)
 class _LoggedRequest:
     log: RequestLog
     fields: dict[str, object]
