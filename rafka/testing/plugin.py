@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from rafka import testing
+from rafka.compiled import FINDER
 
 if TYPE_CHECKING:
     from rafka.testing.deployment import Deployment
@@ -26,7 +27,9 @@ class _PlainFinder:
     """
 
     def find_spec(self, name: str, path: Sequence[str] | None, _target: object = None) -> ModuleSpec | None:
-        return PathFinder.find_spec(name, path) if name.startswith("rafka.") else None
+        if not name.startswith("rafka."):
+            return None
+        return FINDER.find_spec(name) or PathFinder.find_spec(name, path)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -39,6 +39,10 @@ def test_version_and_doctor_name_the_build():
     assert [json.loads(rafka("doctor --json", pure).stdout)["build"] for pure in "01"] == ["compiled", "pure"]
 
 
+def test_pytest_imports_the_compiled_modules_too():
+    assert [name for name in FINDER.modules if import_module(name).__file__.endswith(".py")] == []
+
+
 def test_every_compiled_module_can_be_the_first_import():
     for name in sorted(FINDER.modules):
         code = f"import {name} as module; assert not module.__file__.endswith('.py')"
@@ -68,7 +72,7 @@ def test_a_compiled_class_has_no_field_that_its_source_has_no_slot_for():
     """A snapshot of a compiled broker names the fields, and is loaded by the pure build."""
     fields = {
         name: {
-            key: one.__mypyc_attrs__
+            key: [field for field in one.__mypyc_attrs__ if field != "__dict__"]
             for key, one in vars(import_module(name)).items()
             if hasattr(one, "__mypyc_attrs__")
         }

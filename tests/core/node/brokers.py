@@ -18,31 +18,24 @@ from rafka.core.events import Answered, Unanswered
 from rafka.core.log.directory import ROOT, STRAY
 from rafka.core.metadata import records
 from rafka.core.types import File, MonoNs
+from rafka.net.server import Server
 from tests.core.metadata.cluster import Cluster as Controlled
 from tests.core.node.world import MS, World, key_of
 
 CONTROLLER = ("controller", 9090)
 
 
-class Wires:
-    """What stands for the connections to others: it only keeps what is asked."""
+class AskKeeper(Server):
+    """A server without connections to others: it only keeps what its node asks of them."""
 
-    has_effects = False
-    lanes = ()
-
-    def __init__(self, asks):
-        self.asks = asks
-        asks.clear()
-
-    def ask(self, ask, now):
+    def _ask(self, ask):
         self.asks.append(ask)
-
-    def check(self):
-        pass
 
 
 class Broker(World):
     """One broker of a cluster."""
+
+    server_class = AskKeeper
 
     def __init__(self, cluster, node_id, **settings):
         self.cluster, self.node_id = cluster, node_id
@@ -57,7 +50,8 @@ class Broker(World):
             # It knew of no topic yet, as no broker of a cluster starts.
             self.disk.perform(Rename(File(name), File(name.rpartition(".")[0])))
         self.disk.perform(SyncDir(ROOT))
-        self.server.peers = Wires(self.asks)
+        self.asks.clear()
+        self.server.asks = self.asks
         self.lines = {}
         self.applied = 0
         self.node.replicas.alter_partition.join(self)

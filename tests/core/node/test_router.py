@@ -45,9 +45,9 @@ def test_checks_run_in_order_for_their_apis_until_one_takes_the_request():
     ran = []
     router, handled = router_of(
         [
-            (lambda *_: ran.append("first"), lambda _: True),
+            (lambda *_: bool(ran.append("first")), lambda _: True),
             (lambda *_: True, lambda rule: rule.has(FORWARDED)),
-            (lambda *_: ran.append("last"), lambda _: True),
+            (lambda *_: bool(ran.append("last")), lambda _: True),
         ]
     )
     send(router, "CreateTopics")

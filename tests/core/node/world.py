@@ -98,6 +98,7 @@ class World:
     """
 
     has_plain = True
+    server_class = Server
     node_id = 1
 
     def __init__(self, **settings):
@@ -118,7 +119,7 @@ class World:
         self.node = Node(settings, identity, self.chance, Compression())
         protocol = protocol_of(self.node.served, has_plain=self.has_plain)
         limits = Limits(frame_bytes_max=settings.socket_request_max_bytes)
-        self.server = Server(self.node, protocol, limits)
+        self.server = self.server_class(self.node, protocol, limits)
         self.clients = {}
         self.notes = []
         self.stopped = None

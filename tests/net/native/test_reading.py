@@ -144,6 +144,7 @@ def test_pushes_follow_the_credit(world):
     assert not list(world.node.purgatory.all())
 
 
+@pytest.mark.pure
 def test_many_idles_share_one_waiting_fetch(world):
     world.create("wide", 60)
     client = world.dial()

@@ -239,6 +239,7 @@ def test_the_refusals_of_tenants_are_denials():
     assert least_rights(denials, "User:eve", ["denied"]) == ([], [])
 
 
+@pytest.mark.pure
 def test_the_chain_continues_after_a_stop_a_crash_and_a_snapshot():
     world = Audited()
     for _ in range(3):

@@ -70,6 +70,7 @@ def test_an_unknown_logger_in_the_settings_is_refused():
         World(logger_levels="kafka=INFO")
 
 
+@pytest.mark.pure
 def test_the_request_log_follows_its_level():
     world = World()
     world.create("t")

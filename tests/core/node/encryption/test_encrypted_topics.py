@@ -143,6 +143,7 @@ def test_responses_have_whole_batches_and_bounded_size():
     assert served == [1] * PIPELINED_MAX + [0] * (10 - PIPELINED_MAX)
 
 
+@pytest.mark.pure
 def test_a_client_may_leave_during_decryption_and_the_node_can_be_frozen():
     world = broker()
     write(world, b"one")

@@ -205,6 +205,7 @@ def test_request_time_is_limited_also_where_no_throttle_time_can_be_told(version
     assert bool(responses[-1].throttle_time_ms) == bool(version)
 
 
+@pytest.mark.pure
 def test_a_muted_client_delays_no_other_and_is_freed_with_its_quota():
     world = limited(producer_byte_rate=1)
     client = world.connect()

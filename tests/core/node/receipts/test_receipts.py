@@ -289,6 +289,7 @@ def test_a_topic_that_is_created_again_has_another_tree():
     assert head(world)["topic_id"] != former["topic_id"]
 
 
+@pytest.mark.pure
 def test_a_node_with_receipts_can_be_frozen():
     world = broker()
     write(world, b"a", b"b")

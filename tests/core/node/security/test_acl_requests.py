@@ -162,6 +162,7 @@ def test_a_parked_share_fetch_acquires_nothing_after_a_withdrawal(world, right):
     assert denials(world.alice.ask(acknowledgement)) == {"GROUP" if right is MEMBER else "TOPIC"}
 
 
+@pytest.mark.pure
 def test_a_waiting_join_survives_a_snapshot_but_not_a_withdrawal(world):
     join = request_of("JoinGroup", 3, None)
     join.session_timeout_ms = 10_000

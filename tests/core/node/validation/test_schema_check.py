@@ -61,6 +61,7 @@ def test_an_id_counts_from_its_registration_until_its_last_version_is_removed(le
 
 
 @pytest.mark.parametrize("codec", [0, ZSTD])
+@pytest.mark.pure
 def test_each_refused_record_is_named(codec):
     world = World()
     topic, client = world.create("t", **CHECKED), world.connect()
