@@ -100,7 +100,10 @@ class NativeConnection:
         return [] if found is None else found.partitions
 
     def hosted(self, topic: str, number: int) -> Partition | None:
-        """Return this node's replica of a partition that the client has named. No stage sees this."""
+        """Return the local replica of a partition that the client has named, once its tenant is known."""
+        tenants = self.node.security.tenants.manager
+        if tenants is not None and not tenants.admission.has_admitted(self.conn):
+            return None
         return self.node.partitions.find(self.client.tenant + topic, number)
 
     def expect(self, owner: Waiter, then: Continuation) -> int:

@@ -237,3 +237,16 @@ def test_acls_tenants_and_quotas_apply():
     assert on_both_paths(lambda: with_acl("Topic.Read"), *receives) == ["NO NOPERM"] * 4
     assert on_both_paths(with_tenant, *receives) == [OK] * 4
     assert on_both_paths(with_quota, [sequenced(0, record(bytes(30_000)))], window) == [OK]
+
+
+def test_a_tenants_first_appends_are_not_judged_by_the_topic_of_another():
+    def prepare():
+        world = NativeWorld(tenant_listeners="NATIVE:alpha")
+        world.connect().ask(tenant_change("alpha", {"id": "new"}))
+        world.create("t")
+        (creator := world.dial()).ok("CREATE u")
+        world.create(world.node.router.clients[creator.conn].tenant + "t", cleanup_policy="compact")
+        return world, world.dial()
+
+    lines = [b"a1 APPEND t/0 " + record(), b"a2 APPEND t/0 " + record(key=None)]
+    assert on_both_paths(prepare, lines) == [OK, "NO INVALID"]

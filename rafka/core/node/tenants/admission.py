@@ -74,6 +74,10 @@ class AdmissionStage:
         """Return whether the connection has been admitted."""
         return self._admitted.get(produce.conn) == client.principal
 
+    def has_admitted(self, conn: ConnId) -> bool:
+        """Return whether the identity of a connection includes its tenant yet."""
+        return conn in self._admitted
+
     def disconnected(self, conn: ConnId) -> None:
         """Forget a connection."""
         self._forget(conn)

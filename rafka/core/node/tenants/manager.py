@@ -34,7 +34,7 @@ class TenantManager:
         self._published: TenantsImage | None = None
         self.meter = UsageMeter(coordinators)
         refusals = TenantRefusals(stages)
-        self._admission = AdmissionStage(settings, router, image, self.meter, refusals)
+        self.admission = AdmissionStage(settings, router, image, self.meter, refusals)
         self._orphans = OrphanCleaner(coordinators)
         interval_ms = settings.number(USAGE_INTERVAL) if self._is_broker else 0
         self._writer = UsageWriter(
@@ -43,8 +43,8 @@ class TenantManager:
         self._expiry = TenantExpiry(control)
         self._has_ended = False
         limits = LimitStage(stages, coordinators, self.meter, refusals)
-        stages.add(StageOrder.TENANT_ADMISSION, self._admission)
-        stages.add(StageOrder.TENANT, NamespaceStage(stages, image, self._admission.listeners, refusals))
+        stages.add(StageOrder.TENANT_ADMISSION, self.admission)
+        stages.add(StageOrder.TENANT, NamespaceStage(stages, image, self.admission.listeners, refusals))
         stages.add(StageOrder.TENANT_LIMITS, limits)
         stages.plain_observers.append(limits.plain_appended)
 
@@ -53,7 +53,7 @@ class TenantManager:
         if self._image.tenants is self._published or self._has_ended:
             return
         self._published = self._image.tenants
-        self._admission.tenants_changed(now)
+        self.admission.tenants_changed(now)
         for account in self.meter.tenants_changed():
             self._writer.add(account.tenant.prefix, account.counted, now)
         self._orphans.due_ns = 0
