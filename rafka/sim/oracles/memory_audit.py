@@ -140,6 +140,8 @@ def check_readers(node: Node, partition: Partition) -> None:
         fetch = node.purgatory.find(ticket)
         if not isinstance(fetch, DelayedFetch) or fetch.request.min_bytes > 1:
             continue
+        if node.fetches.is_marked(ticket):
+            continue  # a turn retries only so many
         for key, wanted in fetch.context.partitions.items():
             if key[1] == partition.index and key[0] in (partition.topic, partition.topic_id):
                 end = (

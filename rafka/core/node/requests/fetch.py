@@ -208,6 +208,10 @@ class FetchHandler:
             if isinstance(parked, DelayedFetch) and parked.replica_id in new:
                 self._marked[parked.ticket] = None
 
+    def is_marked(self, ticket: Ticket) -> bool:
+        """Return whether a parked fetch has been woken, and waits for its retry."""
+        return ticket in self._marked
+
     def tick(self, now: Now) -> None:
         """Retry the marked fetches, oldest mark first. Those beyond RETRIES_MAX follow in the next turns."""
         left = RETRIES_MAX
