@@ -14,20 +14,17 @@ from tools.native.modules import PATHS
 from tools.native.structs import StructCall, calls_in
 from tools.source_tree import ROOT
 
-HEAD = "import attrs\n\n\n"
-QUEUE = """@attrs.define
+HEAD = "from rafka.core.shape import field, mutable\n\n\n"
+QUEUE = """@mutable(eq=True)
 class Queue:
     name: str
     _limit: int = 3
-    items: list[int] = attrs.field(factory=list)
-    room: int = attrs.field(init=False)
-
-    @room.default
-    def _room(self) -> int:
-        return self._limit - len(self.items)
+    items: list[int] = field(factory=list)
+    room: int = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self.name = self.name.upper()
+        self.room = self._limit - len(self.items)
 """
 
 
@@ -41,41 +38,28 @@ def test_every_listed_module_expands_and_its_statements_keep_their_lines():
 
 
 @pytest.mark.parametrize("is_expanded", [False, True])
-def test_an_expanded_class_behaves_as_attrs_makes_it(monkeypatch, is_expanded):
-    monkeypatch.setitem(sys.modules, "rafka._support", support)
-    monkeypatch.setattr(rafka, "_support", support, raising=False)
-    names = {}
-    exec(expand_all({"a.py": HEAD + QUEUE}, ["a.py"])["a.py"] if is_expanded else HEAD + QUEUE, names)
-    queue = names["Queue"]
-    assert attrs.astuple(queue("a")) == ("A", 3, [], 3)
-    assert attrs.astuple(attrs.evolve(queue("a", items=[1]), limit=9)) == ("A", 9, [1], 8)
-    assert queue("a") == queue("A") != queue("b")
-    assert queue("a").items is not queue("a").items
-
-
-@pytest.mark.parametrize("is_expanded", [False, True])
 @pytest.mark.parametrize(("options", "is_equal"), [("", False), ("(repr=False)", False), ("(eq=True)", True)])
-def test_an_expanded_mutable_class_behaves_as_its_source(monkeypatch, is_expanded, options, is_equal):
+def test_an_expanded_class_behaves_as_its_source(monkeypatch, is_expanded, options, is_equal):
     monkeypatch.setitem(sys.modules, "rafka._support", support)
     monkeypatch.setattr(rafka, "_support", support, raising=False)
-    source = (
-        f"from rafka.core.shape import field, mutable\n\n\n@mutable{options}\n"
-        "class Queue:\n    _limit: int = 3\n    items: list[int] = field(factory=list)\n"
-    )
+    source = HEAD + QUEUE.replace("(eq=True)", options)
     names = {}
     exec(expand_all({"a.py": source}, ["a.py"])["a.py"] if is_expanded else source, names)
     queue = names["Queue"]
-    assert attrs.astuple(evolve(queue(_limit=9), items=[1])) == (9, [1])
-    assert (queue() == queue()) is is_equal
+    assert attrs.astuple(queue("a")) == ("A", 3, [], 3)
+    assert attrs.astuple(evolve(queue("a", items=[1]), _limit=9)) == ("A", 9, [1], 8)
+    assert (queue("a") == queue("A")) is is_equal
+    assert queue("a") != queue("b")
+    assert queue("a").items is not queue("a").items
 
 
 @pytest.mark.parametrize(
     ("old", "new", "message"),
     [
         ("factory=list", "converter=list", "line 8: the option converter"),
-        ("attrs.field(factory=list)", "attrs.Factory(list)", "line 8: write attrs.field"),
+        ("field(factory=list)", "attrs.Factory(list)", "line 8: use the field of"),
         ("Queue:", "Queue(Base):", "line 5: only @value"),
-        ("attrs.define", "attrs.frozen", "line 5: only @value"),
+        ("mutable(eq=True)", "attrs.define", "line 5: only @value"),
     ],
 )
 def test_a_construct_whose_meaning_would_change_is_refused(old, new, message):

@@ -1,7 +1,6 @@
 """Rewrites a module so that mypyc makes native code of it. Every line keeps its number, for tracebacks.
 
     @value, @mutable            a plain class with its `__init__` written out; its fields become C fields
-    @attrs.define               the same
     name = module.function      in a class: a method that calls the function, since a C function does not bind
     NAME = constant             Final, which makes it a C variable; likewise `A, B = 0, 1` and `A, B = range(2)`
     STRUCT.pack(a, b)           a C function for that format (`structs.py`)
@@ -27,7 +26,7 @@ SUPPORT = "_support"
 Edit = tuple[int, int, int, bytes]
 """A line, two columns and the text to put between them."""
 TYPE_FACTORIES = {"TypeVar", "NewType", "ParamSpec"}
-HAS_EQUALITY = {"value": "True", "mutable": "False", "attrs.define": "True"}
+HAS_EQUALITY = {"value": "True", "mutable": "False"}
 """The decorators of classes, and the default of their option `eq`."""
 
 
@@ -221,9 +220,7 @@ def _expand_class(cls: ast.ClassDef, lines: list[str]) -> None:
         return
     decorator, *more = cls.decorator_list
     if more or _called(decorator) not in HAS_EQUALITY or any("Generic[" not in one for one in bases):
-        raise UnsupportedSource(
-            f"line {cls.lineno}: only @value, @mutable and @attrs.define without a base can be compiled"
-        )
+        raise UnsupportedSource(f"line {cls.lineno}: only @value and @mutable without a base can be compiled")
     if _options(decorator, {"eq", "repr"}).get("eq", HAS_EQUALITY[_called(decorator)]) == "True":
         bases.insert(0, f"{SUPPORT}.NativeValue")
     fields = [
@@ -243,24 +240,16 @@ def _expand_class(cls: ast.ClassDef, lines: list[str]) -> None:
 def _initializer(cls: ast.ClassDef, fields: list[ast.AnnAssign], lines: list[str]) -> str:
     """Return `__init__` on one line, and remove the defaults from the class."""
     methods = [one for one in cls.body if isinstance(one, ast.FunctionDef)]
-    factories = {}
-    for method in methods:
-        for decorator in method.decorator_list:
-            if isinstance(decorator, ast.Attribute) and decorator.attr == "default":
-                factories[ast.unparse(decorator.value)] = f"self.{method.name}"
-                _replace(decorator, "", lines)
     parameters, body = ["self"], []
     for field in fields:
         name, kind = field.target.id, ast.unparse(field.annotation).replace("'", "")
         _replace(field, f"    {name}: {kind!r}", lines)
         options = {} if field.value is None else {"default": ast.unparse(field.value)}
-        if "attrs.Factory" in options.get("default", ""):
-            raise UnsupportedSource(f"line {field.lineno}: write attrs.field(factory=...)")
-        if _called(field.value) in ("field", "attrs.field"):
+        if _called(field.value).startswith("attrs."):
+            raise UnsupportedSource(f"line {field.lineno}: use the field of rafka.core.shape")
+        if _called(field.value) == "field":
             options = _options(field.value, {"default", "factory", "init", "repr"})
-        factory = options.get("factory") or factories.get(name)
-        argument = name.lstrip("_") if _called(cls.decorator_list[0]) == "attrs.define" else name
-        default = options.get("default")
+        factory, default = options.get("factory"), options.get("default")
         if factory:
             default = (
                 f"({factory.removeprefix('lambda:')})" if factory.startswith("lambda:") else f"{factory}()"
@@ -272,11 +261,11 @@ def _initializer(cls: ast.ClassDef, fields: list[ast.AnnAssign], lines: list[str
                 f"line {field.lineno}: an optional field with a factory cannot be compiled"
             )
         elif factory:
-            parameters.append(f"{argument}: '{kind} | None' = None")
-            body.append(f"self.{name} = {default} if {argument} is None else {argument}")
+            parameters.append(f"{name}: '{kind} | None' = None")
+            body.append(f"self.{name} = {default} if {name} is None else {name}")
         else:
-            parameters.append(f"{argument}: {kind!r}" + (f" = {default}" if default else ""))
-            body.append(f"self.{name} = {argument}")
+            parameters.append(f"{name}: {kind!r}" + (f" = {default}" if default else ""))
+            body.append(f"self.{name} = {name}")
     body += [f"self.{one.name}()" for one in methods if one.name == "__attrs_post_init__"]
     return f"    def __init__({', '.join(parameters)}) -> None: {'; '.join(body) or 'pass'}"
 

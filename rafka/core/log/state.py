@@ -3,8 +3,7 @@
     log_start_offset <= durable_offset <= written_offset <= log_end_offset
 
 The modules that `log.py` lists are functions over this state. The fields that an append or a tail read touches are
-direct attributes; the others are grouped by the module that owns them. Slots are written by hand, because attrs
-would add milliseconds to every start.
+direct attributes; the others are grouped by the module that owns them.
 """
 
 from abc import abstractmethod

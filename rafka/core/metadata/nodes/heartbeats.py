@@ -16,10 +16,7 @@ Incarnation = tuple[int, int]
 
 
 class Heartbeats:
-    """The sessions of brokers. session_timeout_ms: the longest time without a heartbeat.
-
-    A plain class: every node makes one when it starts, and a class of attrs costs a millisecond.
-    """
+    """The sessions of brokers. session_timeout_ms: the longest time without a heartbeat."""
 
     __slots__ = (
         "_acls_due",
