@@ -116,7 +116,7 @@ class _QueryHandler(BaseHTTPRequestHandler):
     disable_nagle_algorithm = True
 
     def do_GET(self) -> None:
-        self._respond(lambda: JSON.encode(self._get()), "application/json")
+        self._respond(self._get, "application/json")
 
     def do_POST(self) -> None:
         self.close_connection = True
@@ -129,8 +129,7 @@ class _QueryHandler(BaseHTTPRequestHandler):
         status, why, body = HTTPStatus.OK, "", b""
         try:
             self._admit()
-            with self.server.limit.working_for(self.connection):
-                body = answer()
+            body = answer()
         except _Refusal as refusal:
             status, why = refusal.args
         except (ValueError, TypeError) as error:
@@ -167,12 +166,19 @@ class _QueryHandler(BaseHTTPRequestHandler):
         size = int(self.headers.get("Content-Length", 0))
         if not 0 < size <= BODY_BYTES_MAX:
             raise _Refusal(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"a query has 1 to {BODY_BYTES_MAX} bytes")
-        body = self.rfile.read(size)
+        body = self.rfile.read(size)  # a client that stalls here counts as idle
+        if len(body) < size:
+            raise _Refusal(HTTPStatus.BAD_REQUEST, "the query is cut off")
         if self.path != self.server.router.forward_path:
             raise _Refusal(HTTPStatus.MISDIRECTED_REQUEST, "this is another application")
-        return self.server.router.answer_forwarded(body)
+        with self.server.limit.working_for(self.connection):
+            return self.server.router.answer_forwarded(body)
 
-    def _get(self) -> object:
+    def _get(self) -> bytes:
+        with self.server.limit.working_for(self.connection):
+            return JSON.encode(self._resource())
+
+    def _resource(self) -> object:
         target, router = urlsplit(self.path), self.server.router
         match [unquote(part) for part in target.path.split("/", 3)[1:]]:
             case ["status"]:

@@ -3,16 +3,18 @@
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from http.client import HTTPConnection
 
 import pytest
 
 from rafka.streams.runtime import connection_limit
 from rafka.streams.runtime.http_queries import QueryServer
+from rafka.streams.runtime.queries import FORWARD_PATH, FORWARD_TYPE
 from tests.cli.process import PATIENCE_S, until
 
 MOST = 3
+WITHOUT_BODY = f"POST {FORWARD_PATH} HTTP/1.1\r\nContent-Type: {FORWARD_TYPE}\r\nContent-Length: 9\r\n\r\n"
 
 
 @pytest.fixture
@@ -26,6 +28,12 @@ def status(connection):
     connection.request("GET", "/status")
     with connection.getresponse() as response:
         return response.status, response.read()
+
+
+def is_ended(idler):
+    with suppress(ConnectionResetError):  # the server may hang up with bytes unread
+        return idler.recv(1) == b""
+    return True
 
 
 def test_clients_beyond_the_limit_wait_and_are_all_answered(server, monkeypatch):
@@ -50,16 +58,19 @@ def test_clients_beyond_the_limit_wait_and_are_all_answered(server, monkeypatch)
     assert max(crowds) == MOST
 
 
-def test_a_client_that_sends_no_request_makes_room_and_closing_ends_the_rest(server, monkeypatch):
+@pytest.mark.parametrize("sent", ["", WITHOUT_BODY], ids=["nothing", "no body"])
+def test_a_client_that_sends_no_whole_request_makes_room_and_closing_ends_the_rest(server, monkeypatch, sent):
     server.serve(None, lambda: None)
     with ExitStack() as stack:
         idlers = [
             stack.enter_context(socket.create_connection(server.endpoint, PATIENCE_S)) for _ in range(MOST)
         ]
+        for one in idlers:
+            one.sendall(sent.encode())
         until(lambda: server.limit.is_reached, "all are accepted")
         client = stack.enter_context(closing(HTTPConnection(*server.endpoint, timeout=PATIENCE_S)))
         monkeypatch.setattr(connection_limit, "IDLE_S", 0)
         assert status(client) == (200, b"null")
-        assert idlers[0].recv(1) == b""
+        assert is_ended(idlers[0])
         server.close()
-        assert [one.recv(1) for one in idlers] == [b""] * MOST
+        assert all(map(is_ended, idlers))
