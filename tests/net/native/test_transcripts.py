@@ -5,10 +5,13 @@ from pathlib import Path
 
 import pytest
 
+from rafka.core.errors import ErrorCode
 from rafka.net.native.commands.table import COMMANDS
+from rafka.net.native.refusals import refusal_for
 from tests.net.native.world import NativeWorld
 
-PAGE = Path(__file__).parents[3] / "docs" / "native-protocol.md"
+ROOT = Path(__file__).parents[3]
+PAGE = ROOT / "docs" / "native-protocol.md"
 TRANSCRIPT = re.compile(r"^(```transcript ?(\w*)\n)(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 
@@ -44,3 +47,12 @@ def test_the_page_lists_every_command():
     table = PAGE.read_text("utf-8").partition("## Commands")[2].partition("###")[0]
     rows = [line.split("|")[1] for line in table.splitlines() if line.startswith("| `")]
     assert {name for row in rows for name in re.findall(r"`([A-Z]+)", row)} == set(COMMANDS)
+
+
+def test_the_page_has_a_remedy_for_every_code_of_a_refusal():
+    source = "".join(path.read_text("utf-8") for path in (ROOT / "rafka" / "net" / "native").rglob("*.py"))
+    codes = set(re.findall(r'(?:Refused\(\s*f?"|NO \[)([A-Z]+)', source))
+    codes |= {refusal_for(error).code for error in ErrorCode}
+    codes.remove("CLOSED")  # it ends the commands of a connection that is gone, so nobody reads it
+    table = PAGE.read_text("utf-8").partition("## Errors")[2]
+    assert set(re.findall(r"^\| `([A-Z]+)[^|]*\| [^|]+ \| [^|]+ \|$", table, re.MULTILINE)) == codes
