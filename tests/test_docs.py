@@ -251,6 +251,11 @@ def test_every_page_is_listed():
     assert set(PAGES) - listed == {ROOT / "README.md"}
 
 
+def test_the_index_for_language_models_has_the_pages_that_the_readme_lists():
+    pages = {path for path, _ in links(ROOT / "README.md")}.intersection(PAGES)
+    assert {path for path, _ in links(ROOT / "llms.txt")} == {ROOT / "README.md", *pages}
+
+
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_links_to_files_lead_somewhere(page):
     assert [path for path, _ in links(page) if not path.exists()] == []
