@@ -10,6 +10,7 @@ built on disk without a broker, for the one part of a receipt that grows with th
 """
 
 import argparse
+import ctypes
 import random
 import socket
 import statistics
@@ -45,10 +46,11 @@ PROOFS = 1000
 
 
 def cpu_us(pid):
-    """Return the CPU time of the main thread, and of the others."""
-    tasks = {task.name: task / "schedstat" for task in Path(f"/proc/{pid}/task").iterdir()}
-    times = {name: int(file.read_text().split()[0]) / 1000 for name, file in tasks.items()}
-    return times.pop(pid), sum(times.values())
+    """Return the CPU time of the main thread, and of the others, also of those that have ended."""
+    clock = ctypes.c_int()
+    assert ctypes.CDLL(None).clock_getcpuclockid(int(pid), ctypes.byref(clock)) == 0
+    loop = int(Path(f"/proc/{pid}/task/{pid}/schedstat").read_text().split()[0]) / 1000
+    return loop, time.clock_gettime_ns(clock.value) / 1000 - loop
 
 
 def produce(address, topic, batches, batch=BATCH):
