@@ -104,6 +104,11 @@ class Cluster:
         cursor = Cursor(topic_name=after[0][0], partition_index=after[0][1]) if after else None
         return DescribeTopicPartitionsResponse(topics=[topic], next_cursor=cursor)
 
+    def report(self, *incidents):
+        """Let every broker name these incidents of receipts."""
+        proof = json.dumps(incidents).encode()
+        self.scripted.answers["DescribeProducersRequest"] = DescribeProducersResponse(proof=proof)
+
     def ask(self, *words, code):
         answer = CliRunner().invoke(rafka, ["health", "--bootstrap", self.scripted.bootstrap, *words])
         assert answer.exit_code == code, answer.output
@@ -170,7 +175,6 @@ def test_moves_are_told_and_nothing_wrong(cluster):
 @pytest.mark.parametrize(
     ("kind", "code", "words"),
     [
-        ("differs", 1, "differs from its leader's"),
         ("changed", 1, "has changed on disk"),
         ("stalled", 1, "has stalled"),
         ("broken", 0, "unclean election has broken receipts"),
@@ -179,13 +183,36 @@ def test_moves_are_told_and_nothing_wrong(cluster):
 )
 def test_incidents_of_receipts_are_named_and_only_lasting_ones_are_unhealthy(cluster, kind, code, words):
     incident = {"kind": kind, "topic": "orders", "partition": 1, "from_offset": 14, "to_offset": 16}
-    cluster.scripted.answers["DescribeProducersRequest"] = DescribeProducersResponse(
-        proof=json.dumps([incident]).encode()
-    )
+    cluster.report(incident)
     line = cluster.ask(code=code).splitlines()[-1]
     assert words in line
     assert "(orders-1 from offset 14 on broker 1, " in line
     assert json.loads(cluster.ask("--json", code=code))["receipts"][2] == incident | {"broker": 3}
+
+
+DIFFERS = {"kind": "differs", "topic": "orders", "partition": 1, "from_offset": 14, "to_offset": 16}
+
+
+def test_a_replica_that_differs_is_unhealthy_while_another_has_the_batch_of_the_leaf(cluster):
+    answers = iter([[], [DIFFERS], [DIFFERS]])
+    cluster.scripted.answers["DescribeProducersRequest"] = lambda _: DescribeProducersResponse(
+        proof=json.dumps(next(answers)).encode()
+    )
+    assert "differs from its leader's (orders-1 from offset 14 on broker " in cluster.ask(code=1)
+
+
+def test_replicas_that_all_differ_from_a_former_leader_leave_nothing_to_mend(cluster):
+    cluster.report(DIFFERS, DIFFERS | {"kind": "changed"})
+    assert "no replica has the batch" in cluster.ask(code=0).splitlines()[-1]
+    found = json.loads(cluster.ask("--json", code=0))["receipts"]
+    assert found == [DIFFERS | {"kind": "unmatched", "broker": one} for one in (1, 2, 3)]
+    cluster.report(DIFFERS, DIFFERS | {"kind": "changed", "from_offset": 12, "to_offset": 14})
+    assert "has changed on disk" in cluster.ask(code=1)
+
+
+def test_a_broker_that_does_not_answer_the_question_for_incidents_is_unhealthy(cluster):
+    cluster.scripted.answers["DescribeProducersRequest"] = None
+    assert json.loads(cluster.ask("--json", code=1))["brokers"]["not_answering"] == [1, 2, 3]
 
 
 def test_a_broker_that_cannot_be_asked_about_receipts_is_healthy(cluster):

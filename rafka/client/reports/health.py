@@ -68,14 +68,15 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
     brokers = yield from describe_brokers(metadata)
     unreachable = yield from _unreachable(metadata)
     unhealthy = yield from unhealthy_partitions(metadata.topics, adding)
-    incidents = yield from receipt_incidents(sorted(up - unreachable.keys()))
+    incidents, silent = yield from receipt_incidents(sorted(up - unreachable.keys()), metadata.topics)
+    unreachable |= {one.node_id: (one.host, one.port) for one in metadata.brokers if one.node_id in silent}
     return ClusterHealth(
         cluster_id=metadata.cluster_id or "",
         has_controller=has_controller,
         quorum=quorum,
         up=sorted(up),
         down=[one.node_id for one in brokers if not one.is_up],
-        unreachable=unreachable,
+        unreachable=dict(sorted(unreachable.items())),
         topics=len(metadata.topics),
         partitions=sum(len(topic.partitions) for topic in metadata.topics),
         unhealthy=unhealthy,

@@ -100,6 +100,10 @@ RECEIPT_TROUBLES = {
     ),
 }
 RECEIPT_NOTICES = {
+    "unmatched": (
+        "no replica has the batch that a former leader has put into the hash tree ({}): "
+        "its records get no receipts; compare them with earlier ones"
+    ),
     "broken": "an unclean election has broken receipts ({}): tell their holders that those records are lost",
     "may_be_broken": (
         "an unclean election may have broken receipts ({}): check earlier ones with `rafka receipt --extends`"
