@@ -1,4 +1,4 @@
-"""The modules that are compiled: those that every produce, fetch, transaction or replicated batch runs through."""
+"""The modules that are compiled: those that every produce, fetch, transaction, receipt or replicated batch runs through."""
 
 import sys
 
@@ -11,11 +11,13 @@ MODULES = {
     "core/log/read": "index_cache offsets search segment_reader tail time_scan",
     "core/message": "wire",
     "core/node": "broker_client log_events node partition_events partitions purgatory router",
+    "core/node/receipts": "keeper prover",
     "core/node/replicas": "alter_partition fetcher manager",
     "core/node/requests": "fetch fetch_results produce produce_messages",
     "core/node/transactions": "markers verifier writes",
     "core/node/validation": "backlog sampler validator",
-    "core/record": "batch marker stream validate values varint",
+    "core/receipts": "batches merkle tree",
+    "core/record": "batch hashing marker reader stream validate values varint",
     "core/replication": "fetch_session follower idle_partitions isr leader partition throttle",
     "net": "frame memory_pool peers server",
     "net/kafka": "codes fetch meter plain_produce produce request_order session",

@@ -22,9 +22,7 @@ def node_hash(left: bytes, right: bytes) -> bytes:
 
 def parents(level: Sequence[bytes]) -> list[bytes]:
     """Return the next level of a tree. A last node without a sibling moves up unchanged."""
-    above = [
-        sha256(b"\1" + left + right).digest() for left, right in zip(level[::2], level[1::2], strict=False)
-    ]
+    above = [sha256(b"\1" + level[at - 1] + level[at]).digest() for at in range(1, len(level), 2)]
     return [*above, level[-1]] if len(level) % 2 else above
 
 

@@ -12,8 +12,6 @@ of tiles. A tile fills after all tiles below it, so old files can be deleted wit
 """
 
 from bisect import bisect_right
-from collections.abc import Sequence
-from operator import itemgetter
 from struct import Struct
 from typing import Final
 from zlib import crc32
@@ -22,7 +20,7 @@ from rafka.core.effects import Read
 from rafka.core.errors import CorruptRecord
 from rafka.core.events import Loaded
 from rafka.core.log.directory import ensure
-from rafka.core.receipts.merkle import LeafSpan, inclusion_spans, joined, parents, perfect_parts, root_of
+from rafka.core.receipts.merkle import LeafSpan, inclusion_spans, joined, perfect_parts, root_of
 from rafka.core.script import Script
 from rafka.core.shape import field, mutable, value
 from rafka.core.types import File, Uuid
@@ -31,7 +29,6 @@ HEIGHT: Final = 4
 WIDTH: Final = 1 << HEIGHT
 ENTRY: Final = Struct(">qi32s")
 STORED_TILE_BYTES: Final = WIDTH * ENTRY.size + 4
-_HASHES: Final = Struct(">" + "12x32s" * WIDTH)
 _HASH_AT: Final = 12
 _CACHED_TILES: Final = 64
 _CACHED_ROOTS: Final = 128
@@ -122,11 +119,10 @@ class HashTree:
         path: list[bytes] = []
         tier, slot = 0, index
         while slot // WIDTH + 1 << HEIGHT * (tier + 1) <= size:
-            level: Sequence[bytes] = _HASHES.unpack((yield from self._tile(tier, slot // WIDTH)))
-            while len(level) > 1:
-                path.append(level[slot % len(level) ^ 1])
-                level, slot = parents(level), slot // 2
-            tier += 1
+            tile = yield from self._tile(tier, slot // WIDTH)
+            for height in range(HEIGHT):
+                path.append(_root_in(tile, (slot % WIDTH >> height ^ 1) << height, 1 << height))
+            tier, slot = tier + 1, slot // WIDTH
         return path + (yield from self.roots(inclusion_spans(index, size)[len(path) :]))
 
     def root(self, size: int) -> Script[bytes]:
@@ -148,11 +144,11 @@ class HashTree:
         assert self.first_offset <= offset < self.end
         index = 0
         for tier in reversed(range(len(self.edge))):
-            entries = list(ENTRY.iter_unpack((yield from self._tile(tier, index))))
-            slot = bisect_right(entries, offset, key=itemgetter(0))
+            tile = yield from self._tile(tier, index)
+            slot = bisect_right([entry[0] for entry in ENTRY.iter_unpack(tile)], offset)
             index = index * WIDTH + slot
             if tier == 0:
-                return index, entries[slot]
+                return index, ENTRY.unpack_from(tile, slot * ENTRY.size)
         raise AssertionError("a tree with an offset has a tier")
 
     def leaves(self, start: int, end: int) -> Script[list[TreeEntry]]:

@@ -9,16 +9,17 @@ from collections.abc import Sequence
 from contextlib import suppress
 from hashlib import sha256
 from struct import Struct
+from typing import Final
 
 from rafka.core.errors import CorruptRecord
 from rafka.core.record.batch import HEADER_BYTES, check
 from rafka.core.record.reader import RecordRow
 from rafka.core.types import Buffer
 
-_start = Struct(">xqqi").pack
-_length = Struct(">i").pack
-_keyless = Struct(">xqqii").pack
-_NO_HEADERS = _length(0)
+_START: Final = Struct(">bqqi")
+_LENGTH: Final = Struct(">i")
+_KEYLESS: Final = Struct(">bqqii")
+_NO_HEADERS: Final = bytes(4)
 
 
 def record_hash(
@@ -29,21 +30,21 @@ def record_hash(
     headers: Sequence[tuple[str, Buffer | None]],
 ) -> bytes:
     """Return the 32 bytes that name a record. timestamp: the one that a consumer sees."""
-    parts = [
-        _start(offset, timestamp, -1 if key is None else len(key)),
+    parts: list[Buffer] = [
+        _START.pack(0, offset, timestamp, -1 if key is None else len(key)),
         key or b"",
-        _length(-1 if value is None else len(value)),
+        _LENGTH.pack(-1 if value is None else len(value)),
         value or b"",
-        _length(len(headers)),
+        _LENGTH.pack(len(headers)),
     ]
     for name, content in headers:
         encoded = name.encode()
-        parts += (
-            _length(len(encoded)),
+        parts += [
+            _LENGTH.pack(len(encoded)),
             encoded,
-            _length(-1 if content is None else len(content)),
+            _LENGTH.pack(-1 if content is None else len(content)),
             content or b"",
-        )
+        ]
     return sha256(b"".join(parts)).digest()
 
 
@@ -53,9 +54,9 @@ def row_hashes(rows: list[RecordRow]) -> list[bytes]:
         record_hash(offset, time, key, value, headers)
         if headers or value is None
         else sha256(
-            _keyless(offset, time, -1, len(value)) + value + _NO_HEADERS
+            _KEYLESS.pack(0, offset, time, -1, len(value)) + value + _NO_HEADERS
             if key is None
-            else _start(offset, time, len(key)) + key + _length(len(value)) + value + _NO_HEADERS
+            else _START.pack(0, offset, time, len(key)) + key + _LENGTH.pack(len(value)) + value + _NO_HEADERS
         ).digest()
         for key, value, headers, time, offset in rows
     ]

@@ -279,7 +279,7 @@ class Prover:
             return None
         self._check_outcome(header, offset)
         index = offset - header.base_offset
-        siblings = ((level, index >> height ^ 1) for height, level in enumerate(levels))
+        siblings = [(level, index >> height ^ 1) for height, level in enumerate(levels)]
         receipt: ProofDocument = {
             "type": "receipt",
             "version": VERSION,

@@ -139,6 +139,7 @@ def test_a_moved_replica_takes_along_the_tree_and_the_hashes_of_compacted_batche
     assert (after["path"], after["head"]["root"]) == (before["path"], before["head"]["root"])
 
 
+@pytest.mark.pure
 def test_a_replica_that_differs_names_the_batch_and_takes_the_leaders_leaf(monkeypatch):
     cluster = Replicas([2, 3])
     append = keeper.TreeKeeper._append
