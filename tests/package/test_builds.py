@@ -74,7 +74,7 @@ def test_a_compiled_class_has_no_field_that_its_source_has_no_slot_for():
         name: {
             key: [field for field in one.__mypyc_attrs__ if field != "__dict__"]
             for key, one in vars(import_module(name)).items()
-            if hasattr(one, "__mypyc_attrs__")
+            if isinstance(one, type) and hasattr(one, "__mypyc_attrs__")
         }
         for name in FINDER.modules - {"rafka._support"}
     }

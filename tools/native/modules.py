@@ -1,4 +1,4 @@
-"""The modules that are compiled: those that every produce, fetch, transaction, receipt or replicated batch runs through."""
+"""The modules that are compiled: those on the way of each produce, fetch, transaction, receipt or replicated batch."""
 
 import sys
 

@@ -121,7 +121,8 @@ class HashTree:
         while slot // WIDTH + 1 << HEIGHT * (tier + 1) <= size:
             tile = yield from self._tile(tier, slot // WIDTH)
             for height in range(HEIGHT):
-                path.append(_root_in(tile, (slot % WIDTH >> height ^ 1) << height, 1 << height))
+                sibling = (slot % WIDTH >> height) ^ 1
+                path.append(_root_in(tile, sibling << height, 1 << height))
             tier, slot = tier + 1, slot // WIDTH
         return path + (yield from self.roots(inclusion_spans(index, size)[len(path) :]))
 

@@ -47,6 +47,7 @@ MAY_BE_BROKEN: Final = "receipts may be broken by an unclean election"
 INCIDENTS_MAX: Final = 1000
 """The incidents in one answer."""
 _KINDS: Final = frozenset(ProofKind)
+_JSON: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False)
 
 
 @value
@@ -184,7 +185,7 @@ class ReceiptService:
         elif isinstance(result, bytes):
             proof = result
         else:
-            proof = json.dumps(result, separators=(",", ":")).encode()
+            proof = _JSON.encode(result).encode()
             self.counts.documents += 1
         topics = [
             TopicResponse(
