@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from rafka.core.api import APIS
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Close, Reply
+from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.log.read.batch_scan import read_batch_at
 from rafka.core.machine import bind
@@ -81,6 +82,8 @@ class NativeConnection:
     requests: list[ClientRequest] = field(factory=list)
     waiting: dict[int, tuple[Waiter, Continuation]] = field(factory=dict)
     last_correlation: int = 0
+    repeats: set[int] = field(factory=set)
+    """Shared with the node; see `ProduceHandler`."""
     _timers: set[int] = field(factory=set)
 
     @property
@@ -141,6 +144,12 @@ class NativeConnection:
         produce.records = memoryview(batch)
         self.requests.append(produce if may_be_plain and self.has_plain else requested(produce))
 
+    def was_repeat(self, correlation: int) -> bool:
+        """Return whether the log had the sequence numbers of an answered Produce already, and forget that."""
+        is_repeat = correlation in self.repeats
+        self.repeats.discard(correlation)
+        return is_repeat
+
     def sleep(self, delay_ms: int, owner: Waiter, then: Continuation) -> int:
         """Start a timer, and return it. With a delay of 0, other clients are served in between."""
         timer = self.expect(owner, then)
@@ -149,7 +158,7 @@ class NativeConnection:
         return timer
 
     def read_batch(self, partition: PartitionName, offset: int, owner: Waiter, then: Continuation) -> None:
-        """Pass on the result of `read_batch_at`. No stage sees this, so the batch must be the client's own."""
+        """Pass on the result of `read_batch_at`. No stage sees this, so the client must not be sent the batch."""
         wanted = self.expect(owner, then), self.client.tenant + partition.topic, partition.number, offset
         self.node.out.alarms.set(bind(self._start_read, wanted), MonoNs(0))
 
@@ -179,7 +188,7 @@ class NativeConnection:
         correlation, topic, number, offset = wanted
         partition = self.node.partitions.find(topic, number)
         if partition is None:
-            self._reply(correlation, None, now)
+            self._reply(correlation, ErrorCode.NOT_LEADER_OR_FOLLOWER, now)
         else:
             run(read_batch_at(partition.log, offset), self.node.out, bind(self._reply, correlation))
 

@@ -95,7 +95,7 @@ class NativeSession:
         if (found := connection.waiting.pop(correlation, None)) is not None:
             found[0].resume(found[1], body)
         elif isinstance(body, ProduceResponse):
-            answer_run(self._context, self._appender, self._appender.runs.pop(correlation), body)
+            answer_run(self._context, self._appender, correlation, body)
         return self._requests()
 
     def acknowledge(self, produce: PlainProduce) -> Sequence[ClientRequest]:
@@ -122,6 +122,7 @@ class NativeSession:
             if isinstance(owner, NativeCommand) and not owner.is_done:
                 owner.complete("NO [CLOSED]")
         connection.cancel_timers()
+        connection.node.produces.repeats.pop(connection.conn, None)
         return self._requests()
 
     def _requests(self) -> Sequence[ClientRequest]:

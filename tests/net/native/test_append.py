@@ -27,7 +27,7 @@ def stored(world, topic="t"):
         .partitions[0]
         .records
     )
-    return [records_of(batch) for batch, _ in split(memoryview(data))] if data else []
+    return [records_of(batch, world.node.produces.codecs) for batch, _ in split(memoryview(data or b""))]
 
 
 def plain(tag, value, partition="t/0"):

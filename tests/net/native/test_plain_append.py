@@ -120,6 +120,36 @@ def test_each_append_and_its_repeat_get_their_own_answer(config, odd, code):
     assert found == [OK, *answers, *answers, OK]
 
 
+@pytest.mark.parametrize(
+    "config", [{}, {"compression_type": "gzip"}, {"message_timestamp_type": "LogAppendTime"}], ids=str
+)
+def test_other_records_under_numbers_in_use_are_refused(config):
+    window = [sequenced(1), sequenced(2, record(b"x"), record(b"y"))]
+    others = [
+        [sequenced(0, record(b"other"))],
+        [sequenced(1, record(key=None))],
+        [sequenced(1, record(headers=(("h", None),)))],
+        [sequenced(2, record(b"other"), record(b"y"))],
+        [sequenced(3, record(b"x"))],
+    ]
+    late = [sequenced(0, record(time=WALL_MS + 1))]
+    found = on_both_paths(with_topic(**config), [sequenced(0)], window, *others, window, late)
+    is_stamped = "message_timestamp_type" in config
+    assert found == [OK] * 3 + [SEQUENCE] * 5 + [OK] * 2 + [OK if is_stamped else SEQUENCE]
+
+
+def test_each_part_of_a_shared_batch_that_repeats_another_is_compared():
+    world, client = with_topic()()
+    client.say(sequenced(0))
+    both = sequenced(1, record(), record(b"x"))
+    lines = client.say(both, sequenced(1), sequenced(2, record(b"other")))
+    assert sorted(line.split()[:5] for line in lines if "APPENDED" in line) == [
+        ["a1", "OK", "[APPENDED", "1", last] for last in "12"
+    ]
+    assert [line for line in lines if line.startswith("a2 NO [SEQUENCE]") and "at offset 2" in line]
+    assert list(world.node.produces.repeats.values()) == [set()]
+
+
 def test_gaps_epochs_and_the_last_sequence_number():
     last = (1 << 31) - 1
     wrapping = [sequenced(last - 1), sequenced(last), sequenced(0)]

@@ -171,6 +171,8 @@ class ProduceHandler:
     authorization: "AuthorizationStage | None" = None
     conditions: dict[tuple[ConnId, int], int] = field(factory=dict)
     """By connection and correlation: the offset at which a native session's request must begin."""
+    repeats: dict[ConnId, set[int]] = field(factory=dict)
+    """For each native session: the correlations of its requests that were taken for repeats. It removes them."""
     _cohorts: dict[Partition, Cohort] = field(factory=dict)
     """The cohorts that may still grow in this turn."""
     _is_sent_on: bool = False
@@ -443,6 +445,8 @@ class ProduceHandler:
             return
         if isinstance(duplicate, Duplicate):
             result.base_offset = duplicate.base_offset
+            if event.conn in self.repeats:
+                self.repeats[event.conn].add(event.correlation)
             kept = log.durable_offset if request.acks == 1 else partition.high_watermark
             is_committed = duplicate.base_offset + header.last_offset_delta < kept
         elif self.conditions and self.conditions.get((event.conn, event.correlation), end) != end:

@@ -1,27 +1,32 @@
-"""APPEND and PRODUCER. An APPEND becomes one batch in a Produce; `plain_append.py` has its fast path."""
+"""APPEND and PRODUCER. An APPEND becomes one batch in a Produce; `plain_append.py` has its fast path.
+
+The log knows a repeat by its sequence numbers alone. An acknowledgement names a record by its hash, so the records of a
+repeat are compared with the stored ones first.
+"""
 
 from rafka.core.api.describe_producers_response import DescribeProducersResponse
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.init_producer_id_response import InitProducerIdResponse
 from rafka.core.api.produce_response import ProduceResponse
 from rafka.core.config.setting import INT32_MAX, INT64_MAX
-from rafka.core.errors import ErrorCode
+from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.producers import SEQUENCES
 from rafka.core.machine import bind
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.receipts.documents import ProofKind
 from rafka.core.receipts.requests import proof_request
-from rafka.core.record.batch import Header
+from rafka.core.record.batch import LOG_APPEND_TIME, Header
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.hashing import record_hash
-from rafka.core.record.reader import Headers
+from rafka.core.record.reader import Headers, rows_of
 from rafka.net.native.append_scanner import ScannedAppend
 from rafka.net.native.arguments import Arguments, HashedPosition, PartitionName, text_of
 from rafka.net.native.commands.command import CommandContext, NativeCommand
 from rafka.net.native.commands.proofs import PROOF_WAIT_MS, document_of
 from rafka.net.native.commands.reading import LogReader
-from rafka.net.native.plain_append import PlainAppender
+from rafka.net.native.plain_append import SHARED_BYTES_MAX, PlainAppender
 from rafka.net.native.refusals import Refused, check, only, refusal_for
+from rafka.net.native.scanned_records import ScannedRecord
 from rafka.net.native.syntax import EPOCH_MAX, RECORDS_MAX, BadCommand, string
 
 
@@ -32,7 +37,8 @@ class AppendCommand(NativeCommand):
     )
     _correlation = 0
     _producer = _epoch = _sequence = -1
-    _wants_receipt = _has_shared = False
+    _wants_receipt = False
+    _before: int | None = None
 
     def start(self, arguments: Arguments) -> None:
         self._partition = arguments.partition()
@@ -47,8 +53,8 @@ class AppendCommand(NativeCommand):
                 self._epoch = arguments.number("an epoch", 0, EPOCH_MAX)
                 self._sequence = arguments.number("a number")
         records, now_ms = _records(arguments, need_time=self._producer >= 0), self.connection.now.wall
-        self._last, self._count = records[-1], len(records)
-        self._time = now_ms if self._last.timestamp is None else self._last.timestamp
+        self._records = records
+        self._time = now_ms if records[-1].timestamp is None else records[-1].timestamp
         self._batch = build_batch(
             records,
             timestamp=now_ms,
@@ -62,16 +68,18 @@ class AppendCommand(NativeCommand):
         else:
             self._produce()
 
-    def adopt(self, append: ScannedAppend, response: ProduceResponse, *, has_shared: bool) -> None:
-        """Go on from the response to an APPEND of the fast path. has_shared: its batch with other APPENDs."""
-        target, last = append.target, append.records[-1]
+    def adopt(self, append: ScannedAppend, response: ProduceResponse, *, before: int | None) -> None:
+        """Go on from the response to an APPEND of the fast path: a refusal, or the answer to a repeat.
+
+        before: the number of records before it in a batch that it shares with other APPENDs, or None.
+        """
+        target = append.target
         self._partition = PartitionName(target.head.topic, target.head.index)
         self._producer, self._epoch, self._sequence = target.producer, target.epoch, append.sequence
-        headers = tuple((name.decode(), content) for name, content in last.headers or ())
-        self._last, self._count = Record(last.key, last.value, headers), len(append.records)
-        self._time, self._has_shared = last.time, has_shared
+        self._records = [_unscanned(one) for one in append.records]
+        self._time, self._before = append.records[-1].time, before
         self.overlap()
-        self.resume(self._produced, response)
+        self.resume(bind(self._answered, True), response)
 
     def ended(self) -> None:
         """See `NativeCommand`."""
@@ -103,19 +111,22 @@ class AppendCommand(NativeCommand):
     def _produced(self, response: ProduceResponse | PlainProduce) -> None:
         if isinstance(response, PlainProduce):
             self._acknowledge(response.base_offset, self._time)
-            return
+        else:
+            self._answered(self.connection.was_repeat(self._correlation), response)
+
+    def _answered(self, is_repeat: bool, response: ProduceResponse) -> None:
         result = only(only(response.responses).partition_responses)
         if result.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             raise _conflict(result.base_offset)
         if result.error_code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
-            self._acknowledge(self._place_of_repeat(), self._time)
+            self._read_back(self._place_of_repeat())
             return
         cause = result.record_errors[0].batch_index_error_message if result.record_errors else None
         if not self.is_served(self._partition, result.error_code, cause or result.error_message):
             return
         first, stamped = result.base_offset, result.log_append_time_ms
-        if stamped >= 0 and self._producer >= 0:
-            self.connection.read_batch(self._partition, first, self, bind(self._read_back, first))
+        if is_repeat:
+            self._read_back(first + (self._before or 0))
         else:
             self._acknowledge(first, self._time if stamped < 0 else stamped)
 
@@ -124,26 +135,48 @@ class AppendCommand(NativeCommand):
         partition = self.connection.hosted(*self._partition)
         if partition is None:
             raise Refused("UNAVAILABLE", "the partition has left this broker: try again shortly")
+        count = len(self._records)
         for first, last, base_offset in partition.log.producers.batches_of(self._producer, self._epoch):
             before = (self._sequence - first) % SEQUENCES
-            if before + self._count <= (last - first) % SEQUENCES + 1:
-                if base_offset + before + self._count > partition.high_watermark:
+            if before + count <= (last - first) % SEQUENCES + 1:
+                if base_offset + before + count > partition.high_watermark:
                     raise Refused("UNAVAILABLE", "the records are not yet committed: try again shortly")
                 return base_offset + before
-        if self._has_shared:
+        if self._before is not None:
             raise Refused("UNAVAILABLE", "an earlier attempt has come in between: try again shortly")
         raise refusal_for(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
 
-    def _read_back(self, first: int, batch: memoryview | ErrorCode | None) -> None:
-        """Take the broker's timestamp from the log, because the response to a repeat has a later one."""
+    def _read_back(self, first: int) -> None:
+        last = first + len(self._records) - 1
+        self.connection.read_batch(self._partition, last, self, bind(self._compare, first))
+
+    def _compare(self, first: int, batch: memoryview | ErrorCode | None) -> None:
+        """Acknowledge a repeat, unless the log has other records in its place. None: they are deleted by now."""
+        if batch is None:
+            self._acknowledge(first, self._time)
+            return
         if not isinstance(batch, memoryview):
-            raise Refused(
-                "UNAVAILABLE", "the records are stored, but their time cannot be read: try again shortly"
-            )
-        self._acknowledge(first, Header(batch).max_timestamp)
+            raise Refused("UNAVAILABLE", "the first attempt cannot be read from the log: try again shortly")
+        header, sent = Header(batch), dict(enumerate(self._records, first))
+        is_stamped = header.attributes & LOG_APPEND_TIME
+        if header.count > RECORDS_MAX:
+            raise _numbers_in_use(first)  # by a Kafka client
+        try:
+            rows = rows_of(batch, self.connection.node.produces.codecs, self._unpacked_bytes_max())
+        except CorruptRecord:
+            raise _numbers_in_use(first) from None
+        for key, value, headers, time, offset in rows:
+            own = sent.get(offset)
+            if own is not None and own != Record(key, value, headers, own.timestamp if is_stamped else time):
+                raise _numbers_in_use(offset)
+        self._acknowledge(first, header.max_timestamp if is_stamped else self._time)
+
+    def _unpacked_bytes_max(self) -> int:
+        """Return a size that the batch of the first attempt has not passed, alone or shared."""
+        return len(build_batch(self._records, timestamp=0)) + SHARED_BYTES_MAX
 
     def _acknowledge(self, first: int, time: int) -> None:
-        record, last = self._last, first + self._count - 1
+        record, last = self._records[-1], first + len(self._records) - 1
         digits = record_hash(last, time, record.key, record.value, record.headers).hex()
         outcome = f"OK [APPENDED {first} {last} {time} {digits}]"
         if self._wants_receipt:
@@ -161,18 +194,33 @@ class AppendCommand(NativeCommand):
 
 
 def answer_run(
-    context: CommandContext, appender: PlainAppender, run: list[ScannedAppend], response: ProduceResponse
+    context: CommandContext, appender: PlainAppender, correlation: int, response: ProduceResponse
 ) -> None:
     """Complete the APPENDs of a batch of the fast path that the node has served on its general path."""
     results = [one for topic in response.responses for one in topic.partition_responses]
-    if results and not results[0].error_code:
-        stamped = results[0].log_append_time_ms
-        if stamped < 0 or run[0].sequence < 0 or len(run) > 1:  # otherwise a repeat needs its first time
-            appender.acknowledge(run, results[0].base_offset, stamped)
-            return
+    run, is_repeat = appender.runs.pop(correlation), context.connection.was_repeat(correlation)
+    if results and not results[0].error_code and not is_repeat:
+        appender.acknowledge(run, results[0].base_offset, results[0].log_append_time_ms)
+        return
     context.connection.appends -= len(run)
+    before = 0
     for append in run:
-        AppendCommand(context, append.tag.decode()).adopt(append, response, has_shared=len(run) > 1)
+        command = AppendCommand(context, append.tag.decode())
+        command.adopt(append, response, before=before if len(run) > 1 else None)
+        before += len(append.records)
+
+
+def _unscanned(record: ScannedRecord) -> Record:
+    headers = tuple((name.decode(), content) for name, content in record.headers or ())
+    return Record(record.key, record.value, headers, record.time)
+
+
+def _numbers_in_use(offset: int) -> Refused:
+    return Refused(
+        "SEQUENCE",
+        f"this producer has stored another record under one of these numbers, at offset {offset}: "
+        "count on from its last record, or take a new PRODUCER",
+    )
 
 
 def _conflict(end: int) -> Refused:
