@@ -23,6 +23,7 @@ class PlainHead:
     """The fields of a Produce besides its batch.
 
     acks: 1 or -1; topic: "" from version 13; topic_id: zeros before version 13.
+    is_built_here: this broker has built the batch, so its CRC needs no check.
     """
 
     api_version: int
@@ -32,6 +33,7 @@ class PlainHead:
     topic: str
     topic_id: Uuid
     index: int
+    is_built_here: bool = False
 
 
 class PlainProduce:

@@ -131,7 +131,7 @@ class Pages:
         page.begin(of.NATIVE_COMMANDS)
         for listener in native_listeners(self._node.settings.given):
             protocol = cast("NativeProtocol", self._server.listener_protocols[listener])
-            for labels, count in sorted(protocol.outcomes.items()):
+            for labels, count in sorted(protocol.outcomes.totals().items()):
                 page.sample(count, listener, *labels)
 
     def _put_driver(self, page: Page) -> None:

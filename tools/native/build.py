@@ -22,7 +22,7 @@ from setuptools.command.build_ext import build_ext
 from setuptools.errors import CCompilerError, PlatformError
 
 from rafka.compiled import FOLDER, MANIFEST, SUFFIX, checksum
-from tools.native import structs
+from tools.native import structs, twins
 from tools.native.expand import SUPPORT, UnsupportedSource, expand_all
 from tools.native.modules import PATHS
 
@@ -34,7 +34,7 @@ RUNTIME = "rafka_runtime"
 TYPED_BY = ("rafka/core/", "rafka/net/", "rafka/observe/", "rafka/io/")
 """The C code relies on the types and constants of interpreted modules in these packages."""
 MYPY_SETTINGS = b"[mypy]\nfollow_imports = silent\nignore_missing_imports = True\n"
-SHORTCUTS = ["shortcuts.c", "structs.c"]
+SHORTCUTS = ["shortcuts.c", "structs.c", "twins.c"]
 """C sources that join mypyc's runtime."""
 ADVICE = "CONTRIBUTING.md says what compiled modules must avoid; tools/native/modules.py lists them."
 
@@ -83,7 +83,7 @@ def stage(sources: dict[str, bytes]) -> None:
     texts = {path: content.decode().replace("\r\n", "\n") for path, content in sources.items()}
     files = sources | {path: text.encode() for path, text in expand_all(texts, PATHS).items()}
     files[f"rafka/{SUPPORT}.py"] = (HERE / "support.py").read_bytes()
-    files["shortcuts.c"] = (HERE / "shortcuts.c").read_bytes()
+    files |= {name: (HERE / name).read_bytes() for name in ("shortcuts.c", "twins.c")}
     calls = structs.calls_in(b"".join(files[path] for path in PATHS).decode())
     files["structs.c"] = "\n".join([structs.PREAMBLE, *(one.definition() for one in calls)]).encode()
     files[f"rafka/{structs.STUB}.pyi"] = "".join(
@@ -132,6 +132,7 @@ def translate() -> list[Extension]:
     expanded = "".join(Path(path).read_text("utf-8") for path in PATHS)
     for call in structs.calls_in(expanded):
         call.register()
+    twins.register()
     try:
         parts = mypycify(
             [*PATHS, f"rafka/{SUPPORT}.py"],

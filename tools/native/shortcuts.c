@@ -196,12 +196,12 @@ Py_buffer *rafka_bytes_of_view(PyObject *object) {
     return is_row && buffer->format[0] == 'B' && !buffer->format[1] ? buffer : NULL;
 }
 
-/* Call a built-in class. `memoryview(view)`, `bytes(view)` and `str(view, "utf-8")` need no parser of arguments. */
+/* Call a built-in class. `memoryview(data)`, `bytes(view)` and `str(view, "utf-8")` need no parser of arguments. */
 static Py_NO_INLINE PyObject *convert(PyTypeObject *type, PyObject *const *args, size_t nargsf, PyObject *kwnames) {
     static PyObject *utf_8;
     Py_ssize_t count = PyVectorcall_NARGS(nargsf);
     Py_buffer *buffer = count && !kwnames ? rafka_bytes_of_view(args[0]) : NULL;
-    if (buffer && count == 1 && type == &PyMemoryView_Type)
+    if (count == 1 && !kwnames && type == &PyMemoryView_Type)
         return PyMemoryView_FromObject(args[0]);
     if (buffer && count == 1 && type == &PyBytes_Type)
         return PyBytes_FromStringAndSize(buffer->buf, buffer->len);
@@ -215,6 +215,12 @@ PyObject *rafka_call(PyObject *callable, PyObject *const *args, size_t nargsf, P
         return PyObject_Vectorcall(callable, args, nargsf, kwnames);
     PyTypeObject *type = (PyTypeObject *)callable;
     return (type->tp_new == PyBaseObject_Type.tp_new ? construct : convert)(type, args, nargsf, kwnames);
+}
+
+PyObject *rafka_bytearray_of(PyObject *object) {
+    if (PyBytes_CheckExact(object))
+        return PyByteArray_FromStringAndSize(PyBytes_AS_STRING(object), PyBytes_GET_SIZE(object));
+    return PyByteArray_FromObject(object);
 }
 
 /* Return an index, or `absent` for None; -1 for a negative or unusual one. */

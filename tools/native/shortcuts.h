@@ -9,6 +9,11 @@ PyObject *rafka_call_method(PyObject *name, PyObject *const *args, size_t nargsf
 PyObject *rafka_call(PyObject *callable, PyObject *const *args, size_t nargsf, PyObject *kwnames);
 PyObject *rafka_get_item(PyObject *object, PyObject *key);
 int rafka_is_instance(PyObject *object, PyObject *cls);
+PyObject *rafka_bytearray_of(PyObject *object);
+
+/* These are in twins.c. */
+char rafka_has_at(PyObject *data, CPyTagged position, PyObject *word);
+PyObject *rafka_sha256_digits(PyObject *data);
 
 #undef CPyObject_GetAttr
 #define CPyObject_GetAttr rafka_get_attribute
@@ -17,3 +22,4 @@ int rafka_is_instance(PyObject *object, PyObject *cls);
 #define PyObject_Vectorcall rafka_call
 #define PyObject_GetItem rafka_get_item
 #define PyObject_IsInstance rafka_is_instance
+#define PyByteArray_FromObject rafka_bytearray_of

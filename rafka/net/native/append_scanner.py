@@ -10,15 +10,19 @@ to the `CommandReader`.
 
 import re
 from collections.abc import Callable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from rafka.core.config.setting import INT32_MAX
 from rafka.core.plain_produce import PlainHead
 from rafka.core.shape import value
 from rafka.net.native.arguments import PartitionName
 from rafka.net.native.connection import NativeConnection
+from rafka.net.native.primitives import has_at
 from rafka.net.native.scanned_records import NO_TIME, ScannedRecord
 from rafka.net.native.syntax import EPOCH_MAX, ITEMS_MAX, RECORDS_MAX, TAG
+
+if TYPE_CHECKING:
+    from mypy_extensions import i64  # an int that mypyc keeps in a register
 
 COMMAND_BYTES_MAX: Final = 128 << 10
 _DIGITS_MAX: Final = 18
@@ -80,39 +84,42 @@ class AppendScanner:
         self._buffer, self._at, self.is_cut = buffer, start, False
         self._end_max = start + min(bytes_max, COMMAND_BYTES_MAX)
         try:
-            tag = self._tag_and_known_target() or self._tag_and_target()
-            append = self._rest(tag, start) if tag else None
+            tag = self._tag_and_known_target()
+            if tag is None:
+                tag = self._tag_and_target()
+            append = None if tag is None else self._rest(tag, start)
         except (_Unusual, IndexError):
             self.is_cut = len(buffer) <= self._at + _DIGITS_MAX and b"\n" not in buffer[self._at :]
             append = None
         self._buffer = b""
         return append
 
-    def _tag_and_known_target(self) -> bytes:
-        """Return the tag, or b"". It must end with a digit, which no reserved word does."""
-        buffer, start, target = self._buffer, self._at, self.target
+    def _tag_and_known_target(self) -> bytes | None:
+        """Return the tag. It must end with a digit, which no reserved word does."""
+        buffer, target = self._buffer, self.target
         if target is None:
-            return b""
+            return None
+        start: i64 = self._at
         at = start
         while at < start + 32 and _IN_TAG[buffer[at]]:
             at += 1
         end = at + len(target.text)
-        if at == start or not _ZERO <= buffer[at - 1] <= _NINE or buffer[at:end] != target.text:
-            return b""
+        if at == start or not _ZERO <= buffer[at - 1] <= _NINE or not has_at(buffer, at, target.text):
+            return None
         if target.producer < 0 and buffer[end] != _OPEN and buffer[end] != _BRACE:
-            return b""  # a longer target begins like this one
+            return None  # a longer target begins like this one
         self._at = end
         return buffer[start:at]
 
-    def _tag_and_target(self) -> bytes:
+    def _tag_and_target(self) -> bytes | None:
         found, connection = _match(self._buffer, self._at), self._connection
         if found is None:
-            return b""
+            return None
         tag, text, topic, number, producer, epoch = found.groups()
         if self.target is None or self.target.text != text:
             partition = PartitionName(topic.decode(), int(number)) if topic else connection.selected
             if partition is None or int(epoch or 0) > EPOCH_MAX:
-                return b""
+                return None
             head = connection.produce_head(partition)
             self.target = AppendTarget(text, head, int(producer or -1), int(epoch or -1))
         self._at = found.end()
@@ -204,10 +211,11 @@ class AppendScanner:
         return self._buffer[start : self._at]  # if it is cut, the next step fails
 
     def _number(self) -> int:
-        buffer, start, number = self._buffer, self._at, 0
-        at = start
+        start: i64 = self._at
+        number: i64 = 0
+        buffer, at = self._buffer, start
         while _ZERO <= (byte := buffer[at]) <= _NINE and at - start < _DIGITS_MAX:
-            number = (number << 3) + (number << 1) + byte - _ZERO  # mypyc multiplies large numbers slowly
+            number = 10 * number + byte - _ZERO
             at += 1
         if at == start:
             raise _Unusual
@@ -215,10 +223,9 @@ class AppendScanner:
         return number
 
     def _expect(self, word: bytes) -> None:
-        end = self._at + len(word)
-        if self._buffer[self._at : end] != word:
+        if not has_at(self._buffer, self._at, word):
             raise _Unusual
-        self._at = end
+        self._at += len(word)
 
     def _count(self, items: int) -> None:
         self._items += items

@@ -55,6 +55,18 @@ class StandingCommand(Protocol):
         """Complete with OK."""
 
 
+@mutable
+class CommandOutcomes:
+    """The completions on all connections of a listener. appended: those of the fast path; others: as in `totals`."""
+
+    appended: int = 0
+    others: Counter[tuple[str, str]] = field(factory=Counter)
+
+    def totals(self) -> Counter[tuple[str, str]]:
+        """Return them by command, and by status or code."""
+        return self.others + Counter({("APPEND", "OK"): self.appended})
+
+
 @mutable(repr=False)
 class NativeConnection:
     """One client. has_plain: whether produces may take the fast path.
@@ -65,8 +77,7 @@ class NativeConnection:
     conn: ConnId
     node: "Node"
     has_plain: bool
-    outcomes: Counter[tuple[str, str]]
-    """The completions of all connections of the listener, by command and by status or code."""
+    outcomes: CommandOutcomes
     client_id: str | None = None
     selected: PartitionName | None = None
     commands: int = 0
@@ -130,7 +141,14 @@ class NativeConnection:
     def produce_head(self, partition: PartitionName) -> PlainHead:
         """Return the fields of a Produce besides its batch."""
         return PlainHead(
-            _PRODUCE_VERSION, self.client_id, -1, TIMEOUT_MS, partition.topic, ZERO_UUID, partition.number
+            _PRODUCE_VERSION,
+            self.client_id,
+            -1,
+            TIMEOUT_MS,
+            partition.topic,
+            ZERO_UUID,
+            partition.number,
+            is_built_here=True,
         )
 
     def produce(

@@ -30,7 +30,7 @@ class PlainAppender:
     runs: the APPENDs of each open batch, by correlation. is_waiting: for the rest of the command that `take` has left.
     """
 
-    __slots__ = ("_connection", "_cuts", "_scanner", "is_waiting", "runs")
+    __slots__ = ("_connection", "_cuts", "_scanner", "_time", "_time_digits", "is_waiting", "runs")
 
     def __init__(self, connection: NativeConnection) -> None:
         self.runs: dict[int, list[ScannedAppend]] = {}
@@ -38,29 +38,29 @@ class PlainAppender:
         self._connection = connection
         self._scanner = AppendScanner(connection)
         self._cuts = 0
+        self._time, self._time_digits = 0, b"0"
 
     def take(self, reader: CommandReader, count_max: int, work_max: int) -> bool:
         """Start the APPENDs at the reader's position; return False if there is none."""
         self.is_waiting = False
         self._scanner.wall_ms = self._connection.now.wall
-        run: list[ScannedAppend] = []
+        append = self._next(reader) if count_max > 0 and reader.work < work_max else None
+        if append is None:
+            return False
+        run, size = [append], _size_of(append)
         config: LogConfig | None = None
-        size = 0
-        while count_max > 0 and reader.work < work_max and (append := self._next(reader)) is not None:
+        while count_max > 1 and reader.work < work_max and (append := self._next(reader)) is not None:
             count_max -= 1
-            own_size = append.size + _RECORD_OVERHEAD * len(append.records)
-            size += own_size
-            if run and size <= SHARED_BYTES_MAX and _follows(append, run[-1]):
+            size += _size_of(append)
+            if size <= SHARED_BYTES_MAX and _follows(append, run[-1]):
                 config = self._sharing_config(run[0]) if len(run) == 1 else config
                 if config is not None and _fits(size, config) and self._is_faultless(append, config):
                     run.append(append)
                     continue
-            if run:
-                self._submit(run)
-            run, size = [append], own_size
-        if run:
             self._submit(run)
-        return bool(run)
+            run, size = [append], _size_of(append)
+        self._submit(run)
+        return True
 
     def forget(self) -> None:
         """Note that the reader has taken a command, which may change the client's id or its partition."""
@@ -71,13 +71,17 @@ class PlainAppender:
         """Complete the APPENDs of a committed batch. stamped: the broker's timestamp, or -1."""
         connection = self._connection
         connection.appends -= len(run)
-        connection.outcomes["APPEND", "OK"] += len(run)
+        connection.outcomes.appended += len(run)
         for append in run:
             record, last = append.records[-1], offset + len(append.records) - 1
             time = record.time if stamped < 0 else stamped
-            digits = record.hash_digits(last, time)
+            if time != self._time:  # many records have the same millisecond
+                self._time, self._time_digits = time, b"%d" % time
+            first_digits = b"%d" % offset
+            last_digits = first_digits if last == offset else b"%d" % last
             connection.output.append(
-                b"%b OK [APPENDED %d %d %d %b]\r\n" % (append.tag, offset, last, time, digits)
+                b"%b OK [APPENDED %b %b %b %b]\r\n"
+                % (append.tag, first_digits, last_digits, self._time_digits, record.hash_digits(last, time))
             )
             offset = last + 1
 
@@ -141,6 +145,10 @@ def _follows(append: ScannedAppend, last: ScannedAppend) -> bool:
     return append.target is last.target and (
         append.sequence < 0 or append.sequence == (last.sequence + len(last.records)) % SEQUENCES
     )
+
+
+def _size_of(append: ScannedAppend) -> int:
+    return append.size + _RECORD_OVERHEAD * len(append.records)
 
 
 def _fits(size: int, config: LogConfig) -> bool:

@@ -1,6 +1,5 @@
 """The `WireProtocol` of a native listener."""
 
-from collections import Counter
 from typing import TYPE_CHECKING
 
 from rafka.core.config.security.native import WEBSOCKET_LISTENERS, WEBSOCKET_ORIGINS, native_listeners
@@ -12,7 +11,7 @@ from rafka.net.kafka.session import KafkaProtocol
 from rafka.net.login import ConnectionLogin
 from rafka.net.native.command_reader import CommandReader
 from rafka.net.native.commands.command import CommandContext, NativeCommand
-from rafka.net.native.connection import NativeConnection
+from rafka.net.native.connection import CommandOutcomes, NativeConnection
 from rafka.net.native.feed import Feed
 from rafka.net.native.login_gate import LoginGate
 from rafka.net.native.session import NativeSession
@@ -35,7 +34,7 @@ class NativeProtocol:
     members: dict[tuple[str, str], NativeCommand]
     origins: tuple[str, ...] | None
     warnings: ClientWarnings = field(factory=ClientWarnings)
-    outcomes: Counter[tuple[str, str]] = field(factory=Counter)
+    outcomes: CommandOutcomes = field(factory=CommandOutcomes)
 
     def open(self, conn: ConnId, frame_bytes_max: int) -> NativeSession:
         """Return the session for a new connection."""

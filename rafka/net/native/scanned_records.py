@@ -4,21 +4,20 @@ The results are those of `build_batch` and `record_hash`, whose modules have the
 any type, so they cannot be compiled, and they cost several times as much.
 """
 
-from binascii import hexlify
-from hashlib import sha256
 from struct import Struct
 from typing import Final
 
 from rafka.core.record.batch import CRC_STARTS, LENGTH_OVERHEAD, MAGIC
 from rafka.core.record.crc32c import summed
 from rafka.core.record.varint import write_varint
+from rafka.net.native.primitives import sha256_digits
 
 NO_TIME: Final = -1
 _TABLED: Final = 1024
 _uncovered = Struct(">qiibI").pack
 _covered = Struct(">hiqqqhii").pack
 """A batch's header, before and behind the beginning of what its CRC covers."""
-_hashed_start = Struct(">bqq").pack
+_hashed_start = Struct(">bqqi").pack
 _int32 = Struct(">i").pack
 
 
@@ -41,7 +40,7 @@ class ScannedRecord:
             tail = _varint(len(headers)) + b"".join([_stored(name) + _stored(one) for name, one in headers])
         fields = b"\0%b%b%b%b%b%b%b" % (
             _varint(time_delta), _varint(offset_delta),
-            _varint(_length(key)), key or b"", _varint(_length(content)), content or b"", tail,
+            _varint(_length(key)), _data(key), _varint(_length(content)), _data(content), tail,
         )  # fmt: skip
         return _varint(len(fields)) + fields
 
@@ -51,22 +50,22 @@ class ScannedRecord:
         tail = b"\0\0\0\0"
         if headers is not None:
             tail = _int32(len(headers)) + b"".join([_hashed(name) + _hashed(one) for name, one in headers])
-        fields = b"%b%b%b%b%b%b" % (
-            _hashed_start(0, offset, time),
-            _int32(_length(key)), key or b"", _int32(_length(content)), content or b"", tail,
+        fields = b"%b%b%b%b%b" % (
+            _hashed_start(0, offset, time, _length(key)), _data(key), _int32(_length(content)), _data(content), tail,
         )  # fmt: skip
-        return hexlify(sha256(fields).digest())
+        return sha256_digits(fields)
 
 
 def batch_of(records: list[ScannedRecord], producer: int, epoch: int, sequence: int) -> bytearray:
     """Return an uncompressed batch."""
     count, first, latest = len(records), records[0].time, 0
-    parts = [b""]
-    for index, record in enumerate(records):
-        parts.append(record.encoded(record.time - first, index))
+    for record in records:
         latest = max(latest, record.time)
-    parts[0] = _covered(0, count - 1, first, latest, producer, epoch, sequence, count)
-    covered = b"".join(parts)
+    if count == 1:
+        body = records[0].encoded(0, 0)
+    else:
+        body = b"".join([one.encoded(one.time - first, index) for index, one in enumerate(records)])
+    covered = _covered(0, count - 1, first, latest, producer, epoch, sequence, count) + body
     length = len(covered) + CRC_STARTS - LENGTH_OVERHEAD
     return bytearray(_uncovered(0, length, -1, MAGIC, summed(covered, 0)) + covered)
 
@@ -75,12 +74,16 @@ def _length(data: bytes | None) -> int:
     return -1 if data is None else len(data)
 
 
+def _data(data: bytes | None) -> bytes:
+    return b"" if data is None else data
+
+
 def _stored(data: bytes | None) -> bytes:
-    return _varint(_length(data)) + (data or b"")
+    return _varint(_length(data)) + _data(data)
 
 
 def _hashed(data: bytes | None) -> bytes:
-    return _int32(_length(data)) + (data or b"")
+    return _int32(_length(data)) + _data(data)
 
 
 def _written(number: int) -> bytes:

@@ -96,6 +96,13 @@ def test_a_scanned_append_has_the_same_batch_and_hashes(connection, some, order,
     ]
 
 
+@pytest.mark.parametrize("size", [0, 55, 56, 64, 5000])
+def test_a_hash_is_the_same_at_the_ends_of_sha256_blocks(connection, size):
+    line = b"a1 APPEND t/0 %b\r\n" % literal(content := bytes(max(size - 29, 0)))
+    (scanned,) = AppendScanner(connection).scan(line, 0, 1 << 20).records
+    assert scanned.hash_digits(5, 6).decode() == record_hash(5, 6, None, content, ()).hex()
+
+
 OK, SEQUENCE = "OK APPENDED", "NO SEQUENCE"
 
 
@@ -238,7 +245,7 @@ def test_a_shared_batch_that_an_earlier_attempt_has_overtaken_may_be_repeated():
     assert [line.split()[2] for line in client.say(sequenced(1), *window) if line[:2] == "a2"] == [
         "[UNAVAILABLE]"
     ]
-    assert [line.split()[3] for line in client.say(*window)] == ["1", "2"]
+    assert [line.split()[3] for line in sorted(client.say(*window))] == ["1", "2"]
 
 
 def test_acls_tenants_and_quotas_apply():

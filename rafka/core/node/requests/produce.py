@@ -230,7 +230,7 @@ class ProduceHandler:
             and latest - now.wall <= config.message_timestamp_after_max_ms
             and (earliest == latest or (earliest < latest and count > 1))
             and (not attributes or config.max_decompressed_message_bytes == DECOMPRESSED_BYTES_MAX)
-            and summed(view[CRC_STARTS:], 0) == crc
+            and (one.head.is_built_here or summed(view[CRC_STARTS:], 0) == crc)
         ):
             return False
         header = None

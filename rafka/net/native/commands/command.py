@@ -91,7 +91,7 @@ class NativeCommand:
         self.is_done = True
         connection.output.append(b"%b %b\r\n" % (self.tag.encode(), sentence(outcome)))
         status, *words = outcome.split(" ", 2)
-        connection.outcomes[
+        connection.outcomes.others[
             self.usage.partition(" ")[0], words[0].strip("[]") if status == "NO" else status
         ] += 1
         connection.cancel(self._timer)
