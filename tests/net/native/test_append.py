@@ -27,7 +27,8 @@ def stored(world, topic="t"):
         .partitions[0]
         .records
     )
-    return [records_of(batch, world.node.produces.codecs) for batch, _ in split(memoryview(data or b""))]
+    codecs = world.node.produces.codecs
+    return [records_of(batch, codecs) for batch, _ in split(memoryview(data))] if data else []
 
 
 def plain(tag, value, partition="t/0"):
