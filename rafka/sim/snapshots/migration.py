@@ -61,6 +61,8 @@ ADDED: AddedFields = {
         "decryption_error": "",
         "hashed_offset": 0,
         "kept_offset": 0,
+        "is_awaited": False,
+        "kept_write": None,
         "altered_offset": 0,
         "points": RecoveryPoints(),
         "start_checkpoint": StartCheckpoint(),
