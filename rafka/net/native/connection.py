@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from rafka.core.api import APIS
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Close, Reply
+from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.log.read.batch_scan import read_batch_at
 from rafka.core.machine import bind
@@ -54,6 +55,18 @@ class StandingCommand(Protocol):
         """Complete with OK."""
 
 
+@mutable
+class CommandOutcomes:
+    """The completions on all connections of a listener. appended: those of the fast path; others: as in `totals`."""
+
+    appended: int = 0
+    others: Counter[tuple[str, str]] = field(factory=Counter)
+
+    def totals(self) -> Counter[tuple[str, str]]:
+        """Return them by command, and by status or code."""
+        return self.others + Counter({("APPEND", "OK"): self.appended})
+
+
 @mutable(repr=False)
 class NativeConnection:
     """One client. has_plain: whether produces may take the fast path.
@@ -64,8 +77,7 @@ class NativeConnection:
     conn: ConnId
     node: "Node"
     has_plain: bool
-    outcomes: Counter[tuple[str, str]]
-    """The completions of all connections of the listener, by command and by status or code."""
+    outcomes: CommandOutcomes
     client_id: str | None = None
     selected: PartitionName | None = None
     commands: int = 0
@@ -81,6 +93,8 @@ class NativeConnection:
     requests: list[ClientRequest] = field(factory=list)
     waiting: dict[int, tuple[Waiter, Continuation]] = field(factory=dict)
     last_correlation: int = 0
+    repeats: set[int] = field(factory=set)
+    """Shared with the node; see `ProduceHandler`."""
     _timers: set[int] = field(factory=set)
 
     @property
@@ -127,7 +141,14 @@ class NativeConnection:
     def produce_head(self, partition: PartitionName) -> PlainHead:
         """Return the fields of a Produce besides its batch."""
         return PlainHead(
-            _PRODUCE_VERSION, self.client_id, -1, TIMEOUT_MS, partition.topic, ZERO_UUID, partition.number
+            _PRODUCE_VERSION,
+            self.client_id,
+            -1,
+            TIMEOUT_MS,
+            partition.topic,
+            ZERO_UUID,
+            partition.number,
+            is_built_here=True,
         )
 
     def produce(
@@ -141,6 +162,12 @@ class NativeConnection:
         produce.records = memoryview(batch)
         self.requests.append(produce if may_be_plain and self.has_plain else requested(produce))
 
+    def was_repeat(self, correlation: int) -> bool:
+        """Return whether the log had the sequence numbers of an answered Produce already, and forget that."""
+        is_repeat = correlation in self.repeats
+        self.repeats.discard(correlation)
+        return is_repeat
+
     def sleep(self, delay_ms: int, owner: Waiter, then: Continuation) -> int:
         """Start a timer, and return it. With a delay of 0, other clients are served in between."""
         timer = self.expect(owner, then)
@@ -149,7 +176,7 @@ class NativeConnection:
         return timer
 
     def read_batch(self, partition: PartitionName, offset: int, owner: Waiter, then: Continuation) -> None:
-        """Pass on the result of `read_batch_at`. No stage sees this, so the batch must be the client's own."""
+        """Pass on the result of `read_batch_at`. No stage sees this, so the client must not be sent the batch."""
         wanted = self.expect(owner, then), self.client.tenant + partition.topic, partition.number, offset
         self.node.out.alarms.set(bind(self._start_read, wanted), MonoNs(0))
 
@@ -179,7 +206,7 @@ class NativeConnection:
         correlation, topic, number, offset = wanted
         partition = self.node.partitions.find(topic, number)
         if partition is None:
-            self._reply(correlation, None, now)
+            self._reply(correlation, ErrorCode.NOT_LEADER_OR_FOLLOWER, now)
         else:
             run(read_batch_at(partition.log, offset), self.node.out, bind(self._reply, correlation))
 

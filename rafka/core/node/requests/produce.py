@@ -171,6 +171,8 @@ class ProduceHandler:
     authorization: "AuthorizationStage | None" = None
     conditions: dict[tuple[ConnId, int], int] = field(factory=dict)
     """By connection and correlation: the offset at which a native session's request must begin."""
+    repeats: dict[ConnId, set[int]] = field(factory=dict)
+    """For each native session: the correlations of its requests that were taken for repeats. It removes them."""
     _cohorts: dict[Partition, Cohort] = field(factory=dict)
     """The cohorts that may still grow in this turn."""
     _is_sent_on: bool = False
@@ -228,7 +230,7 @@ class ProduceHandler:
             and latest - now.wall <= config.message_timestamp_after_max_ms
             and (earliest == latest or (earliest < latest and count > 1))
             and (not attributes or config.max_decompressed_message_bytes == DECOMPRESSED_BYTES_MAX)
-            and summed(view[CRC_STARTS:], 0) == crc
+            and (one.head.is_built_here or summed(view[CRC_STARTS:], 0) == crc)
         ):
             return False
         header = None
@@ -443,6 +445,8 @@ class ProduceHandler:
             return
         if isinstance(duplicate, Duplicate):
             result.base_offset = duplicate.base_offset
+            if event.conn in self.repeats:
+                self.repeats[event.conn].add(event.correlation)
             kept = log.durable_offset if request.acks == 1 else partition.high_watermark
             is_committed = duplicate.base_offset + header.last_offset_delta < kept
         elif self.conditions and self.conditions.get((event.conn, event.correlation), end) != end:
