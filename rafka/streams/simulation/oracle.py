@@ -65,13 +65,14 @@ class ExactlyOnceOracle:
             part = self._parts[task[0]]
             has_writers = part.repartition_sources or self._sinks.intersection(part.source_topics)
             is_open = has_writers or (self._is_trickling and len(part.source_topics) > 1)
-            if not is_open and not self._has_ticks([task]):
+            if not (is_open or self.has_ticks([task]) or calm.has_ticks([task])):
                 expected = calm.outputs.get(task, {})
                 for place in sorted({*output, *expected}):
                     what = f"the output of task {task[0]}_{task[1]} to {place}"
                     _compare("order", what, output.get(place, []), [expected.get(place, [])])
 
-    def _has_ticks(self, tasks: Iterable[TaskId]) -> bool:
+    def has_ticks(self, tasks: Iterable[TaskId]) -> bool:
+        """Return whether a wall-clock punctuation of one of these tasks was committed."""
         return any(isinstance(step, int) for task in tasks for step in self._steps[task])
 
     def _taken(self) -> _Records:
@@ -117,7 +118,7 @@ class ExactlyOnceOracle:
     def _check_input(
         self, place: TopicPartition, taken: list[OutputRow], writers: list[list[OutputRow]]
     ) -> None:
-        if self._has_ticks(self._steps):  # a punctuation may write after its reader has stopped
+        if self.has_ticks(self._steps):  # a punctuation may write after its reader has stopped
             left = Counter(taken) - Counter(writers[0])
             writers = [writers[0], *(_leading(rows, left) for rows in writers[1:])]
         _compare("input", f"what was processed of {place}", taken, writers)

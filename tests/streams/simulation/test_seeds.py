@@ -105,6 +105,16 @@ def test_a_cluster_of_three_is_exactly_once(seed):
     assert run_seed(seed, brokers=3)[1] == ""
 
 
+@pytest.mark.simulator
+def test_a_task_opens_though_a_lagging_broker_denies_one_of_its_topics_meanwhile():
+    assert run_seed(2232)[1] == ""
+
+
+@pytest.mark.simulator
+def test_a_run_may_end_before_a_punctuation_that_the_run_without_faults_had():
+    assert run_seed(2191)[1] == ""
+
+
 def writes_state_before_the_commit(monkeypatch):
     def commit(engine, now, real=StreamsEngine._commit):
         real(engine, now)

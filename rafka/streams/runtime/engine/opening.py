@@ -53,7 +53,11 @@ def look_up_task(
     sinks = plan.sink_topics if is_active else ()
     yield from _learn(cluster, sinks, may_create=True)
     cluster.track([*names, *sinks])
+    # An answer from a broker that lags may remove a topic again at any `yield`, so all are read here at once.
     counts = cluster.topology.counts([*names, *sinks])
+    ids = {name: cluster.topology.topic_id(name) for name in names}
+    if forgotten := [name for name in (*names, *sinks) if name not in counts]:
+        raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {forgotten[0]}")
     # Inputs that are not joined may differ in their numbers of partitions.
     inputs = [
         TopicPartition(name, partition)
@@ -65,7 +69,6 @@ def look_up_task(
             ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"partition {partition} of {plan.input_topics[0]}"
         )
     committed = (yield from committed_offsets(group, inputs)) if inputs else {}
-    ids = {name: cluster.topology.topic_id(name) for name in names}
     highs = yield from _offsets(cluster, inputs + logs, LATEST)
     for place, (offset, _) in committed.items():
         if offset > highs[place]:  # a deposed leader says so only for a while
