@@ -16,6 +16,6 @@ def segmented(tmp_path_factory):
     """The same, longer, in short segments; and its recorders. The node's files are in `data` beside them."""
     directory = tmp_path_factory.mktemp("segmented")
     (directory / "data").mkdir()
-    recorders, notes = record(directory, segment_bytes=50_000, time_ms=3000, data_dir=directory / "data")
+    recorders, notes = record(directory, segment_bytes=50_000, time_ms=3800, data_dir=directory / "data")
     assert notes == []
     return directory, recorders

@@ -134,7 +134,7 @@ def test_a_life_whose_start_is_gone_is_forked_as_if_it_were_there(segmented, gon
     directory = segmented[0]
     whole = lives_in(str(directory))[0]
     rest = Chain([one for number, one in enumerate(whole.segments) if number not in gone])
-    until = whole.segments[-1].header.turn + 20
+    until = whole.segments[2].header.turn + 20
     known, found = fork(whole, until), fork(rest, until, str(directory / "data"))
     assert found.replay.thawed > 1
     assert contents(found) == contents(known)
