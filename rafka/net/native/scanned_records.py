@@ -1,7 +1,7 @@
 """The records of APPEND's fast path: their batch and their hashes.
 
 The results are those of `build_batch` and `record_hash`, whose modules have the layouts. Those take clients' values of
-any type, so they cannot be compiled, and they cost several times as much.
+any type, and cost several times as much.
 """
 
 from struct import Struct

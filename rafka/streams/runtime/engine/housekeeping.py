@@ -59,9 +59,8 @@ class StreamsHousekeeping:
         offsets = yield from committed_offsets(self._group, places, require_stable=False)
         if not offsets:
             return
-        yield Sleep(
-            0
-        )  # the deadline is checked here: the process may have been frozen with the answer unread
+        # The deadline is checked here: the process may have been frozen with the answer unread.
+        yield Sleep(0)
         by_node: dict[int, dict[str, DeleteRecordsTopic]] = {}
         for (name, index), (offset, _) in offsets.items():
             topics = by_node.setdefault(self._group.cluster.topology.leader(name, index), {})

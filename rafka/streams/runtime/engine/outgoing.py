@@ -31,12 +31,8 @@ class _Varints(dict[int, bytes]):
     """Encodes numbers, and remembers the small ones."""
 
     def __missing__(self, number: int) -> bytes:
-        bits = number << 1 ^ number >> 63
-        if 1 << 14 <= bits < 1 << 21:  # most differences of event times that are not remembered
-            data = bytes((bits & 0x7F | 0x80, bits >> 7 & 0x7F | 0x80, bits >> 14))
-        else:
-            write_varint(out := bytearray(), number)
-            data = bytes(out)
+        write_varint(out := bytearray(), number)
+        data = bytes(out)
         if -(1 << 15) <= number < 1 << 16:
             self[number] = data
         return data
