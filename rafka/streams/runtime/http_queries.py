@@ -51,7 +51,7 @@ class QueryServer(socketserver.ThreadingTCPServer):
 
     allow_reuse_address = daemon_threads = True
     block_on_close = False
-    request_queue_size = 128
+    request_queue_size = 1024
     router: QueryRouter
     status: Callable[[], InstanceStatus]
 
@@ -208,7 +208,9 @@ class _QueryHandler(BaseHTTPRequestHandler):
             for text, default in zip(times, (0, END_OF_TIME), strict=True)
         )
         for one in keys_spelled(router.store(name), key[0]) if key else [None]:
-            if rows := router.rows(name, one, since, until, int(limit), PATIENCE_S):
+            if rows := router.rows(
+                name, one, since, until, int(limit), PATIENCE_S, self.server.limit.waiting
+            ):
                 return rows
         return []
 

@@ -3,7 +3,7 @@
 import http.client
 import time
 from collections.abc import Callable
-from contextlib import AbstractContextManager, closing
+from contextlib import AbstractContextManager, closing, nullcontext
 from typing import Any, Final, NamedTuple, TypeVar
 
 import attrs
@@ -25,6 +25,7 @@ FORWARD_TYPE: Final = "application/vnd.rafka.streams"
 """No web page can send this content type to another origin."""
 FORWARD_TIMEOUT_S: Final = 5.0
 RETRY_S: Final = 0.05
+_Waiting = Callable[[], AbstractContextManager[None]]
 
 
 class StateUnavailable(RafkaError):
@@ -60,17 +61,27 @@ class QueryRouter:
         return self.stores[name]
 
     def rows(
-        self, name: str, key: Any, since: int, until: int, limit: int, timeout_s: float
+        self,
+        name: str,
+        key: Any,
+        since: int,
+        until: int,
+        limit: int,
+        timeout_s: float,
+        waiting: _Waiting = nullcontext,
     ) -> list[StateRow]:
-        """Return a key's rows, or the first of all partitions. Raises StateUnavailable after the timeout."""
+        """Return a key's rows, or the first of all partitions. Raises StateUnavailable after the timeout.
+
+        waiting: entered around each wait for another instance or for a task.
+        """
         store, due = self.store(name), time.monotonic() + timeout_s
-        count = _patiently(lambda: self._partitions(store), due)
+        count = _patiently(lambda: self._partitions(store), due, waiting)
         partitions = range(count) if key is None else [query.partition_of_key(store, key, count)]
         rows: list[StateRow] = []
         for partition in partitions:
             if len(rows) < limit:
                 question = PartitionQuery(name, partition, key, since, until, limit - len(rows))
-                rows += _patiently(lambda: self._route(question), due)  # noqa: B023 – called at once
+                rows += _patiently(lambda: self._route(question, waiting), due, waiting)  # noqa: B023 – called at once
         return rows
 
     def answer(self, question: PartitionQuery) -> list[StateRow]:
@@ -105,7 +116,7 @@ class QueryRouter:
             raise StateUnavailable(f"the application has not begun to keep {store.name}")
         return counts[store.changelog_topic]
 
-    def _route(self, question: PartitionQuery) -> list[StateRow]:
+    def _route(self, question: PartitionQuery, waiting: _Waiting) -> list[StateRow]:
         task = self.store(question.store).subtopology, question.partition
         with self._lock:
             member = self._engine.member
@@ -118,7 +129,8 @@ class QueryRouter:
             raise StateUnavailable(
                 f"partition {question.partition} of {question.store} is moving, or with an instance that serves no HTTP"
             )
-        return self._forward(owner, question)
+        with waiting():
+            return self._forward(owner, question)
 
     def _forward(self, owner: tuple[str, int], question: PartitionQuery) -> list[StateRow]:
         headers = {"Content-Type": FORWARD_TYPE} | (
@@ -140,11 +152,12 @@ class QueryRouter:
         return [StateRow(*fields) for fields in unpack(body)]
 
 
-def _patiently(attempt: Callable[[], T], due: float) -> T:
+def _patiently(attempt: Callable[[], T], due: float, waiting: _Waiting) -> T:
     while True:
         try:
             return attempt()
         except StateUnavailable:
             if time.monotonic() + RETRY_S > due:
                 raise
-        time.sleep(RETRY_S)
+        with waiting():
+            time.sleep(RETRY_S)
