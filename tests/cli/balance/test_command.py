@@ -13,6 +13,7 @@ from click.testing import CliRunner
 from rafka.balance.executor import PlanExecutor
 from rafka.balance.planner import Move
 from rafka.balance.reassignments import ClusterPlacement
+from rafka.balance.throttle import RATES
 from rafka.cli.balance.command import progress_text
 from rafka.cli.balance.proposal import BalanceProposal
 from rafka.cli.main import rafka as main
@@ -206,15 +207,17 @@ def test_moves_that_are_taken_back_leave_every_replica_where_it_was(cluster) -> 
 @pytest.mark.timeout(300)
 def test_no_throttle_is_left_by_a_balance_that_was_killed_once_its_moves_are_over(cluster) -> None:
     cluster("topic", "create", "t", "--partitions", "4", "--replication-factor", "2")
-    lines = "\n".join(["x" * 10_000] * 1_000)
+    lines = "\n".join(["x" * 10_000] * 2_000)
     assert rafka("produce", "t", "--bootstrap", cluster.bootstrap, input=lines).returncode == 0
     with cluster.fourth():
-        killed = cluster.begin(1_000_000)
+        killed = cluster.begin(20_000)  # so slow that the moves last until the rate is raised
         killed.kill()
         killed.communicate()
-        assert cluster.throttles("t") != {}
+        until(lambda: cluster.throttles("t"), "the broker hears of the throttle")
+        cluster("broker", "config", *(f"--set={name}=100000000" for name in RATES))
         until(lambda: not cluster.plan()["under_way"], "the moves go on without it")
-        assert cluster.throttles("t") == {}
+        # The controller has said so. Settings are read from a broker, whose metadata may be behind.
+        until(lambda: not cluster.throttles("t"), "the throttle has ended with the moves")
         assert cluster.replicas("t")[4] > 0
 
 
