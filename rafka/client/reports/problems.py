@@ -4,6 +4,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
 from rafka.client.reports.health import ClusterHealth
 from rafka.client.reports.quorum import tolerance_text
+from rafka.client.reports.receipts import ReceiptIncident
 from rafka.client.reports.replication import BELOW_MIN, LEADERLESS, UNDER_REPLICATED, UnhealthyPartition
 from rafka.formats.address import join_address
 
@@ -48,19 +49,19 @@ def problems(found: ClusterHealth) -> Iterator[str]:
             have = "has" if len(unhealthy) == 1 else "have"
             places = _some(f"{one.topic}-{one.partition}" for one in unhealthy)
             yield f"{_count(len(unhealthy), 'partition')} {have} {what} ({places}): {remedy(unhealthy, found)}"
-    yield from _receipt_lines(found, RECEIPT_TROUBLES)
+    yield from _receipt_lines([one for one in found.receipts if not one.is_past])
 
 
 def notices(found: ClusterHealth) -> Iterator[str]:
     """Yield a line for each past event that leaves the cluster healthy, but that its users must hear of."""
-    return _receipt_lines(found, RECEIPT_NOTICES)
+    return _receipt_lines([one for one in found.receipts if one.is_past])
 
 
-def _receipt_lines(found: ClusterHealth, texts: dict[str, str]) -> Iterator[str]:
-    for kind, text in texts.items():
+def _receipt_lines(incidents: Sequence[ReceiptIncident]) -> Iterator[str]:
+    for kind, text in RECEIPT_TEXTS.items():
         places = [
             f"{one.topic}-{one.partition} from offset {one.from_offset} on broker {one.broker}"
-            for one in found.receipts
+            for one in incidents
             if one.kind == kind
         ]
         if places:
@@ -88,7 +89,7 @@ TROUBLES: dict[str, tuple[str, Callable[[Sequence[UnhealthyPartition], ClusterHe
     BELOW_MIN: ("fewer replicas in sync than min.insync.replicas, so acks=all is refused", _catch_up),
     UNDER_REPLICATED: ("replicas that are not in sync", _catch_up),
 }
-RECEIPT_TROUBLES = {
+RECEIPT_TEXTS = {
     "differs": (
         "a replica's hash tree differs from its leader's ({}): one of the two has altered records; "
         "compare them with a receipt, and move the partition off the broker that is wrong"
@@ -98,8 +99,6 @@ RECEIPT_TROUBLES = {
         "a hash tree has stalled, and holds up retention ({}): "
         "start the other replicas, or turn the topic's receipts off and on"
     ),
-}
-RECEIPT_NOTICES = {
     "unmatched": (
         "no replica has the batch that a former leader has put into the hash tree ({}): "
         "its records get no receipts; compare them with earlier ones"
