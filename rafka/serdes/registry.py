@@ -6,7 +6,7 @@ import ssl
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from functools import cache, cached_property, partial
+from functools import cache, partial
 from typing import Any, TypeVar
 
 from rafka.core.errors import RafkaError
@@ -50,7 +50,7 @@ class SchemaRegistry:
         patience_s: float = 30,
         unknown_s: float = 0,
     ) -> None:
-        self._url, self._token, self._given_tls, self._patience_s = url, token, tls, patience_s
+        self._url, self._token, self._tls, self._patience_s = url, token, tls, patience_s
         self._sources: dict[int, SchemaSource] = {}
         self._unknown_s = unknown_s
         self._unknown_until: dict[int, float] = {}
@@ -131,12 +131,6 @@ class SchemaRegistry:
         except RegistryError as error:
             advice = "" if own else " Register a schema for it, or name the format to write."
             raise Unwritable(f"the registry refuses the subject {subject}: {error}{advice}") from None
-
-    @cached_property
-    def _tls(self) -> ssl.SSLContext:
-        if self._url.lower().startswith("http:"):
-            return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # unused, and spares loading certificates
-        return self._given_tls or ssl.create_default_context()
 
     def _ask(self, question: Callable[[RegistryClient], Awaitable[T]]) -> T:
         """Wait for an answer, in a thread of its own since the caller's may have an event loop."""

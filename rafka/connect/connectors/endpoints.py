@@ -11,6 +11,7 @@ import attrs
 
 from rafka.connect.errors import FatalError, SettingError
 from rafka.connect.records import ConnectRecord, SinkBatch
+from rafka.tls.https import default_context_for
 
 
 @attrs.frozen(kw_only=True)
@@ -33,9 +34,8 @@ class TlsFiles:
         return context
 
     def tls_context_for(self, url: str) -> ssl.SSLContext:
-        """Return a client's context. For plain HTTP it trusts nobody, since the system's store is slow to load."""
-        is_plain = urlsplit(url).scheme == "http" and self.ca_file is None and self.cert_file is None
-        return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT) if is_plain else self.tls_context()
+        """Return the context for requests to a URL. Raises FatalError."""
+        return self.tls_context() if self.ca_file or self.cert_file else default_context_for(url)
 
 
 def check_url(setting: str, url: str) -> None:

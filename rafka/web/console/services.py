@@ -1,21 +1,20 @@
 """Requests to the HTTP services that the operator has named: Kafka Connect and an OpenID provider."""
 
-import ssl
-from functools import cache
 from typing import Any
 
+from rafka.tls.https import default_context_for
 from rafka.web.console.page import PageError
 
 TIMEOUT_S = 30
-_system_trust = cache(ssl.create_default_context)
 
 
 async def request_json(service: str, method: str, address: str, **options: Any) -> Any:
     """Return the JSON of a response; None if it is empty. Raises PageError, without the address and its password."""
     import httpx2
 
+    trust = default_context_for(address)
     try:
-        async with httpx2.AsyncClient(timeout=TIMEOUT_S, verify=_system_trust(), trust_env=False) as client:
+        async with httpx2.AsyncClient(timeout=TIMEOUT_S, verify=trust, trust_env=False) as client:
             response = await client.request(method, address, **options)
     except (httpx2.HTTPError, httpx2.InvalidURL) as error:
         why = str(error).rstrip(".") or type(error).__name__

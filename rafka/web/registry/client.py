@@ -13,6 +13,7 @@ import httpx2
 
 from rafka.core.errors import RafkaError
 from rafka.core.record.schema_id import PREFIX_BYTES, schema_id_of, schema_prefix
+from rafka.tls.https import default_context_for
 from rafka.web.cache import ExpiringCache
 from rafka.web.json_api import json_object
 from rafka.web.registry.records import SchemaContent, SchemaReference
@@ -80,7 +81,7 @@ class RegistryClient:
         """Without the login."""
         basic = b64encode(f"{parsed.username}:{parsed.password}".encode()).decode()
         self._authorization = f"Bearer {token}" if token else f"Basic {basic}" if parsed.userinfo else ""
-        trust = tls or parsed.scheme == "https"  # loading the system's authorities takes 30 ms
+        trust = tls or default_context_for(self.url)
         self._http = httpx2.AsyncClient(verify=trust, timeout=TIMEOUT_S, trust_env=False)
         self._answers: ExpiringCache[bytes | RegistryError] = ExpiringCache()
 
