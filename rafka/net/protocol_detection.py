@@ -19,6 +19,10 @@ def foreign(size: int) -> str:
         return TLS[first[:2]]
     if first == b"HTTP":
         return "an answer of HTTP came, not of Kafka's protocol: this is the port of something else"
+    if first == b"* OK":
+        return (
+            "a greeting of the native protocol came: use the port that this broker has for Kafka's protocol"
+        )
     for method in METHODS:
         if f"{method} ".encode().startswith(first):
             return f"a request of HTTP came ({method}), where Kafka's protocol is spoken"

@@ -116,6 +116,7 @@ def test_an_impossible_size_is_refused_however_it_is_cut(size: int, cut: int) ->
         (b"HTTP/1.1 400 Bad Request\r\n", "an answer of HTTP came"),
         (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", "a handshake of TLS came"),
         (b"\x15\x03\x03\x00\x02\x02\x46", "an alert of TLS came"),
+        (b"* OK [CAPABILITY RAFKA1] broker 1 is ready\r\n", "a greeting of the native protocol came"),
         (b"SSH-2.0-OpenSSH_9.2\r\n", r"a frame of 1397966893 bytes is over socket\.request\.max\.bytes"),
     ],
 )

@@ -9,6 +9,7 @@ from rafka.core.config.setting import INT32_MAX, INT64_MAX
 from rafka.net.native.syntax import BadCommand, Item
 
 NAME_BYTES_MAX: Final = 1000
+_A_PARTITION: Final = "a partition such as orders/0,"
 _PARTITION: Final = re.compile(r"([\w.-]{1,249})/(\d{1,9})", re.ASCII)
 _POSITION: Final = re.compile(r"(\d{1,18})(?:@([0-9a-fA-F]{64}))?")
 _HASH: Final = re.compile(r"[0-9a-fA-F]{64}")
@@ -112,8 +113,11 @@ class Arguments:
         """Take a partition, or return the selected one. is_before_name: a name with a slash may follow."""
         item = self.peek()
         is_named = isinstance(item, str) and "/" in item
-        if self._selected is None or (is_named and (not is_before_name or _PARTITION.fullmatch(str(item)))):
-            return partition_of(self.atom("a partition such as orders/0, or a SELECT before,"))
+        if self._selected is None:
+            what = f"{_A_PARTITION} or a SELECT before,"
+            return partition_of(self.atom(what), what)
+        if is_named and (not is_before_name or _PARTITION.fullmatch(str(item))):
+            return partition_of(self.atom(_A_PARTITION))
         return self._selected
 
     def position(self) -> HashedPosition:
@@ -160,9 +164,9 @@ def text_of(data: bytes, what: str) -> str:
         raise BadCommand(f"{what} must be UTF-8") from None
 
 
-def partition_of(text: str) -> PartitionName:
+def partition_of(text: str, what: str = _A_PARTITION) -> PartitionName:
     """Read a partition's name."""
-    found = _PARTITION.fullmatch(text) or _expected("a partition such as orders/0, or a SELECT before,", text)
+    found = _PARTITION.fullmatch(text) or _expected(what, text)
     return PartitionName(found[1], int(found[2]))
 
 

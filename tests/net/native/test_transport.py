@@ -46,6 +46,8 @@ def test_the_reader_reads_what_the_writer_writes(strings, size):
         ("a starttls", "a BAD there is no STARTTLS: a listener with TLS begins it with the first byte"),
         ("a LOGIN me pw", "a BAD a login is AUTHENTICATE with one of the mechanisms that CAPABILITY names"),
         ("a FETCH 1", "a BAD expected a partition such as orders/0, or a SELECT before, not 1"),
+        ("a SELECT t", "a BAD expected a partition such as orders/0, not t"),
+        ("a STATUS t", "a BAD expected a partition such as orders/0, not t"),
         ("a FETCH t/0 5:2", "a BAD the range ends before it begins"),
         ("a FETCH t/0 0@" + "0" * 64, "a BAD no record comes before offset 0"),
         ("a FETCH t/0 1@abc", "a BAD expected an offset, or offset@hash"),
