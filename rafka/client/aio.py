@@ -15,7 +15,7 @@ from typing import Unpack, cast
 
 from rafka.client import asynchronous
 from rafka.client.consumer.callbacks import Callback, callbacks_of
-from rafka.client.drivers.base import NEVER, ClientDriver
+from rafka.client.drivers.base import LINGER_S, NEVER, ClientDriver
 from rafka.client.drivers.factory import make_admin, make_consumer, make_producer, make_share_consumer
 from rafka.client.drivers.system import now
 from rafka.client.machine import DrivenMachine
@@ -23,8 +23,6 @@ from rafka.client.outputs import Pending
 from rafka.client.settings import ClientOptions, ConsumerOptions, ProducerOptions, ShareConsumerOptions
 from rafka.core.types import Buffer
 
-LINGER_S = 1.0
-"""The time that a closing link may take to send its remaining bytes."""
 NEXT_AFTER_S = 2.0
 """The longest wait for one address of a host before the next is tried."""
 

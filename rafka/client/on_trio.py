@@ -19,7 +19,7 @@ import trio
 
 from rafka.client import asynchronous
 from rafka.client.consumer.callbacks import Callback, callbacks_of
-from rafka.client.drivers.base import NEVER, ClientDriver
+from rafka.client.drivers.base import LINGER_S, NEVER, ClientDriver
 from rafka.client.drivers.factory import make_admin, make_consumer, make_producer, make_share_consumer
 from rafka.client.drivers.system import now
 from rafka.client.machine import DrivenMachine
@@ -29,8 +29,6 @@ from rafka.core.shape import field, mutable
 from rafka.core.types import Buffer
 
 RECEIVE_BYTES = 256 << 10
-LINGER_S = 1.0
-"""The time that a closing link may take to send its remaining bytes."""
 
 
 class Producer(asynchronous.Producer):

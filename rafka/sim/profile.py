@@ -73,15 +73,17 @@ def _swarm(*groups: str, without: tuple[str, ...] = ()) -> dict[str, int]:
 
 
 ALL = ("net", "proc", "client", "loss", "disk", "clock", "part", "node")
+SURVIVABLE: Mapping[str, int] = _swarm(*ALL, without=DAMAGING + LYING + REPLACING)
+"""The faults of the default profile."""
 PROFILES: Mapping[str, Profile] = {
     "calm": Profile("calm", {}, flush_os=0.0, is_plain=True),
-    "default": Profile("default", _swarm(*ALL, without=DAMAGING + LYING + REPLACING)),
+    "default": Profile("default", SURVIVABLE),
     "network": Profile("network", _swarm("net", "client", "part"), flush_os=0.0),
     "sound-disks": Profile("sound-disks", _swarm(*ALL, without=FAILING + DAMAGING + LYING + REPLACING)),
     "storage": Profile("storage", _swarm("proc", "loss", "disk", "node", without=LYING)),
     "consumer-groups": Profile(
         "consumer-groups",
-        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        SURVIVABLE,
         flush_os=0.0,
         knobs={
             "group_consumers": 4,
@@ -95,13 +97,13 @@ PROFILES: Mapping[str, Profile] = {
     ),
     "authentication": Profile(
         "authentication",
-        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        SURVIVABLE,
         flush_os=0.0,
         knobs={"logins": 3, "producers": 1, "readers": 0, "groups": 0, "topics": 1, "has_admin": False},
     ),
     "streams": Profile(
         "streams",
-        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        SURVIVABLE,
         flush_os=0.0,
         knobs={
             "stream_threads": 4,
@@ -114,13 +116,13 @@ PROFILES: Mapping[str, Profile] = {
     ),
     "tenants": Profile(
         "tenants",
-        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        SURVIVABLE,
         flush_os=0.0,
         knobs={"tenant_clients": 2, "producers": 1, "readers": 0, "groups": 0, "has_admin": False},
     ),
     "native": Profile(
         "native",
-        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        SURVIVABLE,
         flush_os=0.0,
         knobs={
             "native_clients": 2,
@@ -137,7 +139,7 @@ PROFILES: Mapping[str, Profile] = {
     ),
     "acls": Profile(
         "acls",
-        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        SURVIVABLE,
         flush_os=0.0,
         knobs={
             "acl_users": 2,
@@ -152,7 +154,7 @@ PROFILES: Mapping[str, Profile] = {
     ),
     "transactions": Profile(
         "transactions",
-        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        SURVIVABLE,
         flush_os=0.0,
         knobs={
             "transactors": 3,
@@ -167,12 +169,10 @@ PROFILES: Mapping[str, Profile] = {
         },
     ),
     "beyond-budget": Profile("beyond-budget", _swarm(*ALL), knobs={"is_beyond": True}),
-    "protocol": Profile(
-        "protocol", _swarm(*ALL, without=DAMAGING + LYING + REPLACING), time_ms=3000, knobs={"probes": True}
-    ),
+    "protocol": Profile("protocol", SURVIVABLE, time_ms=3000, knobs={"probes": True}),
     "pipeline": Profile(
         "pipeline",
-        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        SURVIVABLE,
         flush_os=0.0,
         knobs={
             "copiers": 2,
@@ -186,16 +186,14 @@ PROFILES: Mapping[str, Profile] = {
     ),
     "share": Profile(
         "share",
-        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        SURVIVABLE,
         flush_os=0.0,
         knobs={"share_consumers": 3, "producers": 0, "readers": 0, "groups": 0, "compacts": False},
     ),
-    "quotas": Profile(
-        "quotas", _swarm(*ALL, without=DAMAGING + LYING + REPLACING), knobs={"has_quotas": True}
-    ),
+    "quotas": Profile("quotas", SURVIVABLE, knobs={"has_quotas": True}),
     "audit": Profile(
         "audit",
-        _swarm(*ALL, without=DAMAGING + LYING + REPLACING),
+        SURVIVABLE,
         flush_os=0.0,
         knobs={"has_audit_log": True, "producers": 1, "readers": 0, "groups": 0, "compacts": False},
     ),

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from rafka.cli.lazy import LazyGroup
-from rafka.cli.options import need_writable, refuse_ahead, refuse_idle, with_json
+from rafka.cli.options import F, need_writable, refuse_ahead, refuse_idle, with_json
 from rafka.cli.terminal.output import show_json, show_plain
 from rafka.core.errors import RafkaError
 from rafka.formats.units import counted
@@ -83,6 +83,20 @@ class Seeds(click.ParamType[range]):
         return range(int(first), int(last) + 1)
 
 
+def with_seeds(command: F) -> F:
+    """Give a command `--seed`, `--seeds` and `--jobs`."""
+    seed = click.option("--seed", type=click.IntRange(min=0), help="Run one seed and print its verdict.")
+    seeds = click.option("--seeds", type=Seeds(), help="Run a range of seeds.")
+    jobs = click.option(
+        "--jobs",
+        type=click.IntRange(min=1),
+        default=1,
+        show_default=True,
+        help="With --seeds: the number of processes.",
+    )
+    return seed(seeds(jobs(command)))
+
+
 @click.group(
     cls=LazyGroup,
     elsewhere=COMMANDS,
@@ -96,15 +110,7 @@ class Seeds(click.ParamType[range]):
         "rafka sim --seed 7 --only rafka-sim-7/faults.json",
     ],
 )
-@click.option("--seed", type=click.IntRange(min=0), help="Run one seed and print its verdict.")
-@click.option("--seeds", type=Seeds(), help="Run a range of seeds.")
-@click.option(
-    "--jobs",
-    type=click.IntRange(min=1),
-    default=1,
-    show_default=True,
-    help="With --seeds: the number of processes.",
-)
+@with_seeds
 @click.option(
     "--profile",
     default="default",

@@ -10,7 +10,7 @@ import click
 
 from rafka.cli.command import Command
 from rafka.cli.options import refuse_idle, with_json
-from rafka.cli.sim.commands import Seeds
+from rafka.cli.sim.commands import VIOLATED, with_seeds
 from rafka.cli.terminal.output import show_json, show_plain
 from rafka.formats.units import counted
 
@@ -18,23 +18,13 @@ if TYPE_CHECKING:
     from rafka.sim.raft.many import RaftTotals
     from rafka.sim.raft.run import RaftOutcome
 
-VIOLATED = 1
-
 
 @click.command(
     cls=Command,
     short_help="Simulate the metadata quorum alone.",
     examples=["rafka sim raft --seeds 1..200 --jobs 4", "rafka sim raft --seed 7 --tell"],
 )
-@click.option("--seed", type=click.IntRange(min=0), help="Run one seed and print its verdict.")
-@click.option("--seeds", type=Seeds(), help="Run a range of seeds.")
-@click.option(
-    "--jobs",
-    type=click.IntRange(min=1),
-    default=1,
-    show_default=True,
-    help="With --seeds: the number of processes.",
-)
+@with_seeds
 @click.option("--time", "time_ms", type=click.IntRange(min=1), help="How long faults last, in virtual ms.")
 @click.option("--tell", is_flag=True, help="With --seed: print every event.")
 @with_json

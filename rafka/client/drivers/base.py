@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from rafka.client.drivers.tls import ClientTlsChannel
 
 NEVER = MonoNs(1 << 62)
+LINGER_S = 1.0
+"""The time that a closing link may take to send its remaining bytes."""
 
 
 class ClientDriver(ABC):

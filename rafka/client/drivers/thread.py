@@ -14,7 +14,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, TypeVar, cast
 
-from rafka.client.drivers.base import NEVER, ClientDriver
+from rafka.client.drivers.base import LINGER_S, NEVER, ClientDriver
 from rafka.client.drivers.system import now
 from rafka.client.machine import DrivenMachine
 from rafka.client.network.network_client import MS
@@ -24,8 +24,6 @@ from rafka.core.types import Buffer, MonoNs
 
 T = TypeVar("T")
 RECEIVE_BYTES = 256 << 10
-LINGER_S = 1.0
-"""The time that a closing link may take to send its remaining bytes."""
 NEXT_AFTER_MS = 2_000
 """The longest wait for one address of a host before the next is tried."""
 

@@ -43,7 +43,8 @@ def on_sync(
         rebalancer.assign(group, given, update)
 
 
-def _refusal_of_sync(group: Group | None, request: SyncGroupRequest) -> ErrorCode:
+def _refusal_of_member(group: Group | None, request: SyncGroupRequest | HeartbeatRequest) -> ErrorCode:
+    """Refuse a sender that is no member of the group's current generation."""
     if group is None:
         return ErrorCode.UNKNOWN_MEMBER_ID
     code = group.validate(request.member_id, request.group_instance_id)
@@ -51,6 +52,13 @@ def _refusal_of_sync(group: Group | None, request: SyncGroupRequest) -> ErrorCod
         return code
     if request.generation_id != group.generation:
         return ErrorCode.ILLEGAL_GENERATION
+    return ErrorCode.NONE
+
+
+def _refusal_of_sync(group: Group | None, request: SyncGroupRequest) -> ErrorCode:
+    code = _refusal_of_member(group, request)
+    if group is None or code is not ErrorCode.NONE:
+        return code
     if request.protocol_type not in (None, group.protocol_type):
         return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
     if request.protocol_name not in (None, group.protocol):
@@ -62,13 +70,9 @@ def on_heartbeat(
     rebalancer: Rebalancer, group: Group | None, request: HeartbeatRequest, update: GroupUpdate
 ) -> ErrorCode:
     """Keep a session alive. REBALANCE_IN_PROGRESS tells the member to rejoin."""
-    if group is None:
-        return ErrorCode.UNKNOWN_MEMBER_ID
-    code = group.validate(request.member_id, request.group_instance_id)
-    if code is not ErrorCode.NONE:
+    code = _refusal_of_member(group, request)
+    if group is None or code is not ErrorCode.NONE:
         return code
-    if request.generation_id != group.generation:
-        return ErrorCode.ILLEGAL_GENERATION
     rebalancer.start_session(group, group.members[request.member_id], update)
     return ErrorCode.REBALANCE_IN_PROGRESS if group.state is GroupState.PREPARING else ErrorCode.NONE
 
