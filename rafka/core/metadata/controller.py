@@ -30,13 +30,11 @@ from rafka.core.message import Message
 from rafka.core.metadata.api_versions import api_versions
 from rafka.core.metadata.bootstrap_records import boot_records, cluster_records, upgrade_records
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
-from rafka.core.metadata.find_coordinator import find_coordinator
 from rafka.core.metadata.image import Image
-from rafka.core.metadata.nodes.describe_cluster import describe_cluster
 from rafka.core.metadata.nodes.heartbeats import Heartbeats
 from rafka.core.metadata.producer_ids import ProducerIds
 from rafka.core.metadata.topics.auto_creation import describe_automatic
-from rafka.core.metadata.topics.descriptions import describe_topic_partitions, metadata
+from rafka.core.metadata.topics.descriptions import metadata
 from rafka.core.shape import field, mutable
 from rafka.core.stored.topic_record import TopicRecord
 from rafka.core.types import ZERO_UUID, MonoNs, NodeId, Now, Uuid
@@ -54,7 +52,7 @@ SUSPENDED_NS: Final = 60_000_000_000
 # The handlers by API name. A pair (module, function) is imported at its first request, to keep start-up short.
 _HANDLERS: Final[dict[str, Callable[[Any, ControllerContext], ControllerResult] | tuple[str, str]]] = {
     "Metadata": metadata,
-    "FindCoordinator": find_coordinator,
+    "FindCoordinator": ("find_coordinator", "find_coordinator"),
     "ApiVersions": api_versions,
     "CreateTopics": ("topics.admin", "create_topics"),
     "DeleteTopics": ("topics.admin", "delete_topics"),
@@ -62,9 +60,9 @@ _HANDLERS: Final[dict[str, Callable[[Any, ControllerContext], ControllerResult] 
     "AlterConfigs": ("configs.alter_configs", "alter_configs"),
     "CreatePartitions": ("topics.admin", "create_partitions"),
     "IncrementalAlterConfigs": ("configs.alter_configs", "incremental_alter_configs"),
-    "DescribeCluster": describe_cluster,
+    "DescribeCluster": ("nodes.describe_cluster", "describe_cluster"),
     "ListConfigResources": ("configs.describe_configs", "list_config_resources"),
-    "DescribeTopicPartitions": describe_topic_partitions,
+    "DescribeTopicPartitions": ("topics.partition_pages", "describe_topic_partitions"),
     "DescribeAcls": ("acls", "describe_acls"),
     "CreateAcls": ("acls", "create_acls"),
     "DeleteAcls": ("acls", "delete_acls"),

@@ -15,7 +15,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import TopicImage
-from rafka.core.metadata.nodes.describe_cluster import AdvertisedNode, address_of
+from rafka.core.metadata.nodes.addresses import AdvertisedNode, address_of
 from rafka.core.metadata.topics.auto_creation import has_coordinator, plan_automatic
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE
 

@@ -13,6 +13,7 @@ from rafka.core.api.describe_groups_response import DescribedGroup, DescribeGrou
 from rafka.core.api.heartbeat_request import HeartbeatRequest
 from rafka.core.api.heartbeat_response import HeartbeatResponse
 from rafka.core.api.join_group_request import JoinGroupRequest
+from rafka.core.api.join_group_response import JoinGroupResponse
 from rafka.core.api.leave_group_request import LeaveGroupRequest
 from rafka.core.api.leave_group_response import LeaveGroupResponse
 from rafka.core.api.list_groups_request import ListGroupsRequest
@@ -33,6 +34,7 @@ from rafka.core.api.offset_fetch_response import (
     OffsetFetchResponseTopic,
 )
 from rafka.core.api.sync_group_request import SyncGroupRequest
+from rafka.core.api.sync_group_response import SyncGroupResponse
 from rafka.core.coordinator.group.modern import fan_out as modern
 from rafka.core.coordinator.group.modern.types import is_modern
 from rafka.core.coordinator.group.rebalance import join_refused, sync_refused
@@ -40,11 +42,23 @@ from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 
 TXN_OFFSET_COMMIT = 28
+MEMBERSHIP_RESPONSES = (
+    HeartbeatResponse,
+    JoinGroupResponse,
+    LeaveGroupResponse,
+    OffsetCommitResponse,
+    SyncGroupResponse,
+)
 
 
 def is_txn_commit(message: object) -> TypeGuard[Any]:
     """Whether a request or response is of TxnOffsetCommit, whose classes are imported on first use."""
     return getattr(message, "API_KEY", -1) == TXN_OFFSET_COMMIT
+
+
+def depends_on_membership(response: object) -> bool:
+    """Whether a response tells a client about its membership or its generation."""
+    return isinstance(response, MEMBERSHIP_RESPONSES) or is_modern(response) or is_txn_commit(response)
 
 
 OneGroup = (

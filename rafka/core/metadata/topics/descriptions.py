@@ -1,22 +1,13 @@
-"""Metadata and DescribeTopicPartitions: topics, partitions and their leaders.
+"""Metadata: topics, partitions and their leaders.
 
 Metadata of a missing topic may create it; the answer then waits for the records and shows the topic as it
-will be. DescribeTopicPartitions returns pages of partitions, sorted by topic name, with a cursor for the next
-request.
+will be.
 
-Source: `KafkaApis.handleTopicMetadataRequest`, `KRaftMetadataCache` and
-`DescribeTopicPartitionsRequestHandler` of Kafka 4.4; KIP-516 (topic ids), KIP-966 (paging).
+Source: `KafkaApis.handleTopicMetadataRequest` and `KRaftMetadataCache` of Kafka 4.4; KIP-516 (topic ids).
 """
 
 from typing import Final
 
-from rafka.core.api.describe_topic_partitions_request import DescribeTopicPartitionsRequest
-from rafka.core.api.describe_topic_partitions_response import (
-    Cursor,
-    DescribeTopicPartitionsResponse,
-    DescribeTopicPartitionsResponsePartition,
-    DescribeTopicPartitionsResponseTopic,
-)
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.api.metadata_response import (
     MetadataResponse,
@@ -29,7 +20,7 @@ from rafka.core.message import Message
 from rafka.core.metadata.authorized_operations import ON_CLUSTER, ON_TOPIC
 from rafka.core.metadata.decision import INT32_MIN, ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import NO_LEADER, PartitionImage, TopicImage
-from rafka.core.metadata.nodes.describe_cluster import addresses, controller_id, endpoint_of
+from rafka.core.metadata.nodes.addresses import addresses, controller_id, endpoint_of
 from rafka.core.metadata.nodes.directories import is_online
 from rafka.core.metadata.topics.auto_creation import absent, plan_automatic
 from rafka.core.metadata.topics.creation import PARTITIONS_MAX, TopicPlan, check_collision
@@ -38,9 +29,6 @@ from rafka.core.types import ZERO_UUID, Uuid
 
 LISTENERS_FROM: Final = 6
 """The first Metadata version whose clients understand LISTENER_NOT_FOUND."""
-
-
-# ---- Metadata ----------------------------------------------------------------------------------
 
 
 def metadata(request: MetadataRequest, context: ControllerContext) -> ControllerResult:
@@ -139,11 +127,11 @@ def _partition(partition: PartitionImage, context: ControllerContext) -> Metadat
     leader, error = partition.leader, ErrorCode.NONE
     replicas, isr = list(partition.replicas), list(partition.isr)
     if context.version == 0:  # these clients expect every replica in the broker list
-        replicas = [node_id for node_id in replicas if _is_there(node_id, context)]
-        isr = [node_id for node_id in isr if _is_there(node_id, context)]
+        replicas = [node_id for node_id in replicas if is_advertised(node_id, context)]
+        isr = [node_id for node_id in isr if is_advertised(node_id, context)]
         if len(replicas) < len(partition.replicas):
             error = ErrorCode.REPLICA_NOT_AVAILABLE
-    if not _is_there(leader, context):
+    if not is_advertised(leader, context):
         is_elsewhere = _is_alive(leader, context) and context.version >= LISTENERS_FROM
         error = ErrorCode.LISTENER_NOT_FOUND if is_elsewhere else ErrorCode.LEADER_NOT_AVAILABLE
         leader = NO_LEADER
@@ -154,7 +142,7 @@ def _partition(partition: PartitionImage, context: ControllerContext) -> Metadat
         leader_epoch=partition.leader_epoch,
         replica_nodes=replicas,
         isr_nodes=isr,
-        offline_replicas=_offline(partition, context),
+        offline_replicas=offline_replicas(partition, context),
     )
 
 
@@ -163,7 +151,7 @@ def _is_alive(node_id: int, context: ControllerContext) -> bool:
     return broker is not None and not broker.fenced
 
 
-def _is_there(node_id: int, context: ControllerContext) -> bool:
+def is_advertised(node_id: int, context: ControllerContext) -> bool:
     """Whether a broker is advertised to the client: it is unfenced and has the client's listener."""
     broker = context.image.brokers.get(node_id)
     if broker is None or broker.fenced:
@@ -171,87 +159,12 @@ def _is_there(node_id: int, context: ControllerContext) -> bool:
     return node_id == context.node_id or endpoint_of(broker, context) is not None
 
 
-def _offline(partition: PartitionImage, context: ControllerContext) -> list[int]:
+def offline_replicas(partition: PartitionImage, context: ControllerContext) -> list[int]:
     """Return the replicas whose broker is not advertised or whose directory has failed."""
     brokers = context.image.brokers
     return [
         replica
         for replica in partition.replicas
-        if not _is_there(replica, context) or not is_online(partition.directory_of(replica), brokers[replica])
+        if not is_advertised(replica, context)
+        or not is_online(partition.directory_of(replica), brokers[replica])
     ]
-
-
-# ---- DescribeTopicPartitions -------------------------------------------------------------------
-
-
-def describe_topic_partitions(
-    request: DescribeTopicPartitionsRequest, context: ControllerContext
-) -> ControllerResult:
-    """Answer a DescribeTopicPartitions for the named topics or for all, starting at the cursor."""
-    cursor = request.cursor
-    names = sorted({topic.name for topic in request.topics} or context.image.topics)
-    first_name, first_index = ("", 0) if cursor is None else (cursor.topic_name, cursor.partition_index)
-    names = [name for name in names if name >= first_name]
-    if first_index < 0 or (cursor is not None and request.topics and first_name not in names):
-        return ControllerResult(_refused_description(request), [])
-    response = DescribeTopicPartitionsResponse(topics=[])
-    room = max(min(context.settings.max_request_partition_size_limit, request.response_partition_limit), 1)
-    for name in names:
-        if room == 0:
-            response.next_cursor = Cursor(topic_name=name, partition_index=0)
-            break
-        start = first_index if name == first_name else 0
-        topic = context.image.topic(name)
-        if topic is None:
-            response.topics.append(_missing(name))
-            continue
-        page = topic.partitions[start : start + room]
-        response.topics.append(_described(topic, page, context))
-        room -= len(page)
-        if start + len(page) < len(topic.partitions):
-            response.next_cursor = Cursor(topic_name=name, partition_index=start + len(page))
-            break
-    return ControllerResult(response, [])
-
-
-def _refused_description(request: DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse:
-    """Refuse an invalid cursor on every topic, since the response has no top-level error code."""
-    return DescribeTopicPartitionsResponse(
-        topics=[
-            DescribeTopicPartitionsResponseTopic(error_code=ErrorCode.INVALID_REQUEST, name=topic.name)
-            for topic in request.topics
-        ]
-    )
-
-
-def _missing(name: str) -> DescribeTopicPartitionsResponseTopic:
-    return DescribeTopicPartitionsResponseTopic(
-        error_code=absent(name).code,
-        name=name,
-        is_internal=is_internal(name),
-        topic_authorized_operations=ON_TOPIC,
-    )
-
-
-def _described(
-    topic: TopicImage, page: list[PartitionImage], context: ControllerContext
-) -> DescribeTopicPartitionsResponseTopic:
-    return DescribeTopicPartitionsResponseTopic(
-        name=topic.name,
-        topic_id=topic.topic_id,
-        is_internal=is_internal(topic.name),
-        topic_authorized_operations=ON_TOPIC,
-        partitions=[
-            DescribeTopicPartitionsResponsePartition(
-                partition_index=partition.index,
-                leader_id=partition.leader if _is_there(partition.leader, context) else NO_LEADER,
-                leader_epoch=partition.leader_epoch,
-                replica_nodes=list(partition.replicas),
-                isr_nodes=list(partition.isr),
-                eligible_leader_replicas=list(partition.elr),
-                last_known_elr=list(partition.last_known_elr),
-                offline_replicas=_offline(partition, context),
-            )
-            for partition in page
-        ],
-    )

@@ -8,12 +8,7 @@ Source: Kafka's `GroupCoordinatorService`.
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from rafka.core.api.heartbeat_response import HeartbeatResponse
-from rafka.core.api.join_group_response import JoinGroupResponse
-from rafka.core.api.leave_group_response import LeaveGroupResponse
-from rafka.core.api.offset_commit_response import OffsetCommitResponse
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest
-from rafka.core.api.sync_group_response import SyncGroupResponse
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
 from rafka.core.coordinator.group.settings import GroupSettings
@@ -26,14 +21,6 @@ from rafka.core.types import Uuid
 
 if TYPE_CHECKING:
     from rafka.core.coordinator.group.shard import GroupShard
-
-MEMBERSHIP_RESPONSES = (
-    HeartbeatResponse,
-    JoinGroupResponse,
-    LeaveGroupResponse,
-    OffsetCommitResponse,
-    SyncGroupResponse,
-)
 
 
 class GroupCoordinatorService:
@@ -86,10 +73,9 @@ class GroupCoordinatorService:
         It could name a generation whose id is reused after a crash, or call a member unknown that a newer
         coordinator still has.
         """
-        from rafka.core.coordinator.group.fan_out import is_txn_commit
-        from rafka.core.coordinator.group.modern.types import is_modern
+        from rafka.core.coordinator.group.fan_out import depends_on_membership
 
-        return isinstance(response, MEMBERSHIP_RESPONSES) or is_modern(response) or is_txn_commit(response)
+        return depends_on_membership(response)
 
     def unavailable_response(self, event: Requested, code: ErrorCode) -> object:
         """Return the error response to a request that reached no shard."""
