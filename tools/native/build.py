@@ -29,7 +29,7 @@ from tools.native.modules import PATHS
 ROOT = Path(__file__).resolve().parents[2]
 HERE = Path(__file__).parent
 STAGE = ROOT / "build" / f"mypyc-{version('mypy')}{SUFFIX.rpartition('.')[0]}"
-LIBRARIES = "libraries"
+LIBRARIES = "linked"
 RUNTIME = "rafka_runtime"
 TYPED_BY = ("rafka/core/", "rafka/net/", "rafka/observe/", "rafka/io/")
 """The C code relies on the types and constants of interpreted modules in these packages."""
@@ -156,7 +156,8 @@ def translate() -> list[Extension]:
         library.extra_compile_args = [one for one in library.extra_compile_args if one != "-Werror"]
         if sys.platform == "linux":
             library.extra_compile_args += ["-ffunction-sections", "-fdata-sections", "-fno-plt"]
-            library.extra_link_args = ["-Wl,--gc-sections"]
+            # Two segments instead of four: a broker maps eighty of these libraries at its start.
+            library.extra_link_args = ["-Wl,--gc-sections", "-Wl,-z,noseparate-code"]
     return [shared_runtime(libraries), *libraries] if sys.platform == "linux" else libraries
 
 
