@@ -16,7 +16,7 @@ from rafka.testing import broker
 PRELUDE = """
 import gc, sys
 import rafka.cli.main, rafka.cli.options
-from rafka.cli.lazy import load
+from rafka.cli.imports import load
 client, at = load("rafka.client.blocking"), sys.argv[1]
 """
 PRODUCE = """

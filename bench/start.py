@@ -7,6 +7,7 @@ nothing of it is measured: it polls the ready file each millisecond, then asks M
 a leader is there and sends one Produce with acks=1. CPU seconds and resident memory are the broker's own, from /proc.
 
 `fresh` starts have no data, `again` starts reuse their data. --imports lists the import times.
+The first start of a checkout also writes the cache of bytecode (rafka/cli/imports.py).
 """
 
 import argparse
@@ -76,8 +77,11 @@ def start(temp: Path, driver: str, settings: list[str]) -> tuple[float, float, f
     ]
     words += ["--ready-file", str(ready), "--driver", driver, "--log-level", "warning"]
     words += [word for setting in settings for word in ("--set", setting)]
+    variables = os.environ | {"PYTHONDONTWRITEBYTECODE": ""}
     begin = time.perf_counter()
-    process = subprocess.Popen(["sh", "-c", f"exec {shlex.join(words)}"], cwd=ROOT, stdout=subprocess.DEVNULL)
+    process = subprocess.Popen(
+        ["sh", "-c", f"exec {shlex.join(words)}"], cwd=ROOT, env=variables, stdout=subprocess.DEVNULL
+    )
     try:
         while not ready.exists():
             assert process.poll() is None, "the broker did not start"

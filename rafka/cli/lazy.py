@@ -1,15 +1,13 @@
 """A group of commands that imports a command only when it runs, or when help lists it."""
 
-import gc
-import sys
 from collections.abc import Mapping
 from importlib import import_module
-from types import ModuleType
 from typing import Any
 
 import click
 
 from rafka.cli.command import CommandGroup
+from rafka.cli.imports import load, without_collections
 
 
 class LazyGroup(CommandGroup):
@@ -23,25 +21,20 @@ class LazyGroup(CommandGroup):
         """Return the names of all commands, sorted."""
         return sorted([*super().list_commands(ctx), *self.elsewhere])
 
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Find the command that is to run."""
+        if args[0] in self.elsewhere:
+            load(self.elsewhere[args[0]].partition(":")[0])
+        return super().resolve_command(ctx, args)
+
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Return a command, importing it when it is elsewhere; None when there is none of that name."""
         if cmd_name not in self.elsewhere:
             return super().get_command(ctx, cmd_name)
         module, _, attribute = self.elsewhere[cmd_name].partition(":")
-        command = getattr(load(module), attribute)
+        with without_collections():  # help imports all commands, whose caches would overlap
+            command = getattr(import_module(module), attribute)
         assert isinstance(command, click.Command)
         return command
-
-
-def load(module: str) -> ModuleType:
-    """Import a module with the garbage collector off: it would find nothing, and take a fifth of the time."""
-    if module in sys.modules:
-        return sys.modules[module]
-    gc.disable()
-    try:
-        return import_module(module)
-    finally:
-        if not gc.get_freeze_count():
-            gc.freeze()  # these two move the new objects to the oldest generation, without scanning them
-            gc.unfreeze()
-        gc.enable()

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 import click
 from click.core import ParameterSource
 
-from rafka.cli.lazy import load
+from rafka.cli.imports import load
 from rafka.core.errors import RafkaError
 from rafka.formats.address import full_address
 

@@ -58,11 +58,14 @@ def test_starting_imports_neither_trio_nor_rich_nor_the_other_commands(module):
 
 def test_a_broker_starts_without_the_parts_that_a_first_record_does_not_need():
     parts = "coordinator.group.shard coordinator.transaction.shard share.partition log.compaction.cleaner"
-    parts += " metadata.topics.admin metadata.write_errors"
+    parts += " metadata.topics.admin metadata.write_errors metadata.find_coordinator api.join_group_response"
     unused = {f"rafka.core.{name}" for name in parts.split()}
     libraries = {"asyncio", "attrs", "cryptography", "logging", "pickle", "ssl", "subprocess"}
     statement = "import rafka.cli.node.run, rafka.cli.web.activation, rafka.io.broker"
-    assert imported_by(statement) & (unused | libraries) == set()
+    imported = imported_by(statement)
+    assert imported & (unused | libraries) == set()
+    # Each costs a quarter of a millisecond. Before raising the limit, import the new part at its first use.
+    assert sum(name.startswith("rafka.") and not name.endswith("__mypyc") for name in imported) <= 375
 
 
 def test_a_command_of_clients_imports_neither_the_broker_nor_attrs():

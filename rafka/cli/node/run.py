@@ -11,7 +11,7 @@ import click
 
 from rafka.cli.build_info import about
 from rafka.cli.command import Command
-from rafka.cli.lazy import load
+from rafka.cli.imports import load
 from rafka.cli.options import DEFAULT_BOOTSTRAP, read_pairs, refuse_idle, with_settings
 from rafka.cli.settings.sources import read_settings, with_config
 from rafka.cli.web.run_options import console_of, with_console
@@ -195,6 +195,7 @@ def run(  # noqa: PLR0913 – one parameter for each option
     if record is None:
         refuse_idle(ctx, ("record_bytes",), "--record")
     _check_addresses(listen, advertise)
+    launcher = _launcher(workers)
     settings = read_settings(sources, read_pairs(pairs, "--set"), partial(_warn, log_level, log_format))
     _add_options(settings, metrics_listen, add_scram)
     on_ready = None
@@ -211,7 +212,7 @@ def run(  # noqa: PLR0913 – one parameter for each option
         settings = load("rafka.cli.node.native").native_settings(settings, given)
         given |= {"listen": DEFAULT_BOOTSTRAP, "advertise": None}
     with _format_advised(settings, given):
-        code = _launcher(workers).run(
+        code = launcher.run(
             settings=settings,
             data_dir=data_dir,
             listen=given["listen"],
