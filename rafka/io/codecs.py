@@ -8,8 +8,9 @@ import time
 from collections.abc import Iterable, Iterator
 from typing import TypeVar
 
+from rafka.core.record.compression import LZ4
 from rafka.core.types import Buffer
-from rafka.net.compression import Compression
+from rafka.net.compression import SMALL_LZ4_BYTES, Compression, SmallLz4Frames
 from rafka.observe.tally import CodecCounters
 from rafka.observe.topic_labels import OTHER
 
@@ -25,6 +26,7 @@ class MeasuredCodecs(Compression):
         self.work: dict[tuple[str, int, str], CodecCounters] = {}
         self._topics_max = topics_max
         self._topics: set[str] = {""}
+        self._lz4: SmallLz4Frames | None = None
 
     def __reduce__(self) -> tuple[type[Compression], tuple[int, int]]:
         """Pickle as plain `Compression`: a replay does not measure."""
@@ -33,7 +35,12 @@ class MeasuredCodecs(Compression):
     def compress(self, codec: int, data: Buffer, level: int | None = None, topic: str = "") -> bytes:
         """Compress, as `Compression` does."""
         began = time.thread_time_ns()
-        packed = super().compress(codec, data, level, topic)
+        if codec == LZ4 and level is None and len(data) <= SMALL_LZ4_BYTES:
+            self.compressed += 1
+            self._lz4 = self._lz4 or SmallLz4Frames()
+            packed = self._lz4.compress(data)
+        else:
+            packed = super().compress(codec, data, level, topic)
         self._account(topic, codec, COMPRESS).add(time.thread_time_ns() - began, len(data), len(packed))
         return packed
 

@@ -35,6 +35,8 @@ SNAPPY_RATIO_MAX = 22
 GZIP_LEVEL = 6
 LZ4_LEVEL = 1
 ZSTD_LEVEL = 3
+SMALL_LZ4_BYTES = 16 << 10
+LZ4_END_MARK = bytes(4)
 LIKELY_RATIO = 4
 """The first try's output is this many times the input, each further try's this many times the one before."""
 SMALLEST_BYTES = 1024
@@ -135,6 +137,27 @@ class Compression:
             yield from _zstd_pieces(view)
         else:
             raise CorruptRecord(0, f"no codec has the number {codec}")
+
+
+class SmallLz4Frames:
+    """Gives the frames of `Compression.compress` at the default level, for data of at most SMALL_LZ4_BYTES.
+
+    Setting up a compressor costs three times as much as compressing one record. Blocks are independent, so each block
+    of one endless stream makes a frame of its own. Only one thread may use an instance.
+    """
+
+    __slots__ = ("_head", "_stream")
+
+    def __init__(self) -> None:
+        import cramjam
+
+        self._stream = cramjam.lz4.Compressor(level=LZ4_LEVEL, block_linked=False, content_checksum=False)
+        self._head = bytes(self._stream.flush())
+
+    def compress(self, data: Buffer) -> bytes:
+        """Return the frame of some data."""
+        self._stream.compress(bytes(data))
+        return b"".join((self._head, self._stream.flush(), LZ4_END_MARK))
 
 
 def _compressor(codec: int, size: int, level: int | None) -> _Compressor:
