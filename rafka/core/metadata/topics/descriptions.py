@@ -8,6 +8,7 @@ Source: `KafkaApis.handleTopicMetadataRequest`, `KRaftMetadataCache` and
 `DescribeTopicPartitionsRequestHandler` of Kafka 4.4; KIP-516 (topic ids), KIP-966 (paging).
 """
 
+from collections.abc import Hashable
 from typing import Final
 
 from rafka.core.api.describe_topic_partitions_request import DescribeTopicPartitionsRequest
@@ -131,8 +132,33 @@ def _known(topic: TopicImage, context: ControllerContext) -> MetadataResponseTop
         name=topic.name,
         topic_id=topic.topic_id,
         is_internal=is_internal(topic.name),
-        partitions=[_partition(partition, context) for partition in partitions],
+        partitions=_partitions(partitions, context),
     )
+
+
+def _partitions(
+    partitions: list[PartitionImage], context: ControllerContext
+) -> list[MetadataResponsePartition]:
+    """Describe partitions. Those whose replicas are in the same state share their lists."""
+    firsts: dict[Hashable, MetadataResponsePartition] = {}
+    described = []
+    for one in partitions:
+        state = one.leader, one.replicas, one.isr, one.directories
+        if (alike := firsts.get(state)) is None:
+            described.append(firsts.setdefault(state, _partition(one, context)))
+            continue
+        described.append(
+            MetadataResponsePartition(
+                error_code=alike.error_code,
+                partition_index=one.index,
+                leader_id=alike.leader_id,
+                leader_epoch=one.leader_epoch,
+                replica_nodes=alike.replica_nodes,
+                isr_nodes=alike.isr_nodes,
+                offline_replicas=alike.offline_replicas,
+            )
+        )
+    return described
 
 
 def _partition(partition: PartitionImage, context: ControllerContext) -> MetadataResponsePartition:

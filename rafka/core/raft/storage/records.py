@@ -49,8 +49,7 @@ SNAPSHOT_BATCH_BYTES = 1 << 20
 
 def build_data(values: Sequence[bytes], base_offset: int, epoch: int, wall_ms: int) -> RaftBatch:
     """Make a batch of the state machine's records, with its bytes."""
-    records = [Record(None, one) for one in values]
-    data = build_batch(records, timestamp=wall_ms, base_offset=base_offset, leader_epoch=epoch)
+    data = build_batch(values, timestamp=wall_ms, base_offset=base_offset, leader_epoch=epoch)
     return with_data(RaftBatch(base_offset, base_offset + len(values), epoch, DATA, None), data)
 
 
