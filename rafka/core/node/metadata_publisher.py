@@ -1,25 +1,32 @@
 """Applies changes of the committed metadata to the partitions, replicas, coordinators and settings of a node.
 
+A step opens, and begins to delete, at most LOGS_A_STEP logs each. An alarm takes one more step in each turn, and the
+controller's response waits for the last. Until then a new partition is refused like one that another broker leads.
+
 Source: Kafka's `BrokerMetadataPublisher`.
 """
 
+from collections import deque
 from collections.abc import Callable
+from itertools import islice
 from typing import TYPE_CHECKING
 
+from rafka.core.effects import Reply
 from rafka.core.machine import Outbox
-from rafka.core.metadata.image import Image
+from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.node.config.dynamic import DynamicConfig
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.partition_events import PartitionEvents
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.receipts.routes import ReceiptRoutes
 from rafka.core.node.replicas.manager import ReplicaManager
-from rafka.core.script import run
 from rafka.core.shape import field, mutable
-from rafka.core.types import Now
+from rafka.core.types import MonoNs, Now, Uuid
 
 if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
+
+LOGS_A_STEP = 100
 
 
 @mutable(repr=False)
@@ -37,6 +44,9 @@ class MetadataPublisher:
     member: "ClusterMembership | None"
     observers: list[Callable[[Image], None]] = field(factory=list)
     """Called when the image is first applied, and with each later `image.changes`."""
+    _unopened: deque[tuple[Uuid, int]] = field(factory=deque)
+    """The new partitions that wait for their turn."""
+    _replies: list[Reply] = field(factory=list)
 
     def begin(self, now: Now) -> None:
         """Apply the whole image, once start-up has opened the logs."""
@@ -46,11 +56,21 @@ class MetadataPublisher:
             observer(self.image)
         self.receipts.configured(list(self.image.topic_configs), now)
 
+    def reply(self, replies: list[Reply]) -> None:
+        """Send the replies of a decision that the image has just taken, once the local logs reflect it."""
+        changes = self.image.changes
+        count = len(changes.created) + sum(len(topic.partitions) for topic in changes.deleted)
+        if count > LOGS_A_STEP and self.replicas.has_begun:
+            self._replies += replies
+        else:
+            self.out.effects += replies
+
     def publish(self, now: Now) -> None:
         """Apply the image's changes, and clear them."""
         image, changes = self.image, self.image.changes
+        room = LOGS_A_STEP
         for topic in changes.deleted:
-            self._delete(topic.name, now)
+            room -= self._delete(topic.name, room, now)
             self.replicas.deleted(topic.topic_id)
         # Configs come before roles: a new ISR was decided under the new min.insync.replicas.
         names = list(dict.fromkeys(changes.configured))
@@ -59,26 +79,57 @@ class MetadataPublisher:
             self.dynamic.apply(image, self.out, now)
         for name in names:
             self.partitions.configure(name, image.log_config(name))
-        for topic, index in changes.created:
-            exists = image.topic_by_id(topic.topic_id) is topic
-            if exists and topic.partitions[index].replicas == (image.node_id,):
-                config = image.log_config(topic.name)
-                partition = self.partitions.create(topic.name, topic.topic_id, index, config)
-                self.partitions.open(partition)
-                self.coordinators.partition_created(partition, now)
+        self._unopened += [(topic.topic_id, index) for topic, index in changes.created]
+        # A replica that has moved may have files here, and then is not new any more: none may wait beyond a move.
+        created = self._open(len(self._unopened) if changes.led else LOGS_A_STEP, now)
         if self.member is not None:
             for topic, index in changes.led:
                 self.member.offline_replicas.learned(topic.topic_id, index)
-        self.events.leadership_changed(self.replicas.follow(now), now)
+        self.events.leadership_changed(self.replicas.follow(created, now), now)
         self.coordinators.metadata_changed(now)
         for observer in self.observers:
             observer(image)
         self.receipts.configured(names, now)
         changes.clear()
+        self._end_step()
 
-    def _delete(self, topic: str, now: Now) -> None:
-        for partition in self.partitions.close(topic):
-            run(partition.log.destroy(), self.out)
+    def _continue(self, now: Now) -> None:
+        for directory in list(islice(self.partitions.doomed, LOGS_A_STEP)):
+            self.partitions.destroy(directory)
+        self.events.leadership_changed(self.replicas.follow(self._open(LOGS_A_STEP, now), now), now)
+        self._end_step()
+
+    def _end_step(self) -> None:
+        if self._unopened or self.partitions.doomed:
+            self.out.alarms.set(self._continue, MonoNs(0))
+        else:
+            self.out.effects += self._replies
+            self._replies = []
+
+    def _open(self, count: int, now: Now) -> list[tuple[TopicImage, int]]:
+        """Return the next new partitions that still exist, after opening those whose only replica is here."""
+        image, partitions, created = self.image, self.partitions, []
+        for _ in range(min(count, len(self._unopened))):
+            topic_id, index = self._unopened.popleft()
+            topic = image.topic_by_id(topic_id)
+            if topic is None:
+                continue
+            created.append((topic, index))
+            is_sole = topic.partitions[index].replicas == (image.node_id,)
+            if is_sole and partitions.find(topic.name, index) is None:
+                partition = partitions.create(topic.name, topic_id, index, image.log_config(topic.name))
+                partitions.open(partition)
+                self.coordinators.partition_created(partition, now)
+        return created
+
+    def _delete(self, topic: str, room: int, now: Now) -> int:
+        """Close a topic's partitions, begin to delete the logs of the first `room`, and return their number."""
+        closed = self.partitions.close(topic)
+        for number, partition in enumerate(closed):
+            self.partitions.doomed[partition.log.directory] = partition.log
+            if number < room:
+                self.partitions.destroy(partition.log.directory)
             self.replicas.forget(partition)
             self.events.deleted(partition, now)
         self.coordinators.topic_deleted(topic, now)
+        return min(room, len(closed))

@@ -175,6 +175,7 @@ class Node:
         self.publisher = MetadataPublisher(
             out, self.image, partitions, replicas, self.coordinators, events, dynamic, receipts, member
         )
+        self.control.reply = self.publisher.reply
         self.log_events = LogEvents(
             partitions, self.quorum, self.replicas, self.produces, self.fetches, self.queries, events, member
         )

@@ -1,7 +1,8 @@
 """The table of partitions of which this node has a replica, by topic name and by topic id, and their logs' directories.
 
 A topic may be recreated while its old logs are being deleted. A deletion first renames the old directory, and
-operations on one name keep their order, so the name is free for the new log.
+operations on one name keep their order, so the name is free for the new log. A deletion that waits for its turn begins
+at once when its name is needed.
 """
 
 from collections.abc import Iterator, Sequence
@@ -17,6 +18,7 @@ from rafka.core.machine import Outbox
 from rafka.core.record.batch import Batch
 from rafka.core.record.encryption import NO_KEYS, Keyring
 from rafka.core.replication.partition import Partition
+from rafka.core.script import run
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, File, Now, Uuid
 
@@ -35,6 +37,8 @@ class Partitions:
     unowned: dict[File, None] = field(factory=dict)
     """Directories found at start-up that are named like logs but belong to no topic."""
     history: HistoryStore = field(factory=HistoryStore)
+    doomed: dict[File, Log] = field(factory=dict)
+    """The logs of deleted topics whose deletion has not begun, by directory."""
     _dirty: list[Partition] = field(factory=list)
     _by_name: dict[str, dict[int, Partition]] = field(factory=dict)
     _by_id: dict[Uuid, dict[int, Partition]] = field(factory=dict)
@@ -69,12 +73,18 @@ class Partitions:
     def create(self, topic: str, topic_id: Uuid, index: int, config: LogConfig) -> Partition:
         """Create a partition without reading its directory. The caller recovers the log if one may exist."""
         directory = directory_of(topic, index)
+        if directory in self.doomed:
+            self.destroy(directory)
         if directory in self.unowned:
             self._put_aside(directory, topic_id)
         log = Log(directory, self.out, config, (topic_id, index), self._restored)
         log.keyring = self.keyring
         log.traffic = self._traffic.setdefault(topic_id, log.traffic)
         return Partition(topic, topic_id, index, log)
+
+    def destroy(self, directory: File) -> None:
+        """Begin to delete a doomed log."""
+        run(self.doomed.pop(directory).destroy(), self.out)
 
     def _put_aside(self, directory: File, topic_id: Uuid) -> None:
         """Rename an unowned directory, so that its records do not become the new topic's."""

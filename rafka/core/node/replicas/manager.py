@@ -117,16 +117,16 @@ class ReplicaManager:
         self._fetchers.clear()
         self._fetcher_of.clear()
 
-    def follow(self, now: Now) -> list[LeadershipChange]:
-        """Apply the image's changes. The caller handles deleted topics and new partitions with one replica."""
-        changed = self._follow_changes(now)
+    def follow(self, created: list[tuple[TopicImage, int]], now: Now) -> list[LeadershipChange]:
+        """Apply the image's changes and some new partitions. The caller deletes topics and opens sole replicas."""
+        changed = self._follow_changes(created, now)
         for topic, index in self.image.changes.unclean:
             partition = (self.partitions.by_id(topic.topic_id) or {}).get(index)
             if partition is not None and partition.following is not None:
                 partition.following.is_unclean = True
         return changed
 
-    def _follow_changes(self, now: Now) -> list[LeadershipChange]:
+    def _follow_changes(self, created: list[tuple[TopicImage, int]], now: Now) -> list[LeadershipChange]:
         changes = self.image.changes
         if changes.brokers and self._apply_brokers():
             return self._follow_all(now)
@@ -135,9 +135,8 @@ class ReplicaManager:
             found = self.image.topic_by_id(topic)
             if found is not None:
                 changed += self._follow(found, index, now)
-        for one, index in changes.created:
-            if self.image.topic_by_id(one.topic_id) is one:
-                changed += self._follow(one, index, now)
+        for one, index in created:
+            changed += self._follow(one, index, now)
         return changed
 
     def _follow_all(self, now: Now) -> list[LeadershipChange]:

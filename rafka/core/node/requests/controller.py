@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.security.sasl import SIGNING_KEY, SWEEP_INTERVAL
+from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.machine import Decision, Outbox
@@ -29,17 +30,27 @@ if TYPE_CHECKING:
     from rafka.core.quota.limit import MutationAllowance
 
 PAUSE_NS = 100_000_000
+RECORDS_AT_ONCE = 500
+"""More records are encoded in a later turn than the one that has decided them."""
 REPLACED = "it has been away for broker.replacement.delay.ms; its replicas are copied to others"
 
 
 class _ProposedDecision:
-    """A decision of the controller whose records are appended and not yet committed."""
+    """A decision of the controller whose records are not yet committed."""
 
     __slots__ = ("_control", "decision")
 
     def __init__(self, control: "ControllerRuntime", decision: Decision[Message]) -> None:
         self._control = control
         self.decision = decision
+
+    def give_way(self, _now: Now) -> None:
+        """Propose in the next turn. This alarm may ring in the turn of the decision, and a second one cannot."""
+        self._control.out.alarms.set(self.propose, MonoNs(0))
+
+    def propose(self, now: Now) -> None:
+        """Encode and append the records."""
+        self._control.quorum.propose(self.decision.records, self, now)
 
     def committed(self, now: Now) -> None:
         """Send the replies."""
@@ -62,6 +73,8 @@ class ControllerRuntime:
     allowance_of: "Callable[[Requested, ClientIdentity, Now], MutationAllowance | None] | None" = None
     """Set once the node has quotas."""
     authorization: "AuthorizationStage | None" = None
+    reply: Callable[[list[Reply]], None] | None = None
+    """Sends the replies of a committed decision, once the node has applied it. None: they leave at once."""
     _is_deciding: bool = False
     _line: deque[tuple[Requested, ClientIdentity]] = field(factory=deque)
     _boot: Decision[Message] | None = None
@@ -187,7 +200,7 @@ class ControllerRuntime:
         self._is_deciding = False
         if decision is self._boot:
             self._boot = None
-        self.out.effects += decision.replies
+        (self.reply or self.out.effects.extend)(decision.replies)
         self._decide_queued(now)
 
     def lost(self, decision: Decision[Message], code: ErrorCode, now: Now) -> None:
@@ -221,7 +234,11 @@ class ControllerRuntime:
             self.out.effects += decision.replies
             return
         self._is_deciding = True
-        self.quorum.propose(decision.records, _ProposedDecision(self, decision), now)
+        proposed = _ProposedDecision(self, decision)
+        if len(decision.records) > RECORDS_AT_ONCE:
+            self.out.alarms.set(proposed.give_way, MonoNs(0))
+        else:
+            proposed.propose(now)
 
     def _arm(self, now: Now) -> None:
         """Set the controller's alarm, if there are other brokers to watch. A full disk delays it by PAUSE_NS."""
