@@ -1,7 +1,7 @@
 """The fast path of Produce: one object from the session to the log and back, instead of a dozen.
 
-Nearly every Produce carries one batch for one partition, outside a transaction, and differs from the previous request
-only in that batch. The repeated fields are decoded once into a shared `PlainHead`. The request is a `PlainProduce`: the
+Nearly every Produce carries one batch for one partition, and differs from the previous request only in that batch.
+The repeated fields are decoded once into a shared `PlainHead`. The request is a `PlainProduce`: the
 session creates it as its slot in the response queue, and the node takes it as an event, fills in the offsets and
 returns it in `Acknowledge`. An unusual request, or one for a partition in an unusual state, is served as a `Requested`
 with the same result (tests/core/node/test_plain.py compares both paths).
@@ -34,15 +34,25 @@ class PlainHead:
     topic_id: Uuid
     index: int
     is_built_here: bool = False
+    transactional_id: str | None = None
 
 
 class PlainProduce:
     """The fast path's counterpart of `Requested`.
 
-    records: a writable view that the node owns. base_offset, log_start_offset: filled in by the node.
+    records: a writable view that the node owns. base_offset, log_start_offset, log_append_time_ms (-1: the records
+    keep their own times): filled in by the node.
     """
 
-    __slots__ = ("base_offset", "conn", "correlation", "head", "log_start_offset", "records")
+    __slots__ = (
+        "base_offset",
+        "conn",
+        "correlation",
+        "head",
+        "log_append_time_ms",
+        "log_start_offset",
+        "records",
+    )
     __match_args__ = ("conn", "correlation", "head", "records")
 
     api_key: ClassVar[int] = PRODUCE
@@ -53,6 +63,7 @@ class PlainProduce:
     records: memoryview
     base_offset: int
     log_start_offset: int
+    log_append_time_ms: int
 
 
 @value

@@ -15,7 +15,7 @@ MODULES = {
     "core/node/replicas": "alter_partition fetcher manager",
     "core/node/requests": "fetch fetch_results produce produce_messages",
     "core/node/transactions": "markers verifier writes",
-    "core/node/validation": "backlog sampler validator",
+    "core/node/validation": "acceptance backlog division sampler validator",
     "core/receipts": "batches merkle tree",
     "core/record": "batch hashing marker reader stream validate values varint",
     "core/replication": "fetch_session follower idle_partitions isr leader partition throttle",

@@ -114,6 +114,7 @@ class Router:
         elif not self.stages.ordered or (
             (topics := self.stages.cleared.get(produce.conn))
             and (produce.head.topic or produce.head.topic_id) in topics
+            and produce.head.transactional_id is None
         ):
             is_served = self.try_plain(produce, now)
         else:

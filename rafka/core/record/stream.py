@@ -110,10 +110,7 @@ class RecordStream:
             data, at, needed = b"".join(pending), 0, 0
             pending.clear()
             while not needed:
-                try:
-                    records, at, needed, items = _parse(data, at)
-                except IndexError as error:
-                    raise CorruptRecord(at, "a field is longer than its record") from error
+                records, at, needed, items = _next_run(data, at)
                 seen, all_items = seen + len(records), all_items + items
                 if all_items > self._bounds.items:
                     raise TooLarge(at, f"the batch has more than {self._bounds.items} records and headers")
@@ -135,6 +132,29 @@ class RecordStream:
             raise TooLarge(0, f"the batch decompresses to more than {self._bounds.batch_bytes} bytes")
         if record_bytes > self._bounds.record_bytes:
             raise TooLarge(0, f"a record decompresses to more than {self._bounds.record_bytes} bytes")
+
+
+def read_at_once(data: bytes, count: int, spare_ns: int) -> tuple[list[RecordLayout], int]:
+    """Return the records of a small, uncompressed batch, and the cost that a `RecordStream` gives for them.
+
+    Raises CorruptRecord unless there are exactly `count` readable records, and TooLarge beyond a cost of `spare_ns`.
+    """
+    records: list[RecordLayout] = []
+    cost, at, needed = PIECE_NS + (len(data) >> 3), 0, 0
+    while not needed:
+        run, at, needed, items = _next_run(data, at)
+        records += run
+        cost += items * ITEM_NS
+        if cost > spare_ns:
+            raise TooLarge(at, "the batch takes more than one turn")
+    if at < len(data) or len(records) != count:
+        raise CorruptRecord(at, f"expected {count} records")
+    return records, cost
+
+
+def compression_ns(size_bytes: int) -> int:
+    """Return the cost that `compressed` gives for a single piece."""
+    return PIECE_NS + size_bytes * COMPRESSED_BYTE_NS
 
 
 def compressed(
@@ -186,6 +206,13 @@ def _sliced(pieces: Iterable[Buffer]) -> Iterator[Buffer]:
     for piece in pieces:
         for start in range(0, len(piece) or 1, PIECE_BYTES):
             yield memoryview(piece)[start : start + PIECE_BYTES]
+
+
+def _next_run(data: bytes, start: int) -> tuple[list[RecordLayout], int, int, int]:
+    try:
+        return _parse(data, start)
+    except IndexError as error:
+        raise CorruptRecord(start, "a field is longer than its record") from error
 
 
 def _parse(data: bytes, start: int) -> tuple[list[RecordLayout], int, int, int]:

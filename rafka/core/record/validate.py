@@ -4,6 +4,7 @@
     check_header     the rules that the header alone decides
     needs_records    whether a setting or a doubtful header requires the next step
     check_records    the rules for each record; it corrects max_timestamp and recompresses
+                     (`check_records_at_once` is its form for a small batch, without steps and without reasons)
 
 Kafka reads the records of every batch. `core/node/validation` decides when this broker reads them although
 `needs_records` does not require it.
@@ -35,7 +36,15 @@ from rafka.core.record.batch import (
 from rafka.core.record.compression import CODEC_NAMES, GZIP, LZ4, NONE, ZSTD, Codecs, TooLarge
 from rafka.core.record.lz4 import first_frame
 from rafka.core.record.reader import UNPACKED_BYTES_MAX
-from rafka.core.record.stream import Bounds, CpuSteps, RecordLayout, RecordStream, compressed
+from rafka.core.record.stream import (
+    Bounds,
+    CpuSteps,
+    RecordLayout,
+    RecordStream,
+    compressed,
+    compression_ns,
+    read_at_once,
+)
 from rafka.core.record.varint import read_varint
 from rafka.core.shape import value
 from rafka.core.types import WallMs
@@ -140,8 +149,7 @@ def check_records(
 ) -> CpuSteps[Batch | BatchRejection]:
     """Read every record of a batch that passed `check_header`. Return the batch itself, or a corrected copy."""
     view, header = batch
-    codec = header.codec
-    target = codec if config.compression_type == "producer" else CODEC_NAMES.index(config.compression_type)
+    codec, target = header.codec, _stored_codec(header, config)
     stream = RecordStream(view, header, codecs, bounds, topic)
     rules = _RecordRules(header, config, now, target)
     try:
@@ -160,9 +168,33 @@ def check_records(
         return BatchRejection(ErrorCode.MESSAGE_TOO_LARGE, f"{error.reason}: send smaller batches")
     except CorruptRecord as error:
         return _invalid(f"the records cannot be read: {error.reason}")
-    if rules.max_timestamp == header.max_timestamp and not header.is_log_append_time:
-        return batch
-    return _rewritten(batch, codec, view[HEADER_BYTES:], rules.max_timestamp)
+    return _corrected(batch, rules.max_timestamp)
+
+
+def check_records_at_once(
+    batch: Batch, config: LogConfig, codecs: Codecs, now: WallMs, spare_ns: int, topic: str = ""
+) -> tuple[Batch | None, int]:
+    """Return the result of `check_records` and the sum of its costs, for an uncompressed batch of at most PIECE_BYTES.
+
+    None: `check_records` would refuse the batch, or cost more than `spare_ns`.
+    """
+    view, header = batch
+    target, data = _stored_codec(header, config), bytes(view[HEADER_BYTES:])
+    rules = _RecordRules(header, config, now, target)
+    cost = 0 if target == NONE else compression_ns(len(data))
+    try:
+        records, reading_ns = read_at_once(data, header.count, spare_ns - cost)
+        rules.check(data, records)
+    except CorruptRecord:
+        return None, 0
+    if rules.errors:
+        return None, 0
+    if target == NONE:
+        return _corrected(batch, rules.max_timestamp), reading_ns
+    body = codecs.compress(target, data, _level(target, config), topic)
+    if HEADER_BYTES + len(body) > config.max_message_bytes:
+        return None, 0
+    return _rewritten(batch, target, body, rules.max_timestamp), cost + reading_ns
 
 
 class _RecordRules:
@@ -185,22 +217,32 @@ class _RecordRules:
         """Check the next records. Raises CorruptRecord for a fault that Kafka reports for the whole batch."""
         if not records:
             return
-        starts, _, _, times, offsets, keys, _ = zip(*records, strict=True)
-        first, self._count = self._count, self._count + len(records)
-        if self._checks_offsets and offsets != tuple(range(first, self._count)):
-            raise CorruptRecord(0, "the offset deltas do not count up from 0")
+        first = index = self._count
+        least = most = records[0][3]
+        has_keys = True
+        for _, _, _, time, offset, key, _ in records:
+            if offset != index and self._checks_offsets:
+                raise CorruptRecord(0, "the offset deltas do not count up from 0")
+            if time > most:
+                most = time
+            elif time < least:
+                least = time
+            if key is None:
+                has_keys = False
+            index += 1
+        self._count = index
         limit = self._config.max_decompressed_message_bytes
         if len(data) > limit and self._header.codec != NONE:
-            size = max(read_varint(data, start)[0] for start in starts)
+            size = max(read_varint(data, record[0])[0] for record in records)
             if size > limit:
                 raise CorruptRecord(
                     0, f"a record has {size} bytes, max.decompressed.message.bytes is {limit}"
                 )
-        is_valid = not (self._config.cleanup_compact and None in keys)
+        is_valid = has_keys or not self._config.cleanup_compact
         if self._checks_time:
             base = self._header.base_timestamp
-            self.max_timestamp = max(self.max_timestamp, base + max(times))
-            is_valid = is_valid and self._earliest <= base + min(times) and self.max_timestamp <= self._latest
+            self.max_timestamp = max(self.max_timestamp, base + most)
+            is_valid = is_valid and self._earliest <= base + least and self.max_timestamp <= self._latest
         if not is_valid and len(self.errors) < RECORD_ERRORS_MAX:
             self._collect_errors(first, records)
 
@@ -234,6 +276,19 @@ def _check_lz4(body: memoryview) -> None:
     frame = first_frame(body)
     if frame.is_linked or frame.size_bytes != len(body):
         raise CorruptRecord(0, "lz4 data must be one frame of independent blocks")
+
+
+def _stored_codec(header: Header, config: LogConfig) -> int:
+    name = config.compression_type
+    return header.codec if name == "producer" else CODEC_NAMES.index(name)
+
+
+def _corrected(batch: Batch, max_timestamp: int) -> Batch:
+    """Return the batch itself if its header has the true largest timestamp, or else a copy that has."""
+    view, header = batch
+    if max_timestamp == header.max_timestamp and not header.is_log_append_time:
+        return batch
+    return _rewritten(batch, header.codec, view[HEADER_BYTES:], max_timestamp)
 
 
 def _rewritten(batch: Batch, codec: int, body: bytes | memoryview, max_timestamp: int) -> Batch:

@@ -244,6 +244,12 @@ class Partition:
         assert self.following is None, "a follower appends only fetched batches"
         return self.log.append(batches, self.leader_epoch, now)
 
+    def awaits_only_disk(self, acks: int) -> bool:
+        """Return whether a produce waits for the local disk and for no other replica."""
+        leading, log = self.leading, self.log
+        is_alone = leading is None or (self.replicas == 1 and leading.has_enough)
+        return (acks == 1 or is_alone) and log.durable_offset < log.log_end_offset
+
     def advance(self) -> list[CommitWaiter]:
         """Advance the high watermark, and return the waiters whose offsets have been reached."""
         self.version += 1

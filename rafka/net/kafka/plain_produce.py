@@ -16,7 +16,7 @@ from rafka.core.api import response_header_version
 from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.api.produce_response import PartitionProduceResponse, ProduceResponse, TopicProduceResponse
 from rafka.core.message import Message, encode
-from rafka.core.plain_produce import PLAIN_FROM, PRODUCE, PlainHead
+from rafka.core.plain_produce import PLAIN_FROM, PRODUCE, PlainHead, PlainProduce
 from rafka.net.kafka.produce import FLEXIBLE_FROM, IDS_FROM, encode_response, records_before_tags
 
 CLIENT_ID_AT = 8
@@ -27,6 +27,10 @@ PREFIX_BYTES_MAX = 512
 _MARK = 0x5EED_0FF5_E700_0000
 """A placeholder that locates the offset in an encoded response."""
 
+_ONE_BYTE_LENGTHS = 0x7F
+"""A shorter string has a compact length of one byte."""
+
+_byte = Struct(">B").unpack_from
 _short = Struct(">h").unpack_from
 _int = Struct(">i").unpack_from
 _answer_head = Struct(">ii").pack
@@ -49,10 +53,10 @@ class ProduceTemplate:
         self._middle, self._tail = tags + body[:at], body[at + 24 :]  # three offsets lie in between
         self._size = 4 + len(tags) + len(body)
 
-    def answer(self, correlation_id: int, base_offset: int, log_start_offset: int) -> bytes:
-        """Return the response frame for a committed batch with CreateTime timestamps (log append time -1)."""
-        head = _answer_head(self._size, correlation_id)
-        return head + self._middle + _offsets(base_offset, -1, log_start_offset) + self._tail
+    def answer(self, correlation_id: int, produce: PlainProduce) -> bytes:
+        """Return the response frame for a committed batch."""
+        numbers = _offsets(produce.base_offset, produce.log_append_time_ms, produce.log_start_offset)
+        return _answer_head(self._size, correlation_id) + self._middle + numbers + self._tail
 
 
 class PrefixCache:
@@ -74,12 +78,14 @@ class PrefixCache:
         records = None
         try:
             if version < FLEXIBLE_FROM:
-                end = id_length + _short(frame, id_length + 22)[0] + 32
+                ids = id_length + max(_short(frame, id_length + 10)[0], 0)  # with the transactional id
+                end = ids + _short(frame, ids + 22)[0] + 32
                 form = self._forms.get(bytes(frame[CLIENT_ID_AT:end]))
                 if form is not None and _int(frame, end)[0] == len(frame) - end - 4:
                     records = frame[end + 4 :]
             else:
-                end = id_length + (40 if version >= IDS_FROM else frame[id_length + 19] + 24)
+                ids = id_length + max(_byte(frame, id_length + 11)[0] - 1, 0)
+                end = ids + (40 if version >= IDS_FROM else _byte(frame, ids + 19)[0] + 24)
                 form = self._forms.get(bytes(frame[CLIENT_ID_AT:end]))
                 if form is not None:
                     records = records_before_tags(frame, end)
@@ -100,8 +106,9 @@ class PrefixCache:
         if position != CLIENT_ID_AT + 2 + len(client_id.encode()) + is_flexible:  # tags are not plain
             return False
         name_bytes = 16 if version >= IDS_FROM else len(head.topic.encode())
-        end = position + name_bytes + _bytes_around_name(version)
-        if end > PREFIX_BYTES_MAX or name_bytes >= 0x7F:
+        id_bytes = len((head.transactional_id or "").encode())
+        end = position + id_bytes + name_bytes + _bytes_around_names(version)
+        if end > PREFIX_BYTES_MAX or max(id_bytes, name_bytes) >= _ONE_BYTE_LENGTHS:
             return False
         if encode(body, version) != frame[position:]:
             return False
@@ -111,8 +118,8 @@ class PrefixCache:
         return True
 
 
-def _bytes_around_name(version: int) -> int:
-    """Return the bytes before the records in a plain request's body, without the topic's name or id."""
+def _bytes_around_names(version: int) -> int:
+    """Return the bytes before the records in a plain request's body, without the transactional id and the topic."""
     if version < FLEXIBLE_FROM:
         return 22  # transactional id 2, acks 2, timeout 4, topics 4, name's length 2; partitions 4, index 4
     return 13 if version >= IDS_FROM else 14  # 1, 2, 4, 1, and 1 of a name; 1, 4
@@ -120,7 +127,7 @@ def _bytes_around_name(version: int) -> int:
 
 def _head(version: int, client_id: str | None, body: Message) -> PlainHead | None:
     """Return a request's fields other than its batch; None if it is not plain."""
-    if not isinstance(body, ProduceRequest) or body.acks not in (1, -1) or body.transactional_id is not None:
+    if not isinstance(body, ProduceRequest) or body.acks not in (1, -1):
         return None
     if len(body.topic_data) != 1 or len(body.topic_data[0].partition_data) != 1:
         return None
@@ -128,4 +135,13 @@ def _head(version: int, client_id: str | None, body: Message) -> PlainHead | Non
     data = topic.partition_data[0]
     if data.records is None:
         return None
-    return PlainHead(version, client_id, body.acks, body.timeout_ms, topic.name, topic.topic_id, data.index)
+    return PlainHead(
+        version,
+        client_id,
+        body.acks,
+        body.timeout_ms,
+        topic.name,
+        topic.topic_id,
+        data.index,
+        transactional_id=body.transactional_id,
+    )

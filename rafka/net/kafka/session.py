@@ -278,7 +278,7 @@ class KafkaSession:
         """Answer a committed plain produce, and return the held requests that it releases."""
         assert isinstance(produce, _PlainSlot)
         assert produce.pieces is None, "a request is answered once"
-        answer = produce.form.answer(produce.correlation_id, produce.base_offset, produce.log_start_offset)
+        answer = produce.form.answer(produce.correlation_id, produce)
         produce.pieces = (answer,)
         self.has_answers = True
         admission = self.admission

@@ -103,7 +103,7 @@ class NativeSession:
         run = self._appender.runs.pop(produce.correlation, None)
         if run is None or self._connection.has_ended:
             return self.answer(produce.correlation, produce)
-        self._appender.acknowledge(run, produce.base_offset, -1)
+        self._appender.acknowledge(run, produce.base_offset, produce.log_append_time_ms)
         return ()
 
     def error_for(self, _correlation: int) -> None:

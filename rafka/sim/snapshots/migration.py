@@ -70,7 +70,11 @@ ADDED: AddedFields = {
     },
     StartedScript: lambda: {"on_done": None},  # it was delivered or cancelled
     Segment: lambda: {"dense": None, "is_probed": False, "spans": None},
-    _PlainSlot: lambda: {"base_offset": -1, "log_start_offset": -1},  # not new, but unset until the append
+    _PlainSlot: lambda: {
+        "base_offset": -1,
+        "log_start_offset": -1,
+        "log_append_time_ms": -1,
+    },  # set by the append
 }
 
 

@@ -13,14 +13,19 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from rafka.core.api.end_txn_request import EndTxnRequest
+from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
+from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.effects import Send, Write
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Failed
 from rafka.core.node.requests.produce import Cohort
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.record.builder import Record, build_batch
+from rafka.core.record.compression import LZ4
 from rafka.core.record.crc32c import crc32c
 from rafka.core.types import ConnId
+from rafka.net.compression import Compression
 from rafka.net.kafka.session import request_bytes
 from tests.core.node.brokers import Cluster
 from tests.core.node.requests.test_produce import batch, only, producing
@@ -35,6 +40,9 @@ TOPICS = {
     "stamped": {"message_timestamp_type": "LogAppendTime"},
     "keyed": {"cleanup_policy": "compact"},
     "packed": {"compression_type": "gzip"},
+    "lz4": {"compression_type": "lz4", "segment_ms": "2000"},
+    "bare": {"compression_type": "uncompressed", "message_timestamp_type": "LogAppendTime"},
+    "tight": {"compression_type": "snappy", "max_message_bytes": "120"},
     "full": {"record_validation": "full"},
     "trusting": {"record_validation": "header"},
     "bounded": {"max_decompressed_message_bytes": "30", "record_validation": "header"},
@@ -52,7 +60,7 @@ class Twin(World):
         self.held = None
         self.failing = 0
         self.heard = []
-        super().__init__()
+        super().__init__(transaction_state_log_num_partitions="1")
 
     def perform(self, effect):
         is_append = (
@@ -86,8 +94,8 @@ class Twin(World):
         return {conn: bytes(client.sent) for conn, client in self.clients.items()}
 
 
-def twins():
-    """Two brokers with the same topics; the first has plain produces."""
+def twins(*names):
+    """Two brokers with the named topics, or with all; the first has plain produces."""
     pair = Twin(has_plain=True), Twin(has_plain=False)
     for twin in pair:
         topics = [
@@ -97,21 +105,21 @@ def twins():
                 replication_factor=1,
                 configs=[
                     CreatableTopicConfig(name=key.replace("_", "."), value=text)
-                    for key, text in configs.items()
+                    for key, text in TOPICS[name].items()
                 ],
             )
-            for name, configs in TOPICS.items()
+            for name in names or TOPICS
         ]
         answer = twin.connect().ask(CreateTopicsRequest(topics=topics, timeout_ms=1000))
-        assert [topic.error_code for topic in answer.topics] == [0] * len(TOPICS)
+        assert [topic.error_code for topic in answer.topics] == [0] * len(topics)
         for _ in range(3):
             twin.connect()
         twin.wait(1000)  # a clock at 0 is one at which everything is due
     return pair
 
 
-def made(values, timestamp=WALL_MS, **fields):
-    return bytes(build_batch([Record(None, value) for value in values], timestamp=timestamp, **fields))
+def made(values, timestamp=WALL_MS, key=None, **fields):
+    return bytes(build_batch([Record(key, value) for value in values], timestamp=timestamp, **fields))
 
 
 def damaged(data, at, by):
@@ -146,7 +154,8 @@ EDITS = [
     (43, ">q", 5),  # producer id, of sequence -1
 ]
 values = st.lists(st.binary(min_size=1, max_size=60), min_size=1, max_size=3)
-sound = st.builds(lambda values: made(values), values)
+sound = st.builds(lambda values, key: made(values, key=key), values, st.sampled_from([None, b"k"]))
+packed = st.builds(lambda values: made(values, key=b"k", codec=LZ4, codecs=Compression()), values)
 timed = st.builds(lambda values, at: made(values, timestamp=at), values, st.sampled_from(NOW))
 idempotent = st.builds(
     lambda producer, epoch, sequence: made(
@@ -159,7 +168,7 @@ idempotent = st.builds(
 broken = st.builds(damaged, sound, st.integers(0, 80), st.integers(1, 255))
 other = st.builds(doctored, sound, st.sampled_from(EDITS))
 odd = st.sampled_from([b"", b"no batch", made([b"1"]) + made([b"2"]), made([b"1"]) + b"abc", None])
-anything = st.one_of(sound, timed, idempotent, broken, other, other, odd)
+anything = st.one_of(sound, timed, idempotent, broken, other, other, odd, packed)
 requests = st.tuples(
     st.integers(1, 3),
     st.sampled_from([3, 6, 7, 8, 9, 12, 13]),
@@ -218,6 +227,105 @@ def test_whatever_is_produced_the_world_sees_no_difference(program):
     assert pair[0].heard == pair[1].heard
     assert pair[0].sent() == pair[1].sent()
     assert pair[0].notes == pair[1].notes
+    assert pair[0].node.produces.backlog.validator.sampler._suspects == (
+        pair[1].node.produces.backlog.validator.sampler._suspects
+    )
+
+
+@pytest.mark.parametrize("topic", TOPICS)
+def test_every_edit_of_a_batch_has_the_same_result(topic):
+    pair, good = twins(topic), made([b"one", b"two"], key=b"k")
+    odd_ones = [made([b"v"]), made([bytes(range(50))], key=b"k"), made([bytes(20_000)], key=b"k"), good[:-1]]
+    if topic in ("plain", "lz4"):  # several runs of records, and more than a turn's share
+        odd_ones += [made([b"v"] * 600), made([b"v"] * 1100)]
+    for number, records in enumerate([good, *(doctored(good, edit) for edit in EDITS), *odd_ones, good]):
+        for twin in pair:
+            twin.clients[ConnId(2)].raw(framed(twin, number, 9, topic, 0, records, -1, 1000, "me"))
+            twin.run()
+    assert pair[0].heard == pair[1].heard
+    assert pair[0].sent() == pair[1].sent()
+
+
+writes = st.tuples(
+    st.sampled_from([0, 0, 0, 1]),
+    st.sampled_from([0, 0, 0, 1]),
+    st.sampled_from(
+        ["next"] * 8 + ["repeat", "gap", "old epoch", "new epoch", "no flag", "no id", "other id", "damaged"]
+    ),
+)
+transaction_turns = st.tuples(
+    st.sampled_from(["", "", "", "", "hold", "let go", "full", "commit", "abort"]),
+    st.lists(writes, max_size=5),
+)
+
+
+class TransactionalProducer:
+    """Writes the same bytes to both twins, on a connection of its own."""
+
+    def __init__(self, pair, name, topic, version):
+        self.pair, self.name, self.topic, self.version = pair, name, topic, version
+        self.clients = [twin.connect() for twin in pair]
+        self.sequences = [0, 0]
+        self.ask(FindCoordinatorRequest(key_type=1, coordinator_keys=[name]))
+        self.state = self.ask(InitProducerIdRequest(transactional_id=name, transaction_timeout_ms=60_000))
+        assert self.state.error_code == 0
+
+    def ask(self, request):
+        """Return the response if it comes at once."""
+        correlation, _ = (client.send(request) for client in self.clients)
+        for twin in self.pair:
+            twin.run()
+        first, second = (client.answers() for client in self.clients)
+        assert first == second
+        return first.get(correlation)
+
+    def write(self, index, how):
+        records = made(
+            [b"v"],
+            key=b"k",
+            producer_id=self.state.producer_id,
+            producer_epoch=self.state.producer_epoch + {"old epoch": -1, "new epoch": 1}.get(how, 0),
+            base_sequence=self.sequences[index] + {"repeat": -1, "gap": 1}.get(how, 0),
+            transactional=how != "no flag",
+        )
+        self.sequences[index] += how == "next"
+        topic = self.pair[0].node.image.topic(self.topic).topic_id if self.version >= 13 else self.topic
+        request = producing(topic, damaged(records, 65, 1) if how == "damaged" else records, index=index)
+        request.transactional_id = {"no id": None, "other id": "stranger"}.get(how, self.name)
+        for client in self.clients:
+            client.send(request, self.version)
+
+    def end(self, *, committed):
+        ids = {"producer_id": self.state.producer_id, "producer_epoch": self.state.producer_epoch}
+        response = self.ask(EndTxnRequest(transactional_id=self.name, committed=committed, **ids))
+        if response is not None and not response.error_code:
+            self.state, self.sequences = response, [0, 0]
+
+
+@settings(max_examples=20)
+@given(
+    st.sampled_from(["plain", "os", "stamped", "lz4", "keyed"]),
+    st.sampled_from([12, 13]),
+    st.lists(transaction_turns, min_size=2, max_size=8),
+)
+def test_whatever_transactions_write_the_world_sees_no_difference(topic, version, program):
+    pair = twins(topic)
+    producers = [TransactionalProducer(pair, name, topic, version) for name in ("a", "b" * 126)]
+    for trouble, batches in [("", [(0, 0, "next")]), *program, ("let go", [])]:
+        for number, index, how in batches:
+            producers[number].write(index, how)
+        for twin in pair:
+            if trouble == "hold":
+                twin.hold()
+            elif trouble == "let go":
+                twin.let_go()
+            twin.failing = errno.ENOSPC if trouble == "full" else 0
+            twin.run()
+            twin.failing = 0
+        if trouble in ("commit", "abort"):
+            producers[0].end(committed=trouble == "commit")
+        assert pair[0].heard == pair[1].heard
+        assert pair[0].sent() == pair[1].sent()
 
 
 def framed(world, correlation, version, topic, index, records, acks, timeout_ms, client_id):
@@ -256,6 +364,56 @@ def test_the_usual_produce_is_plain_from_the_first_on(version):
         assert isinstance(events[0], PlainProduce)
         assert events[0].records == world.disk.files["t-0/" + "0" * 20 + ".log"].data[-len(records) :]
         events.clear()
+
+
+def waiting_kinds(world):
+    return [type(one) for one in world.node.purgatory.all()]
+
+
+@pytest.mark.parametrize("topic", ["timely", "stamped", "keyed", "packed", "lz4", "full"])
+def test_a_small_batch_is_plain_whatever_its_topic_does_with_it(topic):
+    twin = twins(topic)[0]
+    for conn in (2, 3):
+        twin.clients[ConnId(conn)].send(producing(topic, made([b"v"], key=b"k")), 8)
+    assert waiting_kinds(twin) == [Cohort]
+
+
+@pytest.mark.parametrize("version", range(7, 14))
+def test_a_write_to_an_open_transaction_is_plain(version):
+    pair = twins("plain")
+    producer = TransactionalProducer(pair, "id", "plain", 12)
+    producer.write(0, "next")
+    assert waiting_kinds(pair[0]) == [], "the first write waits for the coordinator"
+    pair[0].run()
+    producer.version = version
+    producer.write(0, "next")
+    assert waiting_kinds(pair[0]) == [Cohort]
+    pair[0].run()
+    assert [only(one).base_offset for one in producer.clients[0].answers().values()] == [0, 1]
+
+
+def test_a_write_to_an_open_transaction_does_not_overtake_one_that_is_being_verified():
+    pair = twins("plain")
+    producer = TransactionalProducer(pair, "id", "plain", 12)
+    producer.write(0, "next")
+    pair[0].run()
+    producer.write(1, "next")
+    producer.write(0, "next")
+    assert waiting_kinds(pair[0]) == []
+
+
+@pytest.mark.parametrize("length", [0, 126, 127, 600])
+@pytest.mark.parametrize("version", [8, 9, 13])
+def test_a_transactional_id_of_any_length_is_read_rightly(version, length):
+    pair = twins("os")
+    for twin in pair:
+        request = producing(twin.node.image.topic("os").topic_id if version >= 13 else "os", made([b"v"]))
+        request.transactional_id = "x" * length
+        for _ in range(2):
+            twin.clients[ConnId(2)].send(request, version)
+            twin.run()
+    assert pair[0].sent() == pair[1].sent()
+    assert [only(one).base_offset for one in pair[0].clients[ConnId(2)].answers().values()] == [0, 1]
 
 
 @pytest.mark.parametrize("size", [100, 100_000])

@@ -16,7 +16,14 @@ from rafka.core.record.builder import Record, build_batch, records_of
 from rafka.core.record.compression import CODEC_NAMES, LZ4, NONE, ZSTD
 from rafka.core.record.crc32c import crc32c
 from rafka.core.record.stream import Bounds, finish
-from rafka.core.record.validate import BatchRejection, bounds_of, check_header, check_records, needs_records
+from rafka.core.record.validate import (
+    BatchRejection,
+    bounds_of,
+    check_header,
+    check_records,
+    check_records_at_once,
+    needs_records,
+)
 from rafka.core.types import WallMs
 from rafka.net.compression import Compression
 
@@ -256,3 +263,36 @@ def test_a_batch_of_60_megabytes_is_recompressed_in_bounded_memory():
 def test_records_that_cannot_be_read_are_invalid_where_they_must_be_read(codec, garbage, packed):
     body = Compression().compress(codec, garbage) if packed and codec else garbage
     assert refusal(with_body(body, 3, codec), LogConfig(cleanup_compact=True)) == ErrorCode.INVALID_RECORD
+
+
+@settings(max_examples=50)
+@given(
+    st.sampled_from(
+        [RECORDS, RECORDS[:1], [b"no key"], [Record(b"k", b"v", timestamp=NOW - n) for n in range(600)]]
+    ),
+    st.lists(st.tuples(st.integers(27, 100), st.binary(min_size=1, max_size=1)), max_size=2),
+    st.builds(
+        LogConfig,
+        compression_type=st.sampled_from(["producer", *CODEC_NAMES]),
+        cleanup_compact=st.booleans(),
+        message_timestamp_type=st.sampled_from(["CreateTime", "LogAppendTime"]),
+        max_message_bytes=st.sampled_from([90, 1 << 20]),
+    ),
+)
+def test_a_small_batch_has_the_same_result_and_cost_without_steps(records, edits, config):
+    view = batch_of(records)
+    for at, byte in edits:
+        sealed(view, min(at, len(view) - 1), byte)
+    batch, results = (view, Header(view)), []
+
+    def steps():
+        results.append((yield from check_records(batch, config, Compression(), NOW, bounds_of(config))))
+
+    cost = sum(steps())
+    result, its_cost = check_records_at_once(batch, config, Compression(), NOW, cost + 10**9)
+    if isinstance(results[0], BatchRejection):
+        assert result is None
+        return
+    assert (result[0], its_cost) == (results[0][0], cost)
+    assert check_records_at_once(batch, config, Compression(), NOW, cost)[0] is not None
+    assert check_records_at_once(batch, config, Compression(), NOW, cost - 1)[0] is None

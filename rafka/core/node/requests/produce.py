@@ -27,13 +27,13 @@ from rafka.core.api.produce_response import (
     ProduceResponse,
 )
 from rafka.core.client_identity import ClientIdentity
-from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, INT64_MAX, SEGMENT_BYTES_MIN, LogConfig
+from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, SEGMENT_BYTES_MIN
 from rafka.core.effects import Close, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.log.producers import Duplicate
 from rafka.core.machine import Outbox
-from rafka.core.metadata.topics.names import AUDIT_TOPIC, INTERNAL_TOPICS
+from rafka.core.metadata.topics.names import INTERNAL_TOPICS
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
@@ -46,8 +46,9 @@ from rafka.core.node.requests.produce_messages import (
     topic_data,
     topic_results,
 )
+from rafka.core.node.validation.acceptance import accept, stores_unread, timed
 from rafka.core.node.validation.backlog import Backlog
-from rafka.core.node.validation.validator import IDS_FROM, Validated, Validator
+from rafka.core.node.validation.validator import IDS_FROM, SMALL_BYTES, Validated, Validator
 from rafka.core.plain_produce import PLAIN_FROM, PRODUCE, Acknowledge, PlainProduce
 from rafka.core.record.batch import (
     CRC_STARTS,
@@ -55,14 +56,12 @@ from rafka.core.record.batch import (
     LENGTH_OVERHEAD,
     LOG_APPEND_TIME,
     MAGIC,
-    Batch,
     Header,
     fields,
-    stamp,
 )
 from rafka.core.record.compression import ZSTD, Codecs
 from rafka.core.record.crc32c import summed
-from rafka.core.record.validate import BatchRejection
+from rafka.core.record.validate import BatchRejection, check_header, one_batch
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, Now, Ticket
@@ -72,8 +71,6 @@ if TYPE_CHECKING:
     from rafka.core.node.validation.schema_check import SchemaCheck
 
 HINTS_FROM = 10
-ADMIN_CLIENT_ID = "__admin_client"
-"""The only client that may write to internal topics; Kafka's own exception."""
 RECHECK_MS = 1000
 """The interval at which a request past its timeout is checked while it waits only for the local disk."""
 
@@ -179,6 +176,8 @@ class ProduceHandler:
     """Whether any request has been refused because another broker leads."""
     serve_transactional: Callable[[Requested, list[Validated], Now], None] = field(init=False)
     """Verifies the transaction of a request, and then calls `serve`."""
+    is_verified: Callable[[str, Partition, Header], bool] | None = None
+    """Whether a transactional batch needs no coordinator. None before the first transaction."""
     backlog: Backlog = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -198,24 +197,27 @@ class ProduceHandler:
         by_id = head.api_version >= IDS_FROM
         found = self.partitions.by_id(head.topic_id) if by_id else self.partitions.by_name(head.topic)
         partition = None if found is None else found.get(head.index)
-        return (
-            partition is not None
-            and partition.topic not in INTERNAL_TOPICS
-            and one.conn not in self.backlog.queues
-            and partition.append_refusal(acks=head.acks, now=now) is None
-            and self._take(partition, one, now)
-        )
+        if (
+            partition is None
+            or partition.topic in INTERNAL_TOPICS
+            or one.conn in self.backlog.queues
+            or partition.append_refusal(acks=head.acks, now=now) is not None
+        ):
+            return False
+        if head.transactional_id is None and stores_unread(partition.log.config):
+            return self._take(partition, one, now)
+        return len(one.records) <= SMALL_BYTES and self._take_checked(partition, one, now)
 
     def _take(self, partition: Partition, one: PlainProduce, now: Now) -> bool:
         """Append the batch of a plain produce; False, and nothing is done, if it needs a second look.
 
-        The comparisons repeat those of `one_batch`, `check_header`, `needs_records` and `_accept`.
+        The comparisons repeat those of `one_batch`, `check_header`, `needs_records` and `accept`.
         """
         view = one.records
         size_bytes = len(view)
         log = partition.log
         config = log.config
-        if size_bytes < HEADER_BYTES or not _stores_unread(config):
+        if size_bytes < HEADER_BYTES:
             return False
         base, length, _, magic, crc, attributes, delta, earliest, latest, producer, _, sequence, count = (
             fields(view)
@@ -243,7 +245,7 @@ class ProduceHandler:
         if (
             config.record_validation == "auto"
             and now.mono >= self.backlog.validator.sampler.paused_until.get(one.conn, 0)
-            and not self.backlog.admits_plain(one.conn, partition, view, now)
+            and self.backlog.validate_plain(one.conn, partition, (view, Header(view)), now) is None
         ):
             return False
         offset = log.append_plain(view, delta, latest, partition.leader_epoch, now)
@@ -259,8 +261,39 @@ class ProduceHandler:
                 self.partitions.mark(partition)
         one.base_offset = offset
         one.log_start_offset = log.log_start_offset
+        one.log_append_time_ms = -1
         self._wait(partition, one, now, may_join=is_plain)
         return True
+
+    def _take_checked(self, partition: Partition, one: PlainProduce, now: Now) -> bool:
+        """Like `_take`, by the general path's own rules: for a small batch that a transaction or a setting concerns."""
+        log, sent = partition.log, one_batch(one.records)
+        if isinstance(sent, BatchRejection) or check_header(sent[1], log.config) is not None or log.lacks_key:
+            return False
+        if not self._is_next(partition, sent[1], one.head.transactional_id):
+            return False
+        validated = self.backlog.validate_plain(one.conn, partition, sent, now)
+        if validated is None:
+            return False
+        segment, batch = log.active, timed(validated, log.config, now)
+        one.base_offset = self.partitions.append(partition, [batch], now)
+        one.log_start_offset = log.log_start_offset
+        one.log_append_time_ms = batch[1].max_timestamp if batch[1].is_log_append_time else -1
+        self._wait(partition, one, now, may_join=log.active is segment)
+        return True
+
+    def _is_next(self, partition: Partition, header: Header, transactional_id: str | None) -> bool:
+        """Return whether a batch follows its producer's last one, inside its open transaction if there is one."""
+        if header.producer_id >= 0 and partition.log.producers.check(header) is not None:
+            return False
+        if transactional_id is None:
+            return not (header.is_transactional or partition.log.has_open_transaction(header.producer_id))
+        is_verified = self.is_verified
+        return (
+            header.is_transactional
+            and is_verified is not None
+            and is_verified(transactional_id, partition, header)
+        )
 
     def _wait(self, partition: Partition, one: PlainProduce, now: Now, *, may_join: bool) -> None:
         """Park a produce until the last append is committed. may_join: its batch did not start a segment."""
@@ -328,7 +361,7 @@ class ProduceHandler:
         batches = iter(validated)
         request = event.body
         assert isinstance(request, ProduceRequest)
-        response = produce_response([])
+        response = self.backlog.divided.response_for(event)
         parked = DelayedProduce(event.conn, event.correlation, response, request.acks)
         parked.is_hinted = event.api_version >= HINTS_FROM
         refusal = None if -1 <= request.acks <= 1 else _ACKS
@@ -403,7 +436,7 @@ class ProduceHandler:
 
     def _timed_out(self, request: DelayedProduce, now: Now) -> None:
         """Answer a request whose timeout has passed; its batches may still be committed later."""
-        if any(not part.is_done and _awaits_disk(part.partition, request.acks) for part in request.parts):
+        if any(not part.is_done and part.partition.awaits_only_disk(request.acks) for part in request.parts):
             self.purgatory.park(request, self._timed_out, now, RECHECK_MS)
             return
         for pending in request.parts:
@@ -413,13 +446,15 @@ class ProduceHandler:
 
     def _timed_out_together(self, cohort: Cohort, now: Now) -> None:
         """Answer every request of a cohort whose timeout has passed."""
-        if any(_awaits_disk(cohort.partition, one.head.acks) for one in cohort.members):
+        if any(cohort.partition.awaits_only_disk(one.head.acks) for one in cohort.members):
             self.purgatory.park(cohort, self._timed_out_together, now, RECHECK_MS)
         else:
             self.refuse_together(cohort, cohort.partition.late_refusal)
 
     def _reply(self, request: DelayedProduce) -> None:
         """Respond, naming the current leader where the client must go elsewhere."""
+        if not self.backlog.divided.ended(request.conn, request.correlation):
+            return
         if self._is_sent_on and request.is_hinted:
             self.hints.add_to(request.response)
         self.out.effects.append(Reply(request.conn, request.correlation, request.response))
@@ -433,7 +468,7 @@ class ProduceHandler:
         part: PartitionAppend,
     ) -> None:
         result, request = part.result, part.request
-        batch = _accept(partition, validated, event.client_id, request.acks, now)
+        batch = accept(partition, validated, event.client_id, request.acks, now)
         if isinstance(batch, BatchRejection):
             self._refuse(result, batch, None if validated[1] is None else partition)
             return
@@ -492,6 +527,8 @@ class ProduceHandler:
         partition.version += 1
 
     def _answer_nothing(self, event: Requested, response: ProduceResponse) -> None:
+        if not self.backlog.divided.ended(event.conn, event.correlation):
+            return
         results = (result for topic in response.responses for result in topic.partition_responses)
         failed = next((result for result in results if result.error_code), None)
         self.out.effects.append(Reply(event.conn, event.correlation, None))
@@ -538,54 +575,5 @@ def requested(one: PlainProduce) -> Requested:
     head = one.head
     assert head.api_version >= PLAIN_FROM
     topic = topic_data(head.topic, head.topic_id, [partition_data(head.index, one.records)])
-    body = produce_request(None, head.acks, head.timeout_ms, [topic])
+    body = produce_request(head.transactional_id, head.acks, head.timeout_ms, [topic])
     return Requested(one.conn, one.correlation, PRODUCE, head.api_version, head.client_id, body)
-
-
-def _stores_unread(config: LogConfig) -> bool:
-    """Return whether a topic may store a batch as it came, without reading its records."""
-    return (
-        config.message_timestamp_type == "CreateTime"
-        and config.compression_type == "producer"
-        and config.record_validation != "full"
-        and config.message_timestamp_before_max_ms == INT64_MAX
-        and not config.cleanup_compact
-    )
-
-
-def _accept(
-    partition: Partition, validated: Validated, client_id: str | None, acks: int, now: Now
-) -> Batch | BatchRejection:
-    """Apply the rules that depend on the moment of the append, which may be some turns after validation."""
-    if partition.topic in INTERNAL_TOPICS and (
-        client_id != ADMIN_CLIENT_ID or partition.topic == AUDIT_TOPIC
-    ):
-        return BatchRejection(ErrorCode.INVALID_TOPIC_EXCEPTION, "clients may not write to an internal topic")
-    validated_for, header, batch = validated
-    if header is None:
-        return batch
-    refusal = partition.append_refusal(acks=acks, now=now)
-    if refusal is not None or validated_for is not partition:
-        partition.log.producers.refused(header, now.wall)
-        return BatchRejection(refusal or ErrorCode.NOT_LEADER_OR_FOLLOWER, "")
-    if isinstance(batch, BatchRejection):
-        if batch.error_code == ErrorCode.NOT_ENOUGH_REPLICAS:  # it will be sent again
-            partition.log.producers.refused(header, now.wall)
-        return batch
-    if partition.log.has_open_transaction(header.producer_id) and not header.is_transactional:
-        return BatchRejection(ErrorCode.INVALID_TXN_STATE, "the producer has an open transaction")
-    view, config = batch[0], partition.log.config
-    if config.encryption_key_ids and partition.log.lacks_key:
-        partition.log.producers.refused(header, now.wall)
-        return BatchRejection(ErrorCode.KAFKA_STORAGE_ERROR, "the broker lacks the topic's encryption key")
-    if len(view) > SEGMENT_BYTES_MIN and len(view) > config.segment_bytes:
-        why = f"the batch has {len(view)} bytes, but segment.bytes is {config.segment_bytes}"
-        return BatchRejection(ErrorCode.RECORD_LIST_TOO_LARGE, why)
-    return (view, stamp(view, now.wall)) if config.message_timestamp_type == "LogAppendTime" else batch
-
-
-def _awaits_disk(partition: Partition, acks: int) -> bool:
-    """Return whether a produce waits for the local disk and for no other replica."""
-    leading, log = partition.leading, partition.log
-    is_alone = leading is None or (partition.replicas == 1 and leading.has_enough)
-    return (acks == 1 or is_alone) and log.durable_offset < log.log_end_offset

@@ -72,7 +72,7 @@ class RequestStages:
     denial_observers: list[Callable[[ClientIdentity, str, str, Now], None]] = field(factory=list)
     """Called with the client, the API and the reason when a stage denies a request without the authorizer."""
     cleared: dict[ConnId, dict[str | bytes, None]] = field(factory=dict)
-    """The topics, by name and id, whose plain produces need no stage. Only a stage that is alone fills it."""
+    """The topics, by name and id, that need no stage outside transactions. Only a stage that is alone fills it."""
     _stages: dict[StageOrder, RequestStage] = field(factory=dict)
     amendments: dict[ConnId, dict[int, list[Amendment]]] = field(factory=dict)
 

@@ -77,9 +77,11 @@ class NamespaceStage:
         )
 
     def allows_plain(self, produce: PlainProduce, client: ClientIdentity, _now: Now) -> bool:
-        """Return whether a produce needs no translation: a tenant's must name its topic by id."""
-        prefix = client.tenant
-        return not prefix or owner_of_topic_id(produce.head.topic_id) == tenant_id(prefix)
+        """Return whether a produce needs no translation: a tenant's must have a topic id, and no transactional id."""
+        prefix, head = client.tenant, produce.head
+        return not prefix or (
+            head.transactional_id is None and owner_of_topic_id(head.topic_id) == tenant_id(prefix)
+        )
 
     def disconnected(self, conn: ConnId) -> None:
         """Do nothing: the stage keeps no state of connections."""

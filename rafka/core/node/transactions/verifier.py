@@ -22,6 +22,7 @@ from rafka.core.grouping import grouped
 from rafka.core.metadata.topics.auto_creation import has_coordinator
 from rafka.core.metadata.topics.names import TRANSACTION_STATE
 from rafka.core.node.broker_client import BrokerClient
+from rafka.core.record.batch import Header
 from rafka.core.record.marker import ProducerIdAndEpoch
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
@@ -82,6 +83,11 @@ class TransactionVerifier:
         queue.append(write)
         if len(queue) == 1:
             self._continue(write.transactional_id, now)
+
+    def is_verified(self, transactional_id: str, partition: Partition, header: Header) -> bool:
+        """Return whether a batch may be appended at once: its transaction is open there, and no earlier write waits."""
+        producer = ProducerIdAndEpoch(header.producer_id, header.producer_epoch)
+        return transactional_id not in self._queues and self._known(partition, producer) is ErrorCode.NONE
 
     def transaction_ended(self, partition: Partition, producer_id: int) -> None:
         """Void the answers that are on their way, after a marker that may have left the producer's epoch as it was."""

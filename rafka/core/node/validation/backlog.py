@@ -2,6 +2,7 @@
 
 Each connection may spend TURN_NS per turn on validation. A request that needs more continues in later turns, and the
 connection's further Produce requests queue behind it, which keeps their order. Other connections are served meanwhile.
+A request for many partitions is queued in parts (`division.py`), one for each turn.
 
 Memory is bounded: only ACTIVE_MAX requests hold decompressed data, and the server stops reading from a connection
 with many unanswered requests. The queue of a closed connection is dropped, unless its client expected no answer.
@@ -14,7 +15,9 @@ from itertools import islice
 from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.events import Requested
 from rafka.core.machine import Alarm, Alarms
+from rafka.core.node.validation.division import PART_PARTITIONS, DividedProduces, is_wide
 from rafka.core.node.validation.validator import Validated, Validator
+from rafka.core.record.batch import Batch
 from rafka.core.record.stream import TURN_NS, WAIT, CpuSteps
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
@@ -51,9 +54,17 @@ class Backlog:
     waiting: dict[ConnId, None] = field(factory=dict)
     """The queues whose validation has yielded WAIT. They hold no decompressed data."""
     spent: dict[ConnId, int] = field(factory=dict)
+    divided: DividedProduces = field(factory=DividedProduces)
 
     def submit(self, event: Requested, now: Now) -> list[Validated] | None:
         """Validate a request. None: `resume` returns the result in a later turn."""
+        assert isinstance(event.body, ProduceRequest)
+        if is_wide(event.body):
+            self.queues.setdefault(event.conn, _Queue(deque(), None, [])).requests += self.divided.divide(
+                event
+            )
+            self._schedule()
+            return None
         if event.conn in self.queues:
             self.queues[event.conn].requests.append(event)
             return None
@@ -66,13 +77,13 @@ class Backlog:
         self._schedule()
         return None
 
-    def admits_plain(self, conn: ConnId, partition: Partition, view: memoryview, now: Now) -> bool:
-        """Return whether a batch with a valid header may be appended at once; see `Validator.try_plain`."""
+    def validate_plain(self, conn: ConnId, partition: Partition, batch: Batch, now: Now) -> Batch | None:
+        """Return the batch to store for a plain produce with a valid header. None: it needs `submit`."""
         spent = self.spent.get(conn, 0)
-        cost = self.validator.try_plain(conn, partition, view, now, TURN_NS - spent)
-        if cost > 0:
+        result, cost = self.validator.validate_at_once(conn, partition, batch, now, TURN_NS - spent)
+        if cost:
             self.spent[conn] = spent + cost
-        return cost >= 0
+        return result
 
     def resume(self, now: Now) -> Iterator[tuple[Requested, list[Validated]]]:
         """Do one turn's work, and yield the requests whose validation is complete."""
@@ -89,6 +100,8 @@ class Backlog:
                 if self._runnable() > ACTIVE_MAX:
                     self.queues[conn] = self.queues.pop(conn)  # a waiting connection takes its place
                     break
+                if len(queue.results) == PART_PARTITIONS:
+                    break
             if not queue.requests:
                 del self.queues[conn]
                 if queue.is_closed:
@@ -104,6 +117,7 @@ class Backlog:
 
     def disconnected(self, conn: ConnId) -> None:
         """Forget a closed connection. Its acks=0 requests are still appended: the client will not retry them."""
+        self.divided.disconnected(conn)
         queue = self.queues.get(conn)
         if queue is not None and self._may_keep(queue):
             queue.is_closed = True

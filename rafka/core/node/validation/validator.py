@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from rafka.core.api.produce_request import ProduceRequest
+from rafka.core.config.log import LogConfig
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.node.partitions import Partitions
@@ -20,6 +21,7 @@ from rafka.core.record.validate import (
     bounds_of,
     check_header,
     check_records,
+    check_records_at_once,
     needs_records,
     one_batch,
 )
@@ -33,6 +35,7 @@ if TYPE_CHECKING:
 IDS_FROM = 13
 ZSTD_FROM = 7
 SMALL_BYTES = 16 << 10
+"""Up to this size a batch may be validated without steps."""
 
 Validated = tuple[Partition | None, Header | None, Batch | BatchRejection]
 """The partition whose settings were applied, the header as sent (None: unreadable), and the batch to store."""
@@ -77,26 +80,28 @@ class Validator:
                         batch = yield from self._sample(event.conn, partition, batch, now)
                 results.append((partition, header, batch))
 
-    def try_plain(self, conn: ConnId, partition: Partition, view: memoryview, now: Now, spare_ns: int) -> int:
-        """Sample a batch with a valid header at once, if it is due, and return the cost.
+    def validate_at_once(
+        self, conn: ConnId, partition: Partition, batch: Batch, now: Now, spare_ns: int
+    ) -> tuple[Batch | None, int]:
+        """Like `validate`, without steps, for one batch with a valid header. Return the batch to store and the cost.
 
-        Returns -1 and charges nothing if the batch needs `validate`: it is faulty, or may cost more than `spare_ns`.
+        None, at no cost: it needs `validate`, because it is faulty or may cost more than `spare_ns`.
         """
-        batch = view, Header(view)
-        if not self._is_sample(conn, partition, batch[1].count, now):
-            return 0
-        if batch[1].codec != NONE or len(view) > SMALL_BYTES:
-            return -1
-        steps = check_records(batch, partition.log.config, self.codecs, now.wall, SAMPLE_BOUNDS)
-        cost = 0
-        try:
-            while cost <= spare_ns:
-                cost += next(steps)
-        except StopIteration as stop:
-            if _is_unchanged(stop.value, batch):
-                self.sampler.charge(conn, cost, now.mono)
-                return cost
-        return -1
+        view, header = batch
+        config = partition.log.config
+        is_needed = needs_records(header, config, now.wall)
+        if not is_needed and not self._is_sample(conn, partition, header.count, now):
+            return batch, 0
+        if len(view) > SMALL_BYTES or header.codec != NONE or _checks_schemas(config):
+            return None, 0
+        result, cost = check_records_at_once(batch, config, self.codecs, now.wall, spare_ns, partition.topic)
+        if result is None or not (is_needed or _is_unchanged(result, batch)):
+            return None, 0
+        if not is_needed:
+            self.sampler.charge(conn, cost, now.mono)
+        elif result[1].max_timestamp != header.max_timestamp:
+            self.sampler.suspect(conn)
+        return result, cost
 
     def _is_sample(self, conn: ConnId, partition: Partition, count: int, now: Now) -> bool:
         is_eligible = partition.log.config.record_validation == "auto" and count <= SAMPLE_RECORDS_MAX
@@ -113,7 +118,7 @@ class Validator:
             return result
         if result[1].max_timestamp != batch[1].max_timestamp:
             self.sampler.suspect(conn)
-        if config.key_schema_validation or config.value_schema_validation:
+        if _checks_schemas(config):
             if self._schemas is None:
                 self._schemas = self.make_schema_check()
             refused = yield from self._schemas.check(partition.topic, config, batch, now)
@@ -141,6 +146,10 @@ class Validator:
         if not _is_unchanged(result, batch):
             self.sampler.suspect(conn)
         return result
+
+
+def _checks_schemas(config: LogConfig) -> bool:
+    return config.key_schema_validation or config.value_schema_validation
 
 
 def _is_unchanged(result: Batch | BatchRejection, batch: Batch) -> bool:

@@ -110,7 +110,8 @@ class AppendCommand(NativeCommand):
 
     def _produced(self, response: ProduceResponse | PlainProduce) -> None:
         if isinstance(response, PlainProduce):
-            self._acknowledge(response.base_offset, self._time)
+            stamped = response.log_append_time_ms
+            self._acknowledge(response.base_offset, self._time if stamped < 0 else stamped)
         else:
             self._answered(self.connection.was_repeat(self._correlation), response)
 

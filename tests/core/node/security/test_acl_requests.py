@@ -82,6 +82,25 @@ def test_a_cached_right_serves_no_other_user_or_topic_and_ends_with_its_acl(worl
     assert send(world.alice, topic, batch(b"x"), version).error_code == DENIED
 
 
+def test_an_open_transaction_needs_the_right_to_its_id_for_every_write(world):
+    state = world.alice.ask(request_of("InitProducerId", 5, None, transactional_id=NAME), 5)
+    producer = {
+        "producer_id": state.producer_id,
+        "producer_epoch": state.producer_epoch,
+        "transactional": True,
+    }
+
+    def write(sequence, name=NAME):
+        records = batch(b"x", base_sequence=sequence, **producer)
+        return send(world.alice, world.topic_id, records, transactional_id=name).error_code
+
+    assert [write(sequence) for sequence in range(3)] == [0, 0, 0]
+    assert write(3, "other") == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+    world.withdraw(TRANSACT)
+    assert [send(world.alice, world.topic_id, batch(b"x")).error_code for _ in range(2)] == [0, 0]
+    assert write(3) == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+
+
 def test_a_cached_right_is_reported_once_a_minute(world):
     seen = []
     world.node.router.stages.decision_observers.append(lambda decision, _now: seen.append(decision.rule))

@@ -24,7 +24,7 @@ from rafka.core.node.broker_client import LOCAL_CONN
 from rafka.core.node.quorum.raft_manager import MS, RaftManager
 from rafka.core.node.security.authorization import rights
 from rafka.core.node.security.authorization.access import AccessPolicy, RequestAccess, RequestDeniedError
-from rafka.core.node.security.authorization.records import RecordAccess
+from rafka.core.node.security.authorization.records import ConnectionGrants, RecordAccess
 from rafka.core.node.security.authorization.rules import ACCESS_RULES
 from rafka.core.node.security.refusals import array_of
 from rafka.core.node.security.stages import RequestStages
@@ -87,7 +87,8 @@ class AuthorizationStage:
                     self._end_clearance, MonoNs(now.mono + (grants.until_ms - now.wall) * MS)
                 )
             stages.cleared[produce.conn] = grants.writable
-        return (produce.head.topic or produce.head.topic_id) in grants.writable
+        head = produce.head
+        return (head.topic or head.topic_id) in grants.writable and _may_use(grants, head.transactional_id)
 
     def metadata_changed(self, now: Now) -> None:
         """Have plain produces checked again if the ACLs have changed. The node calls it after applying records."""
@@ -132,10 +133,7 @@ class AuthorizationStage:
         for topic in body.topic_data:
             if (topic.name or topic.topic_id) not in grants.writable:
                 return False
-        return (
-            body.transactional_id is None
-            or (rights.WRITE_TRANSACTION, body.transactional_id) in grants.others
-        )
+        return _may_use(grants, body.transactional_id)
 
     def _authorize(self, access: RequestAccess) -> Requested | None:
         request = self._checking = access.request
@@ -252,6 +250,10 @@ def _wants_no_response(request: Requested) -> bool:
 
 def _closing(request: Requested) -> Close:
     return Close(request.conn, "acks=0 produce refused by the authorizer")
+
+
+def _may_use(grants: ConnectionGrants, transactional_id: str | None) -> bool:
+    return transactional_id is None or (rights.WRITE_TRANSACTION, transactional_id) in grants.others
 
 
 def _alters_loggers(request: Requested) -> bool:

@@ -1,0 +1,62 @@
+"""The rules for a batch that depend on the moment of its append, which may be some turns after its validation."""
+
+from rafka.core.config.log import INT64_MAX, SEGMENT_BYTES_MIN, LogConfig
+from rafka.core.errors import ErrorCode
+from rafka.core.metadata.topics.names import AUDIT_TOPIC, INTERNAL_TOPICS
+from rafka.core.node.validation.validator import Validated
+from rafka.core.record.batch import Batch, stamp
+from rafka.core.record.validate import BatchRejection
+from rafka.core.replication.partition import Partition
+from rafka.core.types import Now
+
+ADMIN_CLIENT_ID = "__admin_client"
+"""The only client that may write to internal topics; Kafka's own exception."""
+
+
+def stores_unread(config: LogConfig) -> bool:
+    """Return whether a topic may store a batch as it came, without reading its records."""
+    return (
+        config.message_timestamp_type == "CreateTime"
+        and config.compression_type == "producer"
+        and config.record_validation != "full"
+        and config.message_timestamp_before_max_ms == INT64_MAX
+        and not config.cleanup_compact
+    )
+
+
+def accept(
+    partition: Partition, validated: Validated, client_id: str | None, acks: int, now: Now
+) -> Batch | BatchRejection:
+    """Return the batch to append now, or why it is refused."""
+    if partition.topic in INTERNAL_TOPICS and (
+        client_id != ADMIN_CLIENT_ID or partition.topic == AUDIT_TOPIC
+    ):
+        return BatchRejection(ErrorCode.INVALID_TOPIC_EXCEPTION, "clients may not write to an internal topic")
+    validated_for, header, batch = validated
+    if header is None:
+        return batch
+    refusal = partition.append_refusal(acks=acks, now=now)
+    if refusal is not None or validated_for is not partition:
+        partition.log.producers.refused(header, now.wall)
+        return BatchRejection(refusal or ErrorCode.NOT_LEADER_OR_FOLLOWER, "")
+    if isinstance(batch, BatchRejection):
+        if batch.error_code == ErrorCode.NOT_ENOUGH_REPLICAS:  # it will be sent again
+            partition.log.producers.refused(header, now.wall)
+        return batch
+    if partition.log.has_open_transaction(header.producer_id) and not header.is_transactional:
+        return BatchRejection(ErrorCode.INVALID_TXN_STATE, "the producer has an open transaction")
+    view, config = batch[0], partition.log.config
+    if config.encryption_key_ids and partition.log.lacks_key:
+        partition.log.producers.refused(header, now.wall)
+        return BatchRejection(ErrorCode.KAFKA_STORAGE_ERROR, "the broker lacks the topic's encryption key")
+    if len(view) > SEGMENT_BYTES_MIN and len(view) > config.segment_bytes:
+        why = f"the batch has {len(view)} bytes, but segment.bytes is {config.segment_bytes}"
+        return BatchRejection(ErrorCode.RECORD_LIST_TOO_LARGE, why)
+    return timed(batch, config, now)
+
+
+def timed(batch: Batch, config: LogConfig, now: Now) -> Batch:
+    """Give a batch the broker's time, in place, if its topic has LogAppendTime."""
+    return (
+        (batch[0], stamp(batch[0], now.wall)) if config.message_timestamp_type == "LogAppendTime" else batch
+    )

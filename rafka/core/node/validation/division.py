@@ -1,0 +1,106 @@
+"""Divides a Produce for many partitions into parts, each of which takes one turn, and joins their responses.
+
+A part is a request with the connection and correlation of the whole. A response promises nothing across partitions,
+so a part may meet another leader or other settings than the one before. The parts wait in the backlog, which keeps
+them in order with the other requests of their connection.
+"""
+
+from rafka.core.api.produce_request import ProduceRequest, TopicProduceData
+from rafka.core.api.produce_response import ProduceResponse, TopicProduceResponse
+from rafka.core.events import Requested
+from rafka.core.node.requests.produce_messages import produce_request, produce_response, topic_data
+from rafka.core.shape import field, mutable
+from rafka.core.types import ConnId
+
+PART_PARTITIONS = 100
+"""A turn has time to append to this many partitions, and to complete the writes of as many."""
+
+
+@mutable
+class _DividedProduce:
+    """response: shared by the parts, which add their topics in order. missing: the parts that have not ended."""
+
+    response: ProduceResponse
+    missing: int
+
+
+@mutable
+class DividedProduces:
+    """The unanswered requests that were divided, by connection and correlation."""
+
+    _open: dict[ConnId, dict[int, _DividedProduce]] = field(factory=dict)
+
+    def divide(self, event: Requested) -> list[Requested]:
+        """Return the parts of a request, and expect each of them in `response_for` and `ended`."""
+        whole = event.body
+        assert isinstance(whole, ProduceRequest)
+        bodies = [
+            produce_request(whole.transactional_id, whole.acks, whole.timeout_ms, topics)
+            for topics in _cut(whole.topic_data)
+        ]
+        self._open.setdefault(event.conn, {})[event.correlation] = _DividedProduce(
+            produce_response([]), len(bodies)
+        )
+        conn, key, version = event.conn, event.api_key, event.api_version
+        return [Requested(conn, event.correlation, key, version, event.client_id, body) for body in bodies]
+
+    def response_for(self, event: Requested) -> ProduceResponse:
+        """Return the response to which a request or a part adds its topics."""
+        whole = self._find(event.conn, event.correlation)
+        return produce_response([]) if whole is None else whole.response
+
+    def ended(self, conn: ConnId, correlation: int) -> bool:
+        """Note that a request or a part has all its results, and return whether the response is complete."""
+        whole = self._find(conn, correlation)
+        if whole is None:
+            return True
+        whole.missing -= 1
+        if whole.missing:
+            return False
+        del self._open[conn][correlation]
+        if not self._open[conn]:
+            del self._open[conn]
+        whole.response.responses = _joined(whole.response.responses)
+        return True
+
+    def disconnected(self, conn: ConnId) -> None:
+        """Forget the requests of a connection, whose responses can no longer be sent."""
+        self._open.pop(conn, None)
+
+    def _find(self, conn: ConnId, correlation: int) -> _DividedProduce | None:
+        return self._open[conn].get(correlation) if self._open and conn in self._open else None
+
+
+def is_wide(request: ProduceRequest) -> bool:
+    """Return whether a request has more partitions than one part."""
+    count = 0
+    for topic in request.topic_data:
+        count += len(topic.partition_data)
+    return count > PART_PARTITIONS
+
+
+def _cut(topics: list[TopicProduceData]) -> list[list[TopicProduceData]]:
+    """Return the topics of each part. All parts but the last have PART_PARTITIONS partitions."""
+    parts: list[list[TopicProduceData]] = [[]]
+    room = PART_PARTITIONS
+    for topic in topics:
+        partitions, at = topic.partition_data, 0
+        while len(partitions) - at > room:
+            if room:
+                parts[-1].append(topic_data(topic.name, topic.topic_id, partitions[at : at + room]))
+            parts.append([])
+            at, room = at + room, PART_PARTITIONS
+        parts[-1].append(topic_data(topic.name, topic.topic_id, partitions[at:]))
+        room -= len(partitions) - at
+    return parts
+
+
+def _joined(pieces: list[TopicProduceResponse]) -> list[TopicProduceResponse]:
+    """Make one entry of the consecutive entries of a topic."""
+    topics: list[TopicProduceResponse] = []
+    for piece in pieces:
+        if topics and topics[-1].name == piece.name and topics[-1].topic_id == piece.topic_id:
+            topics[-1].partition_responses += piece.partition_responses
+        else:
+            topics.append(piece)
+    return topics
