@@ -1,7 +1,7 @@
 """Applies changes of the committed metadata to the partitions, replicas, coordinators and settings of a node.
 
-A step opens, and begins to delete, at most LOGS_A_STEP logs each. An alarm takes one more step in each turn, and the
-controller's response waits for the last. Until then a new partition is refused like one that another broker leads.
+More than LOGS_A_TURN logs are opened or deleted over several turns, and the controller's response waits for the last.
+Until then a new partition is refused like one that another broker leads.
 
 Source: Kafka's `BrokerMetadataPublisher`.
 """
@@ -26,7 +26,7 @@ from rafka.core.types import MonoNs, Now, Uuid
 if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
 
-LOGS_A_STEP = 100
+LOGS_A_TURN = 100
 
 
 @mutable(repr=False)
@@ -58,9 +58,7 @@ class MetadataPublisher:
 
     def reply(self, replies: list[Reply]) -> None:
         """Send the replies of a decision that the image has just taken, once the local logs reflect it."""
-        changes = self.image.changes
-        count = len(changes.created) + sum(len(topic.partitions) for topic in changes.deleted)
-        if count > LOGS_A_STEP and self.replicas.has_begun:
+        if self.replicas.has_begun and self._takes_turns():
             self._replies += replies
         else:
             self.out.effects += replies
@@ -68,9 +66,9 @@ class MetadataPublisher:
     def publish(self, now: Now) -> None:
         """Apply the image's changes, and clear them."""
         image, changes = self.image, self.image.changes
-        room = LOGS_A_STEP
+        takes_turns = self._takes_turns()
         for topic in changes.deleted:
-            room -= self._delete(topic.name, room, now)
+            self._delete(topic.name, now, at_once=not takes_turns)
             self.replicas.deleted(topic.topic_id)
         # Configs come before roles: a new ISR was decided under the new min.insync.replicas.
         names = list(dict.fromkeys(changes.configured))
@@ -81,7 +79,7 @@ class MetadataPublisher:
             self.partitions.configure(name, image.log_config(name))
         self._unopened += [(topic.topic_id, index) for topic, index in changes.created]
         # A replica that has moved may have files here, and then is not new any more: none may wait beyond a move.
-        created = self._open(len(self._unopened) if changes.led else LOGS_A_STEP, now)
+        created = self._open(0 if takes_turns and not changes.led else len(self._unopened), now)
         if self.member is not None:
             for topic, index in changes.led:
                 self.member.offline_replicas.learned(topic.topic_id, index)
@@ -93,10 +91,15 @@ class MetadataPublisher:
         changes.clear()
         self._end_step()
 
+    def _takes_turns(self) -> bool:
+        changes = self.image.changes
+        deleted = sum(len(topic.partitions) for topic in changes.deleted)
+        return len(self._unopened) + len(changes.created) + deleted > LOGS_A_TURN
+
     def _continue(self, now: Now) -> None:
-        for directory in list(islice(self.partitions.doomed, LOGS_A_STEP)):
+        for directory in list(islice(self.partitions.doomed, LOGS_A_TURN)):
             self.partitions.destroy(directory)
-        self.events.leadership_changed(self.replicas.follow(self._open(LOGS_A_STEP, now), now), now)
+        self.events.leadership_changed(self.replicas.follow(self._open(LOGS_A_TURN, now), now), now)
         self._end_step()
 
     def _end_step(self) -> None:
@@ -122,14 +125,11 @@ class MetadataPublisher:
                 self.coordinators.partition_created(partition, now)
         return created
 
-    def _delete(self, topic: str, room: int, now: Now) -> int:
-        """Close a topic's partitions, begin to delete the logs of the first `room`, and return their number."""
-        closed = self.partitions.close(topic)
-        for number, partition in enumerate(closed):
-            self.partitions.doomed[partition.log.directory] = partition.log
-            if number < room:
+    def _delete(self, topic: str, now: Now, *, at_once: bool) -> None:
+        for partition in self.partitions.close(topic):
+            self.partitions.doomed[partition.log.directory] = partition
+            if at_once:
                 self.partitions.destroy(partition.log.directory)
             self.replicas.forget(partition)
             self.events.deleted(partition, now)
         self.coordinators.topic_deleted(topic, now)
-        return min(room, len(closed))

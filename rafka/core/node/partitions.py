@@ -37,8 +37,8 @@ class Partitions:
     unowned: dict[File, None] = field(factory=dict)
     """Directories found at start-up that are named like logs but belong to no topic."""
     history: HistoryStore = field(factory=HistoryStore)
-    doomed: dict[File, Log] = field(factory=dict)
-    """The logs of deleted topics whose deletion has not begun, by directory."""
+    doomed: dict[File, Partition] = field(factory=dict)
+    """The closed partitions whose log's deletion has not begun, by directory."""
     _dirty: list[Partition] = field(factory=list)
     _by_name: dict[str, dict[int, Partition]] = field(factory=dict)
     _by_id: dict[Uuid, dict[int, Partition]] = field(factory=dict)
@@ -83,8 +83,8 @@ class Partitions:
         return Partition(topic, topic_id, index, log)
 
     def destroy(self, directory: File) -> None:
-        """Begin to delete a doomed log."""
-        run(self.doomed.pop(directory).destroy(), self.out)
+        """Begin to delete the log of a doomed partition."""
+        run(self.doomed.pop(directory).log.destroy(), self.out)
 
     def _put_aside(self, directory: File, topic_id: Uuid) -> None:
         """Rename an unowned directory, so that its records do not become the new topic's."""

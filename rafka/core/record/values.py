@@ -19,7 +19,8 @@ def pack_values(values: Sequence[bytes]) -> bytes:
     """Return the records with these values: without keys and headers, and with the timestamp of their batch."""
     packed = [_pack(values[:SHORT], _deltas(0, SHORT), b"")]
     if len(values) > SHORT:
-        packed.append(_pack(values[SHORT:BLOCK], _deltas(SHORT, BLOCK), b""))
+        end = min(1 << len(values).bit_length(), BLOCK)  # the whole table takes milliseconds to build
+        packed.append(_pack(values[SHORT:BLOCK], _deltas(SHORT, end), b""))
     for block in range(1, (len(values) + BLOCK - 1) // BLOCK):
         some = values[block * BLOCK : (block + 1) * BLOCK]
         packed.append(_pack(some, _beginnings(), _varint(block >> 1 ^ -(block & 1))))

@@ -30,7 +30,6 @@ _MARK = 0x5EED_0FF5_E700_0000
 _ONE_BYTE_LENGTHS = 0x7F
 """A shorter string has a compact length of one byte."""
 
-_byte = Struct(">B").unpack_from
 _short = Struct(">h").unpack_from
 _int = Struct(">i").unpack_from
 _answer_head = Struct(">ii").pack
@@ -74,18 +73,31 @@ class PrefixCache:
 
         The end of the prefix is computed from unchecked lengths. A wrong length only causes a cache miss.
         """
+        found = self._read(frame, id_length)
+        if found is None and (length := self._transactional_id_length(frame, id_length)) > 0:
+            return self._read(frame, id_length + length)
+        return found
+
+    def _transactional_id_length(self, frame: memoryview, id_length: int) -> int:
+        try:
+            if self._version < FLEXIBLE_FROM:
+                return int(_short(frame, id_length + 10)[0])
+            return frame[id_length + 11] - 1
+        except (StructError, IndexError):
+            return -1
+
+    def _read(self, frame: memoryview, ids: int) -> tuple[ProduceTemplate, memoryview] | None:
+        """Like `read`. ids: the length of the client id and the transactional id together."""
         version = self._version
         records = None
         try:
             if version < FLEXIBLE_FROM:
-                ids = id_length + max(_short(frame, id_length + 10)[0], 0)  # with the transactional id
                 end = ids + _short(frame, ids + 22)[0] + 32
                 form = self._forms.get(bytes(frame[CLIENT_ID_AT:end]))
                 if form is not None and _int(frame, end)[0] == len(frame) - end - 4:
                     records = frame[end + 4 :]
             else:
-                ids = id_length + max(_byte(frame, id_length + 11)[0] - 1, 0)
-                end = ids + (40 if version >= IDS_FROM else _byte(frame, ids + 19)[0] + 24)
+                end = ids + (40 if version >= IDS_FROM else frame[ids + 19] + 24)
                 form = self._forms.get(bytes(frame[CLIENT_ID_AT:end]))
                 if form is not None:
                     records = records_before_tags(frame, end)

@@ -24,7 +24,7 @@ from rafka.core.metadata.topics.creation import (
     PARTITIONS_MAX,
     TopicPlan,
     check_collision,
-    new_partition,
+    new_partitions,
     partition_count,
     partition_record,
     plan_topic,
@@ -239,9 +239,7 @@ def _added(more: CreatePartitionsTopic, context: ControllerContext) -> list[Part
     )
     if isinstance(placed, Refusal):
         return placed
-    return reserve_partitions(more.name, additional, context) or [
-        new_partition(have + number, replicas, context) for number, replicas in enumerate(placed)
-    ]
+    return reserve_partitions(more.name, additional, context) or new_partitions(have, placed, context)
 
 
 def _no_increase(more: CreatePartitionsTopic, have: int) -> str:

@@ -70,7 +70,7 @@ def plan_topic(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan 
         return placed
     if refusal := reserve_partitions(wanted.name, len(placed), context):
         return refusal
-    partitions = [new_partition(index, replicas, context) for index, replicas in enumerate(placed)]
+    partitions = new_partitions(0, placed, context)
     return TopicPlan(TopicImage(wanted.name, _new_topic_id(wanted.name, context), partitions), configs)
 
 
@@ -142,21 +142,31 @@ def alive_of(replicas: Sequence[int], image: Image) -> ReplicaIds:
     return tuple(r for r in replicas if r in image.brokers and image.brokers[r].is_active)
 
 
-def new_partition(index: int, replicas: ReplicaIds, context: ControllerContext) -> PartitionImage:
-    """Return a new partition. Its active replicas form the ISR, and the first of them leads."""
-    isr = alive_of(replicas, context.image)
-    assert isr, "the caller has checked that a replica is active"
-    return PartitionImage(
-        index=index,
-        replicas=replicas,
-        isr=isr,
-        removing_replicas=(),
-        adding_replicas=(),
-        leader=isr[0],
-        leader_epoch=0,
-        partition_epoch=0,
-        directories=tuple(directory_for_new(context.image.brokers.get(replica)) for replica in replicas),
-    )
+def new_partitions(
+    first: int, placed: Sequence[ReplicaIds], context: ControllerContext
+) -> list[PartitionImage]:
+    """Return new partitions, numbered from `first`. The active replicas form the ISR, and the first of them leads."""
+    image, distinct = context.image, dict.fromkeys(placed)
+    isrs = {replicas: alive_of(replicas, image) for replicas in distinct}
+    assert all(isrs.values()), "the caller has checked that a replica is active"
+    directories = {
+        replicas: tuple(directory_for_new(image.brokers.get(one)) for one in replicas)
+        for replicas in distinct
+    }
+    return [
+        PartitionImage(
+            index=index,
+            replicas=replicas,
+            isr=isrs[replicas],
+            removing_replicas=(),
+            adding_replicas=(),
+            leader=isrs[replicas][0],
+            leader_epoch=0,
+            partition_epoch=0,
+            directories=directories[replicas],
+        )
+        for index, replicas in enumerate(placed, first)
+    ]
 
 
 def partition_record(topic_id: Uuid, partition: PartitionImage) -> PartitionRecord:

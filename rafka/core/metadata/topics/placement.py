@@ -40,6 +40,8 @@ def place(count: int, replication_factor: int, image: Image, entropy: Entropy) -
             f"The target replication factor of {replication_factor} cannot be reached because only {stripes.size} "
             "broker(s) are registered or some brokers have all their log directories cordoned.",
         )
+    if stripes.size == 1:
+        return [stripes.next(1)] * count
     return [stripes.next(replication_factor) for _ in range(count)]
 
 

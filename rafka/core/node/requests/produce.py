@@ -12,8 +12,9 @@ An idempotent producer's repeat of a batch that is already there is answered lik
 committed. A request with a transactional id first passes `node/transactions/writes.py`.
 
 A `PlainProduce` takes a fast path with the same result (`try_plain`): one combined comparison, and the general path if
-that fails. Plain produces with the same turn, partition and timeout wait together as a `Cohort`. Sources: KIP-98;
-Kafka's `ReplicaManager.appendRecords` and `LogValidator`.
+that fails. A small batch in an open transaction, or for a topic that stamps or reads it, gets the general path's checks
+without its messages and steps. Plain produces with the same turn, partition and timeout wait together as a `Cohort`.
+Sources: KIP-98; Kafka's `ReplicaManager.appendRecords` and `LogValidator`.
 """
 
 from collections import Counter
