@@ -22,7 +22,8 @@ MODULES = {
     "net": "frame memory_pool peers server",
     "net/kafka": "codes fetch meter plain_produce produce request_order session",
     "net/native": (
-        "append_scanner command_reader connection cursor feed plain_append scanned_records session syntax transport"
+        "append_scanner command_reader connection cursor feed plain_append scanned_records session "
+        "shared_batches syntax transport"
     ),
     "observe": "tally",
 }

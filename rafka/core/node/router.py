@@ -109,21 +109,23 @@ class Router:
         if self.is_holding:
             self._held.append(produce)
             return
-        if produce.conn in self._on_controller_listener:
-            is_served = False
-        elif not self.stages.ordered or (
-            (topics := self.stages.cleared.get(produce.conn))
-            and (produce.head.topic or produce.head.topic_id) in topics
+        if not (
+            self.try_plain(produce, now) if self.needs_no_stage(produce) else self._try_staged(produce, now)
         ):
-            is_served = self.try_plain(produce, now)
-        else:
-            is_served = self._try_staged(produce, now)
-        if not is_served:
             self.route(requested(produce), now)
+
+    def needs_no_stage(self, produce: PlainProduce) -> bool:
+        """Return whether a plain produce may go straight to its handler."""
+        if self.is_holding or produce.conn in self._on_controller_listener:
+            return False
+        if not self.stages.ordered:
+            return True
+        topics, head = self.stages.cleared.get(produce.conn), produce.head
+        return topics is not None and (head.topic or head.topic_id) in topics
 
     def _try_staged(self, produce: PlainProduce, now: Now) -> bool:
         client = self.clients.get(produce.conn)
-        if client is None:
+        if client is None or produce.conn in self._on_controller_listener:
             return False
         for stage in self.stages.ordered:
             if not stage.allows_plain(produce, client, now):

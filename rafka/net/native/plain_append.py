@@ -1,7 +1,8 @@
 """The fast path of APPEND: from the scanner to a `PlainProduce`, and from its offset to the completions.
 
 APPENDs for one target that have arrived together share a batch, unless the topic might refuse one and not the others.
-They become commands only if the node's response is unusual.
+The last of them may share it with other connections (`shared_batches.py`). They become commands only if the node's
+response is unusual.
 
 With SEQUENCE they share one only if the log expects the first of them next, so a repeat goes alone. The log knows no
 repeat of a part of a batch, and refuses it as out of order; `AppendCommand` then finds its place.
@@ -14,9 +15,9 @@ from rafka.core.log.producers import SEQUENCES
 from rafka.net.native.append_scanner import AppendScanner, ScannedAppend
 from rafka.net.native.command_reader import CommandReader
 from rafka.net.native.connection import NativeConnection
-from rafka.net.native.scanned_records import batch_of
+from rafka.net.native.scanned_records import ScannedRecord, batch_of
+from rafka.net.native.shared_batches import SHARED_BYTES_MAX, SharedBatches, UnbatchedProduce
 
-SHARED_BYTES_MAX: Final = 16 << 10
 CUTS_MAX: Final = 8
 """How often an incomplete command is scanned. Then the reader takes it, which never begins anew."""
 _RECORD_OVERHEAD: Final = 24
@@ -30,13 +31,17 @@ class PlainAppender:
     runs: the APPENDs of each open batch, by correlation. is_waiting: for the rest of the command that `take` has left.
     """
 
-    __slots__ = ("_connection", "_cuts", "_scanner", "_time", "_time_digits", "is_waiting", "runs")
+    __slots__ = (
+        "_connection", "_cuts", "_scanner", "_shared", "_time", "_time_digits", "_unbatched", "is_waiting", "runs",
+    )  # fmt: skip
 
-    def __init__(self, connection: NativeConnection) -> None:
+    def __init__(self, connection: NativeConnection, shared: SharedBatches) -> None:
         self.runs: dict[int, list[ScannedAppend]] = {}
         self.is_waiting = False
         self._connection = connection
         self._scanner = AppendScanner(connection)
+        self._shared = shared
+        self._unbatched: UnbatchedProduce | None = None
         self._cuts = 0
         self._time, self._time_digits = 0, b"0"
 
@@ -47,6 +52,7 @@ class PlainAppender:
         append = self._next(reader) if count_max > 0 and reader.work < work_max else None
         if append is None:
             return False
+        self._stop_sharing()
         run, size = [append], _size_of(append)
         config: LogConfig | None = None
         while count_max > 1 and reader.work < work_max and (append := self._next(reader)) is not None:
@@ -59,11 +65,15 @@ class PlainAppender:
                     continue
             self._submit(run)
             run, size = [append], _size_of(append)
-        self._submit(run)
+        if run[0].sequence < 0 and size <= SHARED_BYTES_MAX and self._connection.has_plain:
+            self._share(run, size)
+        else:
+            self._submit(run)
         return True
 
     def forget(self) -> None:
-        """Note that the reader has taken a command, which may change the client's id or its partition."""
+        """Note a command from the reader, which may change the client's id or its partition, or the session's end."""
+        self._stop_sharing()
         self._scanner.target = None
         self._cuts = 0
 
@@ -71,6 +81,8 @@ class PlainAppender:
         """Complete the APPENDs of a committed batch. stamped: the broker's timestamp, or -1."""
         connection = self._connection
         connection.appends -= len(run)
+        if not connection.appends:
+            self._unbatched = None
         connection.outcomes.appended += len(run)
         for append in run:
             record, last = append.records[-1], offset + len(append.records) - 1
@@ -102,15 +114,34 @@ class PlainAppender:
         return append
 
     def _submit(self, run: list[ScannedAppend]) -> None:
-        connection, first = self._connection, run[0]
-        records = first.records if len(run) == 1 else [one for append in run for one in append.records]
-        target = first.target
+        target = run[0].target
+        batch = batch_of(_records_of(run), target.producer, target.epoch, run[0].sequence)
+        self._connection.produce(target.head, batch, self._open(run))
+
+    def _share(self, run: list[ScannedAppend], size: int) -> None:
+        produce = self._unbatched = UnbatchedProduce()
+        produce.conn, produce.correlation, produce.head = (
+            self._connection.conn,
+            self._open(run),
+            run[0].target.head,
+        )
+        produce.scanned, produce.size, produce.is_waiting = _records_of(run), size, True
+        self._shared.add(produce)
+
+    def _stop_sharing(self) -> None:
+        """Send the APPENDs that wait for other connections, before a later request can overtake them."""
+        produce, self._unbatched = self._unbatched, None
+        if produce is not None and produce.is_waiting:
+            self._connection.requests.append(produce.alone())
+
+    def _open(self, run: list[ScannedAppend]) -> int:
+        """Count the APPENDs of a produce as running, and return its correlation."""
+        connection = self._connection
         connection.appends += len(run)
         connection.commands += len(run)
         connection.last_correlation += 1
         self.runs[connection.last_correlation] = run
-        batch = batch_of(records, target.producer, target.epoch, first.sequence)
-        connection.produce(target.head, batch, connection.last_correlation)
+        return connection.last_correlation
 
     def _sharing_config(self, first: ScannedAppend) -> LogConfig | None:
         """Return the partition's settings if other APPENDs may join this one."""
@@ -145,6 +176,10 @@ def _follows(append: ScannedAppend, last: ScannedAppend) -> bool:
     return append.target is last.target and (
         append.sequence < 0 or append.sequence == (last.sequence + len(last.records)) % SEQUENCES
     )
+
+
+def _records_of(run: list[ScannedAppend]) -> list[ScannedRecord]:
+    return run[0].records if len(run) == 1 else [one for append in run for one in append.records]
 
 
 def _size_of(append: ScannedAppend) -> int:

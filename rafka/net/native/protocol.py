@@ -15,6 +15,7 @@ from rafka.net.native.connection import CommandOutcomes, NativeConnection
 from rafka.net.native.feed import Feed
 from rafka.net.native.login_gate import LoginGate
 from rafka.net.native.session import NativeSession
+from rafka.net.native.shared_batches import SharedBatches
 from rafka.net.native.topic_journal import TopicJournal
 from rafka.net.native.transport import NativeTransport
 from rafka.net.native.websocket import WebSocket
@@ -32,6 +33,7 @@ class NativeProtocol:
     kafka: KafkaProtocol
     journal: TopicJournal
     members: dict[tuple[str, str], NativeCommand]
+    shared: SharedBatches
     origins: tuple[str, ...] | None
     warnings: ClientWarnings = field(factory=ClientWarnings)
     outcomes: CommandOutcomes = field(factory=CommandOutcomes)
@@ -46,7 +48,7 @@ class NativeProtocol:
         context = CommandContext(
             connection, transport, Feed(connection), self.journal, self.members, self._gate(connection)
         )
-        return NativeSession(context, reader)
+        return NativeSession(context, reader, self.shared)
 
     def tick(self, now: MonoNs) -> None:
         """Do nothing: the sessions use the node's alarms."""
@@ -68,10 +70,11 @@ def native_protocols(node: "Node", kafka: KafkaProtocol) -> dict[str, NativeProt
     given, journal = node.settings.given, TopicJournal()
     node.publisher.observers.append(journal.observe)
     members: dict[tuple[str, str], NativeCommand] = {}
+    shared = SharedBatches(node)
     origins = tuple(entries(given.get(WEBSOCKET_ORIGINS, "").lower()))
     return {
         name: NativeProtocol(
-            name, node, kafka, journal, members, origins if kind == WEBSOCKET_LISTENERS else None
+            name, node, kafka, journal, members, shared, origins if kind == WEBSOCKET_LISTENERS else None
         )
         for name, kind in native_listeners(given).items()
     }

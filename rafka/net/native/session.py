@@ -23,6 +23,7 @@ from rafka.net.native.commands.command import CommandContext, NativeCommand
 from rafka.net.native.commands.table import BEFORE_LOGIN, COMMANDS
 from rafka.net.native.login_gate import EARLY_COMMANDS_MAX
 from rafka.net.native.plain_append import PlainAppender
+from rafka.net.native.shared_batches import SharedBatches
 from rafka.net.native.syntax import TAG, Item, sentence
 from rafka.net.session import ClientRequest
 
@@ -35,7 +36,7 @@ _is_tag: Final = re.compile(TAG.decode(), re.ASCII).fullmatch
 class NativeSession:
     """The `Session` of a native listener, and its own `Admission`."""
 
-    def __init__(self, context: CommandContext, reader: CommandReader) -> None:
+    def __init__(self, context: CommandContext, reader: CommandReader, shared: SharedBatches) -> None:
         self.now = MonoNs(0)
         self.frames = reader
         self.admission = self
@@ -43,7 +44,7 @@ class NativeSession:
         self._context = context
         self._connection = connection = context.connection
         self._transport = context.transport
-        self._appender = PlainAppender(connection)
+        self._appender = PlainAppender(connection, shared)
         self._next: ParsedCommand | None = None
         self._has_given_back = False
         greeting = (
@@ -118,6 +119,7 @@ class NativeSession:
         """End all commands, and return the requests by which they leave their groups."""
         connection = self._connection
         connection.has_ended = True
+        self._appender.forget()
         for owner in [*connection.standing.values(), *(owner for owner, _ in connection.waiting.values())]:
             if isinstance(owner, NativeCommand) and not owner.is_done:
                 owner.complete("NO [CLOSED]")

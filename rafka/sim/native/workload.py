@@ -18,6 +18,7 @@ from rafka.sim.native.sparse import readers as sparse_readers
 from rafka.sim.native.sparse import writers as sparse_writers
 from rafka.sim.native.sparse.oracle import COMPACTED, WHOLE, SparseOracle
 from rafka.sim.native.stranger import NativeStranger
+from rafka.sim.native.typist import NativeTypist
 from rafka.sim.native.writers import RACE, NativeAppender, race
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.world import World
@@ -104,6 +105,8 @@ class NativeWorkload:
         transact = partial(sparse_writers.transact, self._shared, self._sparse)
         for name in (f"native-transactor-{number}" for number in range(count)):
             factories[name] = partial(self._transactors.start, name, transact, 900)
+        for name in (f"native-typist-{number}" for number in range(2 * count)):
+            factories[name] = partial(self._start_typist, name)
         return factories
 
     def drain(self) -> None:
@@ -126,6 +129,12 @@ class NativeWorkload:
         stranger = NativeStranger(own, self._world, self._shared, self._chance.fork(own))
         self._world.join(stranger.client)
         return stranger.client
+
+    def _start_typist(self, name: str) -> SimClient:
+        own = self._next_name(name)
+        typist = NativeTypist(own, self._world, self._shared, self._oracle, self._chance.fork(own))
+        self._world.join(typist.client)
+        return typist.client
 
     def _next_name(self, name: str) -> str:
         self._incarnations[name] += 1

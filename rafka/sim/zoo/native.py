@@ -2,7 +2,10 @@
 
 from typing import Any
 
+from rafka.core.node.requests.produce import ProduceHandler
+from rafka.core.plain_produce import PlainProduce
 from rafka.core.share.acknowledgements import ACCEPT, RELEASE
+from rafka.core.types import Now
 from rafka.native.machine.appends import PartitionAppends
 from rafka.native.machine.consumer import GroupConsumer
 from rafka.native.machine.inbox import RecordInbox
@@ -145,3 +148,14 @@ def _never_expires(plant: Plant) -> None:
             original(gate, why, response)
 
     plant.patch(LoginGate, "_shut", shut)
+
+
+@bug("N11", "KIP-98", "all clients of a shared batch are told its first offset", "LO2")
+def _shares_one_offset(plant: Plant) -> None:
+    def try_shared(original: Any, handler: ProduceHandler, produces: list[PlainProduce], now: Now) -> Any:
+        plant.hit()
+        for produce in produces:
+            produce.base_offset = 0
+        return original(handler, produces, now)
+
+    plant.patch(ProduceHandler, "try_shared", try_shared)

@@ -17,7 +17,7 @@ Kafka's `ReplicaManager.appendRecords` and `LogValidator`.
 """
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from rafka.core.api.produce_request import ProduceRequest
@@ -205,6 +205,19 @@ class ProduceHandler:
             and partition.append_refusal(acks=head.acks, now=now) is None
             and self._take(partition, one, now)
         )
+
+    def try_shared(self, produces: Sequence[PlainProduce], now: Now) -> bool:
+        """Like `try_plain`, for produces that have one batch together. base_offset: of each, within that batch."""
+        first, queues = produces[0], self.backlog.queues
+        if (queues and any(one.conn in queues for one in produces)) or not self.try_plain(first, now):
+            return False
+        partition = self.partitions.find(first.head.topic, first.head.index)
+        assert partition is not None
+        members = self._cohorts[partition].members
+        for one in produces[1:]:
+            one.base_offset += first.base_offset
+            members.append(one)
+        return True
 
     def _take(self, partition: Partition, one: PlainProduce, now: Now) -> bool:
         """Append the batch of a plain produce; False, and nothing is done, if it needs a second look.

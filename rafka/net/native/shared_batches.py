@@ -1,0 +1,87 @@
+"""Lets the APPENDs that different connections send in one turn share a batch.
+
+A lone record of 100 bytes costs the log a header of 61, and the broker more work for the batch than for the record. So
+a connection's last APPENDs without SEQUENCE wait until the turn's input is read, and no longer. Each remains a produce
+of its own client. If the node does not take the shared batch at once, each gets a batch and a verdict of its own.
+"""
+
+from typing import TYPE_CHECKING, Final
+
+from rafka.core.plain_produce import PlainProduce
+from rafka.core.types import MonoNs, Now
+from rafka.net.native.scanned_records import ScannedRecord, batch_of
+
+if TYPE_CHECKING:
+    from rafka.core.node.node import Node
+
+SHARED_BYTES_MAX: Final = 16 << 10
+
+
+class UnbatchedProduce(PlainProduce):
+    """A produce that has no `records` yet. size: at least that of `scanned` in a batch."""
+
+    __slots__ = ("is_waiting", "scanned", "size")
+
+    is_waiting: bool
+    scanned: list[ScannedRecord]
+    size: int
+
+    def alone(self) -> PlainProduce:
+        """Stop waiting, and return it with a batch of its own."""
+        self.is_waiting = False
+        self.records = memoryview(batch_of(self.scanned, -1, -1, -1))
+        return self
+
+
+class SharedBatches:
+    """The produces that wait for the end of this turn's input, from all native listeners."""
+
+    __slots__ = ("_node", "_waiting")
+
+    def __init__(self, node: "Node") -> None:
+        self._node = node
+        self._waiting: dict[tuple[str, int], list[UnbatchedProduce]] = {}
+
+    def add(self, produce: UnbatchedProduce) -> None:
+        """Hand a produce to the node in this turn's tick."""
+        if not self._waiting:
+            self._node.out.alarms.set(self._submit_all, MonoNs(0))
+        key = produce.head.topic, produce.head.index
+        produces = self._waiting.get(key)
+        if produces is None:
+            self._waiting[key] = [produce]
+        else:
+            produces.append(produce)
+
+    def _submit_all(self, now: Now) -> None:
+        waiting, self._waiting = self._waiting, {}
+        if self._node.shutdown.has_begun:
+            return
+        router = self._node.router
+        for produces in waiting.values():
+            sharing: list[UnbatchedProduce] = []
+            size = 0
+            for produce in produces:
+                if not produce.is_waiting:
+                    continue
+                if not router.needs_no_stage(produce):
+                    router.route_plain(produce.alone(), now)
+                    continue
+                if size + produce.size > SHARED_BYTES_MAX:
+                    self._submit(sharing, now)
+                    sharing, size = [], 0
+                sharing.append(produce)
+                size += produce.size
+            self._submit(sharing, now)
+
+    def _submit(self, sharing: list[UnbatchedProduce], now: Now) -> None:
+        if len(sharing) > 1:
+            batch = memoryview(batch_of([one for produce in sharing for one in produce.scanned], -1, -1, -1))
+            before = 0
+            for produce in sharing:
+                produce.is_waiting, produce.records, produce.base_offset = False, batch, before
+                before += len(produce.scanned)
+            if self._node.produces.try_shared(sharing, now):
+                return
+        for produce in sharing:
+            self._node.router.route_plain(produce.alone(), now)
