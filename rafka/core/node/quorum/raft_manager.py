@@ -15,6 +15,7 @@ Source: KIP-595, 630, 853; Kafka's `KafkaRaftClient`, `QuorumController`, `Metad
 from collections.abc import Callable
 from typing import Any, Final
 
+from rafka.core.api_rules import API_KEYS
 from rafka.core.config import LogConfig
 from rafka.core.effects import Reply
 from rafka.core.errors import CorruptRecord, ErrorCode, LocalProtocolError
@@ -49,6 +50,7 @@ from rafka.core.types import ConnId, MonoNs, Now, Token
 
 MS: Final = 1_000_000
 SNAPSHOT_RETRY_NS: Final = 60_000 * MS
+_FOR_LEADERS: Final = (API_KEYS["Fetch"], API_KEYS["FetchSnapshot"], API_KEYS["UpdateRaftVoter"])
 
 
 class RaftManager:
@@ -505,7 +507,7 @@ class RaftManager:
     def _fail_not_leader(self, correlation: int) -> None:
         """Fail a waiting request that only a leader can answer, because Raft has dropped it."""
         event = self._requests[correlation]
-        if event.api_key in (1, 59, 82):
+        if event.api_key in _FOR_LEADERS:
             from rafka.core.raft.wire import requests, responses
 
             asked = requests.request_in(event.body, self._local_replica(), correlation)  # type: ignore[arg-type]

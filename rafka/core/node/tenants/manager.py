@@ -72,7 +72,7 @@ class TenantManager:
         self._out.alarms.set(self._tick, MonoNs(now.mono + TICK_NS))
         if any(account.has_cluster_limit for account in self.meter.accounts.values()):
             self.meter.measure()
-            self.meter.poll()
+            self.meter.ask_brokers()
         if not self._router.is_holding:
             self._orphans.tick(now)
             self._writer.tick(now)

@@ -93,7 +93,7 @@ class UsageMeter:
             self.accounts[prefix].held = usage
             self.accounts[prefix].new_groups.clear()
 
-    def poll(self) -> None:
+    def ask_brokers(self) -> None:
         """Ask the other brokers for their usage. That of a fenced one has moved to the new leaders."""
         image = self.coordinators.image
         limited = [account for account in self.accounts.values() if account.has_cluster_limit]
