@@ -18,7 +18,7 @@ Sources: KIP-98; Kafka's `ReplicaManager.appendRecords` and `LogValidator`.
 """
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from rafka.core.api.produce_request import ProduceRequest
@@ -208,6 +208,20 @@ class ProduceHandler:
         if head.transactional_id is None and stores_unread(partition.log.config):
             return self._take(partition, one, now)
         return len(one.records) <= SMALL_BYTES and self._take_checked(partition, one, now)
+
+    def try_shared(self, produces: Sequence[PlainProduce], now: Now) -> bool:
+        """Like `try_plain`, for produces that have one batch together. base_offset: of each, within that batch."""
+        first, queues = produces[0], self.backlog.queues
+        if (queues and any(one.conn in queues for one in produces)) or not self.try_plain(first, now):
+            return False
+        partition = self.partitions.find(first.head.topic, first.head.index)
+        assert partition is not None
+        members = self._cohorts[partition].members
+        for one in produces[1:]:
+            one.base_offset += first.base_offset
+            one.log_start_offset, one.log_append_time_ms = first.log_start_offset, first.log_append_time_ms
+            members.append(one)
+        return True
 
     def _take(self, partition: Partition, one: PlainProduce, now: Now) -> bool:
         """Append the batch of a plain produce; False, and nothing is done, if it needs a second look.
