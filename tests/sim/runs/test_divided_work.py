@@ -1,0 +1,48 @@
+"""Seeds in which a broker divides work over turns from two partitions on. The workloads never reach the real limits."""
+
+from collections import Counter
+
+import pytest
+
+from rafka.core.node import metadata_publisher
+from rafka.core.node.requests import controller
+from rafka.core.node.validation import backlog, division
+from rafka.sim.profile import profile_of, with_nodes
+from rafka.sim.run import run
+
+STEPS = {
+    "divide": division.DividedProduces,
+    "_continue": metadata_publisher.MetadataPublisher,
+    "give_way": controller._ProposedDecision,
+}
+
+
+@pytest.fixture
+def steps(monkeypatch):
+    """Lower the limits, and count the steps that they cause."""
+    monkeypatch.setattr(metadata_publisher, "LOGS_A_TURN", 1)
+    monkeypatch.setattr(controller, "RECORDS_AT_ONCE", 1)
+    monkeypatch.setattr(division, "PART_PARTITIONS", 1)
+    monkeypatch.setattr(backlog, "PART_PARTITIONS", 1)
+    counts = Counter()
+
+    def counted(name, original):
+        def step(*arguments):
+            counts[name] += 1
+            return original(*arguments)
+
+        return step
+
+    for name, owner in STEPS.items():
+        monkeypatch.setattr(owner, name, counted(name, getattr(owner, name)))
+    return counts
+
+
+@pytest.mark.pure
+@pytest.mark.parametrize(
+    ("profile", "nodes", "seeds"), [("default", 1, 12), ("default", 3, 3), ("pipeline", 1, 3)]
+)
+def test_divided_work_keeps_every_promise_under_faults(steps, profile, nodes, seeds):
+    chosen = with_nodes(profile_of(profile), nodes)
+    assert [run(seed, chosen, time_ms=1500).violation for seed in range(1, seeds + 1)] == [""] * seeds
+    assert steps.keys() == STEPS.keys()
