@@ -1,7 +1,8 @@
 """Applies changes of the committed metadata to the partitions, replicas, coordinators and settings of a node.
 
 More than LOGS_A_TURN logs are opened or deleted over several turns, and the controller's response waits for the last.
-Until then a new partition is refused like one that another broker leads.
+Until then a new partition is read like one that another broker leads. A write to one opens all logs at once:
+after a refusal, a producer's second batch could be stored before its first.
 
 Source: Kafka's `BrokerMetadataPublisher`.
 """
@@ -11,6 +12,7 @@ from collections.abc import Callable
 from itertools import islice
 from typing import TYPE_CHECKING
 
+from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.effects import Reply
 from rafka.core.machine import Outbox
 from rafka.core.metadata.image import Image, TopicImage
@@ -20,6 +22,7 @@ from rafka.core.node.partition_events import PartitionEvents
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.receipts.routes import ReceiptRoutes
 from rafka.core.node.replicas.manager import ReplicaManager
+from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now, Uuid
 
@@ -42,11 +45,13 @@ class MetadataPublisher:
     dynamic: DynamicConfig
     receipts: ReceiptRoutes
     member: "ClusterMembership | None"
+    produces: ProduceHandler
     observers: list[Callable[[Image], None]] = field(factory=list)
     """Called when the image is first applied, and with each later `image.changes`."""
     _unopened: deque[tuple[Uuid, int]] = field(factory=deque)
     """The new partitions that wait for their turn."""
     _replies: list[Reply] = field(factory=list)
+    _has_ended: bool = False
 
     def begin(self, now: Now) -> None:
         """Apply the whole image, once start-up has opened the logs."""
@@ -91,18 +96,39 @@ class MetadataPublisher:
         changes.clear()
         self._end_step()
 
+    def end(self, now: Now) -> None:
+        """Open and delete all logs at once from now on: the node is about to stop."""
+        self._has_ended = True
+        if self._unopened or self.partitions.doomed:
+            self.out.alarms.clear(self._continue)
+            self._step(len(self._unopened) + len(self.partitions.doomed), now)
+
     def _takes_turns(self) -> bool:
         changes = self.image.changes
         deleted = sum(len(topic.partitions) for topic in changes.deleted)
-        return len(self._unopened) + len(changes.created) + deleted > LOGS_A_TURN
+        return not self._has_ended and len(self._unopened) + len(changes.created) + deleted > LOGS_A_TURN
 
     def _continue(self, now: Now) -> None:
-        for directory in list(islice(self.partitions.doomed, LOGS_A_TURN)):
+        self._step(LOGS_A_TURN, now)
+
+    def _open_for(self, request: ProduceRequest, now: Now) -> None:
+        for named in request.topic_data:
+            topic = self.image.topic(named.name) or self.image.topic_by_id(named.topic_id)
+            if topic is None:
+                continue
+            if any(self.partitions.find(topic.name, one.index) is None for one in named.partition_data):
+                self._step(len(self._unopened), now)
+                return
+
+    def _step(self, count: int, now: Now) -> None:
+        """Delete some logs, and open as many."""
+        for directory in list(islice(self.partitions.doomed, count)):
             self.partitions.destroy(directory)
-        self.events.leadership_changed(self.replicas.follow(self._open(LOGS_A_TURN, now), now), now)
+        self.events.leadership_changed(self.replicas.follow(self._open(count, now), now), now)
         self._end_step()
 
     def _end_step(self) -> None:
+        self.produces.open_logs = self._open_for if self._unopened else None
         if self._unopened or self.partitions.doomed:
             self.out.alarms.set(self._continue, MonoNs(0))
         else:

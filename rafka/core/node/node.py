@@ -173,7 +173,16 @@ class Node:
         dynamic = DynamicConfig(settings, self.startup, self.log_manager, self.replicas, member)
         receipts, replicas = self.receipts, self.replicas
         self.publisher = MetadataPublisher(
-            out, self.image, partitions, replicas, self.coordinators, events, dynamic, receipts, member
+            out,
+            self.image,
+            partitions,
+            replicas,
+            self.coordinators,
+            events,
+            dynamic,
+            receipts,
+            member,
+            self.produces,
         )
         self.control.reply = self.publisher.reply
         self.log_events = LogEvents(
@@ -340,7 +349,9 @@ class Node:
         self._end(now)
 
     def _end(self, now: Now) -> None:
-        self.produces.backlog.clear()
+        self.produces.end(now)
+        self.control.propose_deferred(now)
+        self.publisher.end(now)
         if self.events.shares is not None:
             self.events.shares.close(now)
         self.log_manager.end()

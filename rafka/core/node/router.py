@@ -12,7 +12,7 @@ from rafka.core.api_rules import EARLY, RULES, ApiRule, Family
 from rafka.core.client_identity import ANONYMOUS, FORWARDED_CLIENT, ClientIdentity
 from rafka.core.events import Requested
 from rafka.core.node.quorum.config import is_replica_fetch
-from rafka.core.node.requests.produce import requested
+from rafka.core.node.requests.produce_messages import requested
 from rafka.core.node.security.stages import RequestStages
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.types import ConnId, Now

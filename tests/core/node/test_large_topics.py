@@ -4,10 +4,11 @@ import pytest
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest
+from rafka.core.events import Terminated
 from rafka.core.node import metadata_publisher
 from rafka.core.node.requests import controller
 from tests.core.node.brokers import Cluster
-from tests.core.node.requests.test_produce import batch, send
+from tests.core.node.requests.test_produce import batch, only, producing, send
 from tests.core.node.world import World
 
 pytestmark = pytest.mark.pure
@@ -103,6 +104,38 @@ def test_a_start_removes_the_logs_whose_deletion_had_not_begun():
         turn(world)
     world.restart()
     assert not logs_of(world)
+
+
+def test_a_producer_that_comes_early_keeps_its_order():
+    world = World()
+    creator, producer = world.connect(), world.connect()
+    creator.send(CREATION)
+    while world.node.image.topic("t") is None:
+        turn(world)
+    for sequence in range(2):
+        records = batch(b"v", producer_id=7, producer_epoch=0, base_sequence=sequence)
+        producer.send(producing("t", records, index=COUNT - 1), 9)
+        world.run()
+    assert [(only(one).error_code, only(one).base_offset) for one in producer.answers().values()] == [
+        (0, 0),
+        (0, 1),
+    ]
+    assert creator.answers()[1].topics[0].error_code == 0
+
+
+@pytest.mark.parametrize("turns", range(6))
+def test_a_shutdown_answers_the_creator_first(turns):
+    world = World()
+    creator = world.connect()
+    creator.send(CREATION)
+    for _ in range(turns):
+        turn(world)
+    world.server.handle(Terminated("SIGTERM"), world.now)
+    while world.stopped is None:
+        turn(world)
+    assert creator.answers()[1].topics[0].error_code == 0
+    world.restart()
+    assert len(world.node.partitions) == COUNT
 
 
 def test_every_replica_of_a_cluster_gets_its_role():

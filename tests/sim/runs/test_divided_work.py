@@ -13,7 +13,7 @@ from rafka.sim.run import run
 STEPS = {
     "divide": division.DividedProduces,
     "_continue": metadata_publisher.MetadataPublisher,
-    "give_way": controller._ProposedDecision,
+    "_give_way": controller.ControllerRuntime,
 }
 
 

@@ -44,14 +44,6 @@ class _ProposedDecision:
         self._control = control
         self.decision = decision
 
-    def give_way(self, _now: Now) -> None:
-        """Propose in the next turn. This alarm may ring in the turn of the decision, and a second one cannot."""
-        self._control.out.alarms.set(self.propose, MonoNs(0))
-
-    def propose(self, now: Now) -> None:
-        """Encode and append the records."""
-        self._control.quorum.propose(self.decision.records, self, now)
-
     def committed(self, now: Now) -> None:
         """Send the replies."""
         self._control.committed(self.decision, now)
@@ -76,6 +68,8 @@ class ControllerRuntime:
     reply: Callable[[list[Reply]], None] | None = None
     """Sends the replies of a committed decision, once the node has applied it. None: they leave at once."""
     _is_deciding: bool = False
+    _deferred: _ProposedDecision | None = None
+    """A large decision that waits for the next turn."""
     _line: deque[tuple[Requested, ClientIdentity]] = field(factory=deque)
     _boot: Decision[Message] | None = None
     """The start-up records, until they are committed or lost."""
@@ -236,9 +230,20 @@ class ControllerRuntime:
         self._is_deciding = True
         proposed = _ProposedDecision(self, decision)
         if len(decision.records) > RECORDS_AT_ONCE:
-            self.out.alarms.set(proposed.give_way, MonoNs(0))
+            self._deferred = proposed
+            self.out.alarms.set(self._give_way, MonoNs(0))
         else:
-            proposed.propose(now)
+            self.quorum.propose(decision.records, proposed, now)
+
+    def _give_way(self, _now: Now) -> None:
+        """Propose in the next turn. This alarm may ring in the turn of the decision, and a second one cannot."""
+        self.out.alarms.set(self.propose_deferred, MonoNs(0))
+
+    def propose_deferred(self, now: Now) -> None:
+        """Encode and append the records of a large decision, if one waits."""
+        proposed, self._deferred = self._deferred, None
+        if proposed is not None:
+            self.quorum.propose(proposed.decision.records, proposed, now)
 
     def _arm(self, now: Now) -> None:
         """Set the controller's alarm, if there are other brokers to watch. A full disk delays it by PAUSE_NS."""

@@ -41,16 +41,13 @@ from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
 from rafka.core.node.requests.produce_messages import (
     accepted,
-    partition_data,
-    produce_request,
     produce_response,
-    topic_data,
     topic_results,
 )
 from rafka.core.node.validation.acceptance import accept, stores_unread, timed
 from rafka.core.node.validation.backlog import Backlog
 from rafka.core.node.validation.validator import IDS_FROM, SMALL_BYTES, Validated, Validator
-from rafka.core.plain_produce import PLAIN_FROM, PRODUCE, Acknowledge, PlainProduce
+from rafka.core.plain_produce import Acknowledge, PlainProduce
 from rafka.core.record.batch import (
     CRC_STARTS,
     HEADER_BYTES,
@@ -179,6 +176,8 @@ class ProduceHandler:
     """Verifies the transaction of a request, and then calls `serve`."""
     is_verified: Callable[[str, Partition, Header], bool] | None = None
     """Whether a transactional batch needs no coordinator. None before the first transaction."""
+    open_logs: Callable[[ProduceRequest, Now], None] | None = None
+    """Opens the logs that a request is about to need. None unless some wait for their turn."""
     backlog: Backlog = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -340,6 +339,9 @@ class ProduceHandler:
 
     def handle(self, event: Requested, _client: ClientIdentity, now: Now) -> None:
         """Validate a request and append its batches: at once, or in `resume` if validation takes long."""
+        if self.open_logs is not None:
+            assert isinstance(event.body, ProduceRequest)
+            self.open_logs(event.body, now)
         validated = self.backlog.submit(event, now)
         if validated is not None:
             self._admit(event, validated, now)
@@ -348,6 +350,11 @@ class ProduceHandler:
         """Continue with the requests whose validation began in an earlier turn."""
         for event, validated in self.backlog.resume(now):
             self._admit(event, self.still_allowed(event, validated, now), now)
+
+    def end(self, now: Now) -> None:
+        """Drop the backlog. A divided request may be stored in part, so its response says which batches are not."""
+        for part, refusals in self.backlog.clear():
+            self.serve(part, refusals, now)
 
     def still_allowed(self, event: Requested, validated: list[Validated], now: Now) -> list[Validated]:
         """Reject the batches whose right was withdrawn while their request waited."""
@@ -583,12 +590,3 @@ _WITH_LOG_START = (
     ErrorCode.REQUEST_TIMED_OUT,
 )
 """The errors whose response includes the log start offset."""
-
-
-def requested(one: PlainProduce) -> Requested:
-    """Convert a plain produce into a general request."""
-    head = one.head
-    assert head.api_version >= PLAIN_FROM
-    topic = topic_data(head.topic, head.topic_id, [partition_data(head.index, one.records)])
-    body = produce_request(head.transactional_id, head.acks, head.timeout_ms, [topic])
-    return Requested(one.conn, one.correlation, PRODUCE, head.api_version, head.client_id, body)

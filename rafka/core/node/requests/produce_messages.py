@@ -7,6 +7,8 @@ from rafka.core.api.produce_response import (
     ProduceResponse,
     TopicProduceResponse,
 )
+from rafka.core.events import Requested
+from rafka.core.plain_produce import PLAIN_FROM, PRODUCE, PlainProduce
 from rafka.core.types import Buffer, Uuid
 
 _NO_LEADER = LeaderIdAndEpoch()
@@ -69,3 +71,12 @@ def produce_response(topics: list[TopicProduceResponse]) -> ProduceResponse:
     response.throttle_time_ms = 0
     response.node_endpoints = []
     return response
+
+
+def requested(one: PlainProduce) -> Requested:
+    """Convert a plain produce into a general request."""
+    head = one.head
+    assert head.api_version >= PLAIN_FROM
+    topic = topic_data(head.topic, head.topic_id, [partition_data(head.index, one.records)])
+    body = produce_request(head.transactional_id, head.acks, head.timeout_ms, [topic])
+    return Requested(one.conn, one.correlation, PRODUCE, head.api_version, head.client_id, body)

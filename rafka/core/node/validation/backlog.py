@@ -13,12 +13,14 @@ from collections.abc import Iterator
 from itertools import islice
 
 from rafka.core.api.produce_request import ProduceRequest
+from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.machine import Alarm, Alarms
 from rafka.core.node.validation.division import PART_PARTITIONS, DividedProduces, is_wide
 from rafka.core.node.validation.validator import Validated, Validator
 from rafka.core.record.batch import Batch
 from rafka.core.record.stream import TURN_NS, WAIT, CpuSteps
+from rafka.core.record.validate import BatchRejection
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now
@@ -59,10 +61,10 @@ class Backlog:
     def submit(self, event: Requested, now: Now) -> list[Validated] | None:
         """Validate a request. None: `resume` returns the result in a later turn."""
         assert isinstance(event.body, ProduceRequest)
-        if is_wide(event.body):
-            self.queues.setdefault(event.conn, _Queue(deque(), None, [])).requests += self.divided.divide(
-                event
-            )
+        # Nobody repeats a request with acks=0, and only CLOSED_MAX queues outlast their connections.
+        if is_wide(event.body) and (event.body.acks or len(self.queues) < CLOSED_MAX):
+            queue = self.queues.setdefault(event.conn, _Queue(deque(), None, []))
+            queue.requests += self.divided.divide(event)
             self._schedule()
             return None
         if event.conn in self.queues:
@@ -133,10 +135,13 @@ class Backlog:
         has_room = len(kept) <= CLOSED_MAX and size_bytes <= CLOSED_BYTES_MAX
         return has_room and any(body.acks == 0 for body in queue.bodies())
 
-    def clear(self) -> None:
-        """Drop all requests: the broker is shutting down."""
+    def clear(self) -> list[tuple[Requested, list[Validated]]]:
+        """Drop all requests for a shutdown. Return the parts of divided ones, with a refusal for each batch."""
+        parts = [one for queue in self.queues.values() for one in queue.requests if self.divided.has(one)]
         self.queues.clear()
         self.waiting.clear()
+        refusal: Validated = None, None, BatchRejection(ErrorCode.NOT_LEADER_OR_FOLLOWER, "")
+        return [(part, [refusal] * PART_PARTITIONS) for part in parts]
 
     def _runnable(self) -> int:
         return len(self.queues) - len(self.waiting)

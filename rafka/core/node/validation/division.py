@@ -44,6 +44,10 @@ class DividedProduces:
         conn, key, version = event.conn, event.api_key, event.api_version
         return [Requested(conn, event.correlation, key, version, event.client_id, body) for body in bodies]
 
+    def has(self, event: Requested) -> bool:
+        """Return whether a request is a part of one that still needs its response."""
+        return self._find(event.conn, event.correlation) is not None
+
     def response_for(self, event: Requested) -> ProduceResponse:
         """Return the response to which a request or a part adds its topics."""
         whole = self._find(event.conn, event.correlation)

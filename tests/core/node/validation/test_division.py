@@ -7,6 +7,8 @@ from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.errors import ErrorCode
+from rafka.core.events import Disconnected, Terminated
+from rafka.core.node.validation.backlog import CLOSED_MAX
 from rafka.core.node.validation.division import PART_PARTITIONS
 from tests.core.node.requests.test_produce import batch, only, producing
 from tests.core.node.world import World
@@ -117,3 +119,23 @@ def test_every_part_of_a_transaction_is_verified(world):
         assert [(one.index, one.error_code) for one in answered.partition_responses] == [
             (one.index, code) for one in data
         ]
+
+
+def test_a_shutdown_says_which_batches_are_not_stored(world):
+    client = world.connect()
+    client.send(wide(topic("t", WIDTH)), 9)
+    world.server.tick(world.now)
+    world.server.handle(Terminated("SIGTERM"), world.now)
+    world.run()
+    codes = [one.error_code for one in client.answers()[1].responses[0].partition_responses]
+    assert codes == [0] * PART_PARTITIONS + [ErrorCode.NOT_LEADER_OR_FOLLOWER] * (WIDTH - PART_PARTITIONS)
+    assert (world.stopped, sum(ends(world))) == (0, PART_PARTITIONS)
+
+
+def test_no_request_with_acks_0_is_lost_when_many_clients_leave_at_once(world):
+    request = wide(topic("t", PART_PARTITIONS + 1), acks=0)
+    for client in [world.connect() for _ in range(CLOSED_MAX + 1)]:
+        client.send(request, 9)
+        world.server.handle(Disconnected(client.conn, "closed"), world.now)
+    world.run()
+    assert sum(ends(world)) == (CLOSED_MAX + 1) * (PART_PARTITIONS + 1)
