@@ -12,7 +12,8 @@ import sys
 from pathlib import Path
 
 from rafka.testing.ports import steady_port
-from tests.cli.process import ENVIRONMENT, PATIENCE_S, rafka, until
+from tests.cli.command import in_process
+from tests.cli.process import ENVIRONMENT, PATIENCE_S, until
 
 
 class Member:
@@ -43,7 +44,7 @@ class Member:
 
     def format(self, *words):
         """Prepare its directory."""
-        done = rafka("format", "--config", self.config, "--data-dir", self.data, *words)
+        done = in_process("format", "--config", self.config, "--data-dir", self.data, *words)
         assert done.returncode == 0, done.stderr
 
     def start(self, *words):

@@ -14,11 +14,12 @@ ENVIRONMENT = os.environ | {"PYTHONPATH": str(ROOT), "XDG_CONFIG_HOME": "/nonexi
 
 
 def until(condition, what):
-    """Ask again until the answer is true; the answer."""
-    deadline = time.monotonic() + PATIENCE_S
+    """Ask again until the answer is true; the answer. The longer it takes, the less often it asks."""
+    began = time.monotonic()
     while not (answer := condition()):
-        assert time.monotonic() < deadline, f"not within {PATIENCE_S} s: {what}"
-        time.sleep(0.01)
+        waited_s = time.monotonic() - began
+        assert waited_s < PATIENCE_S, f"not within {PATIENCE_S} s: {what}"
+        time.sleep(min(0.01 + waited_s / 10, 0.1))
     return answer
 
 

@@ -11,6 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.cli.command import in_process
 from tests.cli.process import ENVIRONMENT, PATIENCE_S, Background, rafka, running, until
 
 
@@ -34,9 +35,9 @@ def topic(request, broker):
     return name
 
 
-def ask(broker, *words, code=0, **how):
+def ask(broker, *words, code=0, run=in_process, **how):
     """Run a command on the broker; what it printed."""
-    ended = rafka(*words, "--bootstrap", broker.bootstrap, **how)
+    ended = run(*words, "--bootstrap", broker.bootstrap, **how)
     assert ended.returncode == code, ended.stderr
     return ended.stdout if code == 0 else ended.stderr
 
@@ -95,9 +96,10 @@ def test_the_settings_of_a_topic(broker, topic):
 @pytest.mark.parametrize("codec", ["none", "gzip", "snappy", "lz4", "zstd"])
 def test_lines_come_back_as_they_were_sent(broker, topic, codec):
     lines = b"".join(b"%d\xff line\n" % n for n in range(2000))
-    sent = ask(broker, "produce", topic, "--compression", codec, input=lines, text=False)
+    piped = {"run": rafka, "text": False}
+    sent = ask(broker, "produce", topic, "--compression", codec, input=lines, **piped)
     assert sent == f"sent 2000 record(s) to {topic}\n".encode()
-    assert ask(broker, "consume", topic, "--from-beginning", "--to-end", text=False) == lines
+    assert ask(broker, "consume", topic, "--from-beginning", "--to-end", **piped) == lines
 
 
 def test_a_record_is_shown_with_all_that_it_has(broker, topic):
@@ -171,7 +173,7 @@ def test_a_slow_pipe_is_sent_line_by_line(broker, topic):
 
 @pytest.mark.parametrize("words", [[], ["--json"], ["--group", "g-pipe"]])
 def test_a_reader_that_goes_away_ends_it_quietly(broker, topic, words):
-    ask(broker, "produce", topic, input="x" * 100 + "\n", text=True)
+    ask(broker, "produce", topic, input="x" * 100 + "\n")
     with Background(broker, "consume", topic, "--from-beginning", *words) as consumer:
         consumer.stdout.readline()
         consumer.stdout.close()
@@ -189,7 +191,7 @@ def test_a_member_that_is_told_to_end_commits_what_it_printed(broker, topic):
         consumer.send_signal(signal.SIGTERM)
         assert consumer.communicate(timeout=PATIENCE_S) == ("", "")
         assert consumer.returncode == 128 + signal.SIGTERM
-    shown = rafka("group", "describe", "g-term", "--json", "--bootstrap", broker.bootstrap)
+    shown = in_process("group", "describe", "g-term", "--json", "--bootstrap", broker.bootstrap)
     group = json.loads(shown.stdout)
     assert (group["members"], group["partitions"][0]["lag"]) == ([], 0)
 
@@ -200,7 +202,7 @@ def test_a_member_that_fails_leaves_its_group(broker, topic):
         assert consumer.stdout.readline() == "one\n"
         ask(broker, "topic", "delete", topic)
         assert consumer.wait(PATIENCE_S) == 1
-    shown = rafka("group", "describe", "g-fail", "--json", "--bootstrap", broker.bootstrap)
+    shown = in_process("group", "describe", "g-fail", "--json", "--bootstrap", broker.bootstrap)
     assert shown.returncode == 1 or json.loads(shown.stdout)["members"] == []
 
 
@@ -209,7 +211,7 @@ def test_two_members_share_the_partitions_and_the_survivor_takes_all(broker):
     words = ["consume", "shared", "--group", "g-shared", "--from-beginning", "--places"]
 
     def owners():
-        shown = rafka("group", "describe", "g-shared", "--json", "--bootstrap", broker.bootstrap)
+        shown = in_process("group", "describe", "g-shared", "--json", "--bootstrap", broker.bootstrap)
         rows = json.loads(shown.stdout)["partitions"] if shown.returncode == 0 else []  # not there yet
         return [row["member_id"] for row in rows if row["partition"] is not None]
 

@@ -17,7 +17,8 @@ from rafka.cli.network.connection import BrokerConnection
 from rafka.core.api import APIS
 from rafka.testing.ports import steady_ports
 from rafka.tls.authority import init_directory
-from tests.cli.process import ENVIRONMENT, PATIENCE_S, rafka, until
+from tests.cli.command import in_process
+from tests.cli.process import ENVIRONMENT, PATIENCE_S, until
 from tests.core.node.world import key_of
 
 CLUSTER_ID = "q1Sh-9_ISia_zwGINzRvyQ"
@@ -35,7 +36,7 @@ class MonitoredNode:
         ]
         self.process = None
         if format_words:
-            done = rafka("format", *self.words, *format_words)
+            done = in_process("format", *self.words, *format_words)
             assert done.returncode == 0, done.stderr
 
     def start(self):
@@ -106,7 +107,10 @@ class MonitoredDeployment:
 
     def _start_prometheus(self, targets, stack):
         for job in targets:
-            assert rafka("metrics", "dashboards", "--out", self.directory / job, "--job", job).returncode == 0
+            assert (
+                in_process("metrics", "dashboards", "--out", self.directory / job, "--job", job).returncode
+                == 0
+            )
             rules = self.directory / job / "rafka-alerts.yml"
             rules.write_text(re.sub(r"for: \d+m", "for: 0s", rules.read_text()).replace("[5m]", "[6s]"))
         config = {

@@ -11,7 +11,7 @@ from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.find_coordinator_response import FindCoordinatorResponse
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.api.metadata_response import MetadataResponse
-from tests.cli.process import rafka
+from tests.cli.command import cluster_command
 from tests.clients.support import PATIENCE, admin_of, only, until, visible
 
 NODES = 3
@@ -101,7 +101,7 @@ class Cluster(Asked):
 
     def __call__(self, command: str, *words: str) -> str:
         """Run `rafka cluster`, which must succeed; what it printed."""
-        done = rafka("cluster", command, "--data-dir", self.directory, *words)
+        done = cluster_command(command, "--data-dir", self.directory, *words)
         assert done.returncode == 0, f"{command}: {done.stderr}\n{self.log_output}"
         return str(done.stdout)
 

@@ -20,7 +20,8 @@ from typing import Self
 import pytest
 
 from rafka.io.storage.datadir import random_uuid, uuid_text
-from tests.cli.process import ENVIRONMENT, rafka
+from tests.cli.command import in_process
+from tests.cli.process import ENVIRONMENT
 from tests.clients.support import PATIENCE, until
 from tests.process.cluster import NODES, Asked
 
@@ -121,7 +122,7 @@ class Wired(Asked):
             rows = (self._common() | self._own(node) | self._settings).items()
             config.write_text("".join(f'{name} = "{text}"\n' for name, text in rows))
             words = ["--cluster-id", cluster_id, "--initial-controllers", voters]
-            done = rafka("format", "--config", config, "--data-dir", data, *words)
+            done = in_process("format", "--config", config, "--data-dir", data, *words)
             assert done.returncode == 0, done.stderr
         for node in nodes:
             self._start(node)

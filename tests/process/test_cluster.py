@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.process import Background, rafka
+from tests.cli.command import in_process
+from tests.cli.process import Background
 from tests.clients.support import PATIENCE, until
 from tests.process.cluster import NODES, Cluster
 from tests.process.trial import QUIET, SESSION_S, SETTINGS, Trial
@@ -66,7 +67,7 @@ def test_commands_go_on_with_the_next_leader(cluster: Cluster) -> None:
         assert writer.communicate(timeout=PATIENCE) == (told, "")
         reader.send_signal(signal.SIGINT)
         assert reader.communicate(timeout=PATIENCE) == ("", "")
-    assert "Empty" in rafka("group", "describe", "readers", "--bootstrap", cluster.bootstrap).stdout
+    assert "Empty" in in_process("group", "describe", "readers", "--bootstrap", cluster.bootstrap).stdout
     cluster("restart", str(node))
 
 

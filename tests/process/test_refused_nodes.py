@@ -4,8 +4,9 @@ import json
 
 import pytest
 
+from tests.cli.command import in_process
 from tests.cli.members import Member, Members
-from tests.cli.process import PATIENCE_S, rafka, until
+from tests.cli.process import PATIENCE_S, until
 
 
 @pytest.fixture(scope="module")
@@ -39,7 +40,7 @@ class Stranger(Member):
 
 
 def state(members):
-    told = rafka("quorum", "describe", "--json", "--bootstrap", members.nodes[2].client)
+    told = in_process("quorum", "describe", "--json", "--bootstrap", members.nodes[2].client)
     found = json.loads(told.stdout)
     return found["leader"], found["epoch"]
 
@@ -62,7 +63,7 @@ def test_one_with_the_number_of_another(members, tmp_path):
     node.format("--cluster-id", members.cluster_id)
     assert node.sentence().startswith("another process is node 2 of this cluster: stop that one, or")
     at = ["--bootstrap", members.nodes[2].client]
-    assert rafka("topic", "create", "still-there", "--replication-factor", 2, *at).returncode == 0
+    assert in_process("topic", "create", "still-there", "--replication-factor", 2, *at).returncode == 0
 
 
 def test_one_whose_directory_is_not_prepared_or_is_anothers(members, tmp_path):
@@ -92,7 +93,7 @@ def test_voters_that_were_formatted_apart_say_of_each_other_what_is_wrong(tmp_pa
 
 
 def drawn():
-    return rafka("random-uuid").stdout.strip()
+    return in_process("random-uuid").stdout.strip()
 
 
 @pytest.mark.parametrize(

@@ -18,6 +18,7 @@ from rafka.core.api.update_features_response import UpdateFeaturesResponse
 from rafka.core.metadata.features import COORDINATOR_LEVELS, LEVEL_MAX, METADATA_FEATURE
 from rafka.core.record.builder import build_batch
 from rafka.net.kafka.client_session import ClientSession
+from tests.cli.command import in_process
 from tests.cli.process import ENVIRONMENT, ROOT, rafka, running
 from tests.process.cluster import Cluster
 from tests.process.trial import QUIET, SETTINGS, Trial
@@ -44,7 +45,10 @@ def released(tmp_path_factory):
 
 def command_of(source, *words):
     """Run the command line of one version, which must succeed; nodes that it starts are of that version."""
-    done = rafka(*words, env=ENVIRONMENT | {"PYTHONPATH": str(source)}, cwd=source)
+    if source == ROOT and words[0] not in ("cluster", "replay"):
+        done = in_process(*words)
+    else:
+        done = rafka(*words, env=ENVIRONMENT | {"PYTHONPATH": str(source)}, cwd=source)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
@@ -78,12 +82,12 @@ def test_a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load(release
                 command_of(source, "health", "--wait", "40", "--bootstrap", cluster.bootstrap)
                 trial.go_on()
                 if (step, node) == (0, 2):
-                    refused = rafka("feature", "upgrade", "--bootstrap", cluster.bootstrap)
+                    refused = in_process("feature", "upgrade", "--bootstrap", cluster.bootstrap)
                     assert "3 does not support this feature" in refused.stderr
-                    refused = rafka(*transaction, "--bootstrap", cluster.addresses()[1])
+                    refused = in_process(*transaction, "--bootstrap", cluster.addresses()[1])
                     assert "rafka feature upgrade" in refused.stderr
                     for change in SECURITY_CHANGES:
-                        refused = rafka(*change.split(), "--bootstrap", cluster.addresses()[1])
+                        refused = in_process(*change.split(), "--bootstrap", cluster.addresses()[1])
                         assert "runs a version that ignores" in refused.stderr
         assert coordinator_levels(cluster.bootstrap) == {}
         for change in SECURITY_CHANGES:  # they need no feature level

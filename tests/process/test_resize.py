@@ -6,14 +6,15 @@ import sys
 
 import pytest
 
-from tests.cli.process import ENVIRONMENT, rafka
+from tests.cli.command import cluster_command, in_process
+from tests.cli.process import ENVIRONMENT
 from tests.clients.support import until
 
 
 @pytest.fixture
 def cluster(tmp_path):
     def ask(*words, code=0):
-        ended = rafka("cluster", words[0], "--data-dir", tmp_path / "c", *words[1:])
+        ended = cluster_command(words[0], "--data-dir", tmp_path / "c", *words[1:])
         assert ended.returncode == code, ended.stderr
         return ended.stdout if code == 0 else ended.stderr
 
@@ -26,12 +27,15 @@ def test_a_local_cluster_grows(cluster):
     both = cluster("add").strip()
     assert both.startswith(first + ",")
     bootstrap = both.partition("=")[2]
-    found = json.loads(rafka("quorum", "describe", "--json", "--bootstrap", bootstrap).stdout)
+    found = json.loads(in_process("quorum", "describe", "--json", "--bootstrap", bootstrap).stdout)
     assert [(row["node"], row["part"]) for row in found["replicas"]] == [(1, "leader"), (2, "voter")]
     cluster("down")
     assert "`rafka cluster up` starts them" in cluster("add", code=1)
     assert cluster("up").strip() == both
-    assert rafka("topic", "create", "t", "--replication-factor", 2, "--bootstrap", bootstrap).returncode == 0
+    assert (
+        in_process("topic", "create", "t", "--replication-factor", 2, "--bootstrap", bootstrap).returncode
+        == 0
+    )
 
 
 INTERRUPTED = """
@@ -50,7 +54,7 @@ def test_a_node_that_may_have_its_vote_is_not_stopped(cluster, tmp_path):
     bootstrap = cluster("up", "--nodes", 1, "--port", 0).strip().partition("=")[2]
     words = [sys.executable, "-c", INTERRUPTED, "cluster", "add", "--data-dir", tmp_path / "c"]
     assert subprocess.run(words, env=ENVIRONMENT, capture_output=True, check=False).returncode == 130
-    created = rafka("topic", "create", "t", "--retry-for", 5, "--bootstrap", bootstrap)
+    created = in_process("topic", "create", "t", "--retry-for", 5, "--bootstrap", bootstrap)
     assert created.returncode == 0, created.stderr
 
 
@@ -60,16 +64,18 @@ def test_a_node_that_is_gone_is_replaced_by_another(cluster, tmp_path):
     addresses = cluster("add").strip().partition("=")[2]
     bootstrap = addresses.partition(",")[2]
     at = ["--bootstrap", bootstrap]
-    assert rafka("topic", "create", "t", "--partitions", 4, "--replication-factor", 4, *at).returncode == 0
+    assert (
+        in_process("topic", "create", "t", "--partitions", 4, "--replication-factor", 4, *at).returncode == 0
+    )
     assert "broker 1 has 4 replicas, such as t-0: run `rafka balance --drain 1` first" in cluster(
         "remove", 1, code=1
     )
-    assert rafka("topic", "delete", "t", *at).returncode == 0
+    assert in_process("topic", "delete", "t", *at).returncode == 0
     assert cluster("remove", 1).strip() == f"bootstrap.servers={bootstrap}"
     assert not list((tmp_path / "c").glob("node-1*"))
-    found = json.loads(rafka("quorum", "describe", "--json", *at).stdout)
+    found = json.loads(in_process("quorum", "describe", "--json", *at).stdout)
     assert {row["node"] for row in found["replicas"] if row["part"] != "observer"} == {2, 3, 4}
-    too_many = rafka("topic", "create", "t", "--replication-factor", 4, *at)
+    too_many = in_process("topic", "create", "t", "--replication-factor", 4, *at)
     assert "3" in too_many.stderr, "the cluster has forgotten the fourth"
     cluster("down")
     assert cluster("up").strip() == f"bootstrap.servers={bootstrap}"
@@ -78,8 +84,8 @@ def test_a_node_that_is_gone_is_replaced_by_another(cluster, tmp_path):
 def test_a_running_or_unknown_broker_is_not_unregistered(cluster):
     at = ["--bootstrap", cluster("up", "--nodes", 1, "--port", 0).strip().partition("=")[2]]
     assert "no other node of the cluster" in cluster("remove", 1, code=1)
-    assert "there is no broker 7" in rafka("unregister", 7, *at).stderr
-    assert "broker 1 is running, and would register again" in rafka("unregister", 1, *at).stderr
+    assert "there is no broker 7" in in_process("unregister", 7, *at).stderr
+    assert "broker 1 is running, and would register again" in in_process("unregister", 1, *at).stderr
 
 
 def test_a_broker_that_stays_offline_is_replaced_automatically(cluster, tmp_path):
@@ -87,11 +93,13 @@ def test_a_broker_that_stays_offline_is_replaced_automatically(cluster, tmp_path
     up = ["up", "--nodes", 4, "--port", 0, "--set", "broker.replacement.delay.ms=1000"]
     addresses = cluster(*up).strip().partition("=")[2].split(",")
     at = ["--bootstrap", ",".join(addresses[:3])]
-    assert rafka("topic", "create", "t", "--partitions", 4, "--replication-factor", 3, *at).returncode == 0
-    assert rafka("produce", "t", "a", "b", "c", *at).returncode == 0
+    assert (
+        in_process("topic", "create", "t", "--partitions", 4, "--replication-factor", 3, *at).returncode == 0
+    )
+    assert in_process("produce", "t", "a", "b", "c", *at).returncode == 0
 
     def held():
-        rows = json.loads(rafka("topic", "describe", "t", "--json", *at).stdout)["partitions"]
+        rows = json.loads(in_process("topic", "describe", "t", "--json", *at).stdout)["partitions"]
         return [set(row["replicas"]) for row in rows if sorted(row["replicas"]) == sorted(row["in_sync"])]
 
     assert until(lambda: len(held()) == 4, "all are in sync")
@@ -99,7 +107,7 @@ def test_a_broker_that_stays_offline_is_replaced_automatically(cluster, tmp_path
     cluster("kill", 4)
     until(lambda: held() == [{1, 2, 3}] * 4, "others have what it had")
     assert "broker replaced" in "".join(log.read_text() for log in (tmp_path / "c").glob("node-*.log"))
-    assert sorted(rafka("consume", "t", "--from-beginning", "--max", 3, *at).stdout.split()) == [
+    assert sorted(in_process("consume", "t", "--from-beginning", "--max", 3, *at).stdout.split()) == [
         "a",
         "b",
         "c",

@@ -1,7 +1,7 @@
 """A controller and brokers as separate processes: their output, and their responses to misdirected requests."""
 
+from tests.cli.command import in_process
 from tests.cli.members import Members
-from tests.cli.process import rafka
 
 
 def test_a_controller_and_two_brokers_are_one_cluster(tmp_path):
@@ -12,14 +12,14 @@ def test_a_controller_and_two_brokers_are_one_cluster(tmp_path):
         assert f"Rafka is ready: bootstrap.controllers={controller.address}\n" in controller.said
         assert f"Rafka is ready: bootstrap.servers={brokers[0].address}\n" in brokers[0].said
         at = ["--bootstrap", brokers[1].address]
-        made = rafka("topic", "create", "t", "--partitions", 2, "--replication-factor", 2, *at)
+        made = in_process("topic", "create", "t", "--partitions", 2, "--replication-factor", 2, *at)
         assert made.returncode == 0, made.stderr
-        assert rafka("produce", "t", "a", "b", *at).returncode == 0
-        asked = rafka("topic", "list", "--bootstrap", controller.address)
+        assert in_process("produce", "t", "a", "b", *at).returncode == 0
+        asked = in_process("topic", "list", "--bootstrap", controller.address)
         assert asked.returncode == 1
         assert asked.stderr == "Error: this is a controller, which answers no Metadata: dial a broker\n"
         assert brokers[0].stop() == 0
-        read = rafka("consume", "t", "--from-beginning", "--max", 2, *at)
+        read = in_process("consume", "t", "--from-beginning", "--max", 2, *at)
         assert sorted(read.stdout.split()) == ["a", "b"], read.stderr
         assert brokers[1].stop() == 0
         assert controller.stop() == 0

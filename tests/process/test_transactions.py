@@ -9,7 +9,7 @@ from pathlib import Path
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 from rafka.sim.check.reader import Recorder
-from tests.cli.process import rafka
+from tests.cli.command import in_process
 from tests.clients.support import PATIENCE, until
 from tests.process.cluster import NODES, Cluster
 from tests.process.history_clients import PAUSE_S, Notes
@@ -119,5 +119,5 @@ def test_transactions_stay_whole_while_every_node_is_killed(tmp_path: Path) -> N
             for worker in (*writers, reader):
                 worker.abandon()
     (tmp_path / "history.jsonl").write_text("\n".join(notes.recorder.lines()))
-    judged = rafka("check", tmp_path / "history.jsonl")
+    judged = in_process("check", tmp_path / "history.jsonl")
     assert judged.returncode == 0, judged.stdout + judged.stderr

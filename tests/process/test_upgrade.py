@@ -3,6 +3,7 @@
 import shutil
 from pathlib import Path
 
+from tests.cli.command import in_process
 from tests.cli.process import ENVIRONMENT, ROOT, rafka
 from tests.process.cluster import Cluster
 
@@ -11,13 +12,14 @@ def test_a_cluster_goes_on_without_the_files_that_it_was_started_from(tmp_path: 
     old = tmp_path / "old"
     shutil.copytree(ROOT / "rafka", old / "rafka")
     words = ["cluster", "up", "--port", "0", "--data-dir", tmp_path / "cluster"]
+    words += ["--set", "offsets.topic.num.partitions=6"]
     started = rafka(*words, env=ENVIRONMENT | {"PYTHONPATH": str(old)}, cwd=old)
     assert started.returncode == 0, started.stderr
     shutil.rmtree(old)
     with Cluster(tmp_path / "cluster", {}) as cluster:
 
         def done(*words: str) -> str:
-            run = rafka(*words, "--bootstrap", cluster.bootstrap)
+            run = in_process(*words, "--bootstrap", cluster.bootstrap)
             assert run.returncode == 0, f"{run.stderr}\n{cluster.log_output}"
             return str(run.stdout)
 

@@ -7,11 +7,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.cli.command import in_process
 from tests.cli.process import ENVIRONMENT, PATIENCE_S, rafka, running, until
 
 
 def ask(broker, *words):
-    ended = rafka(*words, "--bootstrap", broker.bootstrap)
+    ended = in_process(*words, "--bootstrap", broker.bootstrap)
     assert ended.returncode == 0, ended.stderr
     return ended.stdout
 

@@ -22,7 +22,7 @@ from rafka.testing.nodes import QUICK
 from rafka.testing.ports import steady_ports
 from rafka.tls.authority import LOCAL_HOSTS, as_pem, issue, new_authority, replace_file
 from rafka.tls.contexts import client_context
-from tests.cli.process import rafka
+from tests.cli.command import in_process
 from tests.clients.support import PATIENCE, consumer_of, only, producer_of, take, until
 from tests.process.restartable_broker import RestartableBroker
 from tests.tls.support import certificate_text, inline
@@ -59,7 +59,7 @@ class SecureNode:
             "offsets.topic.num.partitions": "1",
             "ssl.keystore.location": str(directory / "node.pem"),
             "ssl.truststore.location": str(directory / "ca.pem"),
-            "ssl.reload.interval.ms": "20",
+            "ssl.reload.interval.ms": "200",
             "listener.name.internal.ssl.client.auth": "required",
             "listener.name.controller.ssl.client.auth": "required",
             "sasl.mechanism.inter.broker.protocol": "SCRAM-SHA-256",
@@ -98,7 +98,9 @@ def nodes(tmp_path):
     ]
     with ExitStack() as stack:
         for node in found:
-            done = rafka("format", "--config", node.config, "--data-dir", node.directory / "data", *options)
+            done = in_process(
+                "format", "--config", node.config, "--data-dir", node.directory / "data", *options
+            )
             assert done.returncode == 0, done.stderr
         for node in found:
             stack.callback(node.process.end)

@@ -23,6 +23,7 @@ from rafka.client.blocking import Admin
 from rafka.client.errors import ClientError
 from rafka.core.api.alter_partition_reassignments_request import AlterPartitionReassignmentsRequest
 from rafka.core.api.alter_partition_reassignments_response import AlterPartitionReassignmentsResponse
+from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.describe_cluster_response import DescribeClusterBroker, DescribeClusterResponse
 from rafka.core.api.describe_configs_response import (
     DescribeConfigsResourceResult,
@@ -53,9 +54,12 @@ from rafka.core.api.metadata_response import (
 from rafka.core.errors import ErrorCode
 from rafka.formats.units import size_text, time_text
 from rafka.sim.oracles.ledger import Ledger, Violation
+from rafka.testing.client import ask
+from tests.cli.command import in_process
 from tests.cli.process import ENVIRONMENT, rafka, running, until
 from tests.cli.traffic import Traffic
 
+OFFSETS_PARTITIONS = 12
 FOURTH = """
 node.id = 4
 process.roles = ["broker"]
@@ -70,7 +74,8 @@ class Cluster:
 
     def __init__(self, path):
         self.path = path
-        made = rafka("cluster", "up", "--nodes", "3", "--port", "0", "--data-dir", path / "c")
+        few = f"offsets.topic.num.partitions={OFFSETS_PARTITIONS}"
+        made = rafka("cluster", "up", "--nodes", "3", "--port", "0", "--data-dir", path / "c", "--set", few)
         assert made.returncode == 0, made.stderr
         self.bootstrap = made.stdout.strip().partition("=")[2]
         state = json.loads((path / "c" / "cluster.json").read_text("utf-8"))
@@ -85,10 +90,17 @@ class Cluster:
             "--cluster-id",
             state["cluster_id"],
         ]
-        assert rafka("format", *words).returncode == 0
+        assert in_process("format", *words).returncode == 0
+
+    def metadata_offsets(self):
+        ports = [int(address.rpartition(":")[2]) for address in self.bootstrap.split(",")]
+        request = ApiVersionsRequest(client_software_name="test", client_software_version="1")
+        return [ask(port, request)[0].finalized_features_epoch for port in ports]
 
     def __call__(self, *words, code=0):
-        run = rafka(*words, "--bootstrap", self.bootstrap)
+        newest = max(self.metadata_offsets())
+        until(lambda: min(self.metadata_offsets()) >= newest, "all nodes know what earlier commands did")
+        run = in_process(*words, "--bootstrap", self.bootstrap)
         assert run.returncode == code, run.stderr
         return run.stderr if code else run.stdout
 
@@ -138,7 +150,7 @@ def cluster(tmp_path):
     try:
         yield Cluster(tmp_path)
     finally:
-        rafka("cluster", "down", "--data-dir", tmp_path / "c")
+        in_process("cluster", "down", "--data-dir", tmp_path / "c")
 
 
 @pytest.mark.timeout(300)
@@ -149,10 +161,11 @@ def test_a_broker_joins_gets_its_share_and_is_emptied_again_while_clients_go_on(
     filled = rafka("produce", "large", "--bootstrap", cluster.bootstrap, input=lines)
     assert filled.returncode == 0, filled.stderr
     with Traffic(cluster.bootstrap, "busy") as traffic, cluster.fourth() as fourth:
+        until(lambda: traffic.read, "the group has its offsets")
         assert len(cluster.plan()["moves"]) > 10, "there is something to do"
         assert (
             "nothing was changed: add --yes"
-            in rafka("balance", "--bootstrap", cluster.bootstrap, input="").stderr
+            in in_process("balance", "--bootstrap", cluster.bootstrap, input="").stderr
         )
 
         killed = cluster.begin(50_000)
@@ -182,7 +195,7 @@ def test_a_broker_joins_gets_its_share_and_is_emptied_again_while_clients_go_on(
         cluster("unregister", "4")
         count = max(500, len(traffic.sent) + 100)
         until(lambda: len(traffic.sent) > count, "the producer goes on")
-        assert "stopped" not in rafka("cluster", "status", "--data-dir", cluster.path / "c").stdout
+        assert "stopped" not in in_process("cluster", "status", "--data-dir", cluster.path / "c").stdout
     assert traffic.trouble == []
     assert sorted(traffic.read) == sorted(traffic.sent)
 
@@ -244,7 +257,9 @@ def test_a_cluster_shrinks_while_clients_go_on(cluster) -> None:
         cluster("topic", "config", "t", "--set", "min.insync.replicas=1")
         cluster("balance", "--yes", "--replicas-max", "1", "--topic", "t")
         assert sum(cluster.replicas("t").values()) == 4
-        assert sum(cluster.replicas("__consumer_offsets").values()) == 100, "that was not asked for"
+        assert sum(cluster.replicas("__consumer_offsets").values()) == 2 * OFFSETS_PARTITIONS, (
+            "that was not asked for"
+        )
     assert traffic.trouble == []
     assert sorted(traffic.read) == sorted(traffic.sent)
 
@@ -275,7 +290,7 @@ def told(scripted, *partitions, **disks):
 
 
 def planned(scripted, *words):
-    run = rafka("balance", "--dry-run", "--json", "--bootstrap", scripted.bootstrap, *words)
+    run = in_process("balance", "--dry-run", "--json", "--bootstrap", scripted.bootstrap, *words)
     return json.loads(run.stdout)["moves"] if run.returncode == 0 else run.stderr
 
 
@@ -330,8 +345,8 @@ def test_the_time_is_told_before_anything_moves(scripted) -> None:
         ("--throttle", "2.5"): "1.2 GB to copy, about 8 min at 2.5 MB/s for each broker",
         ("--throttle", "none"): "1.2 GB to copy, without a throttle",
     }.items():
-        assert rafka(*at, *words).stdout.endswith(f"{ends}\n")
-    assert "0.0 is not in the range" in rafka(*at, "--throttle", "0").stderr
+        assert in_process(*at, *words).stdout.endswith(f"{ends}\n")
+    assert "0.0 is not in the range" in in_process(*at, "--throttle", "0").stderr
 
 
 def test_many_small_partitions_take_their_time_too() -> None:
@@ -443,7 +458,7 @@ def test_no_broker_replaces_an_offline_broker_in_its_rack(scripted) -> None:
         DescribeClusterBroker(broker_id=node, rack=rack) for node, rack in racks.items()
     ]
     assert planned(scripted) == []
-    shown = rafka("balance", "--dry-run", "--bootstrap", scripted.bootstrap).stdout.splitlines()
+    shown = in_process("balance", "--dry-run", "--bootstrap", scripted.bootstrap).stdout.splitlines()
     assert shown[0] == "broker 4 is down, and keeps its 2 replicas: --drain 4 gives them to others"
     assert shown[1].startswith("nothing to do")
 

@@ -15,7 +15,8 @@ from rafka.cli.settings.files import flatten, read_config
 from rafka.core.config.settings import Settings
 from rafka.core.raft.storage.records import read_snapshot
 from rafka.io.storage import datadir
-from tests.cli.process import ENVIRONMENT, rafka, until
+from tests.cli.command import cluster_command, in_process
+from tests.cli.process import ENVIRONMENT, until
 
 
 class Local:
@@ -25,7 +26,7 @@ class Local:
         self.path = path
 
     def __call__(self, *words):
-        return rafka("cluster", words[0], "--data-dir", self.path, *words[1:])
+        return cluster_command(words[0], "--data-dir", self.path, *words[1:])
 
     def up(self, *words):
         return self("up", "--port", "0", *words)
@@ -64,7 +65,7 @@ def test_a_cluster_is_started_looked_at_hurt_and_stopped(local) -> None:
     assert name == "bootstrap.servers"
     assert len(addresses.split(",")) == 2
     for number, address in enumerate(addresses.split(",")):
-        assert rafka("topic", "create", f"t{number}", "--bootstrap", address).returncode == 0
+        assert in_process("topic", "create", f"t{number}", "--bootstrap", address).returncode == 0
     assert local.states() == {1: "running", 2: "running"}
 
     before = local.pids()
@@ -80,7 +81,7 @@ def test_a_cluster_is_started_looked_at_hurt_and_stopped(local) -> None:
     assert after[1] != before[1]
     assert after[2] == before[2]
     for address in addresses.split(","):
-        topics = json.loads(rafka("topic", "list", "--json", "--bootstrap", address).stdout)
+        topics = json.loads(in_process("topic", "list", "--json", "--bootstrap", address).stdout)
         assert sorted(topic["name"] for topic in topics) == ["t0", "t1"]
 
     table = local("status").stdout.splitlines()

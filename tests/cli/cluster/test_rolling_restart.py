@@ -4,22 +4,23 @@ import json
 
 import pytest
 
-from tests.cli.process import rafka, until
+from tests.cli.command import cluster_command, in_process
+from tests.cli.process import until
 from tests.cli.traffic import Traffic
 
 
 @pytest.fixture
 def local(tmp_path):
-    yield lambda *words: rafka("cluster", words[0], "--data-dir", tmp_path / "c", *words[1:])
-    rafka("cluster", "down", "--data-dir", tmp_path / "c")
+    yield lambda *words: cluster_command(words[0], "--data-dir", tmp_path / "c", *words[1:])
+    cluster_command("down", "--data-dir", tmp_path / "c")
 
 
 @pytest.mark.timeout(300)
 def test_nodes_are_restarted_one_after_the_other_and_the_leader_last(local) -> None:
-    up = local("up", "--nodes", "3", "--port", "0")
+    up = local("up", "--nodes", "3", "--port", "0", "--set", "offsets.topic.num.partitions=6")
     assert up.returncode == 0, up.stderr
     bootstrap = up.stdout.strip().partition("=")[2]
-    assert rafka("topic", "create", "t", "--partitions", "6", "--bootstrap", bootstrap).returncode == 0
+    assert in_process("topic", "create", "t", "--partitions", "6", "--bootstrap", bootstrap).returncode == 0
     before = json.loads(local("status", "--json").stdout)["nodes"]
     with Traffic(bootstrap, "t") as traffic:
         until(lambda: traffic.read, "clients are at work")
@@ -37,7 +38,7 @@ def test_nodes_are_restarted_one_after_the_other_and_the_leader_last(local) -> N
     assert not {one["pid"] for one in before} & {one["pid"] for one in after}
 
     alone = ["topic", "create", "alone", "--partitions", "1", "--replication-factor", "1"]
-    assert rafka(*alone, "--bootstrap", bootstrap).returncode == 0
+    assert in_process(*alone, "--bootstrap", bootstrap).returncode == 0
     assert local("kill", "2").stdout == "killed node 2\n"
     run = local("restart", "--all", "--json")
     assert run.returncode == 0, run.stderr

@@ -10,6 +10,7 @@ import sys
 
 import pytest
 
+from tests.cli.command import in_process
 from tests.cli.process import ENVIRONMENT, rafka, running
 
 
@@ -55,7 +56,7 @@ def test_under_nohup_it_lives_on_when_its_terminal_goes(tmp_path, driver, hang_u
     hang_up(signal.SIG_IGN)
     with running(tmp_path / "data", "--driver", driver) as broker:
         broker.process.send_signal(signal.SIGHUP)
-        assert rafka("topic", "list", "--bootstrap", broker.bootstrap).returncode == 0
+        assert in_process("topic", "list", "--bootstrap", broker.bootstrap).returncode == 0
         assert broker.stop() == 0
 
 
@@ -64,12 +65,12 @@ def test_under_nohup_it_lives_on_when_its_terminal_goes(tmp_path, driver, hang_u
 def test_what_was_acknowledged_is_there_after_a_restart(tmp_path, end, driver):
     data = tmp_path / "data"
     with running(data, "--driver", driver) as broker:
-        sent = rafka("produce", "orders", "a", "b", "--bootstrap", broker.bootstrap)
+        sent = in_process("produce", "orders", "a", "b", "--bootstrap", broker.bootstrap)
         assert sent.returncode == 0, sent.stderr
         getattr(broker, end)()
     with running(data, "--driver", driver) as broker:
         read = ["consume", "orders", "--from-beginning", "--max", "2", "--bootstrap", broker.bootstrap]
-        assert rafka(*read).stdout == "a\nb\n"
+        assert in_process(*read).stdout == "a\nb\n"
 
 
 def test_the_ready_file_is_the_running_brokers_alone(tmp_path):
@@ -95,15 +96,15 @@ def test_settings_come_from_the_file_and_the_line_and_are_obeyed(tmp_path):
     config.write_text("num.partitions = 2\n[log]\nretention.ms = 60000\n", "utf-8")
     words = ["--config", config, "--set", "num.partitions=3", "--node-id", "7"]
     with running(tmp_path / "data", *words) as broker:
-        made = rafka("topic", "create", "t", "--json", "--bootstrap", broker.bootstrap)
+        made = in_process("topic", "create", "t", "--json", "--bootstrap", broker.bootstrap)
         assert json.loads(made.stdout)["partitions"] == 3
-        shown = rafka("topic", "describe", "t", "--json", "--bootstrap", broker.bootstrap)
+        shown = in_process("topic", "describe", "t", "--json", "--bootstrap", broker.bootstrap)
         assert {row["leader"] for row in json.loads(shown.stdout)["partitions"]} == {7}
 
 
 def test_clients_are_told_the_advertised_address(tmp_path):
     with running(tmp_path / "data", "--advertise", "localhost:1234") as broker:
-        told = rafka("produce", "t", "x", "--retry-for", "0", "--bootstrap", broker.bootstrap)
+        told = in_process("produce", "t", "x", "--retry-for", "0", "--bootstrap", broker.bootstrap)
     assert told.returncode == 1
     assert "localhost:1234" in told.stderr
 
@@ -140,7 +141,7 @@ def test_a_second_process_on_the_same_data_is_refused(tmp_path):
             "that the port is taken follows from it"
         )
         assert tree(data) == before
-        assert rafka("topic", "list", "--bootstrap", broker.bootstrap).returncode == 0
+        assert in_process("topic", "list", "--bootstrap", broker.bootstrap).returncode == 0
     assert sentence.startswith(f"data directory {data} is in use by another process")
 
 
@@ -296,16 +297,16 @@ def test_a_codec_that_is_not_installed_is_named_before_anything_is_touched(tmp_p
 def test_a_cordoned_directory_keeps_its_topics_and_gets_no_more(tmp_path, where):  # KIP-1066
     data = tmp_path / "data"
     with running(data) as broker:
-        assert rafka("topic", "create", "old", "--bootstrap", broker.bootstrap).returncode == 0
+        assert in_process("topic", "create", "old", "--bootstrap", broker.bootstrap).returncode == 0
         broker.stop()
     cordon = "cordoned.log.dirs=" + where.format(data=data)
     with running(data, "--set", cordon, cwd=tmp_path) as broker:
         at = ["--bootstrap", broker.bootstrap]
-        made = rafka("topic", "create", "new", *at)
+        made = in_process("topic", "create", "new", *at)
         assert made.returncode == 1
         assert "or have all their log directories cordoned" in made.stderr
-        assert rafka("produce", "old", "value", *at).returncode == 0
-        assert rafka("consume", "old", "--from-beginning", "--to-end", *at).stdout == "value\n"
+        assert in_process("produce", "old", "value", *at).returncode == 0
+        assert in_process("consume", "old", "--from-beginning", "--to-end", *at).stdout == "value\n"
         broker.stop()
     assert "the data directory is cordoned" in broker.err
 

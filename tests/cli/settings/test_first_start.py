@@ -9,6 +9,7 @@ import pytest
 from rafka.cli.node.workers import free_port
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.testing.client import ask
+from tests.cli.command import in_process
 from tests.cli.process import ENVIRONMENT, rafka, running
 
 
@@ -42,7 +43,7 @@ def test_a_combined_node_without_other_controllers_formats_itself_once(tmp_path,
             monkeypatch.setitem(ENVIRONMENT, "KAFKA_" + name.upper().replace(".", "_"), text)
     data = tmp_path / "data"
     with running(data, "--config", source, listen=None) as broker:
-        assert rafka("produce", "t", "a", "--bootstrap", broker.bootstrap).returncode == 0
+        assert in_process("produce", "t", "a", "--bootstrap", broker.bootstrap).returncode == 0
     with running(data, "--config", source, listen=None) as broker:
         found = metadata(broker)
         assert found.cluster_id == "mine"
@@ -64,7 +65,11 @@ def test_the_printed_commands_format_several_voters_into_one_cluster(tmp_path):
         assert (refused.returncode, data.exists()) == (1, False)
         (line,) = [line for line in refused.stderr.splitlines() if " --initial-controllers" in line]
         words = shlex.split(line)[1:]
-        assert [rafka(*words, *more).returncode for more in ([], [], ["--ignore-formatted"])] == [0, 1, 0]
+        assert [in_process(*words, *more).returncode for more in ([], [], ["--ignore-formatted"])] == [
+            0,
+            1,
+            0,
+        ]
         brokers.append(running(data, "--config", file, listen=None))
     with ExitStack() as stack, ThreadPoolExecutor() as pool:
         assert [metadata(one).cluster_id for one in pool.map(stack.enter_context, brokers)] == ["mine"] * 2

@@ -6,7 +6,8 @@ import shutil
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 
-from tests.cli.process import rafka, running, until
+from tests.cli.command import in_process
+from tests.cli.process import running, until
 from tests.io.brokers import Sender
 
 
@@ -25,7 +26,7 @@ def test_a_consumer_ahead_of_a_shortened_log_reads_all_new_records(tmp_path, los
     assert not write(data, 5)
     if loss == "repair":
         os.truncate(data / segment, (backup / segment).stat().st_size + 10)
-        repaired = rafka("log", "repair", data / "t-0", "--cut", "--keep-in", tmp_path / "kept")
+        repaired = in_process("log", "repair", data / "t-0", "--cut", "--keep-in", tmp_path / "kept")
         assert repaired.returncode == 0, repaired.stderr
     else:
         part = "t-0" if loss == "partition" else ""
