@@ -31,6 +31,9 @@ RECORDS = 12
 """Of one round."""
 PAUSE_S = 0.02
 """Between two rounds: the load is bounded, so that a loaded machine changes little."""
+BRISK_ROUNDS = 10
+LONG_PAUSE_S = 0.2
+"""The pause once BRISK_ROUNDS have passed since `hurry`: the test is waiting for a timeout or a start."""
 PADDING = b":" + b"." * 300
 REQUEST_MS = 3000
 """How long a client waits for an answer: a process that stands still gives none."""
@@ -73,6 +76,7 @@ class Sender(Worker):
     def __init__(self, notes: Notes, bootstrap: str) -> None:
         self.notes, self.bootstrap = notes, bootstrap
         self.rounds = 0
+        self._brisk_until = BRISK_ROUNDS
         self.silence_s = 0.0
         self._process = notes.process()
         super().__init__()
@@ -84,7 +88,11 @@ class Sender(Worker):
         with self.opened() as send:
             while not stopping():
                 self._round(send)
-                time.sleep(PAUSE_S)
+                time.sleep(PAUSE_S if self.rounds < self._brisk_until else LONG_PAUSE_S)
+
+    def hurry(self) -> None:
+        """Send the next rounds at the full pace."""
+        self._brisk_until = self.rounds + BRISK_ROUNDS
 
     def _round(self, send: Send) -> None:
         notes, first = self.notes, self.rounds * RECORDS

@@ -47,6 +47,12 @@ class Work:
         self.join()
         self.join()
 
+    def rush(self, chance: random.Random) -> None:
+        """Let the producers go flat out, and return in the midst of it: the next fault meets requests in every stage."""
+        for producer in (*self.producers, self.raw):
+            producer.rush()
+        time.sleep(chance.uniform(0.003, 0.02))
+
     def join(self) -> None:
         self.members.append(Member(self.bootstrap, "once", "readers", self.committed))
 
@@ -139,6 +145,7 @@ def test_nothing_acknowledged_is_lost_or_repeated_by_twenty_kills(lives: Restart
     for kill in range(1, KILLS + 1):
         time.sleep(chance.uniform(0.1, 0.6))
         work.check()
+        work.rush(chance)
         lives.kill()
         driver = DRIVERS[kill % 2]
         if kill % 5 == 0:  # die once more, while starting: recovery is interrupted
@@ -165,6 +172,7 @@ def test_a_broker_that_was_frozen_goes_on_where_it_was(lives: RestartableBroker,
     work = Work(lives.serve(driver))
     for _ in range(3):
         time.sleep(chance.uniform(0.2, 0.5))
+        work.rush(chance)
         lives.signal(signal.SIGSTOP)
         time.sleep(chance.uniform(0.2, 1.0))
         lives.signal(signal.SIGCONT)

@@ -11,7 +11,7 @@ from typing import Self
 
 import pytest
 
-from tests.cli.process import rafka
+from tests.cli.command import in_process
 from tests.clients.support import unique, until
 from tests.process.cluster import Asked
 from tests.process.history_clients import READERS, SENDERS, Notes
@@ -51,7 +51,11 @@ class Trial:
             worker.check()
 
     def go_on(self) -> None:
-        """Wait until every producer has had some more acknowledged, and the group has committed more."""
+        """Wait until every producer has had some more acknowledged, and the group has committed more.
+
+        The producers are at their full pace then, for the fault that follows.
+        """
+        self._hurry()
         wanted = {one: one.rounds + 5 for one in self.senders}
         commits = sum(one.commits for one in self.readers) + 5
         behind: list[str] = []
@@ -68,6 +72,11 @@ class Trial:
         except AssertionError as error:
             error.add_note(f"still waited for: {', '.join(behind)}")
             raise
+        self._hurry()
+
+    def _hurry(self) -> None:
+        for sender in self.senders:
+            sender.hurry()
 
     def silence(self) -> list[float]:
         """The longest time for which each producer waited since this was last asked, in seconds."""
@@ -94,7 +103,7 @@ class Trial:
         for reader in self.readers:
             reader.stop()
         self.history.write_text("\n".join(notes.recorder.lines()))
-        judged = rafka("check", self.history)
+        judged = in_process("check", self.history)
         assert judged.returncode == 0, judged.stdout
         too_early = {type(one).__name__: one.too_early for one in self.readers if one.too_early}
         assert not too_early, f"began before a commit (partition, commit, offset): {too_early}"

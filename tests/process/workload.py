@@ -28,7 +28,9 @@ FAST = {
     "retry.backoff.max.ms": 100,
     "log_level": 0,  # refused connections are expected
 }
-PADDING = b"." * 500
+PADDING = b"." * 4000
+REST_S = 0.1
+RUSH_ROUNDS = 60
 
 
 class Worker:
@@ -65,7 +67,22 @@ class Worker:
             self._raised = error
 
 
-class OnceProducer(Worker):
+class PacedWorker(Worker):
+    """A worker that rests between its rounds, except in a rush."""
+
+    def __init__(self) -> None:
+        self._rounds_without_rest = threading.Semaphore(0)
+        super().__init__()
+
+    def rush(self) -> None:
+        """Go flat out for some rounds."""
+        self._rounds_without_rest.release(RUSH_ROUNDS)
+
+    def rest(self) -> None:
+        self._rounds_without_rest.acquire(timeout=REST_S)
+
+
+class OnceProducer(PacedWorker):
     """Sends `name:number` to the partitions in turn. sent: the values of each; acknowledged: (partition, offset) → value."""
 
     def __init__(self, bootstrap: str, topic: str, partitions: int, name: str) -> None:
@@ -91,7 +108,8 @@ class OnceProducer(Worker):
                 values.append(value)
                 self._producer.produce(self.topic, value, partition=partition, on_delivery=self._delivered)
                 number += 1
-            self._producer.poll(0.002 if len(self._producer) < 500 else 0.05)
+            self._producer.poll(0)
+            self.rest()
         assert self._producer.flush(PATIENCE) == 0
 
     def _delivered(self, error: KafkaError | None, message: Message) -> None:
@@ -101,7 +119,7 @@ class OnceProducer(Worker):
             self.acknowledged[message.partition(), message.offset()] = message.value()
 
 
-class RawProducer(Worker):
+class RawProducer(PacedWorker):
     """Sends numbers to partition 0. sent: how many were given to a socket; acknowledged: offset → number."""
 
     PIPELINE = 4
@@ -139,6 +157,7 @@ class RawProducer(Worker):
                 self.errors[error] += 1
             else:
                 self.acknowledged[offset] = number
+            self.rest()
 
 
 class Member(Worker):
