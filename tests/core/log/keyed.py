@@ -1,5 +1,6 @@
 """A log of keyed records on the simulated disk, and the invariants that every cleaning must keep."""
 
+import pickle
 from random import Random
 
 from rafka.core.config import LogConfig
@@ -24,6 +25,11 @@ ROOM = 1 << 20
 def small(**kwargs):
     kwargs = {"cleanup_compact": True, "min_cleanable_dirty_ratio": 0.0, **kwargs}
     return LogConfig(segment_bytes=400, index_interval_bytes=100, **kwargs)
+
+
+def copied(disk):
+    """Copy a disk, many times faster than `deepcopy` does."""
+    return pickle.loads(pickle.dumps(disk))
 
 
 class Keyed:

@@ -1,7 +1,6 @@
 """When segments end and when they go, claim by claim. The names are those of the settings."""
 
 import errno
-from copy import deepcopy
 
 import pytest
 
@@ -13,7 +12,7 @@ from rafka.core.log.roll import must_roll, roll_ms
 from rafka.core.log.segment import Segment
 from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch
-from tests.core.log.keyed import WALL, Keyed, holds, small
+from tests.core.log.keyed import WALL, Keyed, copied, holds, small
 
 DAY = 86_400_000
 
@@ -281,7 +280,7 @@ def test_the_repeat_of_a_deleted_batch_is_known_after_a_crash(keeps: int, flush_
         assert world.script(world.log.retain(offset, world.now)) > 0
     world.elapse(1)
     for seed in (None, *range(8)):
-        again = Keyed(config, deepcopy(world.disk), seed)
+        again = Keyed(config, copied(world.disk), seed)
         assert again.log.log_start_offset == offset
         assert again.log.producers.check(header_of(5)) == Duplicate(5), seed
         assert again.log.producers.check(header_of(6)) is None
@@ -297,7 +296,7 @@ def test_a_batch_that_was_cut_off_is_not_known_after_a_power_loss() -> None:
     assert world.script(world.log.delete_before(world.log.segments[1].base_offset, world.now)) is None
     assert world.script(world.log.truncate_to(7)) is None
     for seed in range(20):
-        again = Keyed(config, deepcopy(world.disk), seed)
+        again = Keyed(config, copied(world.disk), seed)
         assert again.log.log_end_offset == 7
         assert again.log.producers.check(header_of(6)) == Duplicate(6), seed
         assert again.log.producers.check(header_of(7)) is None, seed
@@ -312,7 +311,7 @@ def with_one_batch() -> Keyed:
 
 def is_known_after_power_losses(world: Keyed) -> None:
     for seed in range(20):
-        again = Keyed(world.config, deepcopy(world.disk), seed)
+        again = Keyed(world.config, copied(world.disk), seed)
         assert again.log.producers.check(header_of(0)) == Duplicate(0), seed
 
 
@@ -365,7 +364,7 @@ def test_the_repeat_of_a_deleted_batch_is_known_when_a_segment_begins_where_the_
     assert [segment.base_offset for segment in world.log.segments] == [0, offset]
     while world.step():
         for seed in (None, *range(4)):
-            again = Keyed(config, deepcopy(world.disk), seed)
+            again = Keyed(config, copied(world.disk), seed)
             assert again.log.producers.check(header_of(2)) == Duplicate(2), seed
             again.crash()
             assert again.log.producers.check(header_of(2)) == Duplicate(2), seed
@@ -412,11 +411,11 @@ def test_a_power_loss_while_a_killed_process_is_recovered_from_leaves_no_gap() -
     killed = []
     while not running.finished:
         assert world.step()
-        killed.append(deepcopy(world.disk))
+        killed.append(copied(world.disk))
     for disk in killed:
         for steps in range(1, 16):
             for power in range(6):
-                again = Keyed(config, deepcopy(disk), beginning=steps)
+                again = Keyed(config, copied(disk), beginning=steps)
                 last = Keyed(config, again.disk, power)
                 assert not last.log.is_offline, last.notes
                 assert last.log.log_start_offset in (0, offset)

@@ -1,6 +1,5 @@
 """The cleaner: retained records, the choice of a log, concurrent changes, and a crash at every step."""
 
-import copy
 import errno
 
 import pytest
@@ -10,7 +9,7 @@ from rafka.core.log.compaction.cleaner import Cleaned, Uncleanable, clean, dirti
 from rafka.core.log.producers import Duplicate
 from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch
-from tests.core.log.keyed import CODECS, DIRECTORY, ROOM, WALL, Keyed, holds, last_per_key, small
+from tests.core.log.keyed import CODECS, DIRECTORY, ROOM, WALL, Keyed, copied, holds, last_per_key, small
 
 
 def history(world, rounds=6, keys=4):
@@ -44,13 +43,13 @@ def test_the_last_value_of_every_key_stays_where_it_was() -> None:
 
 def cleaned_effect_by_effect(world):
     """Clean, and give the disk as it was before and after every effect, down to the removal of the old files."""
-    disks = [copy.deepcopy(world.disk)]
+    disks = [copied(world.disk)]
     running = world.start(world.cleaning())
     while world.step():
-        disks.append(copy.deepcopy(world.disk))
+        disks.append(copied(world.disk))
     assert isinstance(running.result, Cleaned)
     world.elapse(1)
-    return [*disks, copy.deepcopy(world.disk)]
+    return [*disks, copied(world.disk)]
 
 
 @pytest.mark.parametrize("power", [None, *range(6)])
@@ -67,7 +66,7 @@ def test_a_crash_after_any_effect_leaves_the_log_before_or_after(power) -> None:
     assert len(world.log.segments) < segments, "some were merged"
     outcomes = []
     for disk in disks:
-        again = Keyed(world.config, copy.deepcopy(disk), power)
+        again = Keyed(world.config, copied(disk), power)
         assert not again.log.is_offline, again.notes
         read = again.read()
         holds(read, world.sent)
@@ -97,7 +96,7 @@ def test_a_crash_while_a_crash_is_recovered_from_does_no_harm(power) -> None:
     assert len(unfinished) > 10
     for disk in [unfinished[0], *unfinished[1::4]]:  # of the first one the name may not be durable
         for steps in range(1, 17):
-            again = Keyed(world.config, copy.deepcopy(disk), beginning=steps)
+            again = Keyed(world.config, copied(disk), beginning=steps)
             last = Keyed(world.config, again.disk, power)
             assert not last.log.is_offline, last.notes
             holds(last.read(), world.sent)
@@ -110,7 +109,7 @@ def interrupted(world, come_between):
     """Clean once for every number of steps after which something comes between; give the worlds."""
     steps = 0
     while True:
-        again = Keyed(world.config, copy.deepcopy(world.disk))
+        again = Keyed(world.config, copied(world.disk))
         again.sent = list(world.sent)
         running = again.start(again.cleaning())
         for _ in range(steps):
@@ -318,7 +317,7 @@ def test_an_index_that_is_made_anew_meanwhile_is_never_that_of_another_segment(h
     assert search.finished
     found = world.read()
     for seed in (None, 1, 2):
-        again = Keyed(disk=copy.deepcopy(world.disk), power=seed)
+        again = Keyed(disk=copied(world.disk), power=seed)
         assert not again.log.is_offline, again.notes
         assert again.read() == found
     holds(found, world.sent)
@@ -350,7 +349,7 @@ def test_a_segment_whose_end_is_being_saved_is_not_replaced_meanwhile() -> None:
     assert cleaning.finished
     found = world.read()
     for seed in (None, 1, 2):
-        again = Keyed(disk=copy.deepcopy(world.disk), power=seed)
+        again = Keyed(disk=copied(world.disk), power=seed)
         assert not again.log.is_offline, again.notes
         assert again.read() == found
     holds(found, world.sent)
