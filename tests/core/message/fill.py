@@ -40,7 +40,7 @@ def integer(random: Random, bits: int) -> int:
 
 def text(random: Random) -> str:
     length = random.choice((0, 1, 5, 20, 50, 130))
-    return "".join(random.choice(CHARACTERS) for _ in range(length))
+    return "".join(random.choices(CHARACTERS, k=length))
 
 
 def value(kind: str, random: Random) -> object:

@@ -10,6 +10,7 @@ import io
 from dataclasses import MISSING, fields, is_dataclass
 from datetime import UTC, datetime, timedelta
 from functools import cache
+from itertools import product
 from pkgutil import resolve_name
 from random import Random
 from types import NoneType, UnionType
@@ -17,8 +18,6 @@ from typing import Any, get_args, get_origin
 from uuid import UUID
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
 from kio.schema.errors import ErrorCode
 from kio.schema.index import schema_name_map
 from kio.serial import entity_reader, entity_writer
@@ -27,6 +26,8 @@ from kio.static.primitive import Records
 from rafka.core.message import Message, decode, encode
 from tests.core.message import fill
 
+EXAMPLES = 25
+ERROR_CODES = tuple(ErrorCode)
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 # Names that differ between Kafka 4.4 and kio, which is one release behind: (class, kio's name) -> ours.
 RENAMED = {
@@ -78,7 +79,7 @@ def of_type(kind: Any, kafka: str, random: Random, depth: int) -> Any:
     if is_dataclass(kind):
         return entity(kind, random, depth + 1)
     if kafka == "error_code":
-        return random.choice(list(ErrorCode))
+        return random.choice(ERROR_CODES)
     if kafka == "timedelta_i32":
         return timedelta(milliseconds=fill.integer(random, 32))
     if kafka == "timedelta_i64":
@@ -148,11 +149,9 @@ def test_kio_has_no_message_that_we_lack() -> None:
 
 
 @pytest.mark.parametrize("name", sorted(ENTITIES))
-@settings(max_examples=25, deadline=None, derandomize=True, database=None)
-@given(seed=st.integers(0, 2**32))
-def test_every_version_says_the_same_bytes_as_kio(name: str, seed: int) -> None:
-    random = Random(seed)
-    for version, path in ENTITIES[name].items():
+def test_every_version_says_the_same_bytes_as_kio(name: str) -> None:
+    random = Random(name)
+    for (version, path), _ in product(ENTITIES[name].items(), range(EXAMPLES)):
         theirs = entity(entity_class(path), random)
         data = write(theirs)
         message = ours(OURS[name], theirs)
