@@ -6,6 +6,7 @@ may be raised, and a batch that passes `check_records` must pass `check`.
 """
 
 from contextlib import suppress
+from functools import cache
 from random import Random
 from struct import pack_into
 
@@ -92,8 +93,14 @@ def a_record(rng: Random) -> Record:
 def a_bomb(rng: Random) -> bytearray:
     """A small batch that declares or decompresses to a large size: zeros, or repeated valid records."""
     codec = rng.randrange(1, ZSTD + 1)
-    body = bytes(BOMB_BYTES) if rng.random() < 0.5 else b"\x0c\x00\x00\x00\x01\x01\x00" * (BOMB_BYTES // 7)
-    return with_body(CODECS.compress(codec, body), codec, rng.choice((1, BOMB_BYTES // 7, 2**31 - 1)))
+    body = repeated(b"\x00" if rng.random() < 0.5 else b"\x0c\x00\x00\x00\x01\x01\x00", codec)
+    return with_body(body, codec, rng.choice((1, BOMB_BYTES // 7, 2**31 - 1)))
+
+
+@cache
+def repeated(piece: bytes, codec: int) -> bytes:
+    """BOMB_BYTES of one piece, compressed."""
+    return bytes(CODECS.compress(codec, piece * (BOMB_BYTES // len(piece))))
 
 
 def records_that_lie(rng: Random) -> bytearray:

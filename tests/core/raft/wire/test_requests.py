@@ -177,17 +177,19 @@ def test_requests_for_another_quorum_are_refused(key, data):
 # ---- responses -------------------------------------------------------------------------------------
 
 
+# Alone, NO_OP_VALUE is a read's batch.
+record_values = st.lists(
+    st.binary(max_size=30).filter(lambda value: value != NO_OP_VALUE), min_size=1, max_size=4
+)
+
+
 @st.composite
 def batches(draw):
     """A log's piece: every kind of batch, with its bytes."""
     out, at, epoch = [], draw(st.integers(0, 1 << 40)), draw(st.integers(1, 1000))
     for kind in draw(st.lists(st.integers(0, 3), max_size=5)):
         if kind == 0:
-            one = st.binary(max_size=30).filter(
-                lambda value: value != NO_OP_VALUE
-            )  # alone, it is a read's batch
-            values = draw(st.lists(one, min_size=1, max_size=4))
-            batch = build_data(values, at, epoch, 1_700_000_000_000)
+            batch = build_data(draw(record_values), at, epoch, 1_700_000_000_000)
         else:
             content = {NO_OP: None, LEADER_CHANGE: LeaderChange(1, (1, 2), (2,)), VOTERS: draw(voter_sets)}[
                 kind

@@ -13,13 +13,14 @@ from rafka.core.coordinator.group.consumer.assignors import (
 )
 
 TOPICS = (b"a", b"b", b"c", b"d")
+RACK_PAIRS = ("xy", "xz", "yx", "yz", "zx", "zy")
 
 
 @st.composite
 def groups(draw):
     """Members with any subscriptions, racks and earlier targets, some of them for partitions that are gone."""
     random = draw(st.randoms(use_true_random=False))
-    topics = {one: [random.sample("xyz", 2) for _ in range(random.randint(1, 9))] for one in TOPICS}
+    topics = {one: [list(random.choice(RACK_PAIRS)) for _ in range(random.randint(1, 9))] for one in TOPICS}
     members = {
         f"m{number}": MemberSubscription(
             tuple(one for one in TOPICS if random.random() < 0.6), [], None, random.choice([None, *"xyz"])
