@@ -79,7 +79,7 @@ def checkout(tmp_path):
 
 def make_environment(checkout, index):
     command = ["make", ".venv/bin/python", f"PYTHON={checkout}/python"]
-    environment = os.environ | HERE_ONLY | {"PIP_INDEX_URL": index}
+    environment = os.environ | HERE_ONLY | {"PIP_INDEX_URL": index, "PIP_COMPILE": "no"}
     return subprocess.run(
         command, cwd=checkout, env=environment, capture_output=True, text=True, timeout=100, check=False
     )
