@@ -3,13 +3,12 @@
 import json
 import shutil
 
-from tests.cli.command import in_process
 from tests.cli.members import Members
-from tests.cli.process import until
+from tests.cli.process import rafka, until
 
 
 def asked(node, *words, code=0):
-    ended = in_process("quorum", *words, "--bootstrap", node.client)
+    ended = rafka("quorum", *words, "--bootstrap", node.client)
     assert ended.returncode == code, ended.stderr
     return ended.stdout if code == 0 else ended.stderr
 
