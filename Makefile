@@ -8,7 +8,7 @@ ARGS ?=
 # Tests start thousands of Python processes. Without bytecode, each would compile every file that was edited.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup run fast lint collect check test test-sim test-fast test-peers test-engines test-sdks test-python bench sim sim-nodes
+.PHONY: help setup run fast lint check test test-sim test-fast test-peers test-engines test-sdks test-python bench sim sim-nodes
 help:
 	@echo "make run     make .venv with what running needs, and start a broker with its data in ./data"
 	@echo "             ARGS='--listen 0.0.0.0:9092' and the like are passed on to 'rafka run'"
@@ -71,12 +71,13 @@ lint: setup
 NEEDS_PEERS := jvm or matrix or install or browser or prometheus or services or sdk or engines
 test test-sim check test-peers test-engines test-sdks test-python: export RAFKA_PURE := 1
 # Pytest rewrites the tests' bytecode once, beside lint, and not in every worker.
-collect: setup
+$(VENV)/.collected: $(VENV)/.ready
 	@$(BIN)/python -m pytest --collect-only -qqq >/dev/null || true
+	@touch $@
 
 # Five workers keep two cores busy, because many tests wait for processes.
 test: setup
-	@$(MAKE) --no-print-directory -j2 lint collect
+	@$(MAKE) --no-print-directory -j2 lint $(VENV)/.collected
 	$(BIN)/python -m pytest -n 5 --dist worksteal -m 'not (simulator or $(NEEDS_PEERS))'
 	@$(MAKE) --no-print-directory sim SEEDS=150
 	$(BIN)/rafka sim --seeds 1..20 --nodes 3 --time 1000 --jobs 2
