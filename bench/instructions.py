@@ -29,6 +29,7 @@ from rafka.core.api.end_txn_request import EndTxnRequest
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
+from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.record.builder import build_batch
@@ -83,12 +84,12 @@ class Brokers:
             }
         return found.topics[0].topic_id
 
-    def ask(self, requests: list) -> list:
+    def ask(self, requests: list, version: int | None = None) -> list:
         """Send one request on each of the first connections while the nodes are stopped, and return the responses."""
         wires = self.wires[: len(requests)]
         self.signal(signal.SIGSTOP if len(wires) > 1 else 0)
         for wire, request in zip(wires, requests, strict=True):
-            wire.socket.sendall(wire.session.send(request))
+            wire.socket.sendall(wire.session.send(request, version=version))
         self.signal(signal.SIGCONT if len(wires) > 1 else 0)
         return [response_of(wire) for wire in wires]
 
@@ -152,15 +153,59 @@ def produce(brokers: Brokers, name: str, connections: int, values=SMALL, partiti
 
 
 def fetch(brokers: Brokers, name: str):
+    """Read one batch after the other, in the version of `make bench`."""
     topic_id, offsets = brokers.create(name, 1), iter(range(0, 1 << 30, len(KIB_16)))
     for _ in range(3 * ROUNDS):
         produced(brokers, [produce_request(topic_id, [0], KIB_16)])
 
     def one_round() -> int:
         wanted = FetchPartition(fetch_offset=next(offsets), partition_max_bytes=16 << 10)
-        (response,) = brokers.ask([FetchRequest(topics=[FetchTopic(topic_id=topic_id, partitions=[wanted])])])
+        (response,) = brokers.ask([FetchRequest(topics=[FetchTopic(topic=name, partitions=[wanted])])], 11)
         assert response.responses[0].partitions[0].records
         return 1
+
+    return one_round
+
+
+def end_to_end(brokers: Brokers, name: str):
+    """Produce one record for a consumer that waits in a fetch session."""
+    topic_id, offsets = brokers.create(name, 1), iter(range(1 << 30))
+    brokers.connect(2)
+    consumer, request = brokers.wires[1], FetchRequest(max_wait_ms=60_000, min_bytes=1)
+
+    def one_round() -> int:
+        request.session_epoch = offset = next(offsets)
+        wanted = FetchPartition(fetch_offset=offset, partition_max_bytes=1 << 20)
+        request.topics = [FetchTopic(topic_id=topic_id, partitions=[wanted])]
+        consumer.socket.sendall(consumer.session.send(request))
+        time.sleep(0.05)  # the fetch gets a turn of its own
+        produced(brokers, [produce_request(topic_id, [0], SMALL)])
+        response = response_of(consumer)
+        assert response.responses[0].partitions[0].records
+        request.session_id = response.session_id
+        return 1
+
+    return one_round
+
+
+def many_partitions(brokers: Brokers, name: str, is_fetch: bool, count: int = 200):
+    """Fetch a batch from each partition of a topic, or list their latest offsets. The unit is a partition."""
+    topic_id = brokers.create(name, count)
+    produced(brokers, [produce_request(topic_id, range(count), SMALL * 2)])
+    wanted = [FetchPartition(partition=index, partition_max_bytes=1 << 20) for index in range(count)]
+    if is_fetch:
+        request = FetchRequest(topics=[FetchTopic(topic_id=topic_id, partitions=wanted)])
+    else:
+        latest = [ListOffsetsPartition(partition_index=index, timestamp=-1) for index in range(count)]
+        request = ListOffsetsRequest(replica_id=-1, topics=[ListOffsetsTopic(name=name, partitions=latest)])
+
+    def one_round() -> int:
+        for one in wanted:
+            one.fetch_offset ^= 1  # the broker would verify a batch that is asked for again
+        (response,) = brokers.ask([request])
+        results = (response.responses if is_fetch else response.topics)[0].partitions
+        assert not any(one.error_code for one in results), response
+        return len(results)
 
     return one_round
 
@@ -240,6 +285,9 @@ LOADS = {
     "produce-16k": (1, partial(produce, connections=4, values=KIB_16)),
     "fsync-32": (1, partial(produce, connections=32, config={"flush.messages": "1"})),
     "fetch-16k": (1, fetch),
+    "end-to-end": (1, end_to_end),
+    "fetch-200": (1, partial(many_partitions, is_fetch=True)),
+    "list-offsets-200": (1, partial(many_partitions, is_fetch=False)),
     "transaction": (1, transaction),
     "replicated-1": (3, partial(produce, connections=1)),
 }
