@@ -1,4 +1,4 @@
-"""Process-wide settings of a driver: the descriptor limit and the garbage collector."""
+"""Process-wide settings of a driver: the descriptor limit, the garbage collector and the heap."""
 
 import contextlib
 import gc
@@ -15,6 +15,16 @@ GC_THRESHOLD = 50_000
 
 The core's hot paths make no cycles, so the default of 700 only traverses live objects. See docs/decisions/0003.
 """
+HEAP_BLOCK_BYTES = 4 << 20
+
+
+def keep_freed_memory() -> None:
+    """Let glibc reuse the buffers of large requests, instead of returning their pages and faulting them in again.
+
+    Once it has freed a mapped block, it takes smaller ones from the heap, and trims the heap only when twice that size
+    is free (mallopt(3), "dynamic mmap threshold"). This block's pages are never touched.
+    """
+    bytes(HEAP_BLOCK_BYTES)
 
 
 def raise_descriptor_limit() -> int:

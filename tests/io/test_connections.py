@@ -294,6 +294,22 @@ def test_slices_of_files_go_out_in_order_among_buffers(run):
     run(script)
 
 
+def test_short_responses_stay_whole_and_in_order_when_the_socket_fills(run):
+    def script(s):
+        client, conn = yield from s.connect((yield from s.listen()))
+        data = pattern(32 * KIB)
+        yield from s.ask(Write(A, 0, [data]))
+        sends, expected = [], bytearray()
+        for n in range(600):
+            sends.append(Send(conn, [b"<%d>" % n, FileSlice(A, n, 30 * KIB), b"", FileSlice(A, 0, 3)]))
+            expected += b"<%d>" % n + data[n : n + 30 * KIB] + data[:3]
+        s.do(*sends)
+        yield from s.pull(client, len(expected))
+        assert client.data == expected
+
+    run(script)
+
+
 def test_a_file_removed_or_renamed_while_it_is_sent_goes_out_whole(run, tmp_path):
     def script(s):
         client, conn = yield from s.connect((yield from s.listen()))

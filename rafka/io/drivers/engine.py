@@ -5,7 +5,7 @@
            handle each event, tick, drain                                  ├ Engine.turn
            perform the effects, then flush each connection that has bytes  ┘
 
-A small response is sent at once, with the effects, if its connection has nothing queued.
+A response of up to `SENDFILE_MIN` bytes is sent at once, with the effects, if its connection has nothing queued.
 
 Synchronous operations (writes, renames, listening) complete with events of the next turn, so the driver must not wait
 while `Engine.is_busy`. A connection gives at most one Received per turn, so a Fill issued in response applies before
@@ -48,7 +48,7 @@ from rafka.core.events import (
     Terminated,
 )
 from rafka.core.machine import Machine
-from rafka.core.types import FileSlice, Piece
+from rafka.core.types import Piece
 from rafka.io.clock import now as read_clock
 from rafka.io.drivers.acceptor import ACCEPTS_A_TURN, Acceptor
 from rafka.io.drivers.connector import Connector, failure_of
@@ -63,7 +63,7 @@ from rafka.io.drivers.sockets import (
     SliceError,
     SocketConnection,
 )
-from rafka.io.limits import raise_descriptor_limit
+from rafka.io.limits import keep_freed_memory, raise_descriptor_limit
 from rafka.io.log_output import LogOutput
 from rafka.io.storage.disk import Disk
 from rafka.io.storage.files import OpenFiles
@@ -87,8 +87,6 @@ Skipped connections go first in the next turn, so a small request waits behind a
 """
 SHORT_TURN_NS = 1_000_000
 CLOSE_DRAINS = 16
-AT_ONCE_MAX = 16 << 10
-"""A response up to this size is sent without waiting for the flush."""
 UNSENT_MAX = 1 << 20
 """A connection with more than this unsent is not read from, until it is down to half (law 7)."""
 UNSENT_ALL_MAX = 256 << 20
@@ -109,6 +107,7 @@ class Engine:
         tls: "TlsListeners | None",
     ) -> None:
         limit = raise_descriptor_limit()
+        keep_freed_memory()
         self.machine = machine
         self.poller = poller
         self.log_output = log_output
@@ -340,20 +339,14 @@ class Engine:
                 self._connector.send_early(effect.conn, effect.pieces)
             return
         pieces = effect.pieces
-        if len(pieces) == 1 and not conn.outgoing and not conn.is_blocked and not conn.is_handshaking:
-            first = pieces[0]
-            if not isinstance(first, FileSlice) and len(first) <= AT_ONCE_MAX:
-                try:
-                    sent = conn.stream.send(first)
-                except BlockingIOError:
-                    sent = 0
-                except OSError as error:
-                    self._end(conn, error.strerror or "connection lost")
-                    return
-                self.tally.sent_bytes += sent
-                if sent == len(first):
-                    return  # nearly always
-                pieces = (memoryview(first)[sent:],)
+        if not (conn.unsent or conn.is_blocked or conn.is_handshaking):
+            try:
+                pieces = conn.send_short(pieces, self.files, self.tally)
+            except OSError as error:
+                self._end(conn, error.strerror or "connection lost")
+                return
+            if not pieces:
+                return  # nearly always
         try:
             conn.push(pieces, self.files)
         except OSError as error:

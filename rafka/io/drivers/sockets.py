@@ -17,6 +17,8 @@ from typing import TYPE_CHECKING
 
 from rafka.core.types import Buffer, ConnId, FileSlice, Piece
 from rafka.io.storage.files import OpenFile, OpenFiles, after, read_some
+from rafka.io.storage.positional_io import pread
+from rafka.observe.tally import Tally
 
 if TYPE_CHECKING:
     from rafka.io.tls.stream import TlsStream
@@ -26,7 +28,7 @@ SLAB_ROOM_MIN = 64 * 1024
 """A slab with less free space is replaced: a receive cut short splits a request, which costs a copy and a turn."""
 SENDFILE_MIN = 32 * 1024
 """Below this size, one read and one send cost less than sendfile with a separate header."""
-GATHER_MAX = 64
+GATHER_MAX = 512
 GATHER_BYTES_MAX = 256 * 1024
 TLS_GATHER_BYTES = 126 * 1024
 """With the records' overhead, this still fits two of the kernel's 64 KiB packets."""
@@ -85,6 +87,23 @@ def _has_views(memory: bytearray) -> bool:
     except BufferError:  # only then does a bytearray refuse to change its length
         return True
     return False
+
+
+def _loaded(pieces: Sequence[Piece], files: OpenFiles) -> list[Buffer] | None:
+    """Return the pieces with their slices read. None: a read failed or was short, which the send queue reports."""
+    buffers: list[Buffer] = []
+    for piece in pieces:
+        if isinstance(piece, FileSlice):
+            try:
+                data = pread(files.existing(piece.file).fd, piece.length, piece.position)
+            except OSError:
+                return None
+            if len(data) < piece.length:
+                return None
+            buffers.append(data)
+        else:
+            buffers.append(piece)
+    return buffers
 
 
 class Slice:
@@ -161,15 +180,41 @@ class SocketConnection:
                 self.outgoing.append(piece)
                 self.unsent += len(piece)
 
+    def send_short(self, pieces: Sequence[Piece], files: OpenFiles, tally: Tally) -> Sequence[Piece]:
+        """Send up to `SENDFILE_MIN` bytes instead of queuing them; return the pieces that are left.
+
+        The queue must be empty. Raises OSError.
+        """
+        if len(pieces) == 1 and not isinstance(only := pieces[0], FileSlice):
+            size, buffers = len(only), [only]
+        else:
+            size = 0
+            for piece in pieces:
+                size += piece.length if isinstance(piece, FileSlice) else len(piece)
+            is_short = size <= SENDFILE_MIN and len(pieces) <= GATHER_MAX
+            buffers = (_loaded(pieces, files) if is_short else None) or []
+        if size > SENDFILE_MIN or not buffers:
+            return pieces
+        try:
+            sent = self._send(buffers)
+        except BlockingIOError:
+            return buffers
+        tally.sent_bytes += sent
+        return () if sent == size else after(buffers, sent)
+
+    def _send(self, buffers: list[Buffer]) -> int:
+        """Send what precedes the queue in one call; return the number of bytes."""
+        if not HAS_SENDMSG or self.tls is not None:
+            return self.stream.send(buffers[0] if len(buffers) == 1 else b"".join(buffers))
+        if self.outgoing:
+            return self.sock.sendmsg(buffers, (), MSG_MORE)
+        return self.sock.send(buffers[0]) if len(buffers) == 1 else self.sock.sendmsg(buffers)
+
     def flush(self, files: OpenFiles) -> int:
         """Send up to TURN_BYTES without blocking; return SENT, BLOCKED or MORE. Raises OSError, SliceError."""
         outgoing = self.outgoing
         share = TURN_BYTES
         try:
-            if len(outgoing) == 1:
-                only = outgoing[0]
-                if not isinstance(only, Slice) and len(only) <= TURN_BYTES and self.tls is None:
-                    return self._send_one(only)  # the common case: one small response
             while outgoing:
                 if share <= 0:
                     return MORE
@@ -183,15 +228,6 @@ class SocketConnection:
         except BlockingIOError:
             return BLOCKED
         return SENT
-
-    def _send_one(self, buffer: Buffer) -> int:
-        sent = self.sock.send(buffer)
-        self.unsent -= sent
-        if sent == len(buffer):
-            self.outgoing.clear()
-            return SENT
-        self.outgoing[0] = memoryview(buffer)[sent:]
-        return BLOCKED
 
     def _send_slice(self, piece: Slice, count: int, files: OpenFiles) -> int:
         try:
@@ -235,10 +271,7 @@ class SocketConnection:
             size += len(first)
         sent = 0
         try:
-            if HAS_SENDMSG and self.tls is None:
-                sent = self.sock.sendmsg(buffers, [], MSG_MORE if outgoing else 0)
-            else:
-                sent = self.stream.send(b"".join(buffers))
+            sent = self._send(buffers)
         finally:
             self.unsent -= sent
             if sent < size:
