@@ -150,7 +150,7 @@ class Frames:
     def _begin(self, frame_bytes: int, first: memoryview) -> None:
         have = len(first)
         self._body = bytearray(min(frame_bytes, max(START_BYTES, GROWTH * have)))
-        self._body[:have] = first
+        _copy(first, self._body, 0)
         self._frame_bytes = frame_bytes
         self._have = have
 
@@ -174,7 +174,7 @@ class Frames:
         assert self._body is not None
         while len(self._body) < self._have + len(part):
             self._grow()
-        self._body[self._have : self._have + len(part)] = part
+        _copy(part, self._body, self._have)
         self._have += len(part)
 
     def _grow(self) -> None:
@@ -183,7 +183,7 @@ class Frames:
         assert body is not None
         assert len(body) < self._frame_bytes
         larger = bytearray(min(self._frame_bytes, 2 * len(body)))
-        larger[: self._have] = memoryview(body)[: self._have]
+        _copy(memoryview(body)[: self._have], larger, 0)
         self._body = larger
 
     def _finished(self) -> list[memoryview]:
@@ -194,6 +194,11 @@ class Frames:
         self._body = None
         self._have = self._frame_bytes = 0
         return [frame]
+
+
+def _copy(part: memoryview, body: bytearray, position: int) -> None:
+    """Copy through a view: an assignment to a slice of the bytearray would first make a copy of `part`."""
+    memoryview(body)[position : position + len(part)] = part
 
 
 def frame_of(payload: bytes) -> bytes:
