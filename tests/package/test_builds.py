@@ -4,6 +4,8 @@ import json
 import os
 import subprocess
 import sys
+from array import array
+from bisect import bisect_left, bisect_right
 from importlib import import_module
 
 import pytest
@@ -66,6 +68,19 @@ def test_a_seed_has_the_same_trace_hash_on_both_builds(profile, nodes, seeds):
     )
     assert compiled == pure
     assert len(set(compiled)) == seeds
+
+
+@pytest.mark.parametrize(
+    ("code", "items"),
+    [("q", []), ("q", [-(2**63), -1, 5, 5, 2**63 - 1]), ("I", [0, 5, 5, 2**32 - 1]), ("H", [1, 5])],
+)
+def test_compiled_code_bisects_and_indexes_an_array_as_cpython_does(code, items):
+    tail = import_module("rafka.core.log.read.tail").Tail()
+    tail.offsets, tail.positions = array(code, items), array("q", range(len(items)))
+    for number in [2**70, -(2**70), *(one + step for one in [0, *items] for step in (-1, 0, 1))]:
+        assert tail.find(number) == bisect_right(items, number) - 1
+        assert tail.position_of(number) == (bisect_left(items, number) if number in items else None)
+    tail.offsets.append(0)  # no buffer is still exported
 
 
 def test_a_compiled_class_has_no_field_that_its_source_has_no_slot_for():

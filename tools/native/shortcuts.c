@@ -1,5 +1,5 @@
 /* Faster forms of the generic calls that compiled code makes on objects whose class it does not know: messages,
- * settings, protocols, deques and memoryviews. The interpreter specialises these operations, and mypyc does not.
+ * settings, protocols, deques, arrays and memoryviews. The interpreter specialises these operations, and mypyc does not.
  * Anything unusual, and every error, is left to CPython's own function. All of this relies on the GIL. */
 
 #include <Python.h>
@@ -185,15 +185,19 @@ static Py_NO_INLINE PyObject *construct(PyTypeObject *type, PyObject *const *arg
     return self;
 }
 
-/* Return a memoryview's buffer if it is a row of bytes, otherwise NULL. */
-Py_buffer *rafka_bytes_of_view(PyObject *object) {
+/* Return a memoryview's buffer if it is a row of items with one format letter and size, otherwise NULL. */
+static inline Py_buffer *row_of(PyObject *object, char code, Py_ssize_t size) {
     PyMemoryViewObject *view = (PyMemoryViewObject *)object;
     if (!PyMemoryView_Check(object) || (view->flags & _Py_MEMORYVIEW_RELEASED) ||
         (view->mbuf->flags & _Py_MANAGED_BUFFER_RELEASED))
         return NULL;
     Py_buffer *buffer = &view->view;
-    int is_row = buffer->ndim == 1 && buffer->strides[0] == 1 && !buffer->suboffsets;
-    return is_row && buffer->format[0] == 'B' && !buffer->format[1] ? buffer : NULL;
+    int is_row = buffer->ndim == 1 && buffer->strides[0] == size && !buffer->suboffsets;
+    return is_row && buffer->format[0] == code && !buffer->format[1] ? buffer : NULL;
+}
+
+Py_buffer *rafka_bytes_of_view(PyObject *object) {
+    return row_of(object, 'B', 1);
 }
 
 /* Call a built-in class. `memoryview(data)`, `bytes(view)` and `str(view, "utf-8")` need no parser of arguments. */
@@ -210,7 +214,54 @@ static Py_NO_INLINE PyObject *convert(PyTypeObject *type, PyObject *const *args,
     return PyObject_Vectorcall((PyObject *)type, args, nargsf, kwnames);
 }
 
+/* Return a variable of one of CPython's own modules, and keep it in `place`. */
+static PyObject *imported(PyObject **place, const char *module_name, const char *name) {
+    if (!*place) {
+        PyObject *module = PyImport_ImportModule(module_name);
+        if (!module || !(*place = PyObject_GetAttrString(module, name)))
+            Py_FatalError("the standard library is incomplete");
+        Py_DECREF(module);
+    }
+    return *place;
+}
+
+static int is_array(PyObject *object) {
+    static PyObject *array;
+    return (PyObject *)Py_TYPE(object) == imported(&array, "array", "array");
+}
+
+/* Bisect an array of type "I" or "q" without an object for each comparison. Return -1 for any other call. */
+static Py_NO_INLINE Py_ssize_t bisect(PyObject *function, PyObject *array, PyObject *number) {
+    static PyObject *left, *right;
+    int is_right = function == imported(&right, "bisect", "bisect_right"), overflow;
+    if ((!is_right && function != imported(&left, "bisect", "bisect_left")) || !PyLong_CheckExact(number))
+        return -1;
+    long long wanted = PyLong_AsLongLongAndOverflow(number, &overflow);
+    Py_buffer buffer;
+    if (overflow || PyObject_GetBuffer(array, &buffer, PyBUF_FORMAT) < 0) {
+        PyErr_Clear();
+        return -1;
+    }
+    char code = buffer.format[0];
+    Py_ssize_t low = 0, high = code == 'I' || code == 'q' ? buffer.len / buffer.itemsize : -1;
+    while (low < high) {
+        Py_ssize_t middle = low + (high - low) / 2;
+        long long item = code == 'I' ? ((unsigned int *)buffer.buf)[middle] : ((long long *)buffer.buf)[middle];
+        if (item < wanted || (is_right && item == wanted))
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    PyBuffer_Release(&buffer);
+    return high;
+}
+
 PyObject *rafka_call(PyObject *callable, PyObject *const *args, size_t nargsf, PyObject *kwnames) {
+    if (PyVectorcall_NARGS(nargsf) == 2 && !kwnames && is_array(args[0])) {
+        Py_ssize_t index = bisect(callable, args[0], args[1]);
+        if (index >= 0)
+            return PyLong_FromSsize_t(index);
+    }
     if (!Py_IS_TYPE(callable, &PyType_Type))
         return PyObject_Vectorcall(callable, args, nargsf, kwnames);
     PyTypeObject *type = (PyTypeObject *)callable;
@@ -249,7 +300,15 @@ PyObject *rafka_get_item(PyObject *object, PyObject *key) {
         Py_ssize_t index = index_of(key, -1);
         if (0 <= index && index < buffer->len)
             return PyLong_FromLong(((unsigned char *)buffer->buf)[index]);
-    } else if (!Py_TYPE(object)->tp_as_mapping || !Py_TYPE(object)->tp_as_mapping->mp_subscript) { /* a deque */
+    } else if ((buffer = row_of(object, 'I', sizeof(unsigned int)))) {
+        Py_ssize_t index = index_of(key, -1);
+        unsigned int word;
+        if (0 <= index && index < buffer->shape[0]) {
+            memcpy(&word, (char *)buffer->buf + index * sizeof word, sizeof word);
+            return PyLong_FromUnsignedLong(word);
+        }
+    } else if (!Py_TYPE(object)->tp_as_mapping || !Py_TYPE(object)->tp_as_mapping->mp_subscript /* a deque */ ||
+               is_array(object)) {
         PySequenceMethods *sequence = Py_TYPE(object)->tp_as_sequence;
         Py_ssize_t index = index_of(key, -1);
         if (sequence && sequence->sq_item && index >= 0)
