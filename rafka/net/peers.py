@@ -39,6 +39,7 @@ from rafka.core.node.channels import SASL_PROBE
 from rafka.core.security.sasl.client import SaslCredentials, SaslLogin
 from rafka.core.shape import field, mutable, value
 from rafka.core.types import ConnId, MonoNs, Now, Ticket, Token
+from rafka.net.kafka import replica_fetch
 from rafka.net.kafka.client_session import RESPONSE_BYTES_MAX, ClientSession
 
 MS = 1_000_000
@@ -351,7 +352,7 @@ class Peers:
         while lane.waiting and len(lane.in_flight) < self.limits.in_flight_max:
             ask = lane.waiting.popleft()
             try:
-                data = lane.session.send(ask.request)
+                data = lane.session.send(ask.request, encoder=replica_fetch.encode_request)
             except LocalProtocolError as error:
                 self._unanswered(ask, f"{_label(lane)}: {error}")
                 continue
@@ -384,7 +385,7 @@ class Peers:
 
     def _answered(self, lane: _Lane, frame: memoryview, now: Now) -> None:
         was_ready = lane.is_ready
-        version, body = lane.session.response(frame)
+        version, body = lane.session.response(frame, replica_fetch.decode_response)
         lane.active = now.mono
         if not was_ready:
             if not lane.is_ready:

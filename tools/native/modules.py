@@ -20,7 +20,7 @@ MODULES = {
     "core/record": "batch hashing marker reader stream validate values varint",
     "core/replication": "fetch_session follower idle_partitions isr leader partition throttle",
     "net": "frame memory_pool peers server",
-    "net/kafka": "codes fetch meter plain_produce produce request_order session",
+    "net/kafka": "codes fetch meter plain_produce produce replica_fetch request_order session",
     "net/native": (
         "append_scanner command_reader connection cursor feed plain_append scanned_records session syntax transport"
     ),

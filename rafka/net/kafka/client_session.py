@@ -12,6 +12,7 @@ Sources: the Kafka protocol guide, KIP-35, KIP-368, KIP-511.
 """
 
 from collections import deque
+from collections.abc import Callable
 from struct import Struct
 from typing import TYPE_CHECKING, Final
 
@@ -36,6 +37,9 @@ BROKER_REGISTRATION: Final = 62
 _HEADER: Final = Struct(">hhih")
 """api key, api version, correlation id, length of the client id."""
 _BY_REQUEST: Final = {f"{api.name}Request": api for api in APIS.values()}
+
+RequestEncoder = Callable[[Message, int], bytes]
+ResponseDecoder = Callable[[type[Message], int, memoryview], Message]
 
 
 def throttle_ms(response: Message) -> int:
@@ -102,7 +106,8 @@ class ClientSession:
         """Encode the first request. Raises: LocalProtocolError if the client id is too long."""
         if len(self._client_id) > CLIENT_ID_BYTES_MAX:
             raise LocalProtocolError(f"a client id of {len(self._client_id)} bytes")
-        return self._request(ApiVersionsRequest(), _BY_REQUEST["ApiVersionsRequest"], GREETING_VERSION)
+        body = encode(ApiVersionsRequest(), GREETING_VERSION)
+        return self._request(body, _BY_REQUEST["ApiVersionsRequest"], GREETING_VERSION)
 
     def send(
         self,
@@ -111,6 +116,7 @@ class ClientSession:
         wants_answer: bool = True,
         version: int | None = None,
         version_max: int | None = None,
+        encoder: RequestEncoder = encode,
     ) -> bytes:
         """Encode a request, in the given version or else the newest that both sides support.
 
@@ -125,7 +131,7 @@ class ClientSession:
         version = self._version(api) if version is None else version
         if version_max is not None:
             version = min(version, version_max)
-        return self._request(request, api, version, wants_answer=wants_answer)
+        return self._request(encoder(request, version), api, version, wants_answer=wants_answer)
 
     def receive(self, data: memoryview) -> list[Message]:
         """Add received bytes; return the completed responses, in request order.
@@ -134,7 +140,7 @@ class ClientSession:
         """
         return [self.response(frame)[1] for frame in self.frames.receive(data)]
 
-    def response(self, frame: memoryview) -> tuple[int, Message]:
+    def response(self, frame: memoryview, decoder: ResponseDecoder = decode) -> tuple[int, Message]:
         """Read one whole frame: the version of the response, and the response. Raises like `receive`."""
         if not self._awaited:
             raise RemoteProtocolError("the broker answered, but nothing was asked")
@@ -144,7 +150,7 @@ class ClientSession:
             raise RemoteProtocolError(
                 f"the broker answered request {header.correlation_id}, but {correlation_id} was next"
             )
-        response = decode(APIS[key].response, version, frame[end:])
+        response = decoder(APIS[key].response, version, frame[end:])
         if self._served is None and isinstance(response, ApiVersionsResponse):
             self._learn(response)
         elif self._login is not None:
@@ -170,12 +176,12 @@ class ClientSession:
             raise LocalProtocolError(f"the broker serves no version of {api.name} that we speak")
         return version
 
-    def _request(self, request: Message, api: Api, version: int, *, wants_answer: bool = True) -> bytes:
+    def _request(self, body: bytes, api: Api, version: int, *, wants_answer: bool = True) -> bytes:
         name, correlation_id = self._client_id, self._next_correlation_id
         header = _HEADER.pack(api.key, version, correlation_id, len(name)) + name
         if request_header_version(api.key, version) >= 2:
             header += b"\0"  # no tagged fields
-        frame = frame_of(header + encode(request, version))
+        frame = frame_of(header + body)
         if wants_answer:
             self._awaited.append((correlation_id, api.key, version))
         self._next_correlation_id = (correlation_id + 1) & 0x7FFF_FFFF

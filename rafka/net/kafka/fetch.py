@@ -1,16 +1,18 @@
 """A hand-written codec for Fetch (key 1) that sends records without copying them.
 
-A consumer's or follower's request for one partition is read with two or three struct calls; any other, and anything
-malformed, is left to the compiled codec, which gives the same result. In versions 15 to 18 such a request is
+The usual request is read with one struct call for each topic and partition. One with forgotten topics or unusual tagged
+fields, and anything malformed, is left to the compiled codec, which gives the same result. Versions 15 to 18 are
 
-    max wait i32 | min bytes i32 | max bytes i32 | isolation i8 | session id i32 | session epoch i32 | topics 02
-    | topic id 16 bytes | partitions 02 | partition i32 | leader epoch i32 | offset i64 | last fetched epoch i32
-    | log start i64 | max bytes i32 | 00 00 tagged sections | forgotten 01 | rack (compact) | 00 tagged section
+    max wait i32 | min bytes i32 | max bytes i32 | isolation i8 | session id i32 | session epoch i32 | topics
+    | forgotten 01 | rack (compact) | tagged section: 00, or a follower's state
+
+    topic       id 16 bytes | partitions | 00
+    partition   index i32 | leader epoch i32 | offset i64 | last fetched epoch i32 | log start i64 | max bytes i32 | 00
 
 and versions 9 to 11 start with the replica id, name the topic, and have fixed-width lengths.
 
-Every response is encoded here, the plain one for one partition with a single struct call. A partition's `records` may
-be one buffer or a sequence of buffers and FileSlices; they appear unchanged in the resulting list.
+Every response is encoded here. A partition's `records` may be one buffer or a sequence of buffers and FileSlices; they
+appear unchanged in the resulting list. `replica_fetch.py` is the follower's side.
 Sources: Kafka's FetchRequest.json, FetchResponse.json; KIP-74, KIP-227, KIP-516, KIP-903.
 """
 
@@ -24,8 +26,8 @@ from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse,
 from rafka.core.errors import LocalProtocolError
 from rafka.core.message import codec, decode_prefix
 from rafka.core.message.base import Records
-from rafka.core.message.wire import put_uvarint
-from rafka.core.types import ZERO_UUID, FileSlice, Piece
+from rafka.core.message.wire import ARRAY_LENGTH_MAX, read_uvarint
+from rafka.core.types import ZERO_UUID, FileSlice, Piece, Uuid
 
 _VERSIONS = frozenset(FetchRequest.VERSIONS)
 _SESSIONS_FROM = 7
@@ -34,25 +36,27 @@ _FLEXIBLE_FROM = 12
 _IDS_FROM = 13
 _REPLICA_STATE_FROM = 15
 _ENDPOINTS_FROM = 16
-_HIGH_WATERMARK_UNSUPPORTED = 0x7FFF_FFFF_FFFF_FFFF
+HIGH_WATERMARK_UNSUPPORTED = 0x7FFF_FFFF_FFFF_FFFF
 
-_ID_REQUEST = Struct(">iiibiiB16sBiiqiqiHBB")
-_REPLICA_STATE = Struct(">BBBiqB")
+ID_HEAD = Struct(">iiibii")
+TOPIC_ID = Struct(">16s")
+ID_PARTITION = Struct(">iiqiqiB")
+REPLICA_STATE = Struct(">BBBiqB")
 """A follower's tagged section: one field, its tag and size, the replica's id and epoch, and no further tags."""
-_FIXED_HEAD = Struct(">iiiibiiih")
-_FIXED_PARTITION = Struct(">iiiqqii")
+_FIXED_HEAD = Struct(">iiiibiii")
+_FIXED_PARTITION = Struct(">iiqqi")
 _INT16 = Struct(">h")
 
+NO_TAGS = b"\0"
+_BYTE = Struct(">B")
 _INT32 = Struct(">i")
-_HEAD = Struct(">ihi")
+RESPONSE_HEAD = Struct(">ihi")
 _PARTITION = Struct(">ihqqq")
 _PARTITION_V4 = Struct(">ihqq")
-_PLAIN_PARTITION = Struct(">ihqqqBi")
+PLAIN_PARTITION = Struct(">ihqqqBi")
 """A flexible partition without aborted transactions, up to its records."""
-_ID_RESPONSE = Struct(">ihiB16sBihqqqBi")
-"""The same, with all preceding fields of a response for one partition of a topic by id."""
+_PLAIN_PARTITION_V11 = Struct(">ihqqqii")
 _ABORTED = Struct(">qq")
-_ABORTED_TAGGED = Struct(">qqB")
 _DIVERGING = Struct(">BBiqB")
 _LEADER = Struct(">BBiiB")
 _SNAPSHOT = Struct(">BBqiB")
@@ -66,9 +70,9 @@ def decode_request(version: int, body: memoryview) -> FetchRequest:
     request = None
     try:
         if version >= _REPLICA_STATE_FROM:
-            request = _one_by_id(body)
+            request = _by_id(body)
         elif 9 <= version < _FLEXIBLE_FROM:
-            request = _one_fixed(version, body)
+            request = _by_name(version, body)
     except (StructError, IndexError, UnicodeDecodeError):
         request = None
     if request is None or version not in _VERSIONS:
@@ -76,9 +80,9 @@ def decode_request(version: int, body: memoryview) -> FetchRequest:
     return request
 
 
-def _one_by_id(body: memoryview) -> FetchRequest | None:
-    """Read a request of versions 15 to 18 for one partition; None if it is any other."""
-    request, topic, partition = _blank()
+def _by_id(body: memoryview) -> FetchRequest | None:
+    """Read a usual request of versions 15 to 18; None if it is any other."""
+    request = _blank_request()
     (
         request.max_wait_ms,
         request.min_bytes,
@@ -86,38 +90,54 @@ def _one_by_id(body: memoryview) -> FetchRequest | None:
         request.isolation_level,
         request.session_id,
         request.session_epoch,
-        topics,
-        topic.topic_id,
-        partitions,
-        partition.partition,
-        partition.current_leader_epoch,
-        partition.fetch_offset,
-        partition.last_fetched_epoch,
-        partition.log_start_offset,
-        partition.partition_max_bytes,
-        tags,
-        forgotten,
-        rack_length,
-    ) = _ID_REQUEST.unpack_from(body)
-    end = _ID_REQUEST.size + rack_length - 1
-    if topics != 2 or partitions != 2 or tags or forgotten != 1 or not 0 < rack_length < 0x80:
-        return None
-    if end + _REPLICA_STATE.size == len(body):
-        state = request.replica_state
-        count, tag, size, state.replica_id, state.replica_epoch, tags = _REPLICA_STATE.unpack_from(body, end)
-        if count != 1 or tag != 1 or size != 13 or tags:
-            return None
-    elif end + 1 != len(body) or body[end]:
-        return None
-    topic.topic = ""
+    ) = ID_HEAD.unpack_from(body)
     request.replica_id = -1
-    request.rack_id = "" if rack_length == 1 else str(body[_ID_REQUEST.size : end], "utf-8")
-    return request
+    topics, at = read_uvarint(body, ID_HEAD.size)
+    if not 0 < topics <= ARRAY_LENGTH_MAX:
+        return None
+    for _ in range(topics - 1):
+        (topic_id,) = TOPIC_ID.unpack_from(body, at)
+        partitions = _add_topic(request, "", Uuid(topic_id))
+        count, at = read_uvarint(body, at + TOPIC_ID.size)
+        if not 0 < count <= ARRAY_LENGTH_MAX:
+            return None
+        for _ in range(count - 1):
+            partition = _add_partition(partitions)
+            (
+                partition.partition,
+                partition.current_leader_epoch,
+                partition.fetch_offset,
+                partition.last_fetched_epoch,
+                partition.log_start_offset,
+                partition.partition_max_bytes,
+                tags,
+            ) = ID_PARTITION.unpack_from(body, at)
+            if tags:
+                return None
+            at += ID_PARTITION.size
+        if body[at]:
+            return None
+        at += 1
+    return request if _read_ending(request, body, at) else None
 
 
-def _one_fixed(version: int, body: memoryview) -> FetchRequest | None:
-    """Read a request of versions 9 to 11 for one partition; None if it is any other."""
-    request, topic, partition = _blank()
+def _read_ending(request: FetchRequest, body: memoryview, at: int) -> bool:
+    """Read the flexible fields after the topics; return whether they are the usual ones."""
+    rack_length = body[at + 1]
+    if body[at] != 1 or not 0 < rack_length < 0x80:
+        return False
+    end = at + 1 + rack_length
+    request.rack_id = "" if rack_length == 1 else str(body[at + 2 : end], "utf-8")
+    if end + REPLICA_STATE.size != len(body):
+        return end + 1 == len(body) and not body[end]
+    state = request.replica_state
+    count, tag, size, state.replica_id, state.replica_epoch, tags = REPLICA_STATE.unpack_from(body, end)
+    return count == 1 and tag == 1 and size == 13 and not tags
+
+
+def _by_name(version: int, body: memoryview) -> FetchRequest | None:
+    """Read a usual request of versions 9 to 11; None if it is any other."""
+    request = _blank_request()
     (
         request.replica_id,
         request.max_wait_ms,
@@ -127,56 +147,74 @@ def _one_fixed(version: int, body: memoryview) -> FetchRequest | None:
         request.session_id,
         request.session_epoch,
         topics,
-        name_length,
     ) = _FIXED_HEAD.unpack_from(body)
-    if topics != 1 or name_length < 0:
+    at = _FIXED_HEAD.size
+    if not 0 <= topics <= ARRAY_LENGTH_MAX:
         return None
-    end = _FIXED_HEAD.size + name_length
-    (
-        partitions,
-        partition.partition,
-        partition.current_leader_epoch,
-        partition.fetch_offset,
-        partition.log_start_offset,
-        partition.partition_max_bytes,
-        forgotten,
-    ) = _FIXED_PARTITION.unpack_from(body, end)
-    rest = body[end + _FIXED_PARTITION.size :]
-    if partitions != 1 or forgotten or not _is_rack(version, rest):
+    for _ in range(topics):
+        (name_length,) = _INT16.unpack_from(body, at)
+        if name_length < 0:
+            return None
+        end = at + _INT16.size + name_length
+        (count,) = _INT32.unpack_from(body, end)
+        if not 0 <= count <= ARRAY_LENGTH_MAX:
+            return None
+        partitions = _add_topic(request, str(body[at + _INT16.size : end], "utf-8"), ZERO_UUID)
+        at = end + _INT32.size
+        for _ in range(count):
+            partition = _add_partition(partitions)
+            (
+                partition.partition,
+                partition.current_leader_epoch,
+                partition.fetch_offset,
+                partition.log_start_offset,
+                partition.partition_max_bytes,
+            ) = _FIXED_PARTITION.unpack_from(body, at)
+            partition.last_fetched_epoch = -1
+            at += _FIXED_PARTITION.size
+    (forgotten,) = _INT32.unpack_from(body, at)
+    at += _INT32.size
+    if version < _READ_REPLICA_FROM:
+        rack_length = 0
+    else:
+        (rack_length,) = _INT16.unpack_from(body, at)
+        at += _INT16.size
+    if forgotten or rack_length != len(body) - at:
         return None
-    topic.topic = str(body[_FIXED_HEAD.size : end], "utf-8")
-    topic.topic_id = ZERO_UUID
-    partition.last_fetched_epoch = -1
-    request.rack_id = str(rest[2:], "utf-8") if len(rest) > 2 else ""
+    request.rack_id = str(body[at:], "utf-8") if rack_length else ""
     return request
 
 
-def _is_rack(version: int, rest: memoryview) -> bool:
-    """Whether the bytes after the topics are a rack and nothing more; nothing at all before version 11."""
-    if version < _READ_REPLICA_FROM:
-        return not rest
-    return len(rest) >= 2 and rest[0] << 8 | rest[1] == len(rest) - 2
-
-
-def _blank() -> tuple[FetchRequest, FetchTopic, FetchPartition]:
-    """Return a request with one topic and partition, setting only the fields that the fast paths do not read.
-
-    Assigning the slots directly costs half as much as the constructors.
-    """
-    partition = object.__new__(FetchPartition)
-    partition.replica_directory_id = ZERO_UUID
-    partition.high_watermark = _HIGH_WATERMARK_UNSUPPORTED
-    topic = object.__new__(FetchTopic)
-    topic.partitions = [partition]
+def _blank_request() -> FetchRequest:
+    """Return a request with only the fields that its readers do not set: slots cost half as much as a constructor."""
     state = object.__new__(ReplicaState)
     state.replica_id = -1
     state.replica_epoch = -1
     request = object.__new__(FetchRequest)
     request.cluster_id = None
     request.replica_state = state
-    request.topics = [topic]
+    request.topics = []
     request.forgotten_topics_data = []
-    return request, topic, partition
+    return request
+
+
+def _add_topic(request: FetchRequest, name: str, topic_id: Uuid) -> list[FetchPartition]:
+    """Add a topic to a request, and return its list of partitions."""
+    topic = object.__new__(FetchTopic)
+    topic.topic = name
+    topic.topic_id = topic_id
+    topic.partitions = []
+    request.topics.append(topic)
+    return topic.partitions
+
+
+def _add_partition(partitions: list[FetchPartition]) -> FetchPartition:
+    """Add and return a partition that has only its tagged fields."""
+    partition = object.__new__(FetchPartition)
+    partition.replica_directory_id = ZERO_UUID
+    partition.high_watermark = HIGH_WATERMARK_UNSUPPORTED
+    partitions.append(partition)
+    return partition
 
 
 def encode_response(version: int, response: FetchResponse) -> list[Piece]:
@@ -187,142 +225,102 @@ def encode_response(version: int, response: FetchResponse) -> list[Piece]:
     if version not in _VERSIONS:
         raise LocalProtocolError(f"FetchResponse has no version {version}")
     try:
-        return _one_partition(version, response) or _pieces(version, response)
+        return _pieces(version, response)
     except (StructError, UnicodeEncodeError) as error:
         raise LocalProtocolError(f"FetchResponse v{version}: {error}") from error
 
 
-def _one_partition(version: int, response: FetchResponse) -> list[Piece] | None:
-    """Write a response for one partition with nothing but numbers and records; None for any other."""
-    if version < _IDS_FROM or len(response.responses) != 1 or response.node_endpoints:
-        return None
-    topic = response.responses[0]
-    if len(topic.partitions) != 1 or len(topic.topic_id) != 16:
-        return None
-    partition = topic.partitions[0]
-    aborted = partition.aborted_transactions
-    if aborted or _has_extras(partition):
-        return None
-    head = _ID_RESPONSE.pack(
-        response.throttle_time_ms,
-        response.error_code,
-        response.session_id,
-        2,
-        topic.topic_id,
-        2,
-        partition.partition_index,
-        partition.error_code,
-        partition.high_watermark,
-        partition.last_stable_offset,
-        partition.log_start_offset,
-        0 if aborted is None else 1,
-        partition.preferred_read_replica,
-    )
-    out = bytearray(head)
-    records = partition.records
-    if not _put_records_length(out, records, flexible=True):
-        out += b"\0\0\0"
-        return [out]
-    pieces: list[Piece] = [out]
-    _add_records(pieces, records)
-    pieces.append(b"\0\0\0")
-    return pieces
-
-
 def _pieces(version: int, response: FetchResponse) -> list[Piece]:
+    """Collect the fields between two partitions' records in `out`, and join them to one piece."""
     flexible = version >= _FLEXIBLE_FROM
     pieces: list[Piece] = []
-    out = bytearray()
-    _put_head(out, version, response)
+    out = [_head(version, response), length_bytes(len(response.responses), flexible=flexible)]
     for topic in response.responses:
         _put_topic(out, version, topic)
         for partition in topic.partitions:
             _put_partition(out, version, partition)
-            if _put_records_length(out, partition.records, flexible=flexible):
-                pieces.append(out)
-                _add_records(pieces, partition.records)
-                out = bytearray()
-            if flexible:
-                _put_partition_tags(out, partition)
-            elif _has_extras(partition):
-                raise LocalProtocolError(f"a partition's tagged fields do not exist in version {version}")
+            records = partition.records
+            size = _size_of(records)
+            out.append(length_bytes(size, flexible=flexible))
+            if size > 0:
+                pieces.append(b"".join(out))
+                _add_records(pieces, records)
+                out = []
+            if _has_extras(partition):
+                if not flexible:
+                    raise LocalProtocolError(f"a partition's tagged fields do not exist in version {version}")
+                out.append(_partition_tags(partition))
+            elif flexible:
+                out.append(NO_TAGS)
         if flexible:
-            out.append(0)
-    if flexible:
-        _put_endpoints(out, version, response.node_endpoints)
-    elif response.node_endpoints:
-        raise LocalProtocolError(f"node_endpoints do not exist in version {version}")
-    pieces.append(out)
+            out.append(NO_TAGS)
+    if response.node_endpoints:
+        out.append(_endpoint_tags(version, response.node_endpoints))
+    elif flexible:
+        out.append(NO_TAGS)
+    pieces.append(b"".join(out))
     return pieces
 
 
-def _put_head(out: bytearray, version: int, response: FetchResponse) -> None:
+def _head(version: int, response: FetchResponse) -> bytes:
     if version >= _SESSIONS_FROM:
-        out += _HEAD.pack(response.throttle_time_ms, response.error_code, response.session_id)
-    elif response.session_id:
+        return RESPONSE_HEAD.pack(response.throttle_time_ms, response.error_code, response.session_id)
+    if response.session_id:
         raise LocalProtocolError(f"session_id does not exist in version {version}")
-    else:
-        out += _INT32.pack(response.throttle_time_ms)
-    _put_count(out, len(response.responses), flexible=version >= _FLEXIBLE_FROM)
+    return _INT32.pack(response.throttle_time_ms)
 
 
-def _put_topic(out: bytearray, version: int, topic: FetchableTopicResponse) -> None:
+def _put_topic(out: list[bytes], version: int, topic: FetchableTopicResponse) -> None:
     """Write a topic up to its first partition."""
+    flexible = version >= _FLEXIBLE_FROM
     if version >= _IDS_FROM:
         if len(topic.topic_id) != 16:
             raise LocalProtocolError("topic_id is not 16 bytes")
-        out += topic.topic_id
+        out.append(topic.topic_id)
     else:
         name = topic.topic.encode()
-        if version >= _FLEXIBLE_FROM:
-            put_uvarint(out, len(name) + 1)
-        else:
-            out += _INT16.pack(len(name))
-        out += name
-    _put_count(out, len(topic.partitions), flexible=version >= _FLEXIBLE_FROM)
+        out.append(length_bytes(len(name), flexible=True) if flexible else _INT16.pack(len(name)))
+        out.append(name)
+    out.append(length_bytes(len(topic.partitions), flexible=flexible))
 
 
-def _put_partition(out: bytearray, version: int, partition: PartitionData) -> None:
+def _put_partition(out: list[bytes], version: int, partition: PartitionData) -> None:
     """Write a partition up to its records."""
-    aborted = partition.aborted_transactions
-    read_replica = partition.preferred_read_replica
-    numbers = (
-        partition.partition_index,
-        partition.error_code,
-        partition.high_watermark,
-        partition.last_stable_offset,
-        partition.log_start_offset,
-    )
-    if version >= _FLEXIBLE_FROM and not aborted:
-        out += _PLAIN_PARTITION.pack(*numbers, 0 if aborted is None else 1, read_replica)
+    flexible = version >= _FLEXIBLE_FROM
+    aborted, read_replica = partition.aborted_transactions, partition.preferred_read_replica
+    count = -1 if aborted is None else len(aborted)
+    index, error_code = partition.partition_index, partition.error_code
+    end, stable, start = partition.high_watermark, partition.last_stable_offset, partition.log_start_offset
+    if version >= _READ_REPLICA_FROM and count <= 0:
+        if flexible:
+            out.append(PLAIN_PARTITION.pack(index, error_code, end, stable, start, count + 1, read_replica))
+        else:
+            out.append(_PLAIN_PARTITION_V11.pack(index, error_code, end, stable, start, count, read_replica))
         return
-    out += _PARTITION.pack(*numbers) if version > 4 else _PARTITION_V4.pack(*numbers[:4])
-    if version >= _FLEXIBLE_FROM:
-        put_uvarint(out, len(aborted or ()) + 1)
-        for item in aborted or ():
-            out += _ABORTED_TAGGED.pack(item.producer_id, item.first_offset, 0)
+    if version > 4:
+        out.append(_PARTITION.pack(index, error_code, end, stable, start))
     else:
-        out += _INT32.pack(-1 if aborted is None else len(aborted))
-        for item in aborted or ():
-            out += _ABORTED.pack(item.producer_id, item.first_offset)
+        out.append(_PARTITION_V4.pack(index, error_code, end, stable))
+    out.append(length_bytes(count, flexible=flexible))
+    for item in aborted or ():
+        out.append(_ABORTED.pack(item.producer_id, item.first_offset))
+        if flexible:
+            out.append(NO_TAGS)
     if version >= _READ_REPLICA_FROM:
-        out += _INT32.pack(read_replica)
+        out.append(_INT32.pack(read_replica))
     elif read_replica != -1:
         raise LocalProtocolError(f"preferred_read_replica does not exist in version {version}")
 
 
-def _put_records_length(out: bytearray, records: Records | None, *, flexible: bool) -> int:
-    """Write the length of the records and return it; 0 where there are none."""
-    size = 0
+def _size_of(records: Records | None) -> int:
+    """Return the length of the records; -1 for null."""
+    if records is None:
+        return -1
     if isinstance(records, (bytes, bytearray, memoryview)):
-        size = len(records)
-    elif records is not None:
-        for piece in records:
-            size += piece.length if isinstance(piece, FileSlice) else len(piece)
-    if flexible:
-        put_uvarint(out, 0 if records is None else size + 1)
-    else:
-        out += _INT32.pack(-1 if records is None else size)
+        return len(records)
+    size = 0
+    for piece in records:
+        size += piece.length if isinstance(piece, FileSlice) else len(piece)
     return size
 
 
@@ -346,45 +344,36 @@ def _has_extras(partition: PartitionData) -> bool:
     )
 
 
-def _put_partition_tags(out: bytearray, partition: PartitionData) -> None:
-    """Write the tagged section: tag, size of the struct and its own empty section's zero, then the struct."""
-    if not _has_extras(partition):
-        out.append(0)
-        return
+def _partition_tags(partition: PartitionData) -> bytes:
+    """Return the tagged section. A field is its tag, its size, the struct, and the struct's own empty section."""
     diverging, leader, snapshot = partition.diverging_epoch, partition.current_leader, partition.snapshot_id
-    count = len(out)
-    out.append(0)
+    fields = []
     if diverging.epoch != -1 or diverging.end_offset != -1:
-        out += _DIVERGING.pack(0, 13, diverging.epoch, diverging.end_offset, 0)
-        out[count] += 1
+        fields.append(_DIVERGING.pack(0, 13, diverging.epoch, diverging.end_offset, 0))
     if leader.leader_id != -1 or leader.leader_epoch != -1:
-        out += _LEADER.pack(1, 9, leader.leader_id, leader.leader_epoch, 0)
-        out[count] += 1
+        fields.append(_LEADER.pack(1, 9, leader.leader_id, leader.leader_epoch, 0))
     if snapshot.end_offset != -1 or snapshot.epoch != -1:
-        out += _SNAPSHOT.pack(2, 13, snapshot.end_offset, snapshot.epoch, 0)
-        out[count] += 1
+        fields.append(_SNAPSHOT.pack(2, 13, snapshot.end_offset, snapshot.epoch, 0))
+    return _uvarint(len(fields)) + b"".join(fields)
 
 
-def _put_endpoints(out: bytearray, version: int, endpoints: list[NodeEndpoint]) -> None:
-    """Write the response's tagged section."""
-    if not endpoints:
-        out.append(0)
-        return
+def _endpoint_tags(version: int, endpoints: list[NodeEndpoint]) -> bytes:
+    """Return the response's tagged section."""
     if version < _ENDPOINTS_FROM:
         raise LocalProtocolError(f"node_endpoints do not exist in version {version}")
-    body = bytearray()
-    put_uvarint(body, len(endpoints) + 1)
+    body = bytearray(length_bytes(len(endpoints), flexible=True))
     write = codec(NodeEndpoint, version).encode
     for endpoint in endpoints:
         write(endpoint, body)
-    out += b"\x01\x00"
-    put_uvarint(out, len(body))
-    out += body
+    return b"\x01\x00" + _uvarint(len(body)) + bytes(body)
 
 
-def _put_count(out: bytearray, count: int, *, flexible: bool) -> None:
-    """Write the length of an array."""
-    if flexible:
-        put_uvarint(out, count + 1)
-    else:
-        out += _INT32.pack(count)
+def length_bytes(count: int, *, flexible: bool) -> bytes:
+    """Encode the length of an array or of bytes; -1 is null."""
+    return _uvarint(count + 1) if flexible else _INT32.pack(count)
+
+
+def _uvarint(number: int) -> bytes:
+    if number < 0x80:
+        return _BYTE.pack(number)
+    return _BYTE.pack(number & 0x7F | 0x80) + _uvarint(number >> 7)

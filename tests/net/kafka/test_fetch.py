@@ -20,8 +20,9 @@ from rafka.core.api.fetch_response import (
 )
 from rafka.core.errors import LocalProtocolError, RemoteProtocolError
 from rafka.core.message import decode, decode_prefix, encode
+from rafka.core.message.base import replaced
 from rafka.core.types import File, FileSlice, Piece, Uuid
-from rafka.net.kafka import fetch
+from rafka.net.kafka import fetch, replica_fetch
 from tests.core.message import fill
 
 VERSIONS = st.sampled_from(FetchRequest.VERSIONS)
@@ -53,6 +54,17 @@ def one_request(version: int, rack_id: str = "") -> FetchRequest:
     return request
 
 
+def many_request(version: int, counts: list[int], rack_id: str = "") -> FetchRequest:
+    """A request with a topic for each count of partitions."""
+    request = one_request(version, rack_id)
+    (topic,) = request.topics
+    request.topics = [
+        replaced(topic, partitions=[replaced(topic.partitions[0], partition=n) for n in range(count)])
+        for count in counts
+    ]
+    return request
+
+
 def flat(pieces: list[Piece], content: dict[File, bytes]) -> bytes:
     """The bytes sent on the connection."""
     parts = []
@@ -71,6 +83,14 @@ def test_a_request_for_one_partition_is_read_in_every_version(version: int, rack
     assert fetch.decode_request(version, memoryview(encode(request, version))) == request
 
 
+@pytest.mark.parametrize("version", [9, 10, 11, *range(15, FetchRequest.VERSIONS.stop)])
+@pytest.mark.parametrize("counts", [[], [0], [3, 0, 1], [200], [1] * 130])
+def test_a_request_for_any_number_of_partitions_needs_no_compiled_codec(version, counts):
+    request = many_request(version, counts, "eu-1a")
+    body = memoryview(encode(request, version))
+    assert (fetch._by_id(body) if version >= 15 else fetch._by_name(version, body)) == request
+
+
 @pytest.mark.parametrize("version", range(15, FetchRequest.VERSIONS.stop))
 def test_a_followers_request_is_read_as_the_compiled_codec_reads_it_whatever_its_last_bytes(version):
     def outcome(read, *arguments):
@@ -82,7 +102,7 @@ def test_a_followers_request_is_read_as_the_compiled_codec_reads_it_whatever_its
     request = one_request(version)
     request.replica_state = ReplicaState(replica_id=3, replica_epoch=2**40)
     body = encode(request, version)
-    assert fetch._one_by_id(memoryview(body)) == request
+    assert fetch._by_id(memoryview(body)) == request
     for position, byte in itertools.product(range(len(body) - 18, len(body)), (0, 1, 2, 13, 0xFF)):
         changed = memoryview(body[:position] + bytes([byte]) + body[position + 1 :])
         expected = outcome(decode_prefix, FetchRequest, version, changed)
@@ -100,7 +120,8 @@ def test_any_request_is_read_as_the_compiled_codec_reads_it(version: int, seed: 
 @given(VERSIONS, SEEDS)
 def test_a_damaged_request_is_read_or_refused_as_the_compiled_codec_does(version: int, seed: int) -> None:
     random = Random(seed)
-    body = fill.damaged(encode(one_request(version, random.choice(("", "eu-1a"))), version), random)
+    request = many_request(version, random.choice(([], [1], [1], [2, 0, 1])), random.choice(("", "eu-1a")))
+    body = fill.damaged(encode(request, version), random)
     try:
         expected = decode_prefix(FetchRequest, version, body)
     except RemoteProtocolError:
@@ -197,3 +218,71 @@ def test_partition_fields_that_a_version_lacks_are_refused(version: int, partiti
         encode(response, version)
     with pytest.raises(LocalProtocolError):
         fetch.encode_response(version, response)
+
+
+# ---- a follower's side -----------------------------------------------------------------------------
+
+FOLLOWER_VERSIONS = range(15, FetchRequest.VERSIONS.stop)
+
+
+def follower_request(version: int, counts: list[int]) -> FetchRequest:
+    return replaced(many_request(version, counts), replica_state=ReplicaState(replica_id=2, replica_epoch=9))
+
+
+def leader_response(counts: list[int]) -> FetchResponse:
+    partitions = [
+        PartitionData(
+            partition_index=n,
+            error_code=n % 3,
+            high_watermark=2**33,
+            last_stable_offset=7,
+            log_start_offset=3,
+            records=b"r" * n,
+        )
+        for n in range(max(counts, default=0))
+    ]
+    for one in partitions[::2]:
+        one.aborted_transactions = None  # the constructor takes None for its default
+    topics = [FetchableTopicResponse(topic_id=TOPIC_ID, partitions=partitions[:count]) for count in counts]
+    return FetchResponse(throttle_time_ms=1, session_id=77, responses=topics)
+
+
+def outcome(function, *arguments):
+    try:
+        return function(*arguments)
+    except (LocalProtocolError, RemoteProtocolError) as error:
+        return type(error)
+
+
+@pytest.mark.parametrize("version", FOLLOWER_VERSIONS)
+@pytest.mark.parametrize("counts", [[], [0], [3, 0, 1], [200], [1] * 130])
+def test_a_follower_needs_no_compiled_codec(version, counts):
+    request, response = follower_request(version, counts), leader_response(counts)
+    assert replica_fetch._usual_request(request) == encode(request, version)
+    assert replica_fetch._usual_response(memoryview(encode(response, version))) == response
+
+
+@pytest.mark.parametrize("version", FOLLOWER_VERSIONS)
+def test_a_follower_encodes_a_request_with_any_field_changed_as_the_compiled_codec_does(version):
+    for seed in range(6):
+        other = fill.message(FetchRequest, FetchRequest.VERSIONS[-1 - seed], Random(seed))
+        changes = [(0, name, getattr(other, name)) for name in FetchRequest.__slots__]
+        changes += [(0, "cluster_id", "c"), (0, "replica_id", 3), (0, "replica_state", ReplicaState())]
+        changes += [(0, "min_bytes", 2**31), (1, "topic", "t"), (1, "topic_id", b"short")]
+        changes += [(2, "replica_directory_id", TOPIC_ID), (2, "high_watermark", 5)]
+        for depth, name, value in changes:
+            request = follower_request(version, [2])
+            setattr((request, request.topics[0], request.topics[0].partitions[1])[depth], name, value)
+            assert outcome(replica_fetch.encode_request, request, version) == outcome(
+                encode, request, version
+            )
+
+
+@settings(max_examples=300, deadline=None)
+@given(VERSIONS, SEEDS)
+def test_a_follower_decodes_any_response_as_the_compiled_codec_does(version: int, seed: int) -> None:
+    random = Random(seed)
+    usual = encode(leader_response(random.choice(([], [1], [3, 0, 2]))), FOLLOWER_VERSIONS[-1])
+    for body in (fill.damaged(usual, random), encode(fill.message(FetchResponse, version, random), version)):
+        arguments = FetchResponse, version, memoryview(body)
+        assert outcome(replica_fetch.decode_response, *arguments) == outcome(decode, *arguments)

@@ -1,0 +1,158 @@
+"""A follower's side of `fetch.py`: it encodes the usual Fetch request and decodes the usual response.
+
+Both are those of versions 15 to 18 without tagged fields, but for the follower's state. Every other message, and
+anything malformed, is left to the compiled codec, which gives the same result. A response is
+
+    throttle time i32 | error i16 | session id i32 | topics | 00
+
+    topic       id 16 bytes | partitions | 00
+    partition   index i32 | error i16 | high watermark i64 | last stable offset i64 | log start i64
+                | aborted 00 or 01 | read replica i32 | records (compact) | 00
+"""
+
+from struct import error as StructError  # noqa: N812  # an exception by its usual spelling
+
+from rafka.core.api.fetch_request import FetchRequest
+from rafka.core.api.fetch_response import (
+    EpochEndOffset,
+    FetchableTopicResponse,
+    FetchResponse,
+    LeaderIdAndEpoch,
+    PartitionData,
+    SnapshotId,
+)
+from rafka.core.message import Message, decode, encode
+from rafka.core.message.wire import ARRAY_LENGTH_MAX, read_uvarint
+from rafka.core.types import ZERO_UUID, Uuid
+from rafka.net.kafka.fetch import (
+    HIGH_WATERMARK_UNSUPPORTED,
+    ID_HEAD,
+    ID_PARTITION,
+    NO_TAGS,
+    PLAIN_PARTITION,
+    REPLICA_STATE,
+    RESPONSE_HEAD,
+    TOPIC_ID,
+    length_bytes,
+)
+
+_VERSIONS = frozenset(range(15, 19))
+_NO_EPOCH = EpochEndOffset()
+_NO_LEADER = LeaderIdAndEpoch()
+_NO_SNAPSHOT = SnapshotId()
+
+
+def encode_request(request: Message, version: int) -> bytes:
+    """Encode any request, as `rafka.core.message.encode` does."""
+    if isinstance(request, FetchRequest) and version in _VERSIONS:
+        try:
+            return _usual_request(request) or encode(request, version)
+        except StructError:
+            pass
+    return encode(request, version)
+
+
+def _usual_request(request: FetchRequest) -> bytes | None:
+    state = request.replica_state
+    if state.replica_id < 0 or request.replica_id != -1 or request.cluster_id is not None:
+        return None
+    if request.forgotten_topics_data or request.rack_id:
+        return None
+    head = ID_HEAD.pack(
+        request.max_wait_ms,
+        request.min_bytes,
+        request.max_bytes,
+        request.isolation_level,
+        request.session_id,
+        request.session_epoch,
+    )
+    out = [head, length_bytes(len(request.topics), flexible=True)]
+    for topic in request.topics:
+        if len(topic.topic_id) != TOPIC_ID.size:
+            return None
+        out.append(topic.topic_id)
+        out.append(length_bytes(len(topic.partitions), flexible=True))
+        for one in topic.partitions:
+            if one.replica_directory_id != ZERO_UUID or one.high_watermark != HIGH_WATERMARK_UNSUPPORTED:
+                return None
+            out.append(
+                ID_PARTITION.pack(
+                    one.partition,
+                    one.current_leader_epoch,
+                    one.fetch_offset,
+                    one.last_fetched_epoch,
+                    one.log_start_offset,
+                    one.partition_max_bytes,
+                    0,
+                )
+            )
+        out.append(NO_TAGS)
+    out.append(b"\x01\x01")  # no forgotten topics, and an empty rack
+    out.append(REPLICA_STATE.pack(1, 1, 13, state.replica_id, state.replica_epoch, 0))
+    return b"".join(out)
+
+
+def decode_response(cls: type[Message], version: int, body: memoryview) -> Message:
+    """Decode any response, as `rafka.core.message.decode` does."""
+    response = None
+    if cls is FetchResponse and version in _VERSIONS:
+        try:
+            response = _usual_response(body)
+        except (StructError, IndexError):
+            response = None
+    return decode(cls, version, body) if response is None else response
+
+
+def _usual_response(body: memoryview) -> FetchResponse | None:
+    response = object.__new__(FetchResponse)
+    response.throttle_time_ms, response.error_code, response.session_id = RESPONSE_HEAD.unpack_from(body)
+    response.responses = []
+    response.node_endpoints = []
+    topics, at = read_uvarint(body, RESPONSE_HEAD.size)
+    if not 0 < topics <= ARRAY_LENGTH_MAX:
+        return None
+    for _ in range(topics - 1):
+        (topic_id,) = TOPIC_ID.unpack_from(body, at)
+        topic = object.__new__(FetchableTopicResponse)
+        topic.topic = ""
+        topic.topic_id = Uuid(topic_id)
+        topic.partitions = []
+        response.responses.append(topic)
+        count, at = read_uvarint(body, at + TOPIC_ID.size)
+        if not 0 < count <= ARRAY_LENGTH_MAX:
+            return None
+        for _ in range(count - 1):
+            at = _read_partition(topic.partitions, body, at)
+            if at < 0:
+                return None
+        if body[at]:
+            return None
+        at += 1
+    return response if at + 1 == len(body) and not body[at] else None
+
+
+def _read_partition(partitions: list[PartitionData], body: memoryview, at: int) -> int:
+    """Add the partition at a position, and return its end; -1 if it is unusual."""
+    data = object.__new__(PartitionData)
+    (
+        data.partition_index,
+        data.error_code,
+        data.high_watermark,
+        data.last_stable_offset,
+        data.log_start_offset,
+        aborted,
+        data.preferred_read_replica,
+    ) = PLAIN_PARTITION.unpack_from(body, at)
+    if aborted > 1:
+        return -1
+    length, start = read_uvarint(body, at + PLAIN_PARTITION.size)
+    end = start + length - 1
+    if not length or body[end]:
+        return -1
+    data.aborted_transactions = [] if aborted else None
+    data.records = body[start:end]
+    data.diverging_epoch = _NO_EPOCH
+    data.current_leader = _NO_LEADER
+    data.snapshot_id = _NO_SNAPSHOT
+    partitions.append(data)
+    return end + 1
