@@ -24,7 +24,8 @@ DERIVED_SUFFIXES = (INDEX, TIME_INDEX, CHAIN)
 LINK_BYTES_APART = 1 << 20
 RELATIVE_OFFSET_MAX = (1 << 31) - 1
 """Kafka's indexes hold offsets relative to their segment in 32 bits."""
-UNBOUNDED = 1 << 62
+UNBOUNDED = (1 << 62) - 1
+"""The largest number that compiled code compares without an object."""
 DENSE_BYTES_MIN = 256 << 10
 """A shorter range of indexed batches is forgotten when the next one begins."""
 

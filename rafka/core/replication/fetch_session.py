@@ -20,7 +20,6 @@ Source: KIP-227; Kafka's FetchSession, FetchManager (without the eviction of sma
 """
 
 from collections import Counter
-from collections.abc import Iterable
 
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest
 from rafka.core.errors import ErrorCode
@@ -162,7 +161,7 @@ class FetchSessions:
         if request.session_epoch in (INITIAL_EPOCH, FINAL_EPOCH):
             if session is not None:
                 self._close(session)
-            wanted = dict(_wanted(request, uses_topic_ids=uses_topic_ids))
+            wanted = _wanted(request, uses_topic_ids=uses_topic_ids)
             if (
                 request.session_epoch == FINAL_EPOCH
                 or not wanted
@@ -234,7 +233,7 @@ class FetchSessions:
     def _update(
         self, session: _Session, request: FetchRequest, hosted: int, now: Now
     ) -> FetchContext | ErrorCode:
-        for key, partition in _wanted(request, uses_topic_ids=session.uses_topic_ids):
+        for key, partition in _wanted(request, uses_topic_ids=session.uses_topic_ids).items():
             cached = session.partitions.get(key)
             if cached is None:
                 session.partitions[key] = _Cached(partition)
@@ -264,16 +263,19 @@ def _is_too_large(request: FetchRequest, unknown: int) -> bool:
     )
 
 
-def _wanted(request: FetchRequest, *, uses_topic_ids: bool) -> Iterable[tuple[SessionKey, FetchPartition]]:
+def _wanted(request: FetchRequest, *, uses_topic_ids: bool) -> dict[SessionKey, FetchPartition]:
+    wanted: dict[SessionKey, FetchPartition] = {}
     for topic in request.topics:
         assert uses_topic_ids or topic.topic_id == ZERO_UUID
         name: str | bytes = topic.topic_id if uses_topic_ids else topic.topic
         for partition in topic.partitions:
-            yield (name, partition.partition), partition
+            wanted[name, partition.partition] = partition
+    return wanted
 
 
-def _forgotten(request: FetchRequest, *, uses_topic_ids: bool) -> Iterable[SessionKey]:
-    for topic in request.forgotten_topics_data:
-        name: str | bytes = topic.topic_id if uses_topic_ids else topic.topic
-        for partition in topic.partitions:
-            yield name, partition
+def _forgotten(request: FetchRequest, *, uses_topic_ids: bool) -> list[SessionKey]:
+    return [
+        (topic.topic_id if uses_topic_ids else topic.topic, partition)
+        for topic in request.forgotten_topics_data
+        for partition in topic.partitions
+    ]

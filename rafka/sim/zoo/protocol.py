@@ -197,11 +197,11 @@ def _forgets_partitions(plant: Plant) -> None:
 def _starves(plant: Plant) -> None:
     def take(original: Any, fetches: Any, fetch: Any, now: Now) -> Any:
         taken = original(fetches, fetch, now)
-        if len(taken.rows) > 1 and not taken.rows[0][1].records:
-            for _, data in taken.rows[1:]:
-                if data.records:
+        if len(taken.rows) > 1 and not taken.rows[0].data.records:
+            for row in taken.rows[1:]:
+                if row.data.records:
                     plant.hit()
-                    data.records = b""
+                    row.data.records, row.size_bytes = b"", 0
             taken.size_bytes = 0
         return taken
 

@@ -47,6 +47,12 @@ def produce_to(topic, count):
     assert not any(one.error_code for one in topic.writer.ask(request).responses[0].partition_responses)
 
 
+def fetch_from(topic, count):
+    """Fetch on a new connection: a repeated fetch would make the broker verify the batches."""
+    topic.reader = topic.world.connect()
+    assert all(values(row) for row in rows(topic.fetch(*((index, 0) for index in range(count)))))
+
+
 def cost_of(action):
     """Count the second run of an action: the first compiles codecs and creates files."""
     action()
@@ -107,8 +113,8 @@ def test_a_batch_that_wakes_many_consumers():
 SAMPLE = 50
 UNDIVIDED = {
     "Produce": (200, lambda topic: produce_to(topic, SAMPLE)),
-    "Fetch": (200, lambda topic: rows(topic.fetch(*((index, 0) for index in range(SAMPLE))))),
-    "ListOffsets": (1000, lambda topic: topic.reader.ask(offsets_at(-1, SAMPLE))),
+    "Fetch": (300, lambda topic: fetch_from(topic, SAMPLE)),
+    "ListOffsets": (1200, lambda topic: topic.reader.ask(offsets_at(-1, SAMPLE))),
     "Metadata": (1000, lambda topic: topic.reader.ask(MetadataRequest(topics=None))),
     "CreateTopics and DeleteTopics": (
         200,

@@ -42,12 +42,12 @@ from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
-from rafka.core.log.log import Log
 from rafka.core.log.segment import BatchLocation
 from rafka.core.machine import Outbox, bind
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.requests.fetch_results import (
+    PartitionRead,
     aborted_transactions,
     empty_partition,
     fetch_response,
@@ -130,7 +130,7 @@ class _ReadResult:
     """The result of one attempt over all partitions."""
 
     at: Now
-    rows: list[tuple[SessionKey, PartitionData]] = field(factory=list)
+    rows: list[PartitionRead] = field(factory=list)
     size_bytes: int = 0
     is_urgent: bool = False
     """Whether the response must leave at once, as for an error or a diverging epoch."""
@@ -194,7 +194,9 @@ class FetchHandler:
 
     def wake(self, partition: Partition) -> None:
         """Mark all fetches that wait in a partition."""
-        self._marked.update(dict.fromkeys(partition.readers | partition.copiers))
+        for waiting in (partition.readers, partition.copiers):
+            for ticket in waiting:
+                self._marked[ticket] = None
 
     def leadership_changed(self, partition: Partition, now: Now) -> None:
         """Wake a partition's fetches and, on a new leader, all parked fetches of its followers."""
@@ -297,17 +299,19 @@ class FetchHandler:
         )
         for key, wanted in keys.items():
             denial = denied.get(key[0]) if denied else None
-            rest = idle.get(key)
+            rest = idle.get(key) if idle else None
             if rest is not None:
                 if denial is None and rest.is_unchanged(broker_epoch, counted):
                     continue
                 del idle[key]
-            partition = self._partition(key) if denial is None else denial
-            if missing and isinstance(partition, Partition):
+            found = self._partition(key) if denial is None else denial
+            partition = found if isinstance(found, Partition) else None
+            if missing and partition is not None:
                 missing.pop(key, None)  # it exists now, so a later error ends the wait
-            if isinstance(partition, ErrorCode):
-                data = refused_partition(wanted.partition, partition)
-                if is_first_look and partition is not ErrorCode.NOT_LEADER_OR_FOLLOWER:
+            if partition is None:
+                assert isinstance(found, ErrorCode)
+                data = refused_partition(wanted.partition, found)
+                if is_first_look and found is not ErrorCode.NOT_LEADER_OR_FOLLOWER:
                     missing[key] = None
             elif fetch.replica_id >= 0:
                 data = self._copy(fetch, key, partition, wanted, room - taken.size_bytes, taken, counted)
@@ -317,8 +321,9 @@ class FetchHandler:
                 data = self._read(fetch, key, partition, wanted, room - taken.size_bytes, taken)
             has_news = data.error_code != 0 or data.diverging_epoch.epoch != -1
             taken.is_urgent = taken.is_urgent or (has_news and key not in missing)
-            taken.rows.append((key, data))
-            taken.size_bytes += records_size(data)
+            row = PartitionRead(key, partition, wanted.fetch_offset, data)
+            taken.rows.append(row)
+            taken.size_bytes += row.size_bytes
         if taken.size_bytes and taken.size_bytes >= room:
             taken.is_urgent = True  # more than max_bytes can never come, whatever min_bytes says
         return taken
@@ -462,21 +467,17 @@ class FetchHandler:
         context = fetch.context
         topics: list[FetchableTopicResponse] = []
         hinted: dict[int, NodeEndpoint] = {}
-        for key, data in taken.rows:
+        for row in taken.rows:
+            key, data, size_bytes = row.key, row.data, row.size_bytes
             if data.error_code:
                 if data.error_code == ErrorCode.KAFKA_STORAGE_ERROR and fetch.version < STORAGE_ERROR_FROM:
                     data.error_code = ErrorCode.NOT_LEADER_OR_FOLLOWER
                 self.errors[data.error_code] += 1
                 if data.error_code in HINTED and fetch.version >= HINTS_FROM:
                     self._hint(key, data, hinted)
-            size_bytes, has_parted = records_size(data), data.diverging_epoch.epoch != -1
-            if size_bytes and isinstance(partition := self._partition(key), Partition):
-                self._given(fetch, key, partition.log, size_bytes, taken.at)
-                if fetch.replica_id < 0:
-                    partition.log.traffic.fetched_bytes += size_bytes
-                else:
-                    quota = partition.log.config.leader_quota
-                    self.throttle.record(size_bytes, quota, partition.index, taken.at)
+            has_parted = data.diverging_epoch.epoch != -1
+            if size_bytes:
+                self._given(fetch, row, taken.at)
             told = context.is_answered(
                 key,
                 error_code=data.error_code,
@@ -488,7 +489,7 @@ class FetchHandler:
             if told or data.preferred_read_replica != NO_NODE:
                 topic_entry(topics, key).partitions.append(data)
             if not (size_bytes or data.error_code or has_parted) and context.remembers(key):
-                self._mark_idle(fetch, key)
+                self._mark_idle(fetch, row)
         self._forget(fetch)
         response = fetch_response(context.session_id, topics, list(hinted.values()) if hinted else [])
         if taken.loads is None:
@@ -497,29 +498,34 @@ class FetchHandler:
             reply = Reply(fetch.conn, fetch.correlation, response)
             self._loaded.send(reply, taken.loads, is_native=fetch.is_native)
 
-    def _mark_idle(self, fetch: DelayedFetch, key: SessionKey) -> None:
+    def _mark_idle(self, fetch: DelayedFetch, row: PartitionRead) -> None:
         """Skip a partition until it changes, if the reader is caught up and knows the high watermark."""
-        partition = self._partition(key)
-        if isinstance(partition, ErrorCode) or partition.purges or partition.doubts:
+        key, partition = row.key, row.partition
+        if partition is None or partition.purges or partition.doubts:
             return
         if fetch.replica_id >= 0:
             leading = partition.leading
             if leading is not None and leading.is_settled(fetch.replica_id):
                 fetch.context.idle[key] = IdlePartition(partition, leading.copies[fetch.replica_id])
-        elif self.nearest is None and fetch.context.partitions[key].fetch_offset == partition.high_watermark:
+        elif self.nearest is None and row.offset == partition.high_watermark:
             fetch.context.idle[key] = IdlePartition(partition, None)
 
-    def _given(self, fetch: DelayedFetch, key: SessionKey, log: Log, size_bytes: int, now: Now) -> None:
-        """Record the offset served. A repeated fetch may mean corrupt data, so the log verifies that range."""
+    def _given(self, fetch: DelayedFetch, row: PartitionRead, now: Now) -> None:
+        """Count the records served. A repeated fetch may mean corrupt data, so the log verifies that range."""
+        assert row.partition is not None
+        log = row.partition.log
         # Followers are tracked by id, because corrupt data may have closed their connection.
         reader = fetch.conn if fetch.replica_id < 0 else ~fetch.replica_id
         given = self._last_given.get(reader)
         if given is None:
             given = self._last_given[reader] = {}
-        offset = fetch.context.partitions[key].fetch_offset
-        if given.get(key) == offset:
-            log.verify(offset, size_bytes, now)
-        given[key] = offset
+        if given.get(row.key) == row.offset:
+            log.verify(row.offset, row.size_bytes, now)
+        given[row.key] = row.offset
+        if fetch.replica_id < 0:
+            log.traffic.fetched_bytes += row.size_bytes
+        else:
+            self.throttle.record(row.size_bytes, log.config.leader_quota, row.partition.index, now)
 
     def _hint(self, key: SessionKey, data: PartitionData, hinted: dict[int, NodeEndpoint]) -> None:
         """Add the current leader and its address to the response."""

@@ -22,6 +22,21 @@ _NO_LEADER = LeaderIdAndEpoch()
 _NO_SNAPSHOT = SnapshotId()
 
 
+class PartitionRead:
+    """The result of one attempt to read a partition at `offset`. partition: None if it is missing or denied."""
+
+    __slots__ = ("data", "key", "offset", "partition", "size_bytes")
+
+    def __init__(
+        self, key: SessionKey, partition: Partition | None, offset: int, data: PartitionData
+    ) -> None:
+        self.key = key
+        self.partition = partition
+        self.offset = offset
+        self.data = data
+        self.size_bytes = records_size(data)
+
+
 def empty_partition(partition: Partition, wanted: FetchPartition) -> PartitionData:
     """Build a partition response without records slot by slot, at half the cost of the constructor."""
     data = object.__new__(PartitionData)
@@ -81,15 +96,16 @@ def records_size(data: PartitionData) -> int:
 
 def topic_entry(topics: list[FetchableTopicResponse], key: SessionKey) -> FetchableTopicResponse:
     """Return the entry of a partition's topic; partitions of one topic that follow each other share it."""
-    name = key[0] if isinstance(key[0], str) else ""
-    topic_id = ZERO_UUID if isinstance(key[0], str) else Uuid(key[0])
-    if not topics or topics[-1].topic != name or topics[-1].topic_id != topic_id:
-        entry = object.__new__(FetchableTopicResponse)
-        entry.topic = name
-        entry.topic_id = topic_id
-        entry.partitions = []
-        topics.append(entry)
-    return topics[-1]
+    topic = key[0]
+    if topics:
+        last = topics[-1]
+        if (last.topic if isinstance(topic, str) else last.topic_id) == topic:
+            return last
+    entry = object.__new__(FetchableTopicResponse)
+    entry.topic, entry.topic_id = (topic, ZERO_UUID) if isinstance(topic, str) else ("", Uuid(topic))
+    entry.partitions = []
+    topics.append(entry)
+    return entry
 
 
 def fetch_response(

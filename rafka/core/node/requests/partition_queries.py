@@ -176,21 +176,22 @@ class PartitionQueries:
         partial = PartialResponse(event, response)
         twice = repeated([(t.name, p.partition_index) for t in request.topics for p in t.partitions])
         for topic in request.topics:
-            results = []
+            hosted, results = self.partitions.by_name(topic.name) or {}, []
             for wanted in topic.partitions:
-                result = ListOffsetsPartitionResponse(partition_index=wanted.partition_index)
+                index, timestamp = wanted.partition_index, wanted.timestamp
+                result = _blank_offset(index)
                 results.append(result)
-                partition, refusal = self._led(topic.name, wanted.partition_index)
-                if partition is not None:
-                    refusal = refusal or _refusal(partition, wanted, request.replica_id, event.api_version)
-                if (topic.name, wanted.partition_index) in twice:
+                partition = hosted.get(index)
+                if twice and (topic.name, index) in twice:
                     result.error_code = ErrorCode.INVALID_REQUEST
-                elif partition is None or refusal is not None:
-                    result.error_code = refusal or MISSING
-                elif wanted.timestamp >= 0 or wanted.timestamp == MAX_TIMESTAMP:
-                    self._look_up(partial, partition, wanted.timestamp, result)
+                elif partition is None:
+                    result.error_code = self.hints.refusal(topic.name, index)
+                elif refusal := _refusal(partition, wanted, request.replica_id, event.api_version):
+                    result.error_code = refusal
+                elif timestamp >= 0 or timestamp == MAX_TIMESTAMP:
+                    self._look_up(partial, partition, timestamp, result)
                 else:
-                    _special(partition, wanted.timestamp, request, result)
+                    _special(partition, timestamp, request, result)
             response.topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=results))
         self._answer(partial)
 
@@ -429,9 +430,20 @@ def _room() -> Script[DiskEvent]:
     return (yield Measure(File("")))
 
 
+def _blank_offset(index: int) -> ListOffsetsPartitionResponse:
+    """Build a result without an offset slot by slot, at half the cost of the constructor."""
+    result = object.__new__(ListOffsetsPartitionResponse)
+    result.partition_index = index
+    result.error_code = 0
+    result.timestamp = result.offset = result.leader_epoch = -1
+    return result
+
+
 def _refusal(
     partition: Partition, wanted: ListOffsetsPartition, replica_id: int, version: int
 ) -> ErrorCode | None:
+    if partition.following is not None:
+        return ErrorCode.NOT_LEADER_OR_FOLLOWER
     refusal = _no_end(partition) or partition.epoch_refusal(wanted.current_leader_epoch)
     if refusal is not None:
         return refusal
