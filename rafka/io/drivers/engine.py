@@ -342,6 +342,9 @@ class Engine:
         if not (conn.unsent or conn.is_blocked or conn.is_handshaking):
             try:
                 pieces = conn.send_short(pieces, self.files, self.tally)
+            except SliceError as error:
+                self._slice_failed(conn, str(error))
+                return
             except OSError as error:
                 self._end(conn, error.strerror or "connection lost")
                 return

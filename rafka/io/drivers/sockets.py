@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING
 
 from rafka.core.types import Buffer, ConnId, FileSlice, Piece
 from rafka.io.storage.files import OpenFile, OpenFiles, after, read_some
-from rafka.io.storage.positional_io import pread
 from rafka.observe.tally import Tally
 
 if TYPE_CHECKING:
@@ -89,21 +88,26 @@ def _has_views(memory: bytearray) -> bool:
     return False
 
 
-def _loaded(pieces: Sequence[Piece], files: OpenFiles) -> list[Buffer] | None:
-    """Return the pieces with their slices read. None: a read failed or was short, which the send queue reports."""
-    buffers: list[Buffer] = []
-    for piece in pieces:
-        if isinstance(piece, FileSlice):
-            try:
-                data = pread(files.existing(piece.file).fd, piece.length, piece.position)
-            except OSError:
-                return None
-            if len(data) < piece.length:
-                return None
-            buffers.append(data)
-        else:
-            buffers.append(piece)
-    return buffers
+def _read(opened: OpenFile, count: int, position: int) -> bytes:
+    """Read a part of a slice. Raises SliceError."""
+    try:
+        data = read_some(opened.fd, count, position)
+    except OSError as error:
+        raise SliceError(f"unreadable: {error.strerror}") from error
+    if len(data) < count:
+        raise SliceError("shorter than the slice")
+    return data
+
+
+def _loaded(pieces: Sequence[Piece], files: OpenFiles) -> list[Buffer]:
+    """Return the pieces with their slices read. Raises SliceError."""
+    try:
+        return [
+            _read(files.existing(one.file), one.length, one.position) if isinstance(one, FileSlice) else one
+            for one in pieces
+        ]
+    except OSError as error:
+        raise SliceError(f"not there: {error.strerror}") from error
 
 
 class Slice:
@@ -183,7 +187,7 @@ class SocketConnection:
     def send_short(self, pieces: Sequence[Piece], files: OpenFiles, tally: Tally) -> Sequence[Piece]:
         """Send up to `SENDFILE_MIN` bytes instead of queuing them; return the pieces that are left.
 
-        The queue must be empty. Raises OSError.
+        The queue must be empty. Raises OSError, SliceError.
         """
         if len(pieces) == 1 and not isinstance(only := pieces[0], FileSlice):
             size, buffers = len(only), [only]
@@ -192,7 +196,7 @@ class SocketConnection:
             for piece in pieces:
                 size += piece.length if isinstance(piece, FileSlice) else len(piece)
             is_short = size <= SENDFILE_MIN and len(pieces) <= GATHER_MAX
-            buffers = (_loaded(pieces, files) if is_short else None) or []
+            buffers = _loaded(pieces, files) if is_short else []
         if size > SENDFILE_MIN or not buffers:
             return pieces
         try:
@@ -282,12 +286,7 @@ class SocketConnection:
 
     def _read_slice(self, piece: Slice, limit: int, files: OpenFiles) -> bytes:
         count = min(piece.length, limit)
-        try:
-            data = read_some(piece.opened.fd, count, piece.position)
-        except OSError as error:
-            raise SliceError(f"unreadable: {error.strerror}") from error
-        if len(data) < count:
-            raise SliceError("shorter than the slice")
+        data = _read(piece.opened, count, piece.position)
         piece.position += count
         piece.length -= count
         if piece.length == 0:
