@@ -15,14 +15,15 @@ MODULES = {
     "core/node/replicas": "alter_partition fetcher manager",
     "core/node/requests": "fetch fetch_results produce produce_messages",
     "core/node/transactions": "markers verifier writes",
-    "core/node/validation": "backlog sampler validator",
+    "core/node/validation": "acceptance backlog division sampler validator",
     "core/receipts": "batches merkle tree",
     "core/record": "batch hashing marker reader stream validate values varint",
     "core/replication": "fetch_session follower idle_partitions isr leader partition throttle",
     "net": "frame memory_pool peers server",
     "net/kafka": "codes fetch meter plain_produce produce replica_fetch request_order session",
     "net/native": (
-        "append_scanner command_reader connection cursor feed plain_append scanned_records session syntax transport"
+        "append_scanner command_reader connection cursor feed plain_append scanned_records session "
+        "shared_batches syntax transport"
     ),
     "observe": "tally",
 }

@@ -1,25 +1,35 @@
 """Applies changes of the committed metadata to the partitions, replicas, coordinators and settings of a node.
 
+More than LOGS_A_TURN logs are opened or deleted over several turns, and the controller's response waits for the last.
+Until then a new partition is read like one that another broker leads. A write to one opens all logs at once:
+after a refusal, a producer's second batch could be stored before its first.
+
 Source: Kafka's `BrokerMetadataPublisher`.
 """
 
+from collections import deque
 from collections.abc import Callable
+from itertools import islice
 from typing import TYPE_CHECKING
 
+from rafka.core.api.produce_request import ProduceRequest
+from rafka.core.effects import Reply
 from rafka.core.machine import Outbox
-from rafka.core.metadata.image import Image
+from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.node.config.dynamic import DynamicConfig
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.partition_events import PartitionEvents
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.receipts.routes import ReceiptRoutes
 from rafka.core.node.replicas.manager import ReplicaManager
-from rafka.core.script import run
+from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.shape import field, mutable
-from rafka.core.types import Now
+from rafka.core.types import MonoNs, Now, Uuid
 
 if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
+
+LOGS_A_TURN = 100
 
 
 @mutable(repr=False)
@@ -35,8 +45,13 @@ class MetadataPublisher:
     dynamic: DynamicConfig
     receipts: ReceiptRoutes
     member: "ClusterMembership | None"
+    produces: ProduceHandler
     observers: list[Callable[[Image], None]] = field(factory=list)
     """Called when the image is first applied, and with each later `image.changes`."""
+    _unopened: deque[tuple[Uuid, int]] = field(factory=deque)
+    """The new partitions that wait for their turn."""
+    _replies: list[Reply] = field(factory=list)
+    _has_ended: bool = False
 
     def begin(self, now: Now) -> None:
         """Apply the whole image, once start-up has opened the logs."""
@@ -46,11 +61,19 @@ class MetadataPublisher:
             observer(self.image)
         self.receipts.configured(list(self.image.topic_configs), now)
 
+    def reply(self, replies: list[Reply]) -> None:
+        """Send the replies of a decision that the image has just taken, once the local logs reflect it."""
+        if self.replicas.has_begun and self._takes_turns():
+            self._replies += replies
+        else:
+            self.out.effects += replies
+
     def publish(self, now: Now) -> None:
         """Apply the image's changes, and clear them."""
         image, changes = self.image, self.image.changes
+        takes_turns = self._takes_turns()
         for topic in changes.deleted:
-            self._delete(topic.name, now)
+            self._delete(topic.name, now, at_once=not takes_turns)
             self.replicas.deleted(topic.topic_id)
         # Configs come before roles: a new ISR was decided under the new min.insync.replicas.
         names = list(dict.fromkeys(changes.configured))
@@ -59,26 +82,80 @@ class MetadataPublisher:
             self.dynamic.apply(image, self.out, now)
         for name in names:
             self.partitions.configure(name, image.log_config(name))
-        for topic, index in changes.created:
-            exists = image.topic_by_id(topic.topic_id) is topic
-            if exists and topic.partitions[index].replicas == (image.node_id,):
-                config = image.log_config(topic.name)
-                partition = self.partitions.create(topic.name, topic.topic_id, index, config)
-                self.partitions.open(partition)
-                self.coordinators.partition_created(partition, now)
+        self._unopened += [(topic.topic_id, index) for topic, index in changes.created]
+        # A replica that has moved may have files here, and then is not new any more: none may wait beyond a move.
+        created = self._open(0 if takes_turns and not changes.led else len(self._unopened), now)
         if self.member is not None:
             for topic, index in changes.led:
                 self.member.offline_replicas.learned(topic.topic_id, index)
-        self.events.leadership_changed(self.replicas.follow(now), now)
+        self.events.leadership_changed(self.replicas.follow(created, now), now)
         self.coordinators.metadata_changed(now)
         for observer in self.observers:
             observer(image)
         self.receipts.configured(names, now)
         changes.clear()
+        self._end_step()
 
-    def _delete(self, topic: str, now: Now) -> None:
+    def end(self, now: Now) -> None:
+        """Open and delete all logs at once from now on: the node is about to stop."""
+        self._has_ended = True
+        if self._unopened or self.partitions.doomed:
+            self.out.alarms.clear(self._continue)
+            self._step(len(self._unopened) + len(self.partitions.doomed), now)
+
+    def _takes_turns(self) -> bool:
+        changes = self.image.changes
+        deleted = sum(len(topic.partitions) for topic in changes.deleted)
+        return not self._has_ended and len(self._unopened) + len(changes.created) + deleted > LOGS_A_TURN
+
+    def _continue(self, now: Now) -> None:
+        self._step(LOGS_A_TURN, now)
+
+    def _open_for(self, request: ProduceRequest, now: Now) -> None:
+        for named in request.topic_data:
+            topic = self.image.topic(named.name) or self.image.topic_by_id(named.topic_id)
+            if topic is None:
+                continue
+            if any(self.partitions.find(topic.name, one.index) is None for one in named.partition_data):
+                self._step(len(self._unopened), now)
+                return
+
+    def _step(self, count: int, now: Now) -> None:
+        """Delete some logs, and open as many."""
+        for directory in list(islice(self.partitions.doomed, count)):
+            self.partitions.destroy(directory)
+        self.events.leadership_changed(self.replicas.follow(self._open(count, now), now), now)
+        self._end_step()
+
+    def _end_step(self) -> None:
+        self.produces.open_logs = self._open_for if self._unopened else None
+        if self._unopened or self.partitions.doomed:
+            self.out.alarms.set(self._continue, MonoNs(0))
+        else:
+            self.out.effects += self._replies
+            self._replies = []
+
+    def _open(self, count: int, now: Now) -> list[tuple[TopicImage, int]]:
+        """Return the next new partitions that still exist, after opening those whose only replica is here."""
+        image, partitions, created = self.image, self.partitions, []
+        for _ in range(min(count, len(self._unopened))):
+            topic_id, index = self._unopened.popleft()
+            topic = image.topic_by_id(topic_id)
+            if topic is None:
+                continue
+            created.append((topic, index))
+            is_sole = topic.partitions[index].replicas == (image.node_id,)
+            if is_sole and partitions.find(topic.name, index) is None:
+                partition = partitions.create(topic.name, topic_id, index, image.log_config(topic.name))
+                partitions.open(partition)
+                self.coordinators.partition_created(partition, now)
+        return created
+
+    def _delete(self, topic: str, now: Now, *, at_once: bool) -> None:
         for partition in self.partitions.close(topic):
-            run(partition.log.destroy(), self.out)
+            self.partitions.doomed[partition.log.directory] = partition
+            if at_once:
+                self.partitions.destroy(partition.log.directory)
             self.replicas.forget(partition)
             self.events.deleted(partition, now)
         self.coordinators.topic_deleted(topic, now)

@@ -2,6 +2,7 @@
 
 Each connection may spend TURN_NS per turn on validation. A request that needs more continues in later turns, and the
 connection's further Produce requests queue behind it, which keeps their order. Other connections are served meanwhile.
+A request for many partitions is queued in parts (`division.py`), one for each turn.
 
 Memory is bounded: only ACTIVE_MAX requests hold decompressed data, and the server stops reading from a connection
 with many unanswered requests. The queue of a closed connection is dropped, unless its client expected no answer.
@@ -12,10 +13,14 @@ from collections.abc import Iterator
 from itertools import islice
 
 from rafka.core.api.produce_request import ProduceRequest
+from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.machine import Alarm, Alarms
+from rafka.core.node.validation.division import PART_PARTITIONS, DividedProduces, is_wide
 from rafka.core.node.validation.validator import Validated, Validator
+from rafka.core.record.batch import Batch
 from rafka.core.record.stream import TURN_NS, WAIT, CpuSteps
+from rafka.core.record.validate import BatchRejection
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now
@@ -51,9 +56,17 @@ class Backlog:
     waiting: dict[ConnId, None] = field(factory=dict)
     """The queues whose validation has yielded WAIT. They hold no decompressed data."""
     spent: dict[ConnId, int] = field(factory=dict)
+    divided: DividedProduces = field(factory=DividedProduces)
 
     def submit(self, event: Requested, now: Now) -> list[Validated] | None:
         """Validate a request. None: `resume` returns the result in a later turn."""
+        assert isinstance(event.body, ProduceRequest)
+        # Nobody repeats a request with acks=0, and only CLOSED_MAX queues outlast their connections.
+        if is_wide(event.body) and (event.body.acks or len(self.queues) < CLOSED_MAX):
+            queue = self.queues.setdefault(event.conn, _Queue(deque(), None, []))
+            queue.requests += self.divided.divide(event)
+            self._schedule()
+            return None
         if event.conn in self.queues:
             self.queues[event.conn].requests.append(event)
             return None
@@ -66,13 +79,13 @@ class Backlog:
         self._schedule()
         return None
 
-    def admits_plain(self, conn: ConnId, partition: Partition, view: memoryview, now: Now) -> bool:
-        """Return whether a batch with a valid header may be appended at once; see `Validator.try_plain`."""
+    def validate_plain(self, conn: ConnId, partition: Partition, batch: Batch, now: Now) -> Batch | None:
+        """Return the batch to store for a plain produce with a valid header. None: it needs `submit`."""
         spent = self.spent.get(conn, 0)
-        cost = self.validator.try_plain(conn, partition, view, now, TURN_NS - spent)
-        if cost > 0:
+        result, cost = self.validator.validate_at_once(conn, partition, batch, now, TURN_NS - spent)
+        if cost:
             self.spent[conn] = spent + cost
-        return cost >= 0
+        return result
 
     def resume(self, now: Now) -> Iterator[tuple[Requested, list[Validated]]]:
         """Do one turn's work, and yield the requests whose validation is complete."""
@@ -89,6 +102,8 @@ class Backlog:
                 if self._runnable() > ACTIVE_MAX:
                     self.queues[conn] = self.queues.pop(conn)  # a waiting connection takes its place
                     break
+                if len(queue.results) == PART_PARTITIONS:
+                    break
             if not queue.requests:
                 del self.queues[conn]
                 if queue.is_closed:
@@ -104,6 +119,7 @@ class Backlog:
 
     def disconnected(self, conn: ConnId) -> None:
         """Forget a closed connection. Its acks=0 requests are still appended: the client will not retry them."""
+        self.divided.disconnected(conn)
         queue = self.queues.get(conn)
         if queue is not None and self._may_keep(queue):
             queue.is_closed = True
@@ -119,10 +135,13 @@ class Backlog:
         has_room = len(kept) <= CLOSED_MAX and size_bytes <= CLOSED_BYTES_MAX
         return has_room and any(body.acks == 0 for body in queue.bodies())
 
-    def clear(self) -> None:
-        """Drop all requests: the broker is shutting down."""
+    def clear(self) -> list[tuple[Requested, list[Validated]]]:
+        """Drop all requests for a shutdown. Return the parts of divided ones, with a refusal for each batch."""
+        parts = [one for queue in self.queues.values() for one in queue.requests if self.divided.has(one)]
         self.queues.clear()
         self.waiting.clear()
+        refusal: Validated = None, None, BatchRejection(ErrorCode.NOT_LEADER_OR_FOLLOWER, "")
+        return [(part, [refusal] * PART_PARTITIONS) for part in parts]
 
     def _runnable(self) -> int:
         return len(self.queues) - len(self.waiting)
