@@ -277,10 +277,11 @@ def transaction(brokers: Brokers, name: str, count: int = 4):
 LOADS = {
     "small-1": (1, partial(produce, connections=1)),
     "small-32": (1, partial(produce, connections=32)),
-    "general-32": (1, partial(produce, connections=32, config={"message.timestamp.type": "LogAppendTime"})),
+    "stamped-32": (1, partial(produce, connections=32, config={"message.timestamp.type": "LogAppendTime"})),
     "idempotent-32": (1, idempotent),
     "transactional-32": (1, open_transactions),
     "compressed-32": (1, partial(produce, connections=32, config={"compression.type": "lz4"})),
+    "partitions-2": (1, partial(produce, connections=32, partitions=2)),
     "partitions-8": (1, partial(produce, connections=4, partitions=8)),
     "produce-16k": (1, partial(produce, connections=4, values=KIB_16)),
     "fsync-32": (1, partial(produce, connections=32, config={"flush.messages": "1"})),
