@@ -45,7 +45,7 @@ def without_collections() -> Iterator[None]:
     try:
         yield
     finally:
-        if not gc.get_freeze_count():
+        if not gc.get_freeze_count():  # this call walks all frozen objects
             gc.freeze()  # these two move the new objects to the oldest generation, without scanning them
             gc.unfreeze()
         if was_enabled:

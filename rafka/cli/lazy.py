@@ -1,5 +1,6 @@
 """A group of commands that imports a command only when it runs, or when help lists it."""
 
+import sys
 from collections.abc import Mapping
 from importlib import import_module
 from typing import Any
@@ -34,7 +35,9 @@ class LazyGroup(CommandGroup):
         if cmd_name not in self.elsewhere:
             return super().get_command(ctx, cmd_name)
         module, _, attribute = self.elsewhere[cmd_name].partition(":")
-        with without_collections():  # help imports all commands, whose caches would overlap
-            command = getattr(import_module(module), attribute)
+        if module not in sys.modules:
+            with without_collections():  # help imports all commands, whose caches would overlap
+                import_module(module)
+        command = getattr(sys.modules[module], attribute)
         assert isinstance(command, click.Command)
         return command
