@@ -9,7 +9,7 @@ from rafka.sim.run import run
 MET = ("logins renewed", "aborted records passed", "compacted records passed")
 
 
-@pytest.mark.parametrize(("nodes", "seeds"), [(1, 4), (3, 1)])
+@pytest.mark.parametrize(("nodes", "seeds"), [(1, 4), (3, 2)])
 def test_native_clients_keep_their_promises_under_faults(nodes, seeds):
     profile = with_nodes(profile_of("native"), nodes)
     outcomes = [run(seed, profile, time_ms=2000) for seed in range(1, seeds + 1)]
