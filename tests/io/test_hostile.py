@@ -27,6 +27,13 @@ def broker(request, tmp_path_factory):
         yield made
 
 
+@pytest.fixture(params=REAL)
+def fresh_broker(request, tmp_path):
+    """A broker for a test that counts warnings: an address gets only a few in a minute."""
+    with Broker(tmp_path, request.param) as made:
+        yield made
+
+
 class Honest:
     """The well-behaved clients: one that sends requests, and a producer with its own topic."""
 
@@ -151,11 +158,11 @@ def test_requests_that_are_nearly_whole_hold_so_much_together_and_come_through_i
         honest.is_unharmed(SPARE_BYTES + 16 * MIB)
 
 
-def test_a_tls_hello_ends_its_connection_with_one_clear_line_for_all_of_a_client(broker):
-    honest = Honest(broker)
+def test_a_tls_hello_ends_its_connection_with_one_clear_line_for_all_of_a_client(fresh_broker):
+    honest = Honest(fresh_broker)
     context = ssl.create_default_context()
     for _ in range(20):
-        with broker.connect() as sock, pytest.raises((ssl.SSLError, ConnectionError, EOFError)):
+        with fresh_broker.connect() as sock, pytest.raises((ssl.SSLError, ConnectionError, EOFError)):
             context.wrap_socket(sock, server_hostname="localhost")
     honest.is_unharmed(SPARE_BYTES)
     (line,) = [line for line in honest.log_output.splitlines() if "protocol violation" in line]
@@ -163,10 +170,10 @@ def test_a_tls_hello_ends_its_connection_with_one_clear_line_for_all_of_a_client
     assert "a handshake of TLS came, where Kafka's protocol is spoken in plain" in line
 
 
-def test_a_browser_gets_no_answer_but_an_end(broker):
-    honest = Honest(broker)
+def test_a_browser_gets_no_answer_but_an_end(fresh_broker):
+    honest = Honest(fresh_broker)
     for method in ("GET", "POST", "OPTIONS"):
-        browser = http.client.HTTPConnection(broker.host, broker.port, timeout=30)
+        browser = http.client.HTTPConnection(fresh_broker.host, fresh_broker.port, timeout=30)
         with pytest.raises((http.client.HTTPException, ConnectionError)):
             browser.request(method, "/", b"x" * 1000)
             browser.getresponse()
