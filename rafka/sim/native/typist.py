@@ -36,7 +36,8 @@ class NativeTypist:
     def _run(self) -> User:
         terminal, is_served = self._terminal, False
         while not self._shared.is_over:
-            yield Wait(_BEAT_MS - self._world.time_ns / 1e6 % _BEAT_MS)
+            rest_ms = self._shared.rest_ms
+            yield Wait(rest_ms + _BEAT_MS - (self._world.time_ns / 1e6 + rest_ms) % _BEAT_MS)
             if is_served:
                 is_served = yield from self._append(TopicPartition(next(iter(self._shared.topics)), 0))
             else:
