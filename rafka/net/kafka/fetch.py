@@ -26,7 +26,7 @@ from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse,
 from rafka.core.errors import LocalProtocolError
 from rafka.core.message import codec, decode_prefix
 from rafka.core.message.base import Records
-from rafka.core.message.wire import ARRAY_LENGTH_MAX, read_uvarint
+from rafka.core.message.wire import ARRAY_LENGTH_MAX, put_uvarint, read_uvarint
 from rafka.core.types import ZERO_UUID, FileSlice, Piece, Uuid
 
 _VERSIONS = frozenset(FetchRequest.VERSIONS)
@@ -376,4 +376,6 @@ def length_bytes(count: int, *, flexible: bool) -> bytes:
 def _uvarint(number: int) -> bytes:
     if number < 0x80:
         return _BYTE.pack(number)
-    return _BYTE.pack(number & 0x7F | 0x80) + _uvarint(number >> 7)
+    out = bytearray()
+    put_uvarint(out, number)
+    return bytes(out)
