@@ -18,6 +18,8 @@ from tests.io.support import KIB, MIB, REAL
 
 SPARE_BYTES = 12 * MIB
 """Memory growth allowed for first use: codecs and the allocator."""
+WITHOUT_HEAP_REUSE = ("env", f"MALLOC_MMAP_THRESHOLD_={128 * KIB}")
+"""Makes glibc return large buffers at once. Otherwise chance decides how many freed ones stay resident in its heap."""
 
 
 @pytest.fixture(params=REAL, scope="module")
@@ -129,7 +131,7 @@ def test_requests_that_are_nearly_whole_hold_so_much_together_and_come_through_i
     limits = {"socket.request.max.bytes": str(8 * MIB), "queued.max.request.bytes": str(16 * MIB)}
     plain = api_versions(1)
     whole = struct.pack(">i", 7 * MIB) + plain[4:] + bytes(7 * MIB - len(plain) + 4)
-    with Broker(tmp_path, driver, settings=limits) as broker:
+    with Broker(tmp_path, driver, prefix=WITHOUT_HEAP_REUSE, settings=limits) as broker:
         honest = Honest(broker)
         rests = {broker.connect(): memoryview(whole) for _ in range(20)}
         for sock in rests:
@@ -155,7 +157,7 @@ def test_requests_that_are_nearly_whole_hold_so_much_together_and_come_through_i
         for sock in rests:
             sock.setblocking(True)
             assert sock.recv(1)
-        honest.is_unharmed(SPARE_BYTES + 16 * MIB)
+        honest.is_unharmed(len(whole) - MIB)  # not one request is kept
 
 
 def test_a_tls_hello_ends_its_connection_with_one_clear_line_for_all_of_a_client(fresh_broker):
