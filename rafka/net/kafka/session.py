@@ -301,9 +301,9 @@ class KafkaSession:
         order = self._order
         left = self._protocol.left
         only = order[0].pieces if len(order) == 1 else None
-        if only is not None and (len(only) == 1 or (len(only) == 3 and isinstance(only[1], FileSlice))):
+        if only is not None and (len(only) <= 1 or isinstance(only[1], FileSlice)):
             left.append(order.popleft())
-            return only  # one buffer, or two around a slice: there is nothing to join
+            return only  # one buffer, or buffers between slices: there is nothing to join
         pieces: list[Piece] = []
         small = 0
         while order and (answer := order[0].pieces) is not None:

@@ -14,7 +14,7 @@ from rafka.core.log.log import Log
 from rafka.core.log.producers import BATCHES_KEPT, BatchMetadata, Producers
 from rafka.core.log.segment import base_offset_of
 from rafka.core.node.node import Node
-from rafka.core.node.requests.fetch import DelayedFetch
+from rafka.core.node.requests.delayed_fetch import DelayedFetch
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.replication.partition import Partition
 from rafka.sim.oracles.ledger import Ledger, Violation

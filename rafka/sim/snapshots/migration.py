@@ -31,7 +31,7 @@ from rafka.core.node.node import Node
 from rafka.core.node.replicas.directory_assignments import DirectoryAssignments
 from rafka.core.node.replicas.fetcher import ReplicaFetcher
 from rafka.core.node.replicas.offline_replicas import OfflineReplicas
-from rafka.core.node.requests.fetch import DelayedFetch
+from rafka.core.node.requests.delayed_fetch import DelayedFetch
 from rafka.core.node.requests.partition_queries import DelayedDeleteRecords
 from rafka.core.node.requests.produce import Cohort, DelayedProduce, PartitionAppend
 from rafka.core.record.encryption import NO_KEYS

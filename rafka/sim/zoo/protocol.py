@@ -195,15 +195,14 @@ def _forgets_partitions(plant: Plant) -> None:
     fetch_bytes=1,
 )
 def _starves(plant: Plant) -> None:
-    def take(original: Any, fetches: Any, fetch: Any, now: Now) -> Any:
-        taken = original(fetches, fetch, now)
+    def take(original: Any, fetches: Any, fetch: Any, taken: Any) -> None:
+        original(fetches, fetch, taken)
         if len(taken.rows) > 1 and not taken.rows[0].data.records:
             for row in taken.rows[1:]:
                 if row.data.records:
                     plant.hit()
                     row.data.records, row.size_bytes = b"", 0
             taken.size_bytes = 0
-        return taken
 
     plant.patch(FetchHandler, "_take", take)
 

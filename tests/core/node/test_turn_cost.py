@@ -93,13 +93,14 @@ def test_compaction_of_a_large_batch():
     assert_short_turns(costs)
 
 
-def test_a_topic_of_a_thousand_partitions_is_created_written_and_deleted():
+def test_a_topic_of_a_thousand_partitions_is_created_written_read_and_deleted():
     topic = Topic(2, record_validation="header")
     produce_to(topic, 2)
     topic.writer.ask(DeleteTopicsRequest(topic_names=["t"], timeout_ms=1000), 5)
     with counted() as costs:
         topic.id = topic.world.create("t", 1000, record_validation="header")
         produce_to(topic, 1000)
+        fetch_from(topic, 1000)
         topic.writer.ask(DeleteTopicsRequest(topic_names=["t"], timeout_ms=1000), 5)
     assert_short_turns(costs)
 
@@ -123,7 +124,6 @@ def test_a_batch_that_wakes_many_consumers():
 
 SAMPLE = 50
 UNDIVIDED = {
-    "Fetch": (300, lambda topic: fetch_from(topic, SAMPLE)),
     "ListOffsets": (1200, lambda topic: topic.reader.ask(offsets_at(-1, SAMPLE))),
     "Metadata": (1500, lambda topic: topic.reader.ask(MetadataRequest(topics=None))),
 }

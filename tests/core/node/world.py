@@ -154,14 +154,18 @@ class World:
     def run(self):
         """Take turns until nothing happens any more."""
         for _ in range(10_000):
-            self.server.tick(self.now)
-            effects = self.server.drain()
-            self.server.check()
-            for effect in effects:
-                self.perform(effect)
-            if not effects and self.node.deadline() != 0:
+            if not self.turn() and self.node.deadline() != 0:
                 return
         raise AssertionError("the node does not come to rest")
+
+    def turn(self):
+        """Take one turn, and return its effects."""
+        self.server.tick(self.now)
+        effects = self.server.drain()
+        self.server.check()
+        for effect in effects:
+            self.perform(effect)
+        return effects
 
     def perform(self, effect):
         match effect:

@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from rafka.core.node import metadata_publisher
-from rafka.core.node.requests import controller
+from rafka.core.node.requests import controller, fetch
 from rafka.core.node.validation import backlog, division
 from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
@@ -13,6 +13,7 @@ from rafka.sim.run import run
 STEPS = {
     "divide": division.DividedProduces,
     "_continue": metadata_publisher.MetadataPublisher,
+    "drop_stale_slices": fetch.FetchAttempt,
     "_give_way": controller.ControllerRuntime,
 }
 
@@ -23,6 +24,7 @@ def steps(monkeypatch):
     monkeypatch.setattr(metadata_publisher, "LOGS_A_TURN", 1)
     monkeypatch.setattr(controller, "RECORDS_AT_ONCE", 1)
     monkeypatch.setattr(division, "PART_PARTITIONS", 1)
+    monkeypatch.setattr(fetch, "PARTITIONS_A_TURN", 1)
     monkeypatch.setattr(backlog, "PART_PARTITIONS", 1)
     counts = Counter()
 

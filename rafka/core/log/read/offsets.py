@@ -2,7 +2,7 @@
 
 The newest batches are found in memory, and so are those that this process appended and that are large enough to
 have an index entry each. Others are found through the segment's sparse index and then header by header.
-Slices must be sent in the turn in which they were cut.
+A slice holds only while the log keeps its generation and starts at or before the offset.
 """
 
 from bisect import bisect_left

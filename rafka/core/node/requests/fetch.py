@@ -16,7 +16,7 @@ outside the ISR gets no records while its quota is spent (`replication/throttle.
 
 A fetch that finds less than `min_bytes` and no error waits on all its partitions. A partition that was already missing
 on arrival does not end the wait, or a consumer of a deleted topic would spin. A partition that changes marks its
-fetches, and marked fetches are retried at the end of the turn.
+fetches, and marked fetches are retried at the end of the turn. A fetch of many partitions takes several turns.
 
 A follower with a parked fetch cannot add a partition that this broker has since begun to lead, and nothing is committed
 there until it does. So for AWAITED_NS after such a change its fetches wait at most SOON_NS.
@@ -46,6 +46,7 @@ from rafka.core.log.segment import BatchLocation
 from rafka.core.machine import Outbox, bind
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
+from rafka.core.node.requests.delayed_fetch import IDS_FROM, DelayedFetch, FetchAttempt
 from rafka.core.node.requests.fetch_results import (
     PartitionRead,
     aborted_transactions,
@@ -58,11 +59,11 @@ from rafka.core.node.requests.fetch_results import (
 )
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
 from rafka.core.node.requests.loaded_replies import LOADED_BYTES_MAX, LoadedReplies, SliceLoad
-from rafka.core.replication.fetch_session import FetchContext, FetchSessions, SessionKey
+from rafka.core.replication.fetch_session import FetchSessions, SessionKey
 from rafka.core.replication.idle_partitions import IdlePartition
 from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.replication.throttle import Throttle
-from rafka.core.script import StartedScript, run
+from rafka.core.script import run
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now, Ticket, Uuid
 
@@ -70,71 +71,18 @@ if TYPE_CHECKING:
     from rafka.core.node.requests.replica_selector import RackAwareSelector
     from rafka.core.node.security.authorization.records import RecordAccess
 
-IDS_FROM = 13
 READ_COMMITTED = 1
 FOLLOWERS_FROM = 11
 """The first version whose consumers may read from followers (KIP-392)."""
-REPLICA_STATE_FROM = 15
 HINTS_FROM = 16
 AWAITED_NS = 1_000_000_000
 SOON_NS = 20_000_000
+PARTITIONS_A_TURN = 200
+"""For one fetch. A session's idle partitions do not count."""
 RETRIES_MAX = 100
 """For one `tick`. A turn has at most two: the node's and an alarm."""
 STORAGE_ERROR_FROM = 6
 """Clients of older versions do not know the code, and look for another leader instead."""
-
-
-class DelayedFetch:
-    """A fetch in progress. places: the result of each partition's offset lookup."""
-
-    __slots__ = (
-        "conn",
-        "context",
-        "correlation",
-        "is_native",
-        "lookups",
-        "missing",
-        "places",
-        "replica_id",
-        "request",
-        "ticket",
-        "until_ns",
-        "uses_ids",
-        "version",
-        "waits_in",
-    )
-
-    def __init__(self, event: Requested, request: FetchRequest, context: FetchContext, until_ns: int) -> None:
-        self.conn: ConnId = event.conn
-        self.correlation = event.correlation
-        self.version = event.api_version
-        self.uses_ids = event.api_version >= IDS_FROM
-        self.is_native = False
-        self.request = request
-        state = request.replica_state
-        self.replica_id = state.replica_id if self.version >= REPLICA_STATE_FROM else request.replica_id
-        """The follower's id; negative for a consumer."""
-        self.context = context
-        self.places: dict[SessionKey, BatchLocation | ErrorCode] = {}
-        self.lookups: dict[SessionKey, StartedScript[BatchLocation | ErrorCode]] = {}
-        self.until_ns = until_ns
-        self.missing: dict[SessionKey, None] | None = None
-        """The partitions that were missing or denied on arrival; None before the first attempt."""
-        self.ticket = Ticket(0)
-        """Non-zero while the fetch is parked."""
-        self.waits_in: list[Partition] = []
-
-
-@mutable
-class _ReadResult:
-    """The result of one attempt over all partitions."""
-
-    at: Now
-    rows: list[PartitionRead] = field(factory=list)
-    size_bytes: int = 0
-    is_urgent: bool = False
-    """Whether the response must leave at once, as for an error or a diverging epoch."""
-    loads: list[SliceLoad] | None = None
 
 
 @mutable(repr=False)
@@ -155,6 +103,8 @@ class FetchHandler:
     throttle: Throttle = field(init=False)
     _loaded: LoadedReplies = field(init=False)
     _marked: dict[Ticket, None] = field(factory=dict)
+    _divided: dict[DelayedFetch, FetchAttempt] = field(factory=dict)
+    """The attempts that continue in a later turn, in the order in which they take turns."""
     _awaited: dict[int, int] = field(factory=dict)
     """By follower id: the time until which its fetches wait at most SOON_NS."""
     _of_conn: dict[ConnId, dict[DelayedFetch, None]] = field(factory=dict)
@@ -235,7 +185,7 @@ class FetchHandler:
         fetch, key = lookup
         del fetch.lookups[key]
         fetch.places[key] = place
-        if not fetch.lookups:
+        if not fetch.lookups and fetch not in self._divided:
             self._try_complete(fetch, now)
 
     def _timed_out(self, fetch: DelayedFetch, now: Now) -> None:
@@ -248,6 +198,7 @@ class FetchHandler:
         """Forget the fetches of a connection that has ended."""
         self._last_given.pop(conn, None)
         for fetch in self._of_conn.pop(conn, {}):
+            self._divided.pop(fetch, None)
             for lookup in fetch.lookups.values():
                 lookup.cancel()
             if fetch.ticket:
@@ -255,49 +206,81 @@ class FetchHandler:
 
     def answer_all(self, now: Now) -> None:
         """Answer every fetch that waits: the node stops."""
-        self._hurry(self.purgatory.all(), now)
+        self._hurry([*self._divided, *self.purgatory.all()], now)
+        while self._divided:
+            self._continue(now)
 
     def answer_connection(self, conn: ConnId, now: Now) -> None:
         """Answer the fetches of one connection that wait."""
-        self._hurry([fetch for fetch in self._of_conn.get(conn, ()) if fetch.ticket], now)
+        self._hurry(list(self._of_conn.get(conn, ())), now)
 
     def _hurry(self, requests: Iterable[object], now: Now) -> None:
-        for parked in requests:
-            if isinstance(parked, DelayedFetch):
-                parked.until_ns = now.mono
-                self._unpark(parked)
-                self._try_complete(parked, now)
+        for fetch in requests:
+            if isinstance(fetch, DelayedFetch):
+                fetch.until_ns = now.mono
+                if fetch.ticket:
+                    self._unpark(fetch)
+                    self._try_complete(fetch, now)
 
     # ---- reading -----------------------------------------------------------------------------------
 
     def _try_complete(self, fetch: DelayedFetch, now: Now) -> None:
-        """Read the partitions; then respond, park the fetch, or wait for its lookups."""
-        taken = self._take(fetch, now)
+        """Begin an attempt to read the partitions."""
+        access, keys, is_follower = self.access, fetch.context.partitions, fetch.replica_id >= 0
+        denied = (
+            None if access is None else access.fetch_refusals(fetch.conn, keys, now, is_follower=is_follower)
+        )
+        taken = FetchAttempt(now, fetch.missing is None, denied)
+        self._take(fetch, taken)
+        if taken.position == len(keys):
+            self._conclude(fetch, taken, now)
+            return
+        taken.is_divided = True
+        self._of_conn.setdefault(fetch.conn, {})[fetch] = None
+        self._divided[fetch] = taken
+        self.out.alarms.set(self._continue, MonoNs(0))
+
+    def _continue(self, now: Now) -> None:
+        """Give the next divided attempt its turn. Building the response takes a turn of its own."""
+        if not self._divided:
+            return
+        fetch = next(iter(self._divided))
+        taken = self._divided.pop(fetch)
+        taken.at = now
+        if taken.position < len(fetch.context.partitions):
+            self._take(fetch, taken)
+            self._divided[fetch] = taken
+        else:
+            taken.drop_stale_slices()
+            self._conclude(fetch, taken, now)
+        if self._divided:
+            self.out.alarms.set(self._continue, MonoNs(0))
+
+    def _conclude(self, fetch: DelayedFetch, taken: FetchAttempt, now: Now) -> None:
+        """Respond, park the fetch, or wait for its lookups."""
+        is_hopeless = fetch.missing is not None and len(fetch.missing) == len(fetch.context.partitions)
+        is_enough = taken.is_urgent or taken.size_bytes >= fetch.request.min_bytes
         if fetch.lookups:
             self._of_conn.setdefault(fetch.conn, {})[fetch] = None
-            return
-        enough = taken.is_urgent or taken.size_bytes >= fetch.request.min_bytes
-        is_hopeless = fetch.missing is not None and len(fetch.missing) == len(fetch.context.partitions)
-        if enough or now.mono >= fetch.until_ns or is_hopeless:
+        elif taken.is_complete and (is_enough or now.mono >= fetch.until_ns or is_hopeless):
             self._answer(fetch, taken)
+        elif not taken.is_complete or (taken.is_divided and taken.is_outdated(fetch)):
+            self._try_complete(fetch, now)
         else:
-            self._wait(fetch, now)
+            self._wait(fetch, now, is_divided=taken.is_divided)
 
-    def _take(self, fetch: DelayedFetch, now: Now) -> _ReadResult:
-        taken = _ReadResult(now)
-        is_first_look = fetch.missing is None
+    def _take(self, fetch: DelayedFetch, taken: FetchAttempt) -> None:
+        """Read as many further partitions as a turn allows."""
         missing: dict[SessionKey, None] = fetch.missing or {}
         fetch.missing = missing
         room = min(max(fetch.request.max_bytes, 0), self.bytes_max)
         idle, broker_epoch = fetch.context.idle, fetch.request.replica_state.replica_epoch
-        counted = now if is_first_look else None
-        keys, access = fetch.context.partitions, self.access
-        denied = (
-            None
-            if access is None
-            else access.fetch_refusals(fetch.conn, keys, now, is_follower=fetch.replica_id >= 0)
-        )
-        for key, wanted in keys.items():
+        denied, counted = taken.denied, taken.at if taken.is_first else None
+        rows_max = len(taken.rows) + PARTITIONS_A_TURN
+        for key, wanted in islice(fetch.context.partitions.items(), taken.position, None):
+            if len(taken.rows) == rows_max:
+                break
+            taken.position += 1
             denial = denied.get(key[0]) if denied else None
             rest = idle.get(key) if idle else None
             if rest is not None:
@@ -311,7 +294,7 @@ class FetchHandler:
             if partition is None:
                 assert isinstance(found, ErrorCode)
                 data = refused_partition(wanted.partition, found)
-                if is_first_look and found is not ErrorCode.NOT_LEADER_OR_FOLLOWER:
+                if taken.is_first and found is not ErrorCode.NOT_LEADER_OR_FOLLOWER:
                     missing[key] = None
             elif fetch.replica_id >= 0:
                 data = self._copy(fetch, key, partition, wanted, room - taken.size_bytes, taken, counted)
@@ -326,7 +309,6 @@ class FetchHandler:
             taken.size_bytes += row.size_bytes
         if taken.size_bytes and taken.size_bytes >= room:
             taken.is_urgent = True  # more than max_bytes can never come, whatever min_bytes says
-        return taken
 
     def _partition(self, key: SessionKey) -> Partition | ErrorCode:
         topic, index = key
@@ -343,7 +325,7 @@ class FetchHandler:
         partition: Partition,
         wanted: FetchPartition,
         room: int,
-        taken: _ReadResult,
+        taken: FetchAttempt,
         end: int = -1,
     ) -> PartitionData:
         """Return the records below `end`; -1 stands for the end at the isolation level."""
@@ -375,7 +357,9 @@ class FetchHandler:
         place = log.find(wanted.fetch_offset) or self._place(fetch, key, partition, wanted)
         if isinstance(place, ErrorCode):
             return refused_partition(wanted.partition, partition.read_refusal(place))
-        if place is not None:
+        if place is None:
+            taken.is_complete = False
+        else:
             is_first = taken.size_bytes == 0
             bytes_max = min(wanted.partition_max_bytes, room)
             # A later partition returns no partial first batch, which the client could not use.
@@ -392,7 +376,7 @@ class FetchHandler:
         return data
 
     def _read_into_memory(
-        self, fetch: DelayedFetch, key: SessionKey, partition: Partition, limit: int, taken: _ReadResult
+        self, fetch: DelayedFetch, key: SessionKey, partition: Partition, limit: int, taken: FetchAttempt
     ) -> PartitionData:
         wanted = fetch.context.partitions[key]
         data = self._read(fetch, key, partition, wanted, limit - taken.size_bytes, taken)
@@ -409,7 +393,7 @@ class FetchHandler:
         partition: Partition,
         wanted: FetchPartition,
         room: int,
-        taken: _ReadResult,
+        taken: FetchAttempt,
         now: Now | None,
     ) -> PartitionData:
         """Return written records to a follower. now: None if this fetch has already been counted."""
@@ -463,7 +447,7 @@ class FetchHandler:
 
     # ---- answering and waiting ---------------------------------------------------------------------
 
-    def _answer(self, fetch: DelayedFetch, taken: _ReadResult) -> None:
+    def _answer(self, fetch: DelayedFetch, taken: FetchAttempt) -> None:
         context = fetch.context
         topics: list[FetchableTopicResponse] = []
         hinted: dict[int, NodeEndpoint] = {}
@@ -501,7 +485,7 @@ class FetchHandler:
     def _mark_idle(self, fetch: DelayedFetch, row: PartitionRead) -> None:
         """Skip a partition until it changes, if the reader is caught up and knows the high watermark."""
         key, partition = row.key, row.partition
-        if partition is None or partition.purges or partition.doubts:
+        if partition is None or partition.purges or partition.doubts or row.has_changed:
             return
         if fetch.replica_id >= 0:
             leading = partition.leading
@@ -536,7 +520,7 @@ class FetchHandler:
             node_id, host, port, rack = place
             hinted[node_id] = NodeEndpoint(node_id=node_id, host=host, port=port, rack=rack)
 
-    def _wait(self, fetch: DelayedFetch, now: Now) -> None:
+    def _wait(self, fetch: DelayedFetch, now: Now, *, is_divided: bool) -> None:
         if now.mono < self._awaited.get(fetch.replica_id, 0):
             fetch.until_ns = min(fetch.until_ns, now.mono + SOON_NS)
         left_ms = -(-(fetch.until_ns - now.mono) // 1_000_000)
@@ -550,8 +534,9 @@ class FetchHandler:
             partition = self._partition(key) if rest is None else rest.partition
             if isinstance(partition, Partition):
                 fetch.waits_in.append(partition)
-                # An idle partition wakes the fetch at any change: a session may have thousands of them.
-                seen = None if rest else partition.visible_offsets(to_follower=fetch.replica_id >= 0)
+                # A partition that was skipped, or read in an earlier turn, wakes the fetch at any change.
+                is_unseen = is_divided or rest is not None
+                seen = None if is_unseen else partition.visible_offsets(to_follower=fetch.replica_id >= 0)
                 (partition.readers if fetch.replica_id < 0 else partition.copiers)[ticket] = seen
 
     def _unpark(self, fetch: DelayedFetch) -> None:

@@ -25,7 +25,7 @@ _NO_SNAPSHOT = SnapshotId()
 class PartitionRead:
     """The result of one attempt to read a partition at `offset`. partition: None if it is missing or denied."""
 
-    __slots__ = ("data", "key", "offset", "partition", "size_bytes")
+    __slots__ = ("data", "generation", "key", "offset", "partition", "size_bytes", "version")
 
     def __init__(
         self, key: SessionKey, partition: Partition | None, offset: int, data: PartitionData
@@ -35,6 +35,13 @@ class PartitionRead:
         self.offset = offset
         self.data = data
         self.size_bytes = records_size(data)
+        self.version = 0 if partition is None else partition.version
+        self.generation = 0 if partition is None else partition.log.generation
+
+    @property
+    def has_changed(self) -> bool:
+        """Whether the partition has changed since the read."""
+        return self.partition is not None and self.partition.version != self.version
 
 
 def empty_partition(partition: Partition, wanted: FetchPartition) -> PartitionData:

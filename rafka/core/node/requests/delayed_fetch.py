@@ -1,0 +1,98 @@
+"""The state of a Fetch that has no response yet, and of one attempt to read its partitions.
+
+An attempt over many partitions takes several turns. A result from an earlier turn is what a faster response would have
+said, so it may be sent if its slices are still in their files. It is no reason to wait or to skip a partition.
+"""
+
+from rafka.core.api.fetch_request import FetchRequest
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
+from rafka.core.log.segment import BatchLocation
+from rafka.core.node.requests.fetch_results import PartitionRead
+from rafka.core.node.requests.loaded_replies import SliceLoad
+from rafka.core.replication.fetch_session import FetchContext, SessionKey
+from rafka.core.replication.partition import Partition
+from rafka.core.script import StartedScript
+from rafka.core.shape import field, mutable
+from rafka.core.types import ConnId, Now, Ticket
+
+IDS_FROM = 13
+REPLICA_STATE_FROM = 15
+
+
+class DelayedFetch:
+    """A fetch in progress. places: the result of each partition's offset lookup."""
+
+    __slots__ = (
+        "conn",
+        "context",
+        "correlation",
+        "is_native",
+        "lookups",
+        "missing",
+        "places",
+        "replica_id",
+        "request",
+        "ticket",
+        "until_ns",
+        "uses_ids",
+        "version",
+        "waits_in",
+    )
+
+    def __init__(self, event: Requested, request: FetchRequest, context: FetchContext, until_ns: int) -> None:
+        self.conn: ConnId = event.conn
+        self.correlation = event.correlation
+        self.version = event.api_version
+        self.uses_ids = event.api_version >= IDS_FROM
+        self.is_native = False
+        self.request = request
+        state = request.replica_state
+        self.replica_id = state.replica_id if self.version >= REPLICA_STATE_FROM else request.replica_id
+        """The follower's id; negative for a consumer."""
+        self.context = context
+        self.places: dict[SessionKey, BatchLocation | ErrorCode] = {}
+        self.lookups: dict[SessionKey, StartedScript[BatchLocation | ErrorCode]] = {}
+        self.until_ns = until_ns
+        self.missing: dict[SessionKey, None] | None = None
+        """The partitions that were missing or denied on arrival; None before the first attempt."""
+        self.ticket = Ticket(0)
+        """Non-zero while the fetch is parked."""
+        self.waits_in: list[Partition] = []
+
+
+@mutable
+class FetchAttempt:
+    """One pass over the partitions of a fetch. at: the time of its latest turn."""
+
+    at: Now
+    is_first: bool
+    denied: dict[str | bytes, ErrorCode] | None
+    """The topics that the client may not read."""
+    position: int = 0
+    """The number of partitions that have been read or skipped."""
+    is_divided: bool = False
+    rows: list[PartitionRead] = field(factory=list)
+    size_bytes: int = 0
+    is_urgent: bool = False
+    """Whether the response must leave at once, as for an error or a diverging epoch."""
+    is_complete: bool = True
+    """False if a partition needed a lookup."""
+    loads: list[SliceLoad] | None = None
+
+    def is_outdated(self, fetch: DelayedFetch) -> bool:
+        """Return whether a partition has changed since it was read or skipped."""
+        epoch = fetch.request.replica_state.replica_epoch
+        return any(row.has_changed for row in self.rows) or not all(
+            idle.is_unchanged(epoch, None) for idle in fetch.context.idle.values()
+        )
+
+    def drop_stale_slices(self) -> None:
+        """Withdraw the records whose files were truncated, replaced or deleted. The client asks for them again."""
+        for row in self.rows:
+            if row.size_bytes and row.partition is not None:
+                log = row.partition.log
+                if log.generation != row.generation or log.log_start_offset > row.offset:
+                    row.data.records, row.size_bytes = b"", 0
+        if self.loads is not None:
+            self.loads = [load for load in self.loads if load.data.records]
