@@ -113,9 +113,21 @@ class FollowerState:
         self, records: memoryview, asked: int, high_watermark: int, log_start_offset: int, now: Now
     ) -> FollowerAction:
         """Append the whole batches of a response to a fetch at offset `asked`. The caller flushes the log."""
-        log = self.log
-        if asked != log.log_end_offset or not self.is_ready:
+        if asked != self.log.log_end_offset or not self.is_ready:
             return None
+        return self._append(records, high_watermark, log_start_offset, now)
+
+    def received_rest(self, records: memoryview, end: int, now: Now) -> FollowerAction:
+        """Append more of the same response, without waiting for the disk. end: of the batches before these."""
+        log = self.log
+        if end != log.log_end_offset or log.is_truncating or log.is_offline or self.refused is not None:
+            return None
+        return self._append(records, self.leaders_watermark, self.log_start_offset, now)
+
+    def _append(
+        self, records: memoryview, high_watermark: int, log_start_offset: int, now: Now
+    ) -> FollowerAction:
+        log, asked = self.log, self.log.log_end_offset
         try:
             batches = whole_batches(records)
         except CorruptRecord as error:

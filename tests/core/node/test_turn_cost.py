@@ -105,6 +105,23 @@ def test_a_topic_of_a_thousand_partitions_is_created_written_read_and_deleted():
     assert_short_turns(costs)
 
 
+@pytest.mark.parametrize(("partitions", "batches"), [(1, 1000), (1000, 1)])
+def test_a_follower_that_fetches_a_thousand_batches(partitions, batches):
+    cluster = Cluster(2)
+    cluster.topic("t", *[(1, 2)] * partitions)
+    cluster.wait(100)
+    client, request = cluster[1].connect(), producing("t", None, acks=1)
+    request.topic_data[0].partition_data = [
+        PartitionProduceData(index=index, records=batch(b"v")) for index in range(partitions)
+    ]
+    for _ in range(batches):
+        client.ask(request, 8)
+    with counted() as costs:
+        cluster.run()
+    assert [cluster[2].ends(index=index)[2] for index in range(partitions)] == [batches] * partitions
+    assert_short_turns(costs)
+
+
 def test_a_batch_that_wakes_many_consumers():
     topic = Topic(record_validation="header")
     topic.write(b"first")
@@ -135,18 +152,6 @@ def test_a_request_for_the_documented_number_of_partitions(name):
     topic = Topic(SAMPLE, record_validation="header")
     produce_to(topic, SAMPLE)
     assert_short_turns(cost_of(lambda: action(topic)), partitions / SAMPLE)
-
-
-def test_a_follower_that_appends_the_documented_number_of_batches():
-    cluster = Cluster(2)
-    cluster.topic("t", (1, 2))
-    client = cluster[1].connect()
-    for _ in range(201):
-        client.ask(producing("t", batch(b"v"), acks=1), 8)
-    with counted() as costs:
-        cluster.run()
-    assert cluster[2].ends()[2] == 201
-    assert_short_turns(costs, 600 / 200)
 
 
 # ---- relative costs --------------------------------------------------------------------------------

@@ -5,6 +5,7 @@ from collections import Counter
 import pytest
 
 from rafka.core.node import metadata_publisher
+from rafka.core.node.replicas import fetcher
 from rafka.core.node.requests import controller, fetch
 from rafka.core.node.validation import backlog, division
 from rafka.sim.profile import profile_of, with_nodes
@@ -25,6 +26,7 @@ def steps(monkeypatch):
     monkeypatch.setattr(controller, "RECORDS_AT_ONCE", 1)
     monkeypatch.setattr(division, "PART_PARTITIONS", 1)
     monkeypatch.setattr(fetch, "PARTITIONS_A_TURN", 1)
+    monkeypatch.setattr(fetcher, "BATCHES_A_TURN", 2)
     monkeypatch.setattr(backlog, "PART_PARTITIONS", 1)
     counts = Counter()
 

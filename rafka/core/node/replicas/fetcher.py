@@ -1,6 +1,7 @@
 """Replicates from one leader, with one Fetch in flight for all partitions that this fetcher follows there.
 
     idle        no partition to fetch, or a backoff
+    appending   a large response takes several turns
     syncing     the last response is not durable yet, so a Fetch would acknowledge less than it could
     in flight   the leader responds at once if it has records, otherwise after replica.fetch.wait.max.ms
 
@@ -17,6 +18,7 @@ SOON_MS and doubles up to the setting. A throttled replica that is far behind is
 Sources: KIP-73, KIP-227; Kafka's `AbstractFetcherThread`, `FetchSessionHandler`, `RemoteLeaderEndPoint`.
 """
 
+from collections import deque
 from collections.abc import Callable
 
 from rafka.core.api.fetch_request import (
@@ -34,6 +36,7 @@ from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import Address, Outbox, bind
 from rafka.core.node.channels import Channel
 from rafka.core.node.partitions import Partitions
+from rafka.core.record.batch import HEADER_BYTES, size_at
 from rafka.core.replication.follower import (
     FollowerAction,
     FollowerState,
@@ -51,6 +54,10 @@ from rafka.core.types import MonoNs, Now, TopicIdPartition, Uuid
 MS = 1_000_000
 SYNC_WAIT_NS = 500 * MS
 SOON_MS = 10
+BATCHES_A_TURN = 200
+"""A turn's share of a response. A partition's write counts as PARTITION_BATCHES, and BATCH_BYTES of records as one."""
+PARTITION_BATCHES = 2
+BATCH_BYTES = 16 << 10
 INT32_MAX = (1 << 31) - 1
 LATEST, EARLIEST_LOCAL = -1, -4
 
@@ -90,6 +97,16 @@ class FetchedRecords:
     records: memoryview
     high_watermark: int
     log_start_offset: int
+
+
+@value
+class _Remainder:
+    """The records of one partition that exceeded a turn's share. offset: the log's end after those before them."""
+
+    partition: Partition
+    following: FollowerState
+    given: FetchedRecords
+    offset: int
 
 
 class Truncation:
@@ -191,6 +208,10 @@ class ReplicaFetcher:
     _session_epoch: int = 0
     _told: dict[TopicIdPartition, SessionPosition] = field(factory=dict)
     _wanted: dict[TopicIdPartition, _FetchEntry] = field(factory=dict)
+    _unread: deque[tuple[_FetchEntry, PartitionData]] = field(factory=deque)
+    """The partitions of the last response that have not had their turn."""
+    _remainder: _Remainder | None = None
+    _share: int = BATCHES_A_TURN
 
     # ---- partitions ----------------------------------------------------------------------------------
 
@@ -215,8 +236,10 @@ class ReplicaFetcher:
     # ---- requests ------------------------------------------------------------------------------------
 
     def tick(self, now: Now) -> None:
-        """Send a Fetch if one is due. Called once per turn."""
-        if self.is_asked or not self.followed or now.mono < self._rest_until:
+        """Go on with the last response, or send a Fetch if one is due. Called once per turn."""
+        if self._is_appending:
+            self._read_on(now)
+        if self.is_asked or self._is_appending or not self.followed or now.mono < self._rest_until:
             return
         if self._busy and now.mono < self._patient_until:
             return
@@ -229,6 +252,8 @@ class ReplicaFetcher:
 
     def deadline(self, now: Now) -> MonoNs | None:
         """Return when the next tick is due. Call it directly after `tick`."""
+        if self._is_appending:
+            return now.mono
         if self.is_asked or not self.followed:
             return None
         if now.mono < self._rest_until:
@@ -341,8 +366,29 @@ class ReplicaFetcher:
         for topic in response.responses:
             for data in topic.partitions:
                 one = wanted.get((topic.topic_id, data.partition_index))
-                if one is not None and one.is_current and one.partition in self.followed:
-                    self._take(one, data, now)
+                if one is not None:
+                    self._unread.append((one, data))
+        self._read_on(now)
+
+    @property
+    def _is_appending(self) -> bool:
+        return self._remainder is not None or bool(self._unread)
+
+    def _read_on(self, now: Now) -> None:
+        """Handle a turn's share of the response."""
+        self._share = BATCHES_A_TURN
+        rest, self._remainder = self._remainder, None
+        if (
+            rest is not None
+            and rest.partition.following is rest.following
+            and rest.partition in self.followed
+        ):
+            self.append(rest.partition, rest.following, rest.given, rest.offset, now, is_rest=True)
+        while self._unread and self._share > 0:
+            wanted, data = self._unread.popleft()
+            self._share -= PARTITION_BATCHES
+            if wanted.is_current and wanted.partition in self.followed:
+                self._take(wanted, data, now)
         self._patient_until = MonoNs(now.mono + SYNC_WAIT_NS)
 
     def _take(self, wanted: _FetchEntry, data: PartitionData, now: Now) -> None:
@@ -369,12 +415,28 @@ class ReplicaFetcher:
         self.append(partition, following, given, wanted.offset, now)
 
     def append(
-        self, partition: Partition, following: FollowerState, given: FetchedRecords, offset: int, now: Now
+        self,
+        partition: Partition,
+        following: FollowerState,
+        given: FetchedRecords,
+        offset: int,
+        now: Now,
+        *,
+        is_rest: bool = False,
     ) -> None:
         """Append records fetched at `offset`, or start the action that the follower needs first."""
-        end, records = partition.log.log_end_offset, given.records
-        outcome = following.received(records, offset, given.high_watermark, given.log_start_offset, now)
-        if partition.log.log_end_offset > end:
+        log, records = partition.log, self._share_of(given.records)
+        end, is_cut = log.log_end_offset, len(records) < len(given.records)
+        expected_bytes = log.size_bytes + len(records) if is_cut else -1
+        if is_rest:
+            outcome = following.received_rest(records, offset, now)
+        else:
+            outcome = following.received(records, offset, given.high_watermark, given.log_start_offset, now)
+        # Only if every batch was appended: after a corrupt one, the rest would pass for a gap left by compaction.
+        if is_cut and log.size_bytes == expected_bytes:
+            rest = FetchedRecords(given.records[len(records) :], given.high_watermark, given.log_start_offset)
+            self._remainder = _Remainder(partition, following, rest, log.log_end_offset)
+        if log.log_end_offset > end:
             self._busy[partition] = None
             self.partitions.copied(partition)
             # Move the partition to the end, so that the others come first when a request lists them again.
@@ -383,6 +445,19 @@ class ReplicaFetcher:
             self._delay(partition, now)  # no batch could be appended
         self.out.moved.append(partition.log)
         self._act(partition, outcome, now, given)
+
+    def _share_of(self, records: memoryview) -> memoryview:
+        """Spend the turn's share on the first batches, and at least one. What is left begins with a whole batch."""
+        at = 0
+        while len(records) - at >= HEADER_BYTES:
+            size_bytes = size_at(records, at)[1]
+            if not HEADER_BYTES <= size_bytes <= len(records) - at:
+                break
+            if at and self._share <= 0:
+                return records[:at]
+            self._share -= 1 + size_bytes // BATCH_BYTES
+            at += size_bytes
+        return records
 
     def _act(
         self, partition: Partition, outcome: FollowerAction, now: Now, given: FetchedRecords | None = None

@@ -77,7 +77,7 @@ FOLLOWERS_FROM = 11
 HINTS_FROM = 16
 AWAITED_NS = 1_000_000_000
 SOON_NS = 20_000_000
-PARTITIONS_A_TURN = 200
+PARTITIONS_A_TURN = 100
 """For one fetch. A session's idle partitions do not count."""
 RETRIES_MAX = 100
 """For one `tick`. A turn has at most two: the node's and an alarm."""
