@@ -67,6 +67,7 @@ from rafka.io.limits import keep_freed_memory, raise_descriptor_limit
 from rafka.io.log_output import LogOutput
 from rafka.io.storage.disk import Disk
 from rafka.io.storage.files import OpenFiles
+from rafka.io.storage.reclaimer import Reclaimer
 from rafka.observe.tally import Tally
 
 if TYPE_CHECKING:
@@ -114,7 +115,9 @@ class Engine:
         self.events: list[Event] = []
         self.files = OpenFiles(data_dir, max(FILES_MIN, min(limit // 4, FILES_MAX)))
         self.connections_max = max(1, limit - self.files.limit - DESCRIPTORS_KEPT)
-        self.disk = Disk(self.files, poller, self.events, tally)
+        self.disk = Disk(
+            self.files, poller, self.events, tally, Reclaimer(poller.soon, self.files.limit // 2)
+        )
         self.tally = tally
         self.connections: dict[int, SocketConnection] = {}
         self.exit_code: int | None = None

@@ -57,6 +57,8 @@ HUNG = True
 READ_MAX = 1 << 30
 AGAIN = (-errno.EINTR, -errno.EAGAIN)
 """Results after which the operation is resubmitted, because it was not performed."""
+COMPLETIONS_A_TURN = 32
+"""A thousand syncs can end with one journal commit, and each may be followed by a slow call that creates a file."""
 
 
 class UringDriver:
@@ -69,6 +71,8 @@ class UringDriver:
         self._engine: Engine
         self.tally = Tally()
         self._operations: dict[int, DiskOperation] = {}
+        self._ended: deque[tuple[int, int]] = deque()
+        """The numbers and results of operations that wait for their turn."""
         self._dirs: set[int] = set()
         """The numbers of operations that sync a directory."""
         self._listeners: dict[int, socket.socket] = {}
@@ -93,17 +97,21 @@ class UringDriver:
                 self._soon.popleft()()
 
     def _loop(self) -> int:
-        engine, ring = self._engine, self._ring
+        engine, ring, ended = self._engine, self._ring, self._ended
         while (code := engine.turns()) is None:
-            ring.enter(engine.wait_ns(time.monotonic_ns()))
+            ring.enter(0 if ended else engine.wait_ns(time.monotonic_ns()))
             found = ring.completions()
             if found:
                 self._dispatch(found)
+            for _ in range(min(len(ended), COMPLETIONS_A_TURN)):
+                self._completed(*ended.popleft())
         ring.enter(0)  # closed sockets are released once their polls are removed
         return code
 
     def _abandon_operations(self) -> None:
         """Wait for operations in flight after a turn has raised, so that the kernel never writes to freed memory."""
+        while self._ended:
+            del self._operations[self._ended.popleft()[0]]
         while self._operations:
             self._ring.enter(None)
             for user_data, _, _ in self._ring.completions():
@@ -127,7 +135,7 @@ class UringDriver:
                     self.watch(conn)
                 engine.readable(conn)
             elif kind == OPERATION:
-                self._completed(number, result)
+                self._ended.append((number, result))
             elif kind == ROOM:
                 conn = connections.get(number if number < DIALLED else DIALLED - number)
                 if conn is not None:

@@ -11,7 +11,8 @@ Order on one file (law 2 of `effects.py`), with the least waiting that keeps it:
     Sync              starts once no other Sync is in flight, so syncs complete in order
     all of them       wait behind earlier effects queued for this file
 
-Rename and Unlink never wait, because an operation in flight holds a descriptor rather than a name.
+Rename and Unlink never wait, because an operation in flight holds a descriptor rather than a name. The storage of a
+removed file is freed in the background (`reclaimer.py`), and an Unlink is answered after that.
 
 The exception is a shortage of descriptors, as when a thousand partitions are written in one turn. The effect and all
 later ones are then queued until operations in flight release some.
@@ -22,6 +23,7 @@ import os
 import time
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Protocol
 
 from rafka.core.effects import (
@@ -40,11 +42,12 @@ from rafka.core.effects import (
 )
 from rafka.core.errors import DISK_FULL
 from rafka.core.events import DiskEvent, Done, Event, Failed, Listed, Loaded, Measured, Synced, Written
-from rafka.core.types import File, Token
+from rafka.core.types import NO_ANSWER, File, Token
 from rafka.io.storage.files import OpenFile, OpenFiles, write_all
 from rafka.io.storage.headroom import Headroom
 from rafka.io.storage.metadata_reserve import first_room_at, reserve
 from rafka.io.storage.positional_io import read_cached
+from rafka.io.storage.reclaimer import Reclaimer
 from rafka.observe.tally import DIRECTORY, FILE, Tally
 
 
@@ -70,12 +73,20 @@ class Background(Protocol):
 class Disk:
     """Performs disk effects for one machine. answers: where events go; pending: operations in flight."""
 
-    def __init__(self, files: OpenFiles, background: Background, answers: list[Event], tally: Tally) -> None:
+    def __init__(
+        self,
+        files: OpenFiles,
+        background: Background,
+        answers: list[Event],
+        tally: Tally,
+        reclaimer: Reclaimer | None = None,
+    ) -> None:
         self.files = files
         self.background = background
         self.answers = answers
         self.tally = tally
         self.pending = 0
+        self._reclaimer = reclaimer
         self._headroom = Headroom(files.root)
         files.sync_before_close = self._sync_before_close
         self._queued: deque[DiskEffect] = deque()
@@ -255,25 +266,46 @@ class Disk:
     # ---- names ----------------------------------------------------------------------------------
 
     def _rename(self, effect: Rename) -> None:
-        self._now(effect, "rename", lambda: self.files.rename(effect.file, effect.to))
+        self._change_name(effect, "rename", lambda: self.files.rename(effect.file, effect.to), effect.to)
 
     def _unlink(self, effect: Unlink) -> None:
-        self._now(effect, "unlink", lambda: self.files.unlink(effect.file))
+        self._change_name(effect, "unlink", lambda: self.files.unlink(effect.file), effect.file)
 
     def _make_dir(self, effect: MakeDir) -> None:
-        self._now(effect, "makedir", lambda: self.files.make_dir(effect.file))
+        self._change_name(effect, "makedir", lambda: self.files.make_dir(effect.file), None)
 
-    def _now(self, effect: Rename | Unlink | MakeDir, op: str, change: Callable[[], None]) -> None:
+    def _change_name(
+        self, effect: Rename | Unlink | MakeDir, op: str, change: Callable[[], None], removed: File | None
+    ) -> None:
+        """Make a change now. removed: the name whose file it removes, if there is one."""
         if self._queued:
             self._queued.append(effect)
             return
+        reclaimer, held = self._reclaimer, None
         try:
+            # A reserve that is short must get the space before a producer does.
+            if reclaimer is not None and removed is not None and not self._headroom.is_short:
+                held = reclaimer.hold(self.files.path(removed))
             change()
         except OSError as error:
+            if held is not None:
+                os.close(held)
             self.fail(effect.file, effect.token, op, error)
             return
         self._headroom.refill()
-        self.answer(Done(effect.file, effect.token))
+        is_deferred = held is not None and isinstance(effect, Unlink)
+        if reclaimer is not None and held is not None:
+            self.pending += 1
+            token = effect.token if is_deferred else NO_ANSWER
+            reclaimer.release(held, partial(self._reclaimed, Done(effect.file, token)))
+        if not is_deferred:
+            self.answer(Done(effect.file, effect.token))
+
+    def _reclaimed(self, done: Done) -> None:
+        self.pending -= 1
+        self._headroom.refill()
+        self.answer(done)
+        self.retry_queued()
 
     def _list(self, effect: List) -> None:
         if self._queued:

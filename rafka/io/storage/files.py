@@ -77,6 +77,8 @@ class OpenFiles:
         self.root = root
         self.limit = limit
         self._open: OrderedDict[str, OpenFile] = OrderedDict()
+        self._by_top: dict[str, dict[str, None]] = {}
+        """The names in `_open` by their first part, so that a rename looks only at one log's."""
         self.sync_before_close: Callable[[OpenFile], None] | None = None
         """Holds and syncs a segment that is to leave the cache, then calls `synced_for_close`."""
         self._closing = 0
@@ -107,7 +109,7 @@ class OpenFiles:
             self._open.move_to_end(file)
             return opened
         opened = OpenFile(file, self._open_fd(self.path(file), flags))
-        self._open[file] = opened
+        self._add(opened)
         excess = len(self._open) - self._closing - self.limit
         if excess > 0:
             self._evict(excess, keep=opened)
@@ -156,10 +158,25 @@ class OpenFiles:
 
     def _drop(self, opened: OpenFile) -> None:
         assert opened.is_cached
-        del self._open[opened.name]
+        self._remove(opened.name)
         opened.is_cached = False
         if opened.holds == 0:
             os.close(opened.fd)
+
+    def _add(self, opened: OpenFile) -> None:
+        self._open[opened.name] = opened
+        self._by_top.setdefault(_top(opened.name), {})[opened.name] = None
+
+    def _remove(self, name: str) -> OpenFile:
+        names = self._by_top[_top(name)]
+        del names[name]
+        if not names:
+            del self._by_top[_top(name)]
+        return self._open.pop(name)
+
+    def _within(self, file: str) -> list[str]:
+        """Return the open names among a file, or the files of a directory."""
+        return [name for name in self._by_top.get(_top(file), ()) if f"{name}/".startswith(f"{file}/")]
 
     def rename(self, file: str, to: str) -> None:
         """Rename a file or directory, and the affected cache entries."""
@@ -168,11 +185,10 @@ class OpenFiles:
             self._close_idle(to)
         os.replace(self.path(file), self.path(to))
         self._forget(to)
-        below = f"{file}/"
-        for name in [name for name in self._open if name == file or name.startswith(below)]:
-            opened = self._open.pop(name)
+        for name in self._within(file):
+            opened = self._remove(name)
             opened.name = to + name[len(file) :]
-            self._open[opened.name] = opened
+            self._add(opened)
 
     def unlink(self, file: str) -> None:
         """Remove a file or an empty directory, if it exists."""
@@ -191,8 +207,9 @@ class OpenFiles:
 
     def _close_idle(self, file: str) -> None:
         """Close a file, or the files of a directory, as far as nothing holds them."""
-        for opened in list(self._open.values()):
-            if f"{opened.name}/".startswith(f"{file}/") and not (opened.holds or opened.sync_error):
+        for name in self._within(file):
+            opened = self._open[name]
+            if not (opened.holds or opened.sync_error):
                 self._drop(opened)
 
     def _forget(self, file: str) -> None:
@@ -237,6 +254,10 @@ class OpenFiles:
         """Close all files that are not held."""
         for opened in list(self._open.values()):
             self._drop(opened)
+
+
+def _top(name: str) -> str:
+    return name.partition("/")[0]
 
 
 def _open_descriptor(path: str, flags: int) -> int:

@@ -33,6 +33,11 @@ class Headroom:
         self._size = _size_of(self._path)
         self._metadata_floor = self._size // 2
 
+    @property
+    def is_short(self) -> bool:
+        """Whether the reserve has given up space that it has not got back."""
+        return self._size < self._wanted
+
     def release(self, file: str, size_bytes: int) -> bool:
         """Free space for a failed write, if its file may use the reserve; return whether to retry."""
         is_metadata = is_metadata_segment(file)
@@ -61,7 +66,7 @@ class Headroom:
 
     def refill(self) -> None:
         """Grow the reserve back, as far as there is space."""
-        if self._size < self._wanted:
+        if self.is_short:
             self._size = _grow(self._path, self._wanted)
             self._metadata_floor = max(self._metadata_floor, self._size // 2)
 

@@ -1,0 +1,101 @@
+"""A removed file loses its name on the loop, and its storage in a thread."""
+
+import os
+import threading
+from queue import SimpleQueue
+
+import pytest
+
+from rafka.core.effects import Rename, Unlink, Write
+from rafka.core.events import Done, Failed
+from rafka.core.types import File, Token
+from rafka.io.storage import headroom
+from rafka.io.storage.disk import Disk
+from rafka.io.storage.files import OpenFiles
+from rafka.io.storage.reclaimer import Reclaimer
+from rafka.observe.tally import Tally
+from tests.clients.support import PATIENCE
+
+pytestmark = pytest.mark.pure
+
+A, B, C = File("a"), File("b"), File("c")
+
+
+class Loop:
+    """A disk with three files, whose reclaimer holds two at most. freed: the thread of each last close."""
+
+    def __init__(self, root, monkeypatch):
+        self.calls, self.answers, self.freed = SimpleQueue(), [], []
+        self.disk = Disk(OpenFiles(str(root)), None, self.answers, Tally(), Reclaimer(self.calls.put, 2))
+        for file in (A, B, C):
+            (root / file).write_bytes(b"old")
+        close = os.close
+
+        def observed(fd):
+            if os.fstat(fd).st_nlink == 0:
+                self.freed.append(threading.current_thread().name)
+            close(fd)
+
+        monkeypatch.setattr(os, "close", observed)
+
+    def perform(self, *effects):
+        for effect in effects:
+            self.disk.perform[type(effect)](effect)
+
+    def settle(self):
+        while self.disk.pending:
+            self.calls.get(timeout=PATIENCE)()
+        self.disk.files.close()
+
+
+@pytest.fixture
+def loop(tmp_path, monkeypatch):
+    return Loop(tmp_path, monkeypatch)
+
+
+def test_an_unlink_frees_the_name_at_once_and_is_answered_after_the_storage(loop, tmp_path):
+    loop.perform(Unlink(A, Token(1)), Write(A, 0, [b"n"]))
+    assert (tmp_path / A).read_bytes() == b"n"
+    assert not loop.answers
+    loop.settle()
+    assert (loop.answers, loop.freed) == ([Done(A, 1)], ["rafka-reclaim"])
+
+
+def test_a_rename_does_not_wait_for_the_file_that_it_replaces(loop):
+    loop.perform(Rename(A, B, Token(1)))
+    assert loop.answers == [Done(A, 1)]
+    loop.settle()
+    assert (loop.answers, loop.freed) == ([Done(A, 1)], ["rafka-reclaim"])
+
+
+def test_beyond_the_limit_an_unlink_frees_the_storage_itself(loop):
+    loop.perform(Unlink(A, Token(1)), Unlink(B, Token(2)), Unlink(C, Token(3)))
+    loop.settle()
+    assert [event.token for event in loop.answers] == [3, 1, 2]
+
+
+def test_a_removal_that_fails_keeps_no_descriptor(loop, tmp_path):
+    (tmp_path / "full" / "inner").mkdir(parents=True)
+    before = len(os.listdir("/dev/fd"))  # noqa: PTH208
+    loop.perform(Unlink(File("full"), Token(1)), Rename(File("missing"), A, Token(2)))
+    assert [type(event) for event in loop.answers] == [Failed, Failed]
+    assert (loop.disk.pending, len(os.listdir("/dev/fd"))) == (0, before)  # noqa: PTH208
+
+
+def test_a_short_reserve_gets_the_space_before_the_next_effect(tmp_path, monkeypatch):
+    (tmp_path / headroom.FILE).touch()
+    loop = Loop(tmp_path, monkeypatch)
+    loop.perform(Unlink(A, Token(1)))
+    assert (loop.answers, loop.disk.pending) == ([Done(A, 1)], 0)
+    assert (tmp_path / headroom.FILE).stat().st_size >= headroom.BYTES_MIN
+
+
+def test_without_a_thread_the_storage_is_freed_on_the_loop(loop, monkeypatch):
+    def refuse(_thread):
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    loop.perform(Unlink(A, Token(1)), Unlink(B, Token(2)))
+    loop.settle()
+    assert [event.token for event in loop.answers] == [1, 2]
+    assert len(loop.freed) == 2
