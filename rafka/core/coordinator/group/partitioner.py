@@ -13,10 +13,12 @@ OFFSETS_TOPIC: Final = "__consumer_offsets"
 
 def java_hash(text: str) -> int:
     """Return Java's String.hashCode of `text`, in [-2^31, 2^31)."""
-    units = text.encode("utf-16-be", "surrogatepass")
     total = 0
-    for index in range(0, len(units), 2):
-        total = (31 * total + (units[index] << 8) + units[index + 1]) & 0xFFFFFFFF
+    for index in range(len(text)):
+        unit = ord(text[index])
+        if unit > 0xFFFF:  # a surrogate pair
+            total, unit = 31 * total + 0xD7C0 + (unit >> 10), 0xDC00 + (unit & 0x3FF)
+        total = ((total << 5) - total + unit) & 0xFFFFFFFF  # compiled code multiplies only 30 bits natively
     return total - (1 << 32) if total >> 31 else total
 
 
