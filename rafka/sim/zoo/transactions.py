@@ -15,6 +15,7 @@ from rafka.core.log.recovery import transaction_files
 from rafka.core.log.transactions import LogTransactions
 from rafka.core.node.transactions.verifier import TransactionVerifier
 from rafka.core.record.marker import ProducerIdAndEpoch
+from rafka.core.shape import evolve
 from rafka.sim.zoo.registry import Plant, family
 
 BUGS, bug = family("transactions", "transactions")
@@ -37,7 +38,7 @@ def _late_end(plant: Plant) -> None:
 
 @bug("T18", "KIP-890", "a timeout aborts without a new epoch, and the producer commits the rest", *_TORN)
 def _abort_keeps_epoch(plant: Plant) -> None:
-    plant.replace_result(transitions, "fence", lambda new, old, _: new._replace(epoch=old.epoch, version=0))
+    plant.replace_result(transitions, "fence", lambda new, old, _: evolve(new, epoch=old.epoch, version=0))
 
 
 @bug("T21", "textbook", "a transaction completes although a marker has failed", *_TORN)
@@ -73,7 +74,7 @@ def _forgets_markers(plant: Plant) -> None:
 @bug("T41", "textbook", "adding a partition drops the earlier ones", *_TORN)
 def _drops_partitions(plant: Plant) -> None:
     def wrong(new: Any, *_: Any) -> Any:
-        return new if isinstance(new, ErrorCode) else new._replace(partitions=new.partitions[-1:])
+        return new if isinstance(new, ErrorCode) else evolve(new, partitions=new.partitions[-1:])
 
     plant.replace_result(transitions, "add_partitions", wrong)
 
@@ -83,7 +84,7 @@ def _init_without_abort(plant: Plant) -> None:
     def init(original: Any, state: Any, *rest: Any) -> Any:
         if state is not None and state.status is TransactionStatus.ONGOING:
             plant.hit()
-            state = state._replace(status=TransactionStatus.EMPTY)
+            state = evolve(state, status=TransactionStatus.EMPTY)
         return original(state, *rest)
 
     plant.patch(transitions, "init_producer", init)

@@ -3,24 +3,35 @@
     key    int16 type 0, then TransactionLogKey
     value  int16 version, then TransactionLogValue; a tombstone removes the id
 
-Every record holds the whole state. Sources: Kafka's `TransactionMetadata` and `TransactionLog`.
+Every record holds the whole state. A transaction writes two, so they are encoded by hand, at a fifth of the cost of the
+generated codec. A test holds both to the same bytes. Sources: Kafka's `TransactionMetadata` and `TransactionLog`.
 """
 
 from enum import IntEnum
-from typing import Final, NamedTuple
+from struct import Struct
+from typing import Final
 
 from rafka.core.coordinator.shard import ShardRecord
 from rafka.core.errors import RemoteProtocolError
 from rafka.core.grouping import grouped
-from rafka.core.message import decode, encode
+from rafka.core.message import decode
+from rafka.core.message.wire import put_uvarint
+from rafka.core.shape import value
 from rafka.core.stored.transaction_log_key import TransactionLogKey
-from rafka.core.stored.transaction_log_value import PartitionsSchema, TransactionLogValue
+from rafka.core.stored.transaction_log_value import TransactionLogValue
 
 LAST_EPOCH: Final = 32766
 """The last epoch that a producer gets. The one above is kept for the markers that fence it."""
 BUMPING_VERSION: Final = 2
 """From this transaction.version on, the end of every transaction bumps the epoch (KIP-890)."""
 _KEY_TYPE: Final = b"\0\0"
+_head = Struct(">hqhib")
+_times = Struct(">qq")
+_int16 = Struct(">h")
+_int32 = Struct(">i")
+_tagged_int16 = Struct(">BBh")
+_tagged_int64 = Struct(">BBq")
+"""Tag, size, value."""
 
 TxnPartition = tuple[str, int]
 """A topic's name and a partition's index."""
@@ -44,7 +55,8 @@ PREPARED: Final = (TransactionStatus.PREPARE_COMMIT, TransactionStatus.PREPARE_A
 COMPLETED: Final = (TransactionStatus.COMPLETE_COMMIT, TransactionStatus.COMPLETE_ABORT)
 
 
-class TransactionMetadata(NamedTuple):
+@value
+class TransactionMetadata:
     """The producer and the latest transaction of a transactional id. -1 stands for none.
 
     version: the protocol of the transaction, 0 or 2. previous_id, previous_epoch: identify the retry of a request that
@@ -66,27 +78,56 @@ class TransactionMetadata(NamedTuple):
 
 def transaction_record(transactional_id: str, state: TransactionMetadata | None, level: int) -> ShardRecord:
     """Return the record of a state, or the tombstone for None. level: the cluster's transaction.version."""
-    key = _KEY_TYPE + encode(TransactionLogKey(transactional_id=transactional_id), 0)
+    name = transactional_id.encode()
+    key = _KEY_TYPE + _int16.pack(len(name)) + name
     if state is None:
         return key, None
-    topics = [
-        PartitionsSchema(topic=topic, partition_ids=indexes)
-        for topic, indexes in grouped(state.partitions).items()
-    ]
-    stored = TransactionLogValue(
-        producer_id=state.producer_id,
-        producer_epoch=state.epoch,
-        transaction_timeout_ms=state.timeout_ms,
-        transaction_status=state.status,
-        transaction_partitions=None if state.status is TransactionStatus.EMPTY else topics,
-        transaction_last_update_timestamp_ms=state.updated_ms,
-        transaction_start_timestamp_ms=state.started_ms,
-    )
     version = 1 if level or state.version else 0
+    out = bytearray(_head.pack(version, state.producer_id, state.epoch, state.timeout_ms, state.status))
+    if state.status is TransactionStatus.EMPTY:
+        _put_count(out, -1, version)
+    else:
+        _put_partitions(out, state.partitions, version)
+    out += _times.pack(state.updated_ms, state.started_ms)
     if version:
-        stored.previous_producer_id, stored.next_producer_id = state.previous_id, state.next_id
-        stored.client_transaction_version = state.version
-    return key, version.to_bytes(2) + encode(stored, version)
+        _put_tags(out, state)
+    return key, bytes(out)
+
+
+def _put_partitions(out: bytearray, partitions: tuple[TxnPartition, ...], version: int) -> None:
+    topics = grouped(partitions)
+    _put_count(out, len(topics), version)
+    for topic, indexes in topics.items():
+        name = topic.encode()
+        if version:
+            put_uvarint(out, len(name) + 1)
+        else:
+            out += _int16.pack(len(name))
+        out += name
+        _put_count(out, len(indexes), version)
+        for index in indexes:
+            out += _int32.pack(index)
+        if version:
+            out += b"\0"  # no tagged fields
+
+
+def _put_count(out: bytearray, count: int, version: int) -> None:
+    if version:
+        put_uvarint(out, count + 1)
+    else:
+        out += _int32.pack(count)
+
+
+def _put_tags(out: bytearray, state: TransactionMetadata) -> None:
+    tags = []
+    if state.previous_id != -1:
+        tags.append(_tagged_int64.pack(0, 8, state.previous_id))
+    if state.next_id != -1:
+        tags.append(_tagged_int64.pack(1, 8, state.next_id))
+    if state.version:
+        tags.append(_tagged_int16.pack(2, 2, state.version))
+    put_uvarint(out, len(tags))
+    out += b"".join(tags)
 
 
 def read_transaction_record(record: ShardRecord) -> tuple[str, TransactionMetadata | None] | None:

@@ -19,7 +19,7 @@ from rafka.core.coordinator.transaction.metadata import (
 )
 from rafka.core.errors import ErrorCode
 from rafka.core.record.marker import ProducerIdAndEpoch
-from rafka.core.shape import value
+from rafka.core.shape import evolve, value
 
 NEEDS_PRODUCER_ID: Final = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
 """The result of a rule that needs a spare producer id. A client that gets this error retries."""
@@ -54,8 +54,12 @@ def init_producer(
         ):
             return ErrorCode.PRODUCER_FENCED
         # The epoch is already bumped: by an earlier attempt, or by the abort of this producer's transaction.
-        return state._replace(
-            status=TransactionStatus.EMPTY, timeout_ms=timeout_ms, started_ms=-1, updated_ms=context.now_ms
+        return evolve(
+            state,
+            status=TransactionStatus.EMPTY,
+            timeout_ms=timeout_ms,
+            started_ms=-1,
+            updated_ms=context.now_ms,
         )
     if state is not None and state.status is TransactionStatus.ONGOING:
         return fence(state, context)
@@ -96,13 +100,18 @@ def add_partitions(
     merged = tuple(dict.fromkeys((*state.partitions, *partitions)))
     if is_open and len(merged) == len(state.partitions):
         return state
-    return state._replace(
+    return TransactionMetadata(
+        producer_id=state.producer_id,
+        epoch=state.epoch,
+        timeout_ms=state.timeout_ms,
         status=TransactionStatus.ONGOING,
         partitions=merged,
         started_ms=state.started_ms if is_open else now_ms,
         updated_ms=now_ms,
         version=version,
         previous_id=state.producer_id,
+        previous_epoch=state.previous_epoch,
+        next_id=state.next_id,
     )
 
 
@@ -130,20 +139,24 @@ def fence(state: TransactionMetadata, context: TransitionContext) -> NextState:
     """Abort the open transaction in a new epoch, so that its producer can neither continue nor commit it."""
     if context.level >= BUMPING_VERSION:
         return _prepare(state, BUMPING_VERSION, context, is_commit=False)
-    return _prepare(state._replace(epoch=_bumped(state), previous_epoch=-1), 0, context, is_commit=False)
+    return _prepare(evolve(state, epoch=_bumped(state), previous_epoch=-1), 0, context, is_commit=False)
 
 
 def complete(state: TransactionMetadata, now_ms: int) -> TransactionMetadata:
     """Finish a prepared transaction whose markers are all written."""
     is_commit = state.status is TransactionStatus.PREPARE_COMMIT
     producer = next_producer(state)
-    return state._replace(
+    return TransactionMetadata(
         producer_id=producer.producer_id,
         epoch=producer.epoch,
+        timeout_ms=state.timeout_ms,
         status=TransactionStatus.COMPLETE_COMMIT if is_commit else TransactionStatus.COMPLETE_ABORT,
         partitions=(),
+        started_ms=state.started_ms,
         updated_ms=now_ms,
+        version=state.version,
         previous_id=state.producer_id,
+        previous_epoch=state.previous_epoch,
         next_id=-1,
     )
 
@@ -174,9 +187,12 @@ def _prepare(
     is_exhausted = bumps and state.epoch >= LAST_EPOCH
     if is_exhausted and context.spare_id < 0:
         return NEEDS_PRODUCER_ID
-    return state._replace(
+    return TransactionMetadata(
+        producer_id=state.producer_id,
         epoch=_bumped(state) if bumps else state.epoch,
+        timeout_ms=state.timeout_ms,
         status=TransactionStatus.PREPARE_COMMIT if is_commit else TransactionStatus.PREPARE_ABORT,
+        partitions=state.partitions,
         started_ms=state.started_ms if state.status is TransactionStatus.ONGOING else context.now_ms,
         updated_ms=context.now_ms,
         version=version,

@@ -12,6 +12,7 @@ from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.list_transactions_request import ListTransactionsRequest
 from rafka.core.coordinator.transaction.metadata import LAST_EPOCH
 from rafka.core.errors import ErrorCode
+from rafka.core.shape import evolve
 from tests.core.coordinator.transaction.conftest import TransactionWorld
 from tests.core.coordinator.transaction.producer import RawProducer, partition_codes, read_committed
 from tests.core.node.world import World
@@ -134,7 +135,7 @@ def test_an_idle_id_expires_and_one_with_a_transaction_does_not():
 def test_an_exhausted_producer_id_is_replaced(world, ending):
     producer = world.producer()
     (states,) = [shard.states for shard in world.runtime.shards.values() if shard.states]
-    states["tx"], producer.epoch = states["tx"]._replace(epoch=LAST_EPOCH), LAST_EPOCH
+    states["tx"], producer.epoch = evolve(states["tx"], epoch=LAST_EPOCH), LAST_EPOCH
     write(producer, b"last")
     world.wait(80_000 * (ending == "timeout"))
     first_id, retry = producer.id, copy(producer)

@@ -5,6 +5,7 @@ instances get the same epoch. Once faults stop, no transaction stays open, and t
 """
 
 from collections import deque
+from itertools import product
 from random import Random
 from types import SimpleNamespace
 
@@ -23,6 +24,7 @@ from rafka.core.api.write_txn_markers_response import (
 from rafka.core.coordinator.transaction.metadata import (
     LAST_EPOCH,
     TransactionMetadata,
+    TransactionStatus,
     read_transaction_record,
     transaction_record,
 )
@@ -30,6 +32,9 @@ from rafka.core.coordinator.transaction.requests import with_write_error
 from rafka.core.coordinator.transaction.shard import TransactionCounts, TransactionSettings, TransactionShard
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
+from rafka.core.message import encode
+from rafka.core.stored.transaction_log_key import TransactionLogKey
+from rafka.core.stored.transaction_log_value import PartitionsSchema, TransactionLogValue
 from rafka.core.tenant.image import TenantsImage
 from rafka.core.types import Now
 from tests.core.coordinator.transaction.producer import RawProducer, partition_codes
@@ -219,6 +224,33 @@ def test_the_feature_level_chooses_the_version_of_a_record(level, version):
     key, value = transaction_record("é", state, level)
     assert (key, value[:2]) == (b"\0\0\0\2\xc3\xa9", version.to_bytes(2))
     assert read_transaction_record((key, value)) == ("é", state)
+
+
+@pytest.mark.parametrize("topics", [{}, {"a": [0]}, {"t" * 249: [3, 1], "b": list(range(200))}])
+def test_a_record_has_the_bytes_of_the_generated_codec(topics):
+    name, partitions = "é" * 200, tuple((topic, index) for topic in topics for index in topics[topic])
+    key = b"\0\0" + encode(TransactionLogKey(transactional_id=name), 0)
+    assert transaction_record(name, None, 2) == (key, None)
+    schemas = [PartitionsSchema(topic=topic, partition_ids=indexes) for topic, indexes in topics.items()]
+    for status, level, protocol, previous_id, next_id in product(
+        TransactionStatus, (0, 2), (0, 2), (-1, 0), (-1, 1 << 62)
+    ):
+        stored = TransactionLogValue(
+            producer_id=1 << 61,
+            producer_epoch=LAST_EPOCH + 1,
+            transaction_timeout_ms=9,
+            transaction_status=status,
+            transaction_partitions=None if status is TransactionStatus.EMPTY else schemas,
+            transaction_last_update_timestamp_ms=1 << 41,
+            transaction_start_timestamp_ms=-1,
+            client_transaction_version=protocol,
+        )
+        if version := int(level + protocol > 0):
+            stored.previous_producer_id, stored.next_producer_id = previous_id, next_id
+        state = TransactionMetadata(
+            1 << 61, LAST_EPOCH + 1, 9, 1 << 41, status, partitions, -1, protocol, previous_id, 5, next_id
+        )
+        assert transaction_record(name, state, level) == (key, version.to_bytes(2) + encode(stored, version))
 
 
 def test_malformed_and_later_records_are_skipped():
