@@ -11,8 +11,9 @@ from operator import itemgetter
 from rafka.core.errors import CorruptRecord
 from rafka.core.log.formats.txn_index import AbortIndex
 from rafka.core.record.batch import Header
-from rafka.core.record.builder import records_of
+from rafka.core.record.builder import Record
 from rafka.core.record.marker import TransactionMarker, marker_of
+from rafka.core.record.reader import rows_of
 
 
 class LogTransactions:
@@ -72,6 +73,6 @@ class LogTransactions:
 def _marker_in(batch: memoryview, header: Header) -> TransactionMarker | None:
     """Return the marker of a control batch; None if Kafka's cleaner has emptied it, or it is of another kind."""
     try:
-        return marker_of(header, records_of(batch)[0]) if header.count > 0 else None
+        return marker_of(header, Record(*rows_of(batch)[0])) if header.count > 0 else None
     except CorruptRecord:
         return None

@@ -1,4 +1,4 @@
-"""Record batches, magic 2, by their header: the only part of a batch that the hot path looks at.
+"""Record batches, magic 2, by their header: the only part of a client's batch that the hot path looks at.
 
     0  base_offset        int64   overwritten by the leader (outside the CRC)
     8  length             int32   bytes that follow this field: 49 and up
@@ -18,10 +18,12 @@
 Source: KIP-98, "Message Format"; Kafka's `DefaultRecordBatch`.
 """
 
+from collections.abc import Sequence
 from struct import Struct
 
 from rafka.core.errors import CorruptRecord
 from rafka.core.record.crc32c import summed
+from rafka.core.record.varint import write_field, write_varint
 from rafka.core.types import Buffer
 
 HEADER_BYTES = 61
@@ -50,6 +52,7 @@ _start = Struct(">qi")
 _crc = Struct(">I")
 _attributes = Struct(">H")
 assert _header.size == HEADER_BYTES
+_NO_HEADER = bytes(HEADER_BYTES)
 
 
 class Header:
@@ -210,3 +213,31 @@ def stamp(view: memoryview | bytearray, wall_ms: int, timestamp_type: int = LOG_
     _base_offset.pack_into(view, 35, wall_ms)
     _crc.pack_into(view, 17, summed(memoryview(view)[CRC_STARTS:], 0))
     return Header(view)
+
+
+def batch_of_pairs(
+    pairs: Sequence[tuple[bytes, bytes | None]],
+    timestamp: int,
+    attributes: int = 0,
+    producer_id: int = -1,
+    producer_epoch: int = -1,
+    base_sequence: int = -1,
+) -> bytearray:
+    """Build a batch of the broker's own keys and values. `builder.py` has the layout, and costs four times as much."""
+    assert pairs
+    batch = bytearray(_NO_HEADER)
+    for delta, (key, value) in enumerate(pairs):
+        record = bytearray(b"\0\0")  # attributes, timestamp delta
+        write_varint(record, delta)
+        write_field(record, key)
+        write_field(record, value)
+        record += b"\0"  # no headers
+        write_varint(batch, len(record))
+        batch += record
+    length, count = len(batch) - LENGTH_OVERHEAD, len(pairs)
+    _header.pack_into(
+        batch, 0, 0, length, -1, MAGIC, 0, attributes, count - 1, timestamp, timestamp,
+        producer_id, producer_epoch, base_sequence, count,
+    )  # fmt: skip
+    _crc.pack_into(batch, 17, summed(memoryview(batch)[CRC_STARTS:], 0))
+    return batch

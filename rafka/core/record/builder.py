@@ -1,4 +1,4 @@
-"""Whole batches from records and back: for coordinators, the controller, compaction and tests.
+"""Whole batches from records and back: for clients, the controller, compaction and tests.
 
 A record, after its batch's header (all numbers zigzag varints but the attributes byte):
     length, attributes int8 (0), timestamp delta, offset delta, key length (-1: null), key,

@@ -8,8 +8,8 @@ Later versions may only append fields. Sources: KIP-98; Kafka's `ControlRecordTy
 
 from struct import Struct
 
-from rafka.core.record.batch import Header
-from rafka.core.record.builder import Record, build_batch
+from rafka.core.record.batch import CONTROL, TRANSACTIONAL, Header, batch_of_pairs
+from rafka.core.record.builder import Record
 from rafka.core.shape import value
 
 _ABORT, _COMMIT = 0, 1
@@ -36,15 +36,9 @@ class TransactionMarker:
 
 def build_marker(marker: TransactionMarker, timestamp: int) -> bytearray:
     """Build the control batch of a marker."""
-    key = _key.pack(0, _COMMIT if marker.is_commit else _ABORT)
-    return build_batch(
-        [Record(key, _value.pack(0, marker.coordinator_epoch))],
-        timestamp=timestamp,
-        producer_id=marker.producer.producer_id,
-        producer_epoch=marker.producer.epoch,
-        transactional=True,
-        control=True,
-    )
+    pair = _key.pack(0, _COMMIT if marker.is_commit else _ABORT), _value.pack(0, marker.coordinator_epoch)
+    producer = marker.producer
+    return batch_of_pairs([pair], timestamp, TRANSACTIONAL | CONTROL, producer.producer_id, producer.epoch)
 
 
 def marker_of(header: Header, record: Record) -> TransactionMarker | None:

@@ -32,8 +32,16 @@ def read_varint(data: Buffer, position: int) -> tuple[int, int]:
 
 def write_varint(out: bytearray, number: int) -> None:
     """Append `number` (a signed 64-bit int) to `out`."""
-    raw = ((number << 1) ^ (number >> 63)) & 0xFFFF_FFFF_FFFF_FFFF
+    raw = (number << 1) ^ (number >> 63)
+    if not 0 <= raw < 1 << 32:  # the mask is slow in compiled code
+        raw &= 0xFFFF_FFFF_FFFF_FFFF
     while raw > 0x7F:
         out.append(raw & 0x7F | 0x80)
         raw >>= 7
     out.append(raw)
+
+
+def write_field(out: bytearray, content: bytes | None) -> None:
+    """Append a record's key or value with its length."""
+    write_varint(out, -1 if content is None else len(content))
+    out += content or b""

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from rafka.core.errors import CorruptRecord
-from rafka.core.record.batch import Header, check, patch, split, stamp
+from rafka.core.record.batch import CONTROL, TRANSACTIONAL, Header, batch_of_pairs, check, patch, split, stamp
 from rafka.core.record.builder import Record, build_batch, records_of
 from rafka.core.record.control import COMMIT, control_record, control_type
 from rafka.core.record.crc32c import crc32c
@@ -33,6 +33,23 @@ def test_a_varint_reads_back(number: int) -> None:
     out = bytearray()
     write_varint(out, number)
     assert read_varint(out, 0) == (number, len(out))
+
+
+@pytest.mark.parametrize("count", [1, 2, 70])
+@pytest.mark.parametrize("value", [None, b"", b"v", bytes(63), bytes(64), bytes(9_000)], ids=range(6))
+def test_a_batch_of_pairs_is_that_of_the_builder(count: int, value: bytes | None) -> None:
+    pairs = [(b"k" * index, value) for index in range(count)]
+    records = [Record(*pair) for pair in pairs]
+    assert batch_of_pairs(pairs, 1 << 41) == build_batch(records, timestamp=1 << 41)
+    assert batch_of_pairs(pairs, 5, TRANSACTIONAL | CONTROL, 1 << 62, 3, 4) == build_batch(
+        records,
+        timestamp=5,
+        producer_id=1 << 62,
+        producer_epoch=3,
+        base_sequence=4,
+        transactional=True,
+        control=True,
+    )
 
 
 def test_a_varint_that_never_ends_is_corrupt() -> None:
