@@ -101,9 +101,13 @@ class _BoundCall(NamedTuple):
         self.method(self.first, *args, **kwargs)
 
 
+_new_tuple: Callable[[type, object], object] = tuple.__new__  # type: ignore[assignment]
+"""Skips the interpreted constructor of a named tuple."""
+
+
 def bind(method: Callable[Concatenate[K, P], None], first: K) -> Callable[P, None]:
     """Fix a method's first argument. Unlike a `partial`, the result compares by value and can be thawed."""
-    return cast("Callable[P, None]", _BoundCall(method, first))
+    return cast("Callable[P, None]", _new_tuple(_BoundCall, (method, first)))
 
 
 @mutable

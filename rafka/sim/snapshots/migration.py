@@ -138,6 +138,7 @@ def _reshape(new: object, old: dict[str, Any], node: Node) -> None:
         case Timeouts():
             new._find_earliest()
         case _Write():
+            new.runtime = node.groups
             new.decision = ShardDecision(new.decision.records, new.decision.replies)
         case _StableRead():
             new.client = node.router.clients.get(new.event.conn, FORWARDED_CLIENT)
@@ -156,8 +157,6 @@ def _reshape(new: object, old: dict[str, Any], node: Node) -> None:
 
 def _commit_waiter(waiter: object, node: Node) -> object:
     match waiter:
-        case _Write():
-            return _Continuation(bind(node.groups._end_write, waiter))
         case _StableRead():
             return _Continuation(bind(node.groups._resume_read, waiter))
         case _Load():

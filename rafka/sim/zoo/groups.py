@@ -10,7 +10,7 @@ from rafka.core.coordinator.shard import ShardDecision
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import OffsetWaiters
 from rafka.core.node.coordinators import loader
-from rafka.core.node.coordinators.runtime import CoordinatorRuntime, _Continuation
+from rafka.core.node.coordinators.runtime import CoordinatorRuntime, _Continuation, _Write
 from rafka.core.types import Now
 from rafka.net.kafka.request_order import RequestOrder
 from rafka.sim.zoo.registry import Plant, family
@@ -70,6 +70,7 @@ def _confirms_lost(plant: Plant) -> None:
         waiter.committed(now)
 
     plant.patch(_Continuation, "lost", lost)
+    plant.patch(_Write, "lost", lost)
 
 
 @bug("G05", "textbook", "a commit from a stale generation is accepted", "GR3", **BUSY)

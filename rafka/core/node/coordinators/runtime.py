@@ -20,22 +20,21 @@ committed and rolls them back on failure.
 
 from collections import deque
 from collections.abc import Callable
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.coordinator.shard import Coordinator, MetadataChange, Shard, ShardCall, ShardDecision
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Answered, PeerEvent, Requested
-from rafka.core.machine import Outbox, bind
+from rafka.core.machine import Alarm, Outbox, bind
 from rafka.core.metadata.image import Image
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.coordinators.fan_out import FanOut
 from rafka.core.node.coordinators.loader import load_shard
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.script_pool import ScriptPool
-from rafka.core.record.batch import Header
-from rafka.core.record.builder import Record, build_batch
+from rafka.core.record.batch import TRANSACTIONAL, Header, batch_of_pairs
 from rafka.core.record.compression import Codecs
 from rafka.core.record.marker import TransactionMarker, build_marker
 from rafka.core.replication.partition import Partition
@@ -51,16 +50,26 @@ S = TypeVar("S", bound=Shard)
 
 
 class _Write:
-    """A decision that waits for a commit. base_offset: of its first record."""
+    """A decision that waits for a commit, as its `CommitWaiter`. base_offset: of its first record."""
 
-    __slots__ = ("base_offset", "decision", "index", "is_answered", "shard")
+    __slots__ = ("base_offset", "decision", "index", "is_answered", "runtime", "shard")
 
-    def __init__(self, index: int, shard: Shard, decision: ShardDecision) -> None:
+    def __init__(
+        self, runtime: "CoordinatorRuntime[Any]", index: int, shard: Shard, decision: ShardDecision
+    ) -> None:
+        self.runtime = runtime
         self.index = index
         self.shard = shard
         self.decision = decision
         self.base_offset = -1
         self.is_answered = False
+
+    def committed(self, now: Now) -> None:
+        self.runtime.end_write(self, ErrorCode.NONE, now)
+
+    def lost(self, code: ErrorCode, now: Now) -> None:
+        assert code is not ErrorCode.NONE
+        self.runtime.end_write(self, code, now)
 
 
 class _StableRead:
@@ -114,6 +123,8 @@ class CoordinatorRuntime(Generic[S]):
     """The serving shards, by partition index."""
     _is_open: bool = False
     """Whether clients can reach the node. No shard timer runs before."""
+    _ticks: dict[int, Alarm] = field(factory=dict)
+    """The alarm of each partition, kept because every decision sets it."""
     _loading: dict[int, _Load] = field(factory=dict)
     _timeouts: deque[tuple[MonoNs, _Write]] = field(factory=deque)
     """Writes to replicated partitions, in the order of their deadlines."""
@@ -250,8 +261,8 @@ class CoordinatorRuntime(Generic[S]):
 
     def marker_appended(self, partition: Partition, marker: TransactionMarker) -> None:
         """Apply the marker at the end of a serving shard's log once it is committed."""
-        write = _Write(partition.index, self.shards[partition.index], ShardDecision(marker=marker))
-        partition.acks.wait(partition.log.log_end_offset, _Continuation(bind(self._end_write, write)))
+        write = _Write(self, partition.index, self.shards[partition.index], ShardDecision(marker=marker))
+        partition.acks.wait(partition.log.log_end_offset, write)
 
     def _call(self, index: int, shard: Shard, decision: ShardDecision) -> None:
         for call in decision.calls:
@@ -295,11 +306,12 @@ class CoordinatorRuntime(Generic[S]):
     def _arm(self, index: int, shard: Shard) -> None:
         if not self._is_open or self.shards.get(index) is not shard:
             return
+        alarm = self._ticks.get(index) or self._ticks.setdefault(index, bind(self.tick, index))
         at = shard.deadline()
         if at is None:
-            self.out.alarms.clear(bind(self.tick, index))
+            self.out.alarms.clear(alarm)
         else:
-            self.out.alarms.set(bind(self.tick, index), at)
+            self.out.alarms.set(alarm, at)
 
     def _partition(self, index: int) -> Partition | None:
         return self.partitions.find(self.coordinator.topic, index)
@@ -309,19 +321,19 @@ class CoordinatorRuntime(Generic[S]):
     def _execute(self, index: int, shard: Shard, decision: ShardDecision, now: Now) -> None:
         partition = self._partition(index)
         if decision.records or decision.marker is not None:
-            write = _Write(index, shard, decision)
+            write = _Write(self, index, shard, decision)
             if partition is None:
-                self._end_write(write, ErrorCode.NOT_COORDINATOR, now)
+                self.end_write(write, ErrorCode.NOT_COORDINATOR, now)
             elif refusal := partition.append_refusal(acks=-1, now=now):
-                self._end_write(write, refusal, now)
+                self.end_write(write, refusal, now)
             elif (size := _size_of(decision)) > DECISION_BYTES_MAX:
                 self.out.note("warning", f"{self.coordinator.name} not stored", partition=index, bytes=size)
-                self._end_write(write, ErrorCode.MESSAGE_TOO_LARGE, now)
+                self.end_write(write, ErrorCode.MESSAGE_TOO_LARGE, now)
             else:
                 self._append(partition, write, now)
         elif partition is not None and partition.acks and self._reveals_pending_writes(decision):
-            write = _Write(index, shard, decision)
-            _after_pending_writes(partition, bind(self._end_write, write))
+            write = _Write(self, index, shard, decision)
+            partition.acks.wait_with_the_last(partition.log.log_end_offset, write)
             self._start_timeout(partition, write, now)
         else:
             self._replies.send(decision.replies)
@@ -334,10 +346,11 @@ class CoordinatorRuntime(Generic[S]):
     def _append(self, partition: Partition, write: _Write, now: Now) -> None:
         batch = memoryview(_batch_of(write.decision, now))
         write.base_offset = self.partitions.append(partition, [(batch, Header(batch))], now)
-        partition.acks.wait(partition.log.log_end_offset, _Continuation(bind(self._end_write, write)))
+        partition.acks.wait(partition.log.log_end_offset, write)
         self._start_timeout(partition, write, now)
 
-    def _end_write(self, write: _Write, code: ErrorCode, now: Now) -> None:
+    def end_write(self, write: _Write, code: ErrorCode, now: Now) -> None:
+        """Apply a write, or report its failure to the shard, and send what waited for it."""
         shard, decision = write.shard, write.decision
         if code is not ErrorCode.NONE:
             shard.write_failed(decision, now)
@@ -394,25 +407,20 @@ def write_error(code: ErrorCode) -> ErrorCode:
 
 
 def _size_of(decision: ShardDecision) -> int:
-    return sum(len(key) + len(value or b"") for key, value in decision.records)
+    size = 0
+    for key, value in decision.records:
+        size += len(key) + len(value or b"")
+    return size
 
 
 def _batch_of(decision: ShardDecision, now: Now) -> bytearray:
     if decision.marker is not None:
         assert not decision.records, "a marker is a batch of its own"
         return build_marker(decision.marker, now.wall)
-    records = [Record(key, value) for key, value in decision.records]
     producer = decision.producer
     if producer is None:
-        return build_batch(records, timestamp=now.wall)
-    return build_batch(
-        records,
-        timestamp=now.wall,
-        producer_id=producer.producer_id,
-        producer_epoch=producer.epoch,
-        base_sequence=0,
-        transactional=True,
-    )
+        return batch_of_pairs(decision.records, now.wall)
+    return batch_of_pairs(decision.records, now.wall, TRANSACTIONAL, producer.producer_id, producer.epoch, 0)
 
 
 def _after_pending_writes(partition: Partition, method: Callable[[ErrorCode, Now], None]) -> None:
