@@ -82,13 +82,12 @@ class BrokerClient:
         if address is not None:
             return (channel or _CHANNELS[name]).send(self.out, sender, address, request)
         self.out.last_token += 1
-        token, api = Token(self.out.last_token), APIS[API_KEYS[name]]
-        self._open[token] = sender, api.last_stable_version
+        token, api_key = Token(self.out.last_token), API_KEYS[name]
+        version = APIS[api_key].last_stable_version
+        self._open[token] = sender, version
         self.is_busy = True
         if is_local:
-            self._unserved.append(
-                Requested(LOCAL_CONN, token, api.key, api.last_stable_version, None, request)
-            )
+            self._unserved.append(Requested(LOCAL_CONN, token, api_key, version, None, request))
         else:
             self._results.append(Unanswered(token, f"broker {node_id} is not registered"))
         return token
