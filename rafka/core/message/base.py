@@ -22,7 +22,7 @@ Sources: KIP-482 and the README beside Kafka's message definitions.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import ClassVar, Final, TypeVar
 
 from rafka.core.types import Buffer, Piece
@@ -77,6 +77,17 @@ class Message:  # noqa: PLW1641  # no hash: see its docstring
 
 
 M = TypeVar("M", bound=Message)
+
+
+class EncodedArray(list[M]):
+    """An array of structs with their encoding in one version, which an encoder copies. It is never modified."""
+
+    __slots__ = ("data", "version")
+
+    def __init__(self, items: Iterable[M], version: int, data: bytes) -> None:
+        super().__init__(items)
+        self.version = version
+        self.data = data
 
 
 def replaced(message: M, **changes: object) -> M:

@@ -21,12 +21,12 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Final, Generic, TypeVar, cast
 
 from rafka.core.errors import LocalProtocolError, RemoteProtocolError
 from rafka.core.message import wire
-from rafka.core.message.base import Message, Records
+from rafka.core.message.base import EncodedArray, Message, Records
 from rafka.core.message.field import FORMATS, Field, fields_of, size_min, tagged_of
 from rafka.core.types import ZERO_UUID, Buffer, FileSlice
 
@@ -243,10 +243,11 @@ class _DecodeSource(_Source):
         self.indent = 0
         self.block("def tags(m, buf, pos, t):")
         self.line("size = len(buf)")
-        self.line("t, pos = tag_count(buf, pos, t)")
+        self.line("if t > 127: t, pos = tag_count(buf, pos, t)")
         self.block("for _ in range(t):")
-        self.line("tag, pos = uvarint(buf, pos)")
-        self.line("end, pos = uvarint(buf, pos)")
+        for name in ("tag", "end"):
+            self.line(f"if ({name} := buf[pos]) < 128: pos += 1")
+            self.line(f"else: {name}, pos = uvarint(buf, pos)")
         self.line("end += pos")
         self.line("if end > size: raise truncated()")
         self.line("stop = end")
@@ -536,6 +537,9 @@ class _EncodeSource(_Source):
 
     def array(self, field: Field, value: str) -> None:
         element = field.kind.removeprefix("[]")
+        if element in FORMATS and element != "uuid":
+            self.numbers(field, value, FORMATS[element])
+            return
         if field.nullable:
             self.length(field, f"-1 if {value} is None else len({value})")
             items = f"({value} or ())"
@@ -543,18 +547,33 @@ class _EncodeSource(_Source):
             self.refuse_null(value)
             self.length(field, f"len({value})")
             items = value
-        if element in FORMATS and element != "uuid":
-            form = FORMATS[element]
-            few = self.bind("f", tuple(struct.Struct(f">{n}{form}").pack for n in range(_FEW)))
-            self.line(f"v = {items}")
-            self.line("n = len(v)")
-            self.line(f"if n < {_FEW}: out += {few}[n](*v)")
-            self.line(f"else: out += pack(f'>{{n}}{form}', *v)")
-            return
         one = Field(
             ("item", element, field.struct, "0+", "", "", 0, False), self.version, flexible=field.compact
         )
+        if field.struct is not None:
+            is_encoded = f"{value}.__class__ is {self.bind('k', EncodedArray)}"
+            self.line(f"if {is_encoded} and {value}.version == {self.version}: out += {value}.data")
+            self.block("else:")
         self.block(f"for item in {items}:")
         self.field(one, "item")
         self.flush()
+        self.end()
+        if field.struct is not None:
+            self.end()
+
+    def numbers(self, field: Field, value: str, form: str) -> None:
+        """Write an array of fixed-width elements; a short one with its length in one call."""
+        size, bias = ("B", 1) if field.compact else ("i", 0)
+        few = tuple(partial(struct.Struct(f">{size}{n}{form}").pack, n + bias) for n in range(_FEW))
+        self.flush()
+        self.block(f"if (v := {value}) is None:")
+        if field.nullable:
+            self.length(field, "-1")
+        else:
+            self.fail(f"{value} may not be null in version {self.version}")
+        self.end()
+        self.line(f"elif (n := len(v)) < {_FEW}: out += {self.bind('f', few)}[n](*v)")
+        self.block("else:")
+        self.length(field, "n")
+        self.line(f"out += pack(f'>{{len(v)}}{form}', *v)")
         self.end()

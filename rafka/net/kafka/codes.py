@@ -10,17 +10,16 @@ _CODE = "error_code"
 
 
 class _Plan:
-    """The locations of codes: in the message itself, directly in its children (flat), or deeper."""
+    """The locations of codes: in the message itself, and in its fields, each with whether it is an array."""
 
-    __slots__ = ("deep", "flat", "has_code")
+    __slots__ = ("has_code", "inside")
 
     def __init__(self, kind: type[Message]) -> None:
         self.has_code = any(row[0] == _CODE for row in kind.SCHEMA)
-        inside = [(row[0], _plan(row[2])) for row in kind.SCHEMA if row[2] is not None]
-        self.flat: list[str] = [
-            name for name, plan in inside if plan.has_code and not plan.flat and not plan.deep
+        fields = [(row[0], row[1].startswith("[]"), _plan(row[2])) for row in kind.SCHEMA if row[2]]
+        self.inside: list[tuple[str, bool, _Plan]] = [
+            (name, is_array, plan) for name, is_array, plan in fields if plan.has_code or plan.inside
         ]
-        self.deep: list[tuple[str, _Plan]] = [(name, plan) for name, plan in inside if plan.flat or plan.deep]
 
 
 # A cache of a pure function.
@@ -37,22 +36,17 @@ def _plan(kind: type[Message]) -> _Plan:
 def errors_in(answer: Message) -> list[int]:
     """Return every non-zero error code in a response."""
     found: list[int] = []
-    _gather(answer, _PLANS.get(answer.__class__) or _plan(answer.__class__), found)
+    _gather([answer], _PLANS.get(answer.__class__) or _plan(answer.__class__), found)
     return found
 
 
-def _gather(message: Message, plan: _Plan, found: list[int]) -> None:
-    if plan.has_code and (code := message.error_code):  # type: ignore[attr-defined]  # the schema says so
-        found.append(code)
-    for name in plan.flat:
-        inside = _all(getattr(message, name))
-        found += [one.error_code for one in inside if one.error_code]  # type: ignore[attr-defined]
-    for name, inner in plan.deep:
-        for one in _all(getattr(message, name)):
-            _gather(one, inner, found)
-
-
-def _all(inside: list[Message] | Message | None) -> list[Message]:
-    if isinstance(inside, list):
-        return inside
-    return [] if inside is None else [inside]
+def _gather(messages: list[Message], plan: _Plan, found: list[int]) -> None:
+    """Collect the codes in messages of one class, and then those in all of their children."""
+    if plan.has_code:
+        found += [one.error_code for one in messages if one.error_code]  # type: ignore[attr-defined]
+    for name, is_array, inner in plan.inside:
+        children: list[Message] = []
+        for message in messages:
+            if child := getattr(message, name):
+                children += child if is_array else [child]
+        _gather(children, inner, found)

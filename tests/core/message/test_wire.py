@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import pickle
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from rafka.core.api.describe_configs_response import DescribeConfigsResourceResult, DescribeConfigsResult
 from rafka.core.errors import RemoteProtocolError
 from rafka.core.message import decode, encode, wire
+from rafka.core.message.base import EncodedArray
 from rafka.core.stored.consumer_group_member_metadata_value import (
     ClassicMemberMetadata,
     ConsumerGroupMemberMetadataValue,
@@ -91,3 +95,11 @@ def test_a_tagged_struct_may_be_null(struct: ClassicMemberMetadata | None, tags:
     data = bytes.fromhex("01 01 01 01 01 01 ffffffff 01" + tags)
     assert encode(message, 0) == data
     assert decode(ConsumerGroupMemberMetadataValue, 0, data) == message
+
+
+def test_an_encoded_array_is_copied_in_its_version_and_encoded_in_others() -> None:
+    item, other = DescribeConfigsResourceResult(name="item"), DescribeConfigsResourceResult(name="data")
+    result = DescribeConfigsResult(configs=EncodedArray([item], 4, encode(other, 4)))
+    for one in (result, pickle.loads(pickle.dumps(result))):
+        assert decode(DescribeConfigsResult, 4, encode(one, 4)).configs == [other]
+        assert decode(DescribeConfigsResult, 3, encode(one, 3)).configs == [item]
