@@ -9,6 +9,7 @@ Sources: `ConfigEntry.ConfigSource`, `ConfigHelper` and `ServerTopicConfigSynony
 """
 
 from collections.abc import Mapping
+from functools import lru_cache
 
 from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.log import LogConfig
@@ -104,9 +105,20 @@ def topic_value(setting: Setting, own: Mapping[str, str], layers: Layers) -> tup
     return setting.default, DEFAULT
 
 
+def topic_defaults(layers: Layers) -> Mapping[str, tuple[str, int]]:
+    """Return the `topic_value` of each setting for a topic without overrides. Cheap enough for every topic."""
+    return _defaults(*(tuple(one.items()) for one in (layers.this_broker, layers.all_brokers, layers.static)))
+
+
+@lru_cache(maxsize=16)
+def _defaults(*items: tuple[tuple[str, str], ...]) -> Mapping[str, tuple[str, int]]:
+    layers = Layers(*map(dict, items))
+    return {name: topic_value(setting, {}, layers) for name, setting in TOPIC_SETTINGS.items()}
+
+
 def effective(own: Mapping[str, str], layers: Layers) -> dict[str, str]:
     """Return the effective values of all settings of a topic."""
-    return {name: topic_value(setting, own, layers)[0] for name, setting in TOPIC_SETTINGS.items()}
+    return {name: text for name, (text, _) in topic_defaults(layers).items()} | dict(own)
 
 
 def syncs(own: Mapping[str, str], values: Mapping[str, str]) -> bool:

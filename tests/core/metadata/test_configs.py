@@ -16,8 +16,9 @@ from rafka.core.api.incremental_alter_configs_request import (
 )
 from rafka.core.api.list_config_resources_request import ListConfigResourcesRequest
 from rafka.core.config.topic import TOPIC_SETTINGS
-from rafka.core.errors import ErrorCode
+from rafka.core.errors import ErrorCode, LocalProtocolError
 from rafka.core.machine import Decision
+from rafka.core.message import encode
 from rafka.core.stored.config_record import ConfigRecord
 from tests.core.metadata.world import World
 
@@ -70,6 +71,40 @@ def test_a_topic_shows_every_setting_with_its_source(version):
     assert (mine.value, mine.config_source, mine.read_only) == ("60000", BY_TOPIC, False)
     assert (other.value, other.config_source, other.is_sensitive) == ("1073741824", BY_DEFAULT, False)
     assert mine.config_type == (5 if version >= 3 else 0)  # LONG
+
+
+def test_topics_are_described_together_as_they_are_alone():
+    world = with_topic(retention_ms="60000")
+    for name, settings in {
+        "u": {},
+        "v": {"retention.ms": "1"},
+        "w": {"retention.ms": "1", "flush": "os"},
+    }.items():
+        own = [CreatableTopicConfig(name=key, value=text) for key, text in settings.items()]
+        world.ask(
+            CreateTopicsRequest(
+                topics=[CreatableTopic(name=name, num_partitions=1, replication_factor=1, configs=own)]
+            )
+        )
+    wanted = [(name, keys) for keys in (None, ["receipts", "retention.ms"]) for name in "tuvw"]
+    resources = [
+        DescribeConfigsResource(resource_type=TOPIC, resource_name=name, configuration_keys=keys)
+        for name, keys in wanted
+    ]
+    results = world.ask(DescribeConfigsRequest(resources=resources, include_synonyms=True), 4).results
+    assert results == [described(world, TOPIC, name, keys, include_synonyms=True) for name, keys in wanted]
+    assert [one.configs[-1].value for one in results[4:]] == ["60000", "604800000", "1", "1"]
+
+
+def test_a_value_too_long_for_the_version_fails_only_when_the_response_is_encoded():
+    replicas = ",".join(f"{index}:1" for index in range(6000))
+    world = with_topic()
+    key = "leader.replication.throttled.replicas"
+    world.image.topic_configs["t"] = {key: replicas}
+    resource = DescribeConfigsResource(resource_type=TOPIC, resource_name="t", configuration_keys=None)
+    (reply,) = world.decide(DescribeConfigsRequest(resources=[resource]), 3).replies
+    with pytest.raises(LocalProtocolError):
+        encode(reply.body, 3)
 
 
 def test_synonyms_and_documentation_come_when_asked_for():  # KIP-226, KIP-569

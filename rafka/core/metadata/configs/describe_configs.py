@@ -8,7 +8,8 @@ Source: `ConfigHelper` and `KafkaApis.handleListConfigResources` of Kafka 4.4; K
 KIP-1142.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from operator import itemgetter
 from typing import Final
 
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
@@ -34,28 +35,74 @@ from rafka.core.config.resolve import (
 from rafka.core.config.security.listeners import override_of
 from rafka.core.config.setting import INT32_MAX, Setting
 from rafka.core.config.topic import RECEIPTS, TOPIC_SETTINGS
-from rafka.core.errors import ErrorCode
+from rafka.core.errors import ErrorCode, LocalProtocolError
+from rafka.core.message import encode
+from rafka.core.message.base import EncodedArray
 from rafka.core.metadata.configs.group_configs import group_values
 from rafka.core.metadata.configs.subscription_configs import subscription_values
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC
 from rafka.core.metadata.tenants.admin import tenant_values, unknown_tenant
 from rafka.core.metadata.topics.names import wrong_with
+from rafka.core.shape import field, mutable
 from rafka.core.tenant.image import TENANT
 
 LISTED: Final = (TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP)
 """Resource types that ListConfigResources knows, in `ConfigResource.Type`'s numbers."""
 
 
+_Entry = DescribeConfigsResourceResult
+
+
+@mutable
+class _TopicEntries:
+    """The entries of one response's topics. Most of a topic's forty are alike, and are built and encoded once."""
+
+    request: DescribeConfigsRequest
+    context: ControllerContext
+    _arrays: dict[Hashable, list[_Entry]] = field(factory=dict)
+    _entries: dict[tuple[str, str | None], tuple[_Entry, bytes | None]] = field(factory=dict)
+
+    def of(self, topic: str, keys: Sequence[str]) -> list[_Entry]:
+        """Return the entries of a topic. keys: the wanted settings, or none for all."""
+        own = self.context.image.own_config(topic)
+        choice = tuple(own.items()), tuple(keys)
+        if choice not in self._arrays:
+            wanted = set(keys) or (TOPIC_SETTINGS.keys() - {RECEIPTS}).union(own)
+            found = [
+                self._entries.get((name, own.get(name))) or self._add(name, own)
+                for name in filter(wanted.__contains__, TOPIC_SETTINGS)
+            ]
+            entries, pieces = list(map(itemgetter(0), found)), list(map(itemgetter(1), found))
+            if all(pieces):
+                entries = EncodedArray(entries, self.context.version, b"".join(pieces))
+            self._arrays[choice] = entries
+        return self._arrays[choice]
+
+    def _add(self, name: str, own: Mapping[str, str]) -> tuple[_Entry, bytes | None]:
+        setting, layers = TOPIC_SETTINGS[name], self.context.image.layers()
+        value, origins = topic_value(setting, own, layers)[0], topic_origins(setting, own, layers)
+        entry = _entry(setting, value, origins, TOPIC, self.request)
+        try:
+            data = encode(entry, self.context.version)
+        except LocalProtocolError:  # a value that is too long for the version: the session deals with that
+            data = None
+        self._entries[name, own.get(name)] = entry, data
+        return entry, data
+
+
 def describe_configs(request: DescribeConfigsRequest, context: ControllerContext) -> ControllerResult:
     """Answer a DescribeConfigs; each resource has its own outcome."""
-    return ControllerResult(
-        DescribeConfigsResponse(results=[_described(r, request, context) for r in request.resources]), []
-    )
+    topics = _TopicEntries(request, context)
+    results = [_described(resource, request, context, topics) for resource in request.resources]
+    return ControllerResult(DescribeConfigsResponse(results=results), [])
 
 
 def _described(
-    resource: DescribeConfigsResource, request: DescribeConfigsRequest, context: ControllerContext
+    resource: DescribeConfigsResource,
+    request: DescribeConfigsRequest,
+    context: ControllerContext,
+    topics: _TopicEntries,
 ) -> DescribeConfigsResult:
     result = DescribeConfigsResult(
         error_message=None, resource_type=resource.resource_type, resource_name=resource.resource_name
@@ -64,7 +111,10 @@ def _described(
     if refusal is not None:
         result.error_code, result.error_message = refusal.code, refusal.message
         return result
-    keys = resource.configuration_keys
+    keys = resource.configuration_keys or ()
+    if resource.resource_type == TOPIC:
+        result.configs = topics.of(resource.resource_name, keys)
+        return result
     for setting, value, origins in _values(resource, context):
         if not keys or setting.name in keys:
             result.configs.append(_entry(setting, value, origins, resource.resource_type, request))
@@ -75,11 +125,11 @@ def _refusal(resource: DescribeConfigsResource, context: ControllerContext) -> R
     name = resource.resource_name
     match resource.resource_type:
         case 2:  # TOPIC
-            wrong = wrong_with(name)
-            if wrong is not None:
+            if name in context.image.topics:
+                return None
+            if (wrong := wrong_with(name)) is not None:
                 return Refusal(ErrorCode.INVALID_TOPIC_EXCEPTION, wrong)
-            known = context.image.topic(name) is not None
-            return None if known else Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+            return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         case 4:  # BROKER
             return refusal_of_broker(name, context)
         case 16:
@@ -118,14 +168,9 @@ def _bad(message: str) -> Refusal:
 def _values(
     resource: DescribeConfigsResource, context: ControllerContext
 ) -> Iterator[tuple[Setting, str | None, list[Origin]]]:
-    """Yield each setting of a resource with its effective value and its values in all layers."""
+    """Yield each setting of any resource but a topic, with its effective value and its values in all layers."""
     layers = context.image.layers()
-    if resource.resource_type == TOPIC:
-        own = context.image.own_config(resource.resource_name)
-        for setting in TOPIC_SETTINGS.values():
-            if setting.name != RECEIPTS or RECEIPTS in own or RECEIPTS in (resource.configuration_keys or ()):
-                yield setting, topic_value(setting, own, layers)[0], topic_origins(setting, own, layers)
-    elif resource.resource_type == BROKER and resource.resource_name:
+    if resource.resource_type == BROKER and resource.resource_name:
         for setting in STORED_SETTINGS.values():
             origins = broker_origins(setting, layers)
             if origins or setting.name in BROKER_SETTINGS:  # a setting without effect is shown once it is set

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from rafka.core.api.create_topics_response import CreatableTopicConfigs
-from rafka.core.config.resolve import Layers, effective, topic_value
+from rafka.core.config.resolve import TOPIC, Layers, effective, topic_defaults
 from rafka.core.config.security.encryption import ENCRYPTION_KEY, KEY_IDS
 from rafka.core.config.setting import Setting, nearest
 from rafka.core.config.topic import RECEIPTS, SCHEMA_VALIDATION, TOPIC_SETTINGS, check_together
@@ -54,10 +54,10 @@ def refused(error: ConfigError) -> Refusal:
 
 def created_configs(own: Mapping[str, str], layers: Layers) -> list[CreatableTopicConfigs]:
     """Return every setting of a new topic with its effective value and source; a plain one has no keys."""
-    configs: list[CreatableTopicConfigs] = []
-    for name, setting in TOPIC_SETTINGS.items():
-        if name in (ENCRYPTION_KEY, KEY_IDS, RECEIPTS) and name not in own:
-            continue
-        text, source = topic_value(setting, own, layers)
-        configs.append(CreatableTopicConfigs(name=name, value=text, config_source=source))
-    return configs
+    values = dict(topic_defaults(layers)) | {name: (text, TOPIC) for name, text in own.items()}
+    for name in {ENCRYPTION_KEY, KEY_IDS, RECEIPTS}.difference(own):
+        del values[name]
+    return [
+        CreatableTopicConfigs(name=name, value=text, config_source=source)
+        for name, (text, source) in values.items()
+    ]
