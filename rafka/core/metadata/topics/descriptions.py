@@ -31,6 +31,9 @@ from rafka.core.types import ZERO_UUID, Uuid
 LISTENERS_FROM: Final = 6
 """The first Metadata version whose clients understand LISTENER_NOT_FOUND."""
 
+_Firsts = dict[Hashable, MetadataResponsePartition]
+"""The first partition of a response for each state of replicas. Later ones in that state share its lists."""
+
 
 def metadata(request: MetadataRequest, context: ControllerContext) -> ControllerResult:
     """Answer a Metadata."""
@@ -61,47 +64,49 @@ def _chosen(
 ) -> list[MetadataResponseTopic]:
     """Return the requested topics, and add the records of automatically created topics to `records`."""
     topics = request.topics
+    firsts: _Firsts = {}
     if topics is None or (not topics and context.version == 0):
-        prefix = context.client.tenant
-        return [_known(one, context) for one in context.image.topics.values() if one.name.startswith(prefix)]
+        prefix, known = context.client.tenant, context.image.topics.values()
+        return [_known(one, context, firsts) for one in known if one.name.startswith(prefix)]
     if 10 <= context.version < 12 and any(t.name is None or t.topic_id != ZERO_UUID for t in topics):
         return [_unusable(topic) for topic in topics]
-    ids = list(dict.fromkeys(topic.topic_id for topic in topics if topic.topic_id != ZERO_UUID))
+    ids = dict.fromkeys([topic.topic_id for topic in topics if topic.topic_id != ZERO_UUID])
     if ids:  # names are then ignored
-        return [_by_id(topic_id, context) for topic_id in ids]
+        return [_by_id(topic_id, context, firsts) for topic_id in ids]
     may_create = request.allow_auto_topic_creation and context.settings.auto_create_topics_enable
-    names = dict.fromkeys(topic.name for topic in topics)
     planned: dict[str, str] = {}
-    return [_by_name(name, context, records if may_create else None, planned) for name in names]
+    return [
+        _known(context.image.topics[name], context, firsts)
+        if name in context.image.topics
+        else _missing(name, context, records if may_create else None, planned)
+        for name in dict.fromkeys([topic.name for topic in topics])
+    ]
 
 
-def _by_id(topic_id: Uuid, context: ControllerContext) -> MetadataResponseTopic:
+def _by_id(topic_id: Uuid, context: ControllerContext, firsts: _Firsts) -> MetadataResponseTopic:
     topic = context.image.topic_by_id(topic_id)
     if topic is not None:
-        return _known(topic, context)
+        return _known(topic, context, firsts)
     return MetadataResponseTopic(
         error_code=ErrorCode.UNKNOWN_TOPIC_ID, name=None if context.version >= 12 else "", topic_id=topic_id
     )
 
 
-def _by_name(
+def _missing(
     name: str | None, context: ControllerContext, records: list[Message] | None, planned: dict[str, str]
 ) -> MetadataResponseTopic:
-    """Describe a topic, and create a missing one if `records` is given. name: None is invalid but occurs.
+    """Describe a missing topic, and create it if `records` is given. name: None is invalid but occurs.
 
     planned: see `creation.check_collision`.
     """
     if name is None:
         return MetadataResponseTopic(error_code=ErrorCode.UNKNOWN_TOPIC_ID, name=None)
-    topic = context.image.topic(name)
-    if topic is not None:
-        return _known(topic, context)
     plan: TopicPlan | Refusal = absent(name)
     if records is not None and len(records) < PARTITIONS_MAX:
         plan = check_collision(planned, plan_automatic(name, context))
     if isinstance(plan, TopicPlan) and records is not None:
         records += plan.records()
-        return _known(plan.topic, context)
+        return _known(plan.topic, context, {})
     assert isinstance(plan, Refusal)
     return MetadataResponseTopic(error_code=plan.code, name=name, is_internal=is_internal(name))
 
@@ -113,24 +118,10 @@ def _unusable(topic: MetadataRequestTopic) -> MetadataResponseTopic:
     )
 
 
-def _known(topic: TopicImage, context: ControllerContext) -> MetadataResponseTopic:
+def _known(topic: TopicImage, context: ControllerContext, firsts: _Firsts) -> MetadataResponseTopic:
     """Describe a topic. A native session reads the few leaders that it needs from the image."""
-    partitions = [] if context.client.listener.is_native else topic.partitions
-    return MetadataResponseTopic(
-        name=topic.name,
-        topic_id=topic.topic_id,
-        is_internal=is_internal(topic.name),
-        partitions=_partitions(partitions, context),
-    )
-
-
-def _partitions(
-    partitions: list[PartitionImage], context: ControllerContext
-) -> list[MetadataResponsePartition]:
-    """Describe partitions. Those whose replicas are in the same state share their lists."""
-    firsts: dict[Hashable, MetadataResponsePartition] = {}
     described = []
-    for one in partitions:
+    for one in () if context.client.listener.is_native else topic.partitions:
         state = one.leader, one.replicas, one.isr, one.directories
         if (alike := firsts.get(state)) is None:
             described.append(firsts.setdefault(state, _partition(one, context)))
@@ -146,7 +137,9 @@ def _partitions(
                 offline_replicas=alike.offline_replicas,
             )
         )
-    return described
+    return MetadataResponseTopic(
+        name=topic.name, topic_id=topic.topic_id, is_internal=is_internal(topic.name), partitions=described
+    )
 
 
 def _partition(partition: PartitionImage, context: ControllerContext) -> MetadataResponsePartition:
