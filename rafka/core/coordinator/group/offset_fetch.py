@@ -8,8 +8,6 @@ Repeated groups and partitions are answered once: with its metadata, an offset i
 A topic may be deleted while the group has no coordinator. Its offsets do not apply to a new topic of the same name.
 """
 
-from copy import copy
-
 from rafka.core.api.offset_fetch_request import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
@@ -61,8 +59,12 @@ def distinct_groups(request: OffsetFetchRequest) -> list[OffsetFetchRequestGroup
     for asked in request.groups:
         key = asked.group_id, asked.topics is None
         if key not in found:
-            found[key] = copy(asked)
-            found[key].topics = copy(asked.topics)
+            found[key] = OffsetFetchRequestGroup(
+                group_id=asked.group_id,
+                member_id=asked.member_id,
+                member_epoch=asked.member_epoch,
+                topics=None if asked.topics is None else list(asked.topics),
+            )
         elif (topics := found[key].topics) is not None:
             topics += asked.topics or ()
     return list(found.values())

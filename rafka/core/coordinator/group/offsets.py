@@ -24,7 +24,7 @@ from rafka.core.api.offset_delete_response import (
 from rafka.core.coordinator.group.classic import Group, GroupState
 from rafka.core.coordinator.group.pending_offsets import OffsetKey, PendingOffsets
 from rafka.core.coordinator.group.rebalance import GroupUpdate
-from rafka.core.coordinator.group.records import offset_row
+from rafka.core.coordinator.group.records import commit_rows, offset_row
 from rafka.core.coordinator.group.settings import GroupSettings, Topics
 from rafka.core.coordinator.shard import ShardRecord
 from rafka.core.errors import ErrorCode
@@ -46,6 +46,8 @@ UNKNOWN: Final = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_
 
 Verdicts = list[tuple[int, ErrorCode]]
 """Partition indexes of one topic, each with its error code."""
+_Accepted = dict[tuple[str, Uuid], dict[int, OffsetCommitRequestPartition]]
+"""The offsets to store, by the name and id of their topic and by partition index."""
 K = TypeVar("K")
 
 
@@ -111,28 +113,24 @@ def commit(
 ) -> OffsetCommitResponse:
     """Decide every partition of a commit; refusal: the error of all partitions that exist, or NONE."""
     decided = []
-    accepted: dict[OffsetKey, OffsetCommitValue] = {}
+    accepted: _Accepted = {}
+    size, overhead = 0, len(request.group_id.encode(errors="surrogatepass")) + _RECORD_OVERHEAD
     for topic in request.topics:
         name = topics.name_of(topic.topic_id) if version >= 10 else topic.name
         topic_id = topic.topic_id if version >= 10 else topics.id_of(topic.name)
-        verdicts: Verdicts = []
-        for partition in topic.partitions:
-            index, metadata, code = partition.partition_index, partition.committed_metadata or "", refusal
-            if name is None:
-                code = ErrorCode.UNKNOWN_TOPIC_ID
-            elif topic_id is None or not 0 <= index < topics.count_of(name):
-                code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-            elif code is ErrorCode.NONE and _java_length(metadata) > settings.offset_metadata_max_bytes:
-                code = ErrorCode.OFFSET_METADATA_TOO_LARGE
-            elif code is ErrorCode.NONE:
-                accepted[name, index] = _committed(request, partition, metadata, topic_id, update.now.wall)
-            verdicts.append((index, code))
+        if name is None or topic_id is None:
+            code = ErrorCode.UNKNOWN_TOPIC_ID if name is None else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+            verdicts = [(partition.partition_index, code) for partition in topic.partitions]
+        else:
+            own = accepted.setdefault((name, topic_id), {})
+            verdicts = _verdicts(topic.partitions, topics.count_of(name), refusal, settings, own)
         decided.append(((topic.name, topic.topic_id), verdicts))
-    size = len(accepted) * (len(request.group_id.encode(errors="surrogatepass")) + _RECORD_OVERHEAD)
-    size += sum(len(name) + len(one.metadata) for (name, _), one in accepted.items())
+    for (name, _), own in accepted.items():
+        size += len(own) * (overhead + len(name))
+        size += sum(len(one.committed_metadata) for one in own.values() if one.committed_metadata)
     outcome = ErrorCode.INVALID_COMMIT_OFFSET_SIZE if size > OFFSET_BYTES_MAX else ErrorCode.NONE
     if not outcome:
-        update.rows += [offset_row(request.group_id, *key, one) for key, one in accepted.items()]
+        update.rows += _rows(request, accepted, update.now.wall)
     answers = []
     for (name, topic_id), verdicts in _in_response_order(decided):
         rows = [
@@ -141,6 +139,28 @@ def commit(
         ]
         answers.append(OffsetCommitResponseTopic(name=name, topic_id=topic_id, partitions=rows))
     return OffsetCommitResponse(topics=answers)
+
+
+def _verdicts(
+    partitions: list[OffsetCommitRequestPartition],
+    count: int,
+    refusal: ErrorCode,
+    settings: GroupSettings,
+    accepted: dict[int, OffsetCommitRequestPartition],
+) -> Verdicts:
+    """Decide the offsets of a topic that has `count` partitions, and add the valid ones to `accepted`."""
+    verdicts: Verdicts = []
+    for partition in partitions:
+        index, metadata, code = partition.partition_index, partition.committed_metadata, refusal
+        length = _java_length(metadata) if metadata else 0
+        if not 0 <= index < count:
+            code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        elif not code and length > settings.offset_metadata_max_bytes:
+            code = ErrorCode.OFFSET_METADATA_TOO_LARGE
+        elif not code:
+            accepted[index] = partition
+        verdicts.append((index, code))
+    return verdicts
 
 
 def _java_length(text: str) -> int:
@@ -161,28 +181,21 @@ def _in_response_order(decided: list[tuple[K, Verdicts]]) -> list[tuple[K, Verdi
     return list(merged.items())
 
 
-def _committed(
-    request: OffsetCommitRequest,
-    partition: OffsetCommitRequestPartition,
-    metadata: str,
-    topic_id: Uuid,
-    wall_ms: int,
-) -> OffsetCommitValue:
-    if request.retention_time_ms == -1:
-        return OffsetCommitValue(
-            offset=partition.committed_offset,
-            leader_epoch=partition.committed_leader_epoch,
-            metadata=metadata,
-            commit_timestamp=wall_ms,
-            topic_id=topic_id,
-        )
-    # The version of the record that has an expiry has neither leader epoch nor topic id.
-    return OffsetCommitValue(
-        offset=partition.committed_offset,
-        metadata=metadata,
-        commit_timestamp=wall_ms,
-        expire_timestamp=min(wall_ms + request.retention_time_ms, FOREVER),
-    )
+def _rows(request: OffsetCommitRequest, accepted: _Accepted, wall_ms: int) -> list[ShardRecord]:
+    rows: list[ShardRecord] = []
+    for (name, topic_id), own in accepted.items():
+        if own and request.retention_time_ms == -1:
+            rows += commit_rows(request.group_id, name, topic_id, own.values(), wall_ms)
+            continue
+        for index, one in own.items():  # the version with an expiry has neither leader epoch nor topic id
+            committed = OffsetCommitValue(
+                offset=one.committed_offset,
+                metadata=one.committed_metadata or "",
+                commit_timestamp=wall_ms,
+                expire_timestamp=min(wall_ms + request.retention_time_ms, FOREVER),
+            )
+            rows.append(offset_row(request.group_id, name, index, committed))
+    return rows
 
 
 def delete(

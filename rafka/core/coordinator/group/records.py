@@ -8,21 +8,32 @@ the only version with an expire timestamp; groups at version 3. Every older vers
 the other types. Sources: Kafka's GroupCoordinatorRecordHelpers and GroupCoordinatorRecordSerde.
 """
 
+from collections.abc import Iterable
+from struct import Struct
 from typing import Final
 
+from rafka.core.api.offset_commit_request import OffsetCommitRequestPartition
 from rafka.core.coordinator.shard import ShardRecord
 from rafka.core.errors import RemoteProtocolError
 from rafka.core.message import Message, decode, encode
+from rafka.core.message.wire import put_uvarint
 from rafka.core.stored.group_metadata_key import GroupMetadataKey
 from rafka.core.stored.group_metadata_value import GroupMetadataValue
 from rafka.core.stored.offset_commit_key import OffsetCommitKey
 from rafka.core.stored.offset_commit_value import OffsetCommitValue
+from rafka.core.types import Uuid
 
 OFFSET_KEY: Final = 1
 GROUP_KEY: Final = 2
 GROUP_VALUE_VERSION: Final = 3
 OFFSET_VALUE_VERSION: Final = 4
 OFFSET_VALUE_VERSION_WITH_EXPIRY: Final = 1
+
+_INDEX: Final = Struct(">i")
+_BEFORE_METADATA: Final = Struct(">hqi")
+_AFTER_METADATA: Final = Struct(">q3s16s")
+_TOPIC_ID_TAG: Final = bytes((1, 0, 16))
+"""The number of tagged fields, and the tag and size of the only one."""
 
 
 def offset_row(group_id: str, topic: str, partition: int, committed: OffsetCommitValue | None) -> ShardRecord:
@@ -33,6 +44,23 @@ def offset_row(group_id: str, topic: str, partition: int, committed: OffsetCommi
     expires = committed.expire_timestamp != -1
     version = OFFSET_VALUE_VERSION_WITH_EXPIRY if expires else OFFSET_VALUE_VERSION
     return framed(OFFSET_KEY, key, 0), framed(version, committed, version)
+
+
+def commit_rows(
+    group_id: str, topic: str, topic_id: Uuid, offsets: Iterable[OffsetCommitRequestPartition], wall_ms: int
+) -> list[ShardRecord]:
+    """Return the `offset_row` of each offset of a topic, at a fraction of its cost. They have no expiry."""
+    prefix = offset_row(group_id, topic, 0, None)[0][: -_INDEX.size]
+    suffix = _AFTER_METADATA.pack(wall_ms, _TOPIC_ID_TAG, topic_id)
+    rows: list[ShardRecord] = []
+    for one in offsets:
+        metadata = (one.committed_metadata or "").encode()
+        value = bytearray(
+            _BEFORE_METADATA.pack(OFFSET_VALUE_VERSION, one.committed_offset, one.committed_leader_epoch)
+        )
+        put_uvarint(value, len(metadata) + 1)
+        rows.append((prefix + _INDEX.pack(one.partition_index), bytes(value + metadata + suffix)))
+    return rows
 
 
 def group_row(group_id: str, group: GroupMetadataValue | None) -> ShardRecord:

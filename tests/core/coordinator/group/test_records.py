@@ -2,8 +2,17 @@
 
 import pytest
 
+from rafka.core.api.offset_commit_request import OffsetCommitRequestPartition
 from rafka.core.coordinator.group.classic import GroupState, restored
-from rafka.core.coordinator.group.records import group_row, group_value, key_of, offset_row, offset_value
+from rafka.core.coordinator.group.records import (
+    commit_rows,
+    group_row,
+    group_value,
+    key_of,
+    offset_row,
+    offset_value,
+)
+from rafka.core.stored.offset_commit_value import OffsetCommitValue
 
 NEW_GROUP = ("0002000167", "0003000000000000ffffffff000001a20cbb916500000000")
 GENERATION = (
@@ -57,3 +66,23 @@ def test_a_key_of_another_kind_or_cut_short_is_skipped(key):
 def test_a_value_of_an_unknown_version_or_cut_short_is_skipped(value):
     assert group_value(bytes.fromhex(value)) is None
     assert offset_value(bytes.fromhex(value)) is None
+
+
+@pytest.mark.parametrize("metadata", [None, "", "é" * 63, "x" * 127, "漢" * 4096], ids=range(5))
+def test_the_rows_of_a_commit_are_those_of_the_compiled_codec(metadata):
+    topic_id, wall_ms = bytes(range(16)), 1_700_000_000_000
+    numbers = [(0, 0, -1), (300, -1, 7), (2**31 - 1, 2**63 - 1, 2**31 - 1)]
+    offsets = [
+        OffsetCommitRequestPartition(
+            partition_index=index,
+            committed_offset=offset,
+            committed_leader_epoch=epoch,
+            committed_metadata=metadata,
+        )
+        for index, offset, epoch in numbers
+    ]
+    alike = {"metadata": metadata or "", "commit_timestamp": wall_ms, "topic_id": topic_id}
+    assert commit_rows("grüppe", "orders", topic_id, offsets, wall_ms) == [
+        offset_row("grüppe", "orders", index, OffsetCommitValue(offset=offset, leader_epoch=epoch, **alike))
+        for index, offset, epoch in numbers
+    ]
