@@ -170,7 +170,11 @@ class Group:
         """Whether a join with these protocols fits every member, the joiner's own previous join included."""
         if not self.members:
             return protocol_type != "" and names != []
-        return protocol_type == self.protocol_type and not set(names).isdisjoint(self.common_protocols())
+        if protocol_type != self.protocol_type:
+            return False
+        if set(names).issuperset(name for name, _ in next(iter(self.members.values())).protocols):
+            return True  # the common ones are among them, so the usual join need not look at every member
+        return not set(names).isdisjoint(self.common_protocols())
 
     def rebalance_timeout_ms(self) -> int:
         """Return how long the slowest member may take to join again."""

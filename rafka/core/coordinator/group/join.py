@@ -73,7 +73,7 @@ def on_join(rebalancer: Rebalancer, join: Join, update: GroupUpdate) -> None:
 def _has_room(group: Group, member_id: str, size_max: int) -> bool:
     if group.state is GroupState.EMPTY:
         return size_max > 0
-    if group.state is GroupState.PREPARING:
+    if group.state is GroupState.PREPARING and len(group.members) >= size_max:
         waiting = [member for member in group.members.values() if member.joining is not None]
         return any(member.member_id == member_id for member in waiting) or len(waiting) < size_max
     return member_id in group.members or len(group.members) < size_max
