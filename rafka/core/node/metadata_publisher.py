@@ -75,6 +75,7 @@ class MetadataPublisher:
         for topic in changes.deleted:
             self._delete(topic.name, now, at_once=not takes_turns)
             self.replicas.deleted(topic.topic_id)
+        self.coordinators.report_deletions(now)
         # Configs come before roles: a new ISR was decided under the new min.insync.replicas.
         names = list(dict.fromkeys(changes.configured))
         if "" in names:
@@ -158,4 +159,4 @@ class MetadataPublisher:
                 self.partitions.destroy(partition.log.directory)
             self.replicas.forget(partition)
             self.events.deleted(partition, now)
-        self.coordinators.topic_deleted(topic, now)
+        self.coordinators.topic_deleted(topic)

@@ -378,13 +378,13 @@ class GroupShard:
         update = GroupUpdate(now)
         if self.modern is not None:
             self.modern.metadata_changed(change, update)
-        if not change.deleted_topics:
+        if not (deleted := set(change.deleted_topics)):
             return update.decision()
         update.rows += [
             offset_row(group_id, topic, index, None)
             for group_id in dict.fromkeys([*self.offsets.of, *self.offsets.pending.of])
             for topic, index in self.offsets.partitions_of(group_id)
-            if topic in change.deleted_topics
+            if topic in deleted
         ]
         return update.decision()
 

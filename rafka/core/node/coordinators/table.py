@@ -122,11 +122,15 @@ class Coordinators:
         else:
             runtime.resign(partition.index)
 
-    def topic_deleted(self, topic: str, now: Now) -> None:
-        """Drop the topic's own shards, and report the deletion to all others."""
+    def topic_deleted(self, topic: str) -> None:
+        """Drop the topic's own shards."""
         if topic in self._by_topic:
             self._by_topic[topic].resign_all()
-        self._report(MetadataChange(deleted_topics=[topic]), now)
+
+    def report_deletions(self, now: Now) -> None:
+        """Report the image's deleted topics together, since a shard searches all its state for them."""
+        if deleted := self.image.changes.deleted:
+            self._report(MetadataChange(deleted_topics=[topic.name for topic in deleted]), now)
 
     def metadata_changed(self, now: Now) -> None:
         """Report the image's changes other than deletions, once the partitions reflect them."""
