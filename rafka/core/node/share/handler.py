@@ -26,6 +26,7 @@ from rafka.core.node.requests.loaded_replies import LOADED_BYTES_MAX, LoadedRepl
 from rafka.core.node.share.context import ShareContext
 from rafka.core.node.share.leader import SharePartitionLeader
 from rafka.core.node.share.manager import NOT_LEADER, SharePartitionManager
+from rafka.core.node.share.persister import delivery_rules
 from rafka.core.node.share.responses import (
     SUCCESS,
     ShareOutcome,
@@ -279,11 +280,17 @@ class ShareFetchHandler:
             session.first_partition = first = (session.first_partition + 1) % len(keys)
             keys = keys[first:] + keys[:first]
         delayed.sources, sizes = {}, {}
-        denied = self._denied(delayed, keys, now)
+        denied, image = self._denied(delayed, keys, now), self.context.image
+        rules = delivery_rules(image, session.group_id)
+        is_committed = group_config(image, session.group_id).share_isolation_level == "read_committed"
         for key in keys:
             error = None if earlier is None else earlier[key].persister.error
-            leader = denied.get(key[0]) or error or self.manager.load(session.group_id, key, now)
-            size = leader if isinstance(leader, ShareError) else leader.prepare(fetch.max_records)
+            leader = denied.get(key[0]) or error or self.manager.load(session.group_id, key)
+            size = (
+                leader
+                if isinstance(leader, ShareError)
+                else leader.prepare(fetch.max_records, rules, is_committed)
+            )
             if isinstance(size, ShareError):
                 delayed.outcomes.setdefault(key, ShareOutcome()).fetched = size
                 continue

@@ -4,14 +4,13 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.configs.group_configs import group_config
 from rafka.core.node.share.batch_cache import BatchCache
 from rafka.core.node.share.context import ShareContext
 from rafka.core.node.share.dead_letters import DeadLetterWriter
 from rafka.core.node.share.persister import StatePersister, delivery_rules
 from rafka.core.replication.partition import Partition
 from rafka.core.share.acknowledgements import AcknowledgedRange
-from rafka.core.share.partition import Acquisition, FetchBudget, ShareError, SharePartition
+from rafka.core.share.partition import Acquisition, DeliveryRules, FetchBudget, ShareError, SharePartition
 from rafka.core.share.state import SharePartitionKey
 from rafka.core.types import MonoNs, Now, Ticket
 
@@ -70,9 +69,11 @@ class SharePartitionLeader:
         if self._dead_letters is not None:
             self._dead_letters.stop()
 
-    def prepare(self, max_records: int) -> int | ShareError:
+    def prepare(self, max_records: int, rules: DeliveryRules, is_read_committed: bool) -> int | ShareError:
         """Return about how many bytes `acquire` can give in this turn, and scan the log if it has more."""
-        share, cache = self._configured(), self.cache
+        share, cache = self.share, self.cache
+        if share is not None:
+            share.rules = rules
         if cache.error is not None:
             code, cache.error = cache.error, None
             return ShareError(code)
@@ -82,12 +83,11 @@ class SharePartitionLeader:
             return ShareError(ErrorCode.KAFKA_STORAGE_ERROR)
         if share is None:
             return 0
-        level = group_config(self._context.image, self.key.group_id).share_isolation_level
-        cache.refresh(share.start_offset, is_read_committed=level == "read_committed")
+        cache.refresh(share.start_offset, is_read_committed=is_read_committed)
         offset = share.next_offset()
         if offset is None:
             return 0
-        cache.extend_to(max(offset, share.end_offset) + min(max_records, share.rules.max_record_locks))
+        cache.extend_to(max(offset, share.end_offset) + min(max_records, rules.max_record_locks))
         if offset >= cache.end_offset:
             return 0
         return UNCOUNTED_BYTES if cache.end_offset < cache.readable_end else max(cache.size_from(offset), 1)

@@ -4,6 +4,7 @@ One is loaded for its first fetch. It is dropped when the leader epoch changes, 
 its group has no session here and everything is stored. Source: Kafka's `SharePartitionManager`.
 """
 
+from collections import deque
 from collections.abc import Callable, Mapping
 from typing import Final
 
@@ -16,9 +17,11 @@ from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.share.partition import ShareError
 from rafka.core.share.session import ShareSession, ShareSessions
-from rafka.core.types import Now, Ticket, TopicIdPartition
+from rafka.core.types import MonoNs, Now, Ticket, TopicIdPartition
 
 NOT_LEADER: Final = ShareError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+LOADS_A_TURN: Final = 20
+"""Each is up to three requests, which this broker may serve itself in the same turn."""
 
 
 @mutable(repr=False)
@@ -32,6 +35,8 @@ class SharePartitionManager:
     sessions: ShareSessions = field(factory=ShareSessions)
     _by_partition: dict[Partition, dict[str, SharePartitionLeader]] = field(factory=dict)
     _by_group: dict[str, dict[SharePartitionLeader, None]] = field(factory=dict)
+    _unstarted: deque[SharePartitionLeader] = field(factory=deque)
+    """Those whose load waits for its turn."""
 
     def leaders(self) -> list[SharePartitionLeader]:
         """Return all share partitions."""
@@ -50,8 +55,8 @@ class SharePartitionManager:
             return None
         return leader
 
-    def load(self, group_id: str, key: TopicIdPartition, now: Now) -> SharePartitionLeader | ShareError:
-        """Return a share partition, and begin to load it if necessary."""
+    def load(self, group_id: str, key: TopicIdPartition) -> SharePartitionLeader | ShareError:
+        """Return a share partition, and queue its load if necessary."""
         if (found := self.find(group_id, key)) is not None:
             return found
         partition = self._partition(key)
@@ -59,8 +64,9 @@ class SharePartitionManager:
         leader = SharePartitionLeader(self.context, group_id, partition, self._changed)
         self._by_partition.setdefault(partition, {})[group_id] = leader
         self._by_group.setdefault(group_id, {})[leader] = None
-        leader.advance(now)
-        return leader.persister.error or leader
+        self._unstarted.append(leader)
+        self.context.out.alarms.set(self._start_loads, MonoNs(0))
+        return leader
 
     def end_session(self, session: ShareSession, now: Now) -> None:
         """Close a session, and release its member's records."""
@@ -77,6 +83,12 @@ class SharePartitionManager:
         """Drop all share partitions."""
         for leader in self.leaders():
             self._drop(leader, NOT_LEADER)
+
+    def _start_loads(self, now: Now) -> None:
+        for _ in range(min(LOADS_A_TURN, len(self._unstarted))):
+            self._unstarted.popleft().advance(now)  # a dropped one does nothing
+        if self._unstarted:
+            self.context.out.alarms.set(self._start_loads, MonoNs(0))
 
     def _partition(self, key: TopicIdPartition) -> Partition | None:
         return (self.partitions.by_id(key[0]) or {}).get(key[1])
