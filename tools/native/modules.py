@@ -13,7 +13,7 @@ MODULES = {
     "core/node": "broker_client log_events node partition_events partitions purgatory router",
     "core/node/receipts": "keeper prover",
     "core/node/replicas": "alter_partition fetcher manager",
-    "core/node/requests": "fetch fetch_results produce produce_messages",
+    "core/node/requests": "fetch fetch_results produce produce_fast_path produce_messages",
     "core/node/transactions": "markers verifier writes",
     "core/node/validation": "acceptance backlog division sampler validator",
     "core/receipts": "batches merkle tree",

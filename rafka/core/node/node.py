@@ -132,7 +132,8 @@ class Node:
             )
         self.quorum = RaftManager(out, self.image, quorum_config, entropy)
         self.control = ControllerRuntime(out, self._controller(entropy), self.quorum)
-        self.router = Router(self.produces.try_plain, RequestStages(out), is_holding=self.quorum.has_peers)
+        try_plain = self.produces.fast_path.try_plain
+        self.router = Router(try_plain, RequestStages(out), is_holding=self.quorum.has_peers)
         partitions.history.start(settings.record_history_bytes, self.router.clients)
         self.member = cluster_membership(settings, self.control, partitions, self.router, entropy)
         """None on a single node."""

@@ -7,6 +7,9 @@ from rafka.core.machine import Timeouts
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now, Ticket
 
+RECHECK_MS = 1000
+"""The interval at which a produce past its timeout is checked while it waits only for the local disk."""
+
 
 class ParkedRequest(Protocol):
     """One or more unanswered requests. ticket: set by `park`."""

@@ -81,7 +81,7 @@ class SharedBatches:
             for produce in sharing:
                 produce.is_waiting, produce.records, produce.base_offset = False, batch, before
                 before += len(produce.scanned)
-            if self._node.produces.try_shared(sharing, now):
+            if self._node.produces.fast_path.try_shared(sharing, now):
                 return
         for produce in sharing:
             self._node.router.route_plain(produce.alone(), now)

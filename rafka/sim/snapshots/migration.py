@@ -33,7 +33,8 @@ from rafka.core.node.replicas.fetcher import ReplicaFetcher
 from rafka.core.node.replicas.offline_replicas import OfflineReplicas
 from rafka.core.node.requests.fetch import DelayedFetch
 from rafka.core.node.requests.partition_queries import DelayedDeleteRecords
-from rafka.core.node.requests.produce import Cohort, DelayedProduce, PartitionAppend
+from rafka.core.node.requests.produce import DelayedProduce, PartitionAppend
+from rafka.core.node.requests.produce_fast_path import Cohort
 from rafka.core.record.encryption import NO_KEYS
 from rafka.core.recording.format import RecordingError
 from rafka.core.recording.frozen import BROKEN
@@ -124,7 +125,9 @@ def _reshape(new: object, old: dict[str, Any], node: Node) -> None:
         case KafkaSession():  # more APIs count as writes today
             unanswered = sum(slot.dialect.key in WRITES for slot in new._slots.values())
             new.admission.writes = unanswered - sum(one.api_key in WRITES for one in new.admission.held)
-        case Cohort() | PartitionAppend():
+        case Cohort():
+            new.owner = node.produces.fast_path
+        case PartitionAppend():
             new.owner = node.produces
         case Partition() if new.kept is not new.acks:
             for _, waiter in new.kept._queue:
@@ -218,7 +221,7 @@ def _alarm_methods(node: Node) -> dict[Hashable, Alarm]:
 def _bind_timeouts(node: Node) -> None:
     """Pair each parked request with the method that handles its timeout."""
     methods: dict[type, Any] = {
-        Cohort: node.produces._timed_out_together,
+        Cohort: node.produces.fast_path._timed_out,
         DelayedDeleteRecords: node.queries._timed_out,
         DelayedFetch: node.fetches._timed_out,
         DelayedProduce: node.produces._timed_out,

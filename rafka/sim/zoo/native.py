@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from rafka.core.node.requests.produce import ProduceHandler
+from rafka.core.node.requests.produce_fast_path import ProduceFastPath
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.share.acknowledgements import ACCEPT, RELEASE
 from rafka.core.types import Now
@@ -152,10 +152,10 @@ def _never_expires(plant: Plant) -> None:
 
 @bug("N11", "KIP-98", "all clients of a shared batch are told its first offset", "LO2")
 def _shares_one_offset(plant: Plant) -> None:
-    def try_shared(original: Any, handler: ProduceHandler, produces: list[PlainProduce], now: Now) -> Any:
+    def try_shared(original: Any, path: ProduceFastPath, produces: list[PlainProduce], now: Now) -> Any:
         plant.hit()
         for produce in produces:
             produce.base_offset = 0
-        return original(handler, produces, now)
+        return original(path, produces, now)
 
-    plant.patch(ProduceHandler, "try_shared", try_shared)
+    plant.patch(ProduceFastPath, "try_shared", try_shared)

@@ -10,6 +10,7 @@ from rafka.core.machine import Decision, OffsetWaiters
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.requests.produce import ProduceHandler
+from rafka.core.node.requests.produce_fast_path import ProduceFastPath
 from rafka.core.replication.fetch_session import FetchSessions
 from rafka.core.types import Now
 from rafka.net.kafka.session import KafkaSession
@@ -67,7 +68,7 @@ def _answers_twice(plant: Plant) -> None:
             produces.out.effects.append(produces.out.effects[-1])
 
     plant.patch(ProduceHandler, "committed", committed)
-    plant.patch(ProduceHandler, "committed_together", committed)
+    plant.patch(ProduceFastPath, "committed", committed)
 
 
 @bug(
@@ -116,7 +117,7 @@ def _acks_one_early(plant: Plant) -> None:
         return one.head.acks != 1 and original(produces, one, now)
 
     plant.patch(ProduceHandler, "handle", handle)
-    plant.patch(ProduceHandler, "try_plain", plain)
+    plant.patch(ProduceFastPath, "try_plain", plain)
 
 
 @bug("P07", "here", "a batch larger than the fetch limit is never returned", "LV", fetch_bytes=1)

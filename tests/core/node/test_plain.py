@@ -19,7 +19,7 @@ from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.effects import Send, Write
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Failed
-from rafka.core.node.requests.produce import Cohort
+from rafka.core.node.requests.produce_fast_path import Cohort
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import LZ4

@@ -11,14 +11,12 @@ going to be stored, and a timeout would make the client send it twice.
 An idempotent producer's repeat of a batch that is already there is answered like the first time, once that batch is
 committed. A request with a transactional id first passes `node/transactions/writes.py`.
 
-A `PlainProduce` takes a fast path with the same result (`try_plain`): one combined comparison, and the general path if
-that fails. A small batch in an open transaction, or for a topic that stamps or reads it, gets the general path's checks
-without its messages and steps. Plain produces with the same turn, partition and timeout wait together as a `Cohort`.
+A `PlainProduce` comes this way only if the fast path (`produce_fast_path.py`) leaves it.
 Sources: KIP-98; Kafka's `ReplicaManager.appendRecords` and `LogValidator`.
 """
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from rafka.core.api.produce_request import ProduceRequest
@@ -28,38 +26,24 @@ from rafka.core.api.produce_response import (
     ProduceResponse,
 )
 from rafka.core.client_identity import ClientIdentity
-from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, SEGMENT_BYTES_MIN
 from rafka.core.effects import Close, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.log.producers import Duplicate
 from rafka.core.machine import Outbox
-from rafka.core.metadata.topics.names import INTERNAL_TOPICS
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.partitions import Partitions
-from rafka.core.node.purgatory import Purgatory
+from rafka.core.node.purgatory import RECHECK_MS, Purgatory
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
-from rafka.core.node.requests.produce_messages import (
-    accepted,
-    produce_response,
-    topic_results,
-)
-from rafka.core.node.validation.acceptance import accept, stores_unread, timed
+from rafka.core.node.requests.produce_fast_path import ProduceFastPath
+from rafka.core.node.requests.produce_messages import accepted, produce_response, topic_results
+from rafka.core.node.validation.acceptance import accept
 from rafka.core.node.validation.backlog import Backlog
-from rafka.core.node.validation.validator import IDS_FROM, SMALL_BYTES, Validated, Validator
-from rafka.core.plain_produce import Acknowledge, PlainProduce
-from rafka.core.record.batch import (
-    CRC_STARTS,
-    HEADER_BYTES,
-    LENGTH_OVERHEAD,
-    LOG_APPEND_TIME,
-    MAGIC,
-    Header,
-    fields,
-)
-from rafka.core.record.compression import ZSTD, Codecs
-from rafka.core.record.crc32c import summed
-from rafka.core.record.validate import BatchRejection, check_header, one_batch
+from rafka.core.node.validation.validator import IDS_FROM, Validated, Validator
+from rafka.core.plain_produce import PlainProduce
+from rafka.core.record.batch import LOG_APPEND_TIME
+from rafka.core.record.compression import Codecs
+from rafka.core.record.validate import BatchRejection
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, Now, Ticket
@@ -69,8 +53,6 @@ if TYPE_CHECKING:
     from rafka.core.node.validation.schema_check import SchemaCheck
 
 HINTS_FROM = 10
-RECHECK_MS = 1000
-"""The interval at which a request past its timeout is checked while it waits only for the local disk."""
 
 
 class DelayedProduce:
@@ -126,31 +108,6 @@ class PartitionAppend:
         self.owner.lost(self, code)
 
 
-class Cohort:
-    """Plain produces of one turn for one partition, with one timeout, whose batches leave in one Write.
-
-    writes: the number of Writes that the log had issued before that one.
-    """
-
-    __slots__ = ("members", "owner", "partition", "ticket", "timeout_ms", "writes")
-
-    def __init__(self, owner: "ProduceHandler", first: PlainProduce, partition: Partition) -> None:
-        self.owner = owner
-        self.partition = partition
-        self.writes = partition.log.writes
-        self.members = [first]
-        self.timeout_ms = first.head.timeout_ms
-        self.ticket = Ticket(0)
-
-    def committed(self, _now: Now, /) -> None:
-        """See `CommitWaiter`."""
-        self.owner.committed_together(self)
-
-    def lost(self, code: ErrorCode, _now: Now, /) -> None:
-        """See `CommitWaiter`."""
-        self.owner.lost_together(self, code)
-
-
 @mutable(repr=False)
 class ProduceHandler:
     """Serves Produce over the node's partitions."""
@@ -168,21 +125,21 @@ class ProduceHandler:
     """By connection and correlation: the offset at which a native session's request must begin."""
     repeats: dict[ConnId, set[int]] = field(factory=dict)
     """For each native session: the correlations of its requests that were taken for repeats. It removes them."""
-    _cohorts: dict[Partition, Cohort] = field(factory=dict)
-    """The cohorts that may still grow in this turn."""
     _is_sent_on: bool = False
     """Whether any request has been refused because another broker leads."""
     serve_transactional: Callable[[Requested, list[Validated], Now], None] = field(init=False)
     """Verifies the transaction of a request, and then calls `serve`."""
-    is_verified: Callable[[str, Partition, Header], bool] | None = None
-    """Whether a transactional batch needs no coordinator. None before the first transaction."""
     open_logs: Callable[[ProduceRequest, Now], None] | None = None
     """Opens the logs that a request is about to need. None unless some wait for their turn."""
     backlog: Backlog = field(init=False)
+    fast_path: ProduceFastPath = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self.backlog = Backlog(
             Validator(self.partitions, self.codecs, self.schema_check), self.out.alarms, self.resume
+        )
+        self.fast_path = ProduceFastPath(
+            self.out, self.partitions, self.purgatory, self.backlog, self.refuse_plain
         )
 
     def schema_check(self) -> "SchemaCheck":
@@ -191,149 +148,9 @@ class ProduceHandler:
 
         return SchemaCheck(self.brokers, self.partitions, self.codecs, self.backlog.wake)
 
-    def try_plain(self, one: PlainProduce, now: Now) -> bool:
-        """Append a plain produce on the fast path. False: nothing was done, and it needs the general path."""
-        head = one.head
-        by_id = head.api_version >= IDS_FROM
-        found = self.partitions.by_id(head.topic_id) if by_id else self.partitions.by_name(head.topic)
-        partition = None if found is None else found.get(head.index)
-        if (
-            partition is None
-            or partition.topic in INTERNAL_TOPICS
-            or one.conn in self.backlog.queues
-            or partition.append_refusal(acks=head.acks, now=now) is not None
-        ):
-            return False
-        if head.transactional_id is None and stores_unread(partition.log.config):
-            return self._take(partition, one, now)
-        return len(one.records) <= SMALL_BYTES and self._take_checked(partition, one, now)
-
-    def try_shared(self, produces: Sequence[PlainProduce], now: Now) -> bool:
-        """Like `try_plain`, for produces that have one batch together. base_offset: of each, within that batch."""
-        first, queues = produces[0], self.backlog.queues
-        if (queues and any(one.conn in queues for one in produces)) or not self.try_plain(first, now):
-            return False
-        partition = self.partitions.find(first.head.topic, first.head.index)
-        assert partition is not None
-        members = self._cohorts[partition].members
-        for one in produces[1:]:
-            one.base_offset += first.base_offset
-            one.log_start_offset, one.log_append_time_ms = first.log_start_offset, first.log_append_time_ms
-            members.append(one)
-        return True
-
-    def _take(self, partition: Partition, one: PlainProduce, now: Now) -> bool:
-        """Append the batch of a plain produce; False, and nothing is done, if it needs a second look.
-
-        The comparisons repeat those of `one_batch`, `check_header`, `needs_records` and `accept`.
-        """
-        view = one.records
-        size_bytes = len(view)
-        log = partition.log
-        config = log.config
-        if size_bytes < HEADER_BYTES:
-            return False
-        base, length, _, magic, crc, attributes, delta, earliest, latest, producer, _, sequence, count = (
-            fields(view)
-        )
-        if not (
-            magic == MAGIC
-            and length + LENGTH_OVERHEAD == size_bytes <= config.max_message_bytes
-            and (size_bytes <= SEGMENT_BYTES_MIN or size_bytes <= config.segment_bytes)
-            and base == 0
-            and 0 <= attributes <= ZSTD  # neither LogAppendTime nor transactional, nor control
-            and 0 < count == delta + 1
-            and latest - now.wall <= config.message_timestamp_after_max_ms
-            and (earliest == latest or (earliest < latest and count > 1))
-            and (not attributes or config.max_decompressed_message_bytes == DECOMPRESSED_BYTES_MAX)
-            and (one.head.is_built_here or summed(view[CRC_STARTS:], 0) == crc)
-        ):
-            return False
-        header = None
-        if producer >= 0:
-            header = Header(view)
-            if sequence < 0 or log.producers.check(header) is not None:
-                return False
-            if log.transactions is not None and producer in log.transactions.open:
-                return False
-        if (
-            config.record_validation == "auto"
-            and now.mono >= self.backlog.validator.sampler.paused_until.get(one.conn, 0)
-            and self.backlog.validate_plain(one.conn, partition, (view, Header(view)), now) is None
-        ):
-            return False
-        offset = log.append_plain(view, delta, latest, partition.leader_epoch, now)
-        is_plain = offset >= 0
-        if not is_plain:
-            if log.lacks_key:
-                return False
-            offset = self.partitions.append(partition, [(view, header or Header(view))], now)
-        else:
-            if header is not None:
-                log.producers.update(header, offset, now.wall)
-            if not partition.is_dirty:
-                self.partitions.mark(partition)
-        one.base_offset = offset
-        one.log_start_offset = log.log_start_offset
-        one.log_append_time_ms = -1
-        self._wait(partition, one, now, may_join=is_plain)
-        return True
-
-    def _take_checked(self, partition: Partition, one: PlainProduce, now: Now) -> bool:
-        """Like `_take`, by the general path's own rules: for a small batch that a transaction or a setting concerns."""
-        log, sent = partition.log, one_batch(one.records)
-        if isinstance(sent, BatchRejection) or check_header(sent[1], log.config) is not None or log.lacks_key:
-            return False
-        if not self._is_next(partition, sent[1], one.head.transactional_id):
-            return False
-        validated = self.backlog.validate_plain(one.conn, partition, sent, now)
-        if validated is None:
-            return False
-        segment, batch = log.active, timed(validated, log.config, now)
-        one.base_offset = self.partitions.append(partition, [batch], now)
-        one.log_start_offset = log.log_start_offset
-        one.log_append_time_ms = batch[1].max_timestamp if batch[1].is_log_append_time else -1
-        self._wait(partition, one, now, may_join=log.active is segment)
-        return True
-
-    def _is_next(self, partition: Partition, header: Header, transactional_id: str | None) -> bool:
-        """Return whether a batch follows its producer's last one, inside its open transaction if there is one."""
-        if header.producer_id >= 0 and partition.log.producers.check(header) is not None:
-            return False
-        if transactional_id is None:
-            return not (header.is_transactional or partition.log.has_open_transaction(header.producer_id))
-        is_verified = self.is_verified
-        return (
-            header.is_transactional
-            and is_verified is not None
-            and is_verified(transactional_id, partition, header)
-        )
-
-    def _wait(self, partition: Partition, one: PlainProduce, now: Now, *, may_join: bool) -> None:
-        """Park a produce until the last append is committed. may_join: its batch did not start a segment."""
-        cohort = self._cohorts.get(partition)
-        reached = partition.log.log_end_offset
-        head = one.head
-        line = partition.lines[head.acks]
-        if (
-            may_join
-            and cohort is not None
-            and cohort.timeout_ms == head.timeout_ms
-            and cohort.writes == partition.log.writes
-            and line.extend(reached, cohort)
-        ):
-            cohort.members.append(one)
-            return
-        cohort = self._cohorts[partition] = Cohort(self, one, partition)
-        line.wait(reached, cohort)
-        self.purgatory.park(cohort, self._timed_out_together, now, max(cohort.timeout_ms, 0))
-        self.partitions.history.follow(partition.log, partition.leader_epoch, cohort.members, now)
-
     def end_turn(self) -> None:
-        """Close the cohorts, since later batches go into another Write, and reset the validation budget."""
-        if self._cohorts:
-            self._cohorts.clear()
-            self.partitions.history.end_turn()
+        """Close the fast path's cohorts, and reset the validation budget."""
+        self.fast_path.end_turn()
         if self.backlog.spent:
             self.backlog.spent.clear()
 
@@ -436,25 +253,14 @@ class ProduceHandler:
             assert isinstance(pending, PartitionAppend)
             self.lost(pending, pending.verdict)
 
-    def committed_together(self, cohort: Cohort) -> None:
-        """Acknowledge the requests of a committed cohort."""
-        if self.purgatory.finish(cohort.ticket):
-            self.out.effects.append(Acknowledge(cohort.members))
-
-    def lost_together(self, cohort: Cohort, code: ErrorCode) -> None:
-        """Fail the requests of a cohort, unless they have timed out."""
-        if self.purgatory.finish(cohort.ticket):
-            self.refuse_together(cohort, code)
-
-    def refuse_together(self, cohort: Cohort, code: ErrorCode) -> None:
-        """Answer every request of a cohort, which is not parked any more, with an error."""
-        for one in cohort.members:
-            result = accepted(one.head.index)
-            self._fail(result, code, cohort.partition)
-            response = produce_response([topic_results(one.head.topic, one.head.topic_id, [result])])
-            refused = DelayedProduce(one.conn, one.correlation, response, one.head.acks)
-            refused.is_hinted = one.head.api_version >= HINTS_FROM
-            self._reply(refused)
+    def refuse_plain(self, one: PlainProduce, code: ErrorCode, partition: Partition) -> None:
+        """Answer a plain produce, which the fast path has appended, with an error."""
+        result = accepted(one.head.index)
+        self._fail(result, code, partition)
+        response = produce_response([topic_results(one.head.topic, one.head.topic_id, [result])])
+        refused = DelayedProduce(one.conn, one.correlation, response, one.head.acks)
+        refused.is_hinted = one.head.api_version >= HINTS_FROM
+        self._reply(refused)
 
     def _timed_out(self, request: DelayedProduce, now: Now) -> None:
         """Answer a request whose timeout has passed; its batches may still be committed later."""
@@ -465,13 +271,6 @@ class ProduceHandler:
             if not pending.is_done:
                 self._fail(pending.result, pending.partition.late_refusal, pending.partition)
         self._reply(request)
-
-    def _timed_out_together(self, cohort: Cohort, now: Now) -> None:
-        """Answer every request of a cohort whose timeout has passed."""
-        if any(cohort.partition.awaits_only_disk(one.head.acks) for one in cohort.members):
-            self.purgatory.park(cohort, self._timed_out_together, now, RECHECK_MS)
-        else:
-            self.refuse_together(cohort, cohort.partition.late_refusal)
 
     def _reply(self, request: DelayedProduce) -> None:
         """Respond, naming the current leader where the client must go elsewhere."""

@@ -40,7 +40,7 @@ class TransactionalWrites:
         self._coordinators = coordinators
         self._verifier = TransactionVerifier(coordinators.brokers)
         self.markers = MarkerHandler(coordinators, produces.purgatory, produces.hints, self._verifier)
-        produces.is_verified = self._verifier.is_verified
+        produces.fast_path.is_verified = self._verifier.is_verified
 
     def produce(self, event: Requested, validated: list[Validated], now: Now) -> None:
         """Serve a validated Produce that has a transactional id."""
