@@ -13,16 +13,10 @@ anything malformed, is left to the compiled codec, which gives the same result. 
 from struct import error as StructError  # noqa: N812  # an exception by its usual spelling
 
 from rafka.core.api.fetch_request import FetchRequest
-from rafka.core.api.fetch_response import (
-    EpochEndOffset,
-    FetchableTopicResponse,
-    FetchResponse,
-    LeaderIdAndEpoch,
-    PartitionData,
-    SnapshotId,
-)
+from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse, PartitionData
 from rafka.core.message import Message, decode, encode
 from rafka.core.message.wire import ARRAY_LENGTH_MAX, read_uvarint
+from rafka.core.node.requests.fetch_results import NO_CURRENT_LEADER, NO_DIVERGING_EPOCH, NO_SNAPSHOT_ID
 from rafka.core.types import ZERO_UUID, Uuid
 from rafka.net.kafka.fetch import (
     HIGH_WATERMARK_UNSUPPORTED,
@@ -37,9 +31,6 @@ from rafka.net.kafka.fetch import (
 )
 
 _VERSIONS = frozenset(range(15, 19))
-_NO_EPOCH = EpochEndOffset()
-_NO_LEADER = LeaderIdAndEpoch()
-_NO_SNAPSHOT = SnapshotId()
 
 
 def encode_request(request: Message, version: int) -> bytes:
@@ -151,8 +142,8 @@ def _read_partition(partitions: list[PartitionData], body: memoryview, at: int) 
         return -1
     data.aborted_transactions = [] if aborted else None
     data.records = body[start:end]
-    data.diverging_epoch = _NO_EPOCH
-    data.current_leader = _NO_LEADER
-    data.snapshot_id = _NO_SNAPSHOT
+    data.diverging_epoch = NO_DIVERGING_EPOCH
+    data.current_leader = NO_CURRENT_LEADER
+    data.snapshot_id = NO_SNAPSHOT_ID
     partitions.append(data)
     return end + 1

@@ -17,9 +17,9 @@ from rafka.core.replication.fetch_session import SessionKey
 from rafka.core.replication.partition import Partition
 from rafka.core.types import ZERO_UUID, FileSlice, Uuid
 
-_NO_EPOCH = EpochEndOffset()
-_NO_LEADER = LeaderIdAndEpoch()
-_NO_SNAPSHOT = SnapshotId()
+NO_DIVERGING_EPOCH = EpochEndOffset()
+NO_CURRENT_LEADER = LeaderIdAndEpoch()
+NO_SNAPSHOT_ID = SnapshotId()
 
 
 class PartitionRead:
@@ -45,9 +45,9 @@ def empty_partition(partition: Partition, wanted: FetchPartition) -> PartitionDa
     data.high_watermark = partition.high_watermark
     data.last_stable_offset = partition.last_stable_offset
     data.log_start_offset = partition.log.log_start_offset
-    data.diverging_epoch = _NO_EPOCH
-    data.current_leader = _NO_LEADER
-    data.snapshot_id = _NO_SNAPSHOT
+    data.diverging_epoch = NO_DIVERGING_EPOCH
+    data.current_leader = NO_CURRENT_LEADER
+    data.snapshot_id = NO_SNAPSHOT_ID
     data.aborted_transactions = None
     data.preferred_read_replica = -1
     data.records = b""
