@@ -1,13 +1,16 @@
 """Imports a command or the broker quickly: without garbage collections, and from one file of bytecode.
 
 Finding and reading a module's own `.pyc` costs about as much as running it, and a broker imports three hundred. A cache
-therefore holds the code of all of Rafka's modules that one import brings in. It is treated like a `.pyc`: it lives in
-`__pycache__`, is written by the first process that may, and is ignored once a source has another time or size. Other
-import hooks, such as that of the compiled build, come first.
+therefore holds the code of all of Rafka's modules that one import brings in. It is treated like a `.pyc`: it is written
+by the first process that may, and is ignored once a source has another time or size. Other import hooks, such as that
+of the compiled build, come first.
+
+The caches live in the `__pycache__` beside the package. pip does not remove them, so inside the package they would keep
+its folder, which Python would import as an empty namespace.
 """
 
 # pathlib is slow to import.
-# ruff: noqa: PTH105, PTH108, PTH116, PTH118, PTH120, PTH123
+# ruff: noqa: PTH103, PTH105, PTH108, PTH116, PTH118, PTH120, PTH123
 
 import gc
 import marshal
@@ -55,7 +58,7 @@ def without_collections() -> Iterator[None]:
 @contextmanager
 def _cached(name: str) -> Iterator[None]:
     """Serve the block's imports from the cache of that name. Afterwards, add the modules that it lacked."""
-    path = cache_from_source(os.path.join(ROOT, "rafka", f"{name}-{FINDER.build}.py"))
+    path = cache_from_source(os.path.join(ROOT, f"{name}-{FINDER.build}.py"))
     finder = CacheFinder(_read(path))
     at = sys.meta_path.index(PathFinder)
     # The list is replaced, not changed: another thread may be going through it.
@@ -124,6 +127,7 @@ def _write(path: str, names: list[str]) -> None:
     loaded = [(spec, spec.loader) for spec in specs if spec and isinstance(spec.loader, SourceFileLoader)]
     if not loaded:
         return
+    os.makedirs(os.path.dirname(path), exist_ok=True)
     draft = f"{path}.{os.getpid()}"
     try:
         with open(draft, "xb") as file:  # first, so that a read-only installation does no more

@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 import sys
+from importlib.util import cache_from_source
 from pathlib import Path
 
 import pytest
@@ -43,7 +44,7 @@ def started(root, *options):
 
 
 def caches(root):
-    return list(root.glob("rafka/__pycache__/rafka.top-*"))
+    return list(root.glob("__pycache__/rafka.top-*"))
 
 
 def test_the_second_start_reads_the_cache_until_a_source_changes(root):
@@ -54,6 +55,14 @@ def test_the_second_start_reads_the_cache_until_a_source_changes(root):
     assert cache.stat().st_ino == written
     (root / "rafka/parts/leaf.py").write_text("ANSWER = 22")
     assert [started(root), started(root)] == [(22, False), (22, True)]
+
+
+def test_the_package_gains_only_files_that_pip_uninstalls(root):
+    started(root)
+    sources = set(root.glob("rafka/**/*.py"))
+    removed = sources | {Path(cache_from_source(one)) for one in sources}
+    assert caches(root)
+    assert {one for one in root.glob("rafka/**/*") if one.is_file()} <= removed
 
 
 def test_a_copied_installation_imports_its_own_files(root):
@@ -71,5 +80,5 @@ def test_a_torn_cache_is_replaced(root, kept):
 
 def test_a_start_needs_no_cache(root):
     assert started(root, "-B") == (1, False)
-    (root / "rafka/__pycache__").touch(exist_ok=False)  # nothing can be written below a file
+    (root / "__pycache__").touch(exist_ok=False)  # nothing can be written below a file
     assert started(root) == (1, False)
