@@ -1,14 +1,16 @@
 """The fast path of APPEND beside the general one, which reads the same commands if their name is in lower case."""
 
+from itertools import product
+
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from rafka.client.security.acls import creation
 from rafka.core.record.builder import Record, build_batch
-from rafka.core.record.hashing import record_hash
+from rafka.core.record.hashing import record_hash, row_hashes
 from rafka.net.native.append_scanner import AppendScanner
-from rafka.net.native.scanned_records import batch_of
+from rafka.net.native.scanned_records import ScannedRecord, batch_of
 from rafka.sim.tenants.listeners import tenant_change
 from tests.core.node.quota.quota_requests import altering
 from tests.core.node.security.acl_cases import acl
@@ -94,6 +96,17 @@ def test_a_scanned_append_has_the_same_batch_and_hashes(connection, some, order,
     assert [one.hash_digits(5, 6).decode() for one in append.records] == [
         record_hash(5, 6, one.key, one.value, one.headers).hex() for one in some
     ]
+
+
+def test_all_three_layouts_of_a_record_give_one_hash():
+    strings = None, b"", b"abc"
+    for key, value, pairs in product(strings, strings, [(), (("é", None), ("", b""), ("h", b"x"))]):
+        scanned = ScannedRecord()
+        scanned.key, scanned.value = key, value
+        scanned.headers = [(name.encode(), one) for name, one in pairs] or None
+        expected = record_hash(5, 6, key, value, pairs)
+        assert row_hashes([(key, value, pairs, 6, 5)]) == [expected]
+        assert scanned.hash_digits(5, 6).decode() == expected.hex()
 
 
 @pytest.mark.parametrize("size", [0, 55, 56, 64, 5000])
