@@ -46,7 +46,9 @@ def image(tmp_path_factory):
             else:
                 shutil.copy(ROOT / name, directory)
     for script in instructions(BUILD_STAGE, "RUN"):
-        run("sh", "-c", script.replace(" /", f" {root}/").replace("python ", f"{sys.executable} "), cwd=root)
+        local = f" {script}".replace(" /", f" {root}/").replace(" python ", f" {sys.executable} ")
+        run("sh", "-c", local, cwd=root)
+    assert list(root.glob("opt/rafka/lib/*/site-packages/__pycache__/rafka.io.broker-*"))
     return root
 
 
