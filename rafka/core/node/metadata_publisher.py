@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
 
 LOGS_A_TURN = 100
+DELETIONS_A_TURN = 25
+"""Each renames a directory, while a new log needs no system call before its first write."""
 
 
 @mutable(repr=False)
@@ -102,7 +104,7 @@ class MetadataPublisher:
         self._has_ended = True
         if self._unopened or self.partitions.doomed:
             self.out.alarms.clear(self._continue)
-            self._step(len(self._unopened) + len(self.partitions.doomed), now)
+            self._step(len(self._unopened), len(self.partitions.doomed), now)
 
     def _takes_turns(self) -> bool:
         changes = self.image.changes
@@ -110,7 +112,7 @@ class MetadataPublisher:
         return not self._has_ended and len(self._unopened) + len(changes.created) + deleted > LOGS_A_TURN
 
     def _continue(self, now: Now) -> None:
-        self._step(LOGS_A_TURN, now)
+        self._step(LOGS_A_TURN, DELETIONS_A_TURN, now)
 
     def _open_for(self, request: ProduceRequest, now: Now) -> None:
         for named in request.topic_data:
@@ -118,14 +120,14 @@ class MetadataPublisher:
             if topic is None:
                 continue
             if any(self.partitions.find(topic.name, one.index) is None for one in named.partition_data):
-                self._step(len(self._unopened), now)
+                self._step(len(self._unopened), 0, now)
                 return
 
-    def _step(self, count: int, now: Now) -> None:
-        """Delete some logs, and open as many."""
-        for directory in list(islice(self.partitions.doomed, count)):
+    def _step(self, opened: int, deleted: int, now: Now) -> None:
+        """Delete some logs, and open some."""
+        for directory in list(islice(self.partitions.doomed, deleted)):
             self.partitions.destroy(directory)
-        self.events.leadership_changed(self.replicas.follow(self._open(count, now), now), now)
+        self.events.leadership_changed(self.replicas.follow(self._open(opened, now), now), now)
         self._end_step()
 
     def _end_step(self) -> None:

@@ -33,6 +33,8 @@ TLS_GATHER_BYTES = 126 * 1024
 """With the records' overhead, this still fits two of the kernel's 64 KiB packets."""
 TURN_BYTES = (1 << 20) + (64 << 10)
 """Bytes that one connection may send, or receive into a Fill, in one turn: a default fetch with its headers."""
+PIECE_BYTES_MIN = TURN_BYTES // GATHER_MAX + 1
+"""A shorter piece counts as this much of a turn's bytes, since reading a slice costs a system call."""
 
 HAS_SENDFILE = hasattr(os, "sendfile") and sys.platform == "linux"
 HAS_SENDMSG = hasattr(socket.socket, "sendmsg")
@@ -253,7 +255,7 @@ class SocketConnection:
     def _send_gathered(self, share: int, files: OpenFiles) -> int:
         """Send up to `share` bytes of buffers and short slices from the front of the queue, in one call.
 
-        Returns the number of bytes; raises BlockingIOError after a partial send.
+        Returns the part of the share that it used; raises BlockingIOError after a partial send.
         """
         outgoing = self.outgoing
         buffers: list[Buffer] = []
@@ -282,7 +284,7 @@ class SocketConnection:
                 outgoing.extendleft(reversed(after(buffers, sent)))
         if sent < size:
             raise BlockingIOError
-        return sent
+        return max(sent, len(buffers) * PIECE_BYTES_MIN)
 
     def _read_slice(self, piece: Slice, limit: int, files: OpenFiles) -> bytes:
         count = min(piece.length, limit)

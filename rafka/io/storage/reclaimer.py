@@ -14,6 +14,8 @@ from threading import Thread
 from rafka.io.limits import is_kept_for_imports
 
 _HOLD: int = getattr(os, "O_PATH", os.O_RDONLY) | getattr(os, "O_NOFOLLOW", 0)
+FILES_AT_ONCE = 16
+"""The thread ends after these, so a busy loop does not find hundreds of results in one turn."""
 Call = Callable[[], None]
 
 
@@ -47,7 +49,7 @@ class Reclaimer:
     def _start(self) -> None:
         if self._closing or not self._waiting:
             return
-        files, self._waiting = self._waiting, []
+        files, self._waiting = self._waiting[:FILES_AT_ONCE], self._waiting[FILES_AT_ONCE:]
         self._closing = len(files)
         try:
             Thread(target=self._close, args=(files,), name="rafka-reclaim").start()

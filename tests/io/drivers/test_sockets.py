@@ -1,6 +1,10 @@
-"""The receive buffer that connections share."""
+"""The receive buffer that connections share, and a connection's share of a turn."""
 
-from rafka.io.drivers.sockets import SLAB_SIZE, Slab
+import socket
+
+from rafka.core.types import FileSlice
+from rafka.io.drivers.sockets import GATHER_MAX, MORE, SENT, SLAB_SIZE, Slab, SocketConnection
+from rafka.io.storage.files import OpenFiles
 
 PART = SLAB_SIZE // 2
 
@@ -24,3 +28,15 @@ def test_memory_is_reused_only_after_its_last_view():
             kept[number] = data[1:][:3]
     assert {number: bytes(view) for number, view in kept.items()} == {5: b"\5\5\5", 20: b"\x14\x14\x14"}
     assert len(memories) == 2 + len(kept)
+
+
+def test_many_short_slices_leave_over_several_turns(tmp_path):
+    content = bytes(range(256)) * (2 * GATHER_MAX // 256) + b"!"
+    (tmp_path / "a").write_bytes(content)
+    files, (near, far) = OpenFiles(str(tmp_path)), socket.socketpair()
+    with near, far:
+        conn = SocketConnection(1, near)
+        conn.push([FileSlice("a", at, 1) for at in range(len(content))], files)
+        assert [conn.flush(files) for _ in range(3)] == [MORE, MORE, SENT]
+        assert far.recv(len(content), socket.MSG_WAITALL) == content
+    files.close()

@@ -6,8 +6,11 @@ from contextlib import suppress
 import pytest
 
 import rafka.testing
+from rafka.core.effects import SyncDir
+from rafka.core.types import File
 from rafka.io.drivers.ring import Ring
-from rafka.io.drivers.uring import UringDriver
+from rafka.io.drivers.uring import COMPLETIONS_A_TURN, UringDriver
+from tests.io.support import play
 
 
 def test_a_connection_is_closed_even_if_data_arrives_just_then(monkeypatch):
@@ -32,3 +35,16 @@ def test_a_connection_is_closed_even_if_data_arrives_just_then(monkeypatch):
         with suppress(ConnectionResetError):
             assert client.recv(1) == b""
     assert late == [4]
+
+
+def test_syncs_that_end_together_are_answered_over_several_turns(tmp_path):
+    def script(s):
+        tokens = [s.token() for _ in range(4 * COMPLETIONS_A_TURN)]
+        s.do(*(SyncDir(File(""), token) for token in tokens))
+        left = len(tokens)
+        while left:
+            yield
+            before, left = left, sum(not s.answers(token) for token in tokens)
+            assert before - left <= COMPLETIONS_A_TURN
+
+    play("ring", script, tmp_path, 0)

@@ -23,6 +23,7 @@ STEPS = {
 def steps(monkeypatch):
     """Lower the limits, and count the steps that they cause."""
     monkeypatch.setattr(metadata_publisher, "LOGS_A_TURN", 1)
+    monkeypatch.setattr(metadata_publisher, "DELETIONS_A_TURN", 1)
     monkeypatch.setattr(controller, "RECORDS_AT_ONCE", 1)
     monkeypatch.setattr(division, "PART_PARTITIONS", 1)
     monkeypatch.setattr(fetch, "PARTITIONS_A_TURN", 1)
