@@ -48,6 +48,9 @@ class Producers:
         self._awaited: dict[int, tuple[int, int, int]] = {}
         """For unknown producers: the epoch, the earliest missing sequence, and its wall-clock time in ms."""
 
+    def __len__(self) -> int:
+        return len(self._states)
+
     def check(self, header: Header) -> ErrorCode | Duplicate | None:
         """Return None if a batch may be appended, or else the reason. The state does not change."""
         state = self._states.get(header.producer_id)

@@ -17,18 +17,22 @@ from rafka.core.machine import Alarm, Outbox, bind
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.script_pool import ScriptPool
 from rafka.core.record.compression import Codecs
+from rafka.core.replication.partition import Partition
 from rafka.core.script import StartedScript, run
 from rafka.core.shape import field, mutable
+from rafka.core.sweep import Sweep
 from rafka.core.types import MonoNs, Now
 
 if TYPE_CHECKING:
-    from rafka.core.log.compaction.cleaner import Cleaned, Uncleanable
+    from rafka.core.log.compaction.cleaner import Cleaned, LogToClean, Uncleanable
 
 FIRST_MS = 30_000
 """The delay of the first retention check, as in Kafka, unless the interval is shorter."""
 LOGS_AT_ONCE = 8
 """The number of logs that retention works on at once; each costs two syncs."""
 MS = 1_000_000
+LOG_NS, SEGMENT_NS, PRODUCER_NS = 4_000, 700, 150
+"""The estimated CPU time of looking at a log, and at each of its segments and producers."""
 
 
 @mutable(repr=False)
@@ -47,17 +51,24 @@ class LogManager:
     cleanings: int = 0
     """The number of successful compactions since the start."""
     _pool: ScriptPool = field(init=False)
+    _retention: Sweep[Partition] = field(init=False)
+    _survey: Sweep[Partition] = field(init=False)
+    _dirtiest: "LogToClean | None" = None
+    """The best candidate of the running survey."""
     _cleaning: "tuple[Log, StartedScript[Cleaned | Uncleanable | None]] | None" = None
     _has_begun: bool = False
     _has_ended: bool = False
 
     def __attrs_post_init__(self) -> None:
         self._pool = ScriptPool(self.out, LOGS_AT_ONCE)
+        self._retention = Sweep(self.out.alarms, self._retain, self._schedule_retention)
+        self._survey = Sweep(self.out.alarms, self._consider, self._clean_dirtiest)
 
     @property
     def is_idle(self) -> bool:
         """Whether no retention or compaction is in progress."""
-        return self._pool.is_idle and self._cleaning is None
+        is_sweeping = not (self._retention.is_idle and self._survey.is_idle)
+        return not is_sweeping and self._pool.is_idle and self._cleaning is None
 
     def begin(self, now: Now) -> None:
         """Schedule the first checks, once the node serves."""
@@ -71,6 +82,8 @@ class LogManager:
         self._has_ended = True
         self.out.alarms.clear(self.check_retention)
         self.out.alarms.clear(self.start_cleaning)
+        self._retention.cancel()
+        self._survey.cancel()
         if self._cleaning is not None:
             log, cleaning = self._cleaning
             if not cleaning.finished and not log.is_swapping:  # a finished one is about to be delivered
@@ -81,34 +94,51 @@ class LogManager:
 
     def check_retention(self, now: Now) -> None:
         """Expire idle producers, and delete the segments that are past retention."""
+        self._retention.begin(self.partitions, now)
+
+    def _retain(self, partition: Partition, now: Now) -> int:
+        log = partition.log
+        cost_ns = LOG_NS + SEGMENT_NS * len(log.segments) + PRODUCER_NS * len(log.producers)
+        if self.partitions.of_log(log) is None:
+            return cost_ns
+        log.expire_producers(now.wall - self.producer_id_expiration_ms)
+        watermark = min(partition.last_stable_offset, log.removable_offset)
+        if log.is_all_deleted or expired(log.segments, watermark, log.log_end_offset, log.config, now.wall):
+            self._pool.add(log.retain(watermark, now))
+        return cost_ns
+
+    def _schedule_retention(self, now: Now) -> None:
         self._later(self.check_retention, self.retention_check_interval_ms, now)
-        for partition in self.partitions:
-            log = partition.log
-            log.expire_producers(now.wall - self.producer_id_expiration_ms)
-            watermark = min(partition.last_stable_offset, log.removable_offset)
-            if log.is_all_deleted or expired(
-                log.segments, watermark, log.log_end_offset, log.config, now.wall
-            ):
-                self._pool.add(log.retain(watermark, now))
 
     # ---- compaction --------------------------------------------------------------------------------
 
     def start_cleaning(self, now: Now) -> None:
         """Compact the dirtiest log, unless a compaction is running."""
-        if self._cleaning is not None or self._has_ended:
-            return
-        from rafka.core.log.compaction.cleaner import clean, dirtiest, survey
+        if self._cleaning is None and not self._has_ended:
+            self._survey.begin([one for one in self.partitions if one.log.config.cleanup_compact], now)
 
-        surveys = (
-            survey(
-                partition.log, min(partition.last_stable_offset, partition.log.compactable_offset), now.wall
-            )
-            for partition in self.partitions
-            if partition.log.config.cleanup_compact
-            and not (partition.log.is_offline or partition.log.replays)
-            and partition.log not in self.uncleanable
-        )
-        found = dirtiest(surveys)
+    def _consider(self, partition: Partition, now: Now) -> int:
+        self._dirtiest = self._dirtier(partition.log, self._dirtiest, now)
+        return LOG_NS + SEGMENT_NS * len(partition.log.segments)
+
+    def _dirtier(self, log: Log, best: "LogToClean | None", now: Now) -> "LogToClean | None":
+        """Return the cleanable range of a log if it is due and dirtier than `best`, or else `best`."""
+        from rafka.core.log.compaction.cleaner import dirtiest, survey
+
+        partition = self.partitions.of_log(log)
+        if partition is None or not log.config.cleanup_compact:
+            return best
+        if log.is_offline or log.replays or log in self.uncleanable:
+            return best
+        found = survey(log, min(partition.last_stable_offset, log.compactable_offset), now.wall)
+        return dirtiest([found] if best is None else [best, found])
+
+    def _clean_dirtiest(self, now: Now) -> None:
+        """Survey the chosen log again, because it may have changed since its turn, and compact it."""
+        from rafka.core.log.compaction.cleaner import clean
+
+        best, self._dirtiest = self._dirtiest, None
+        found = None if best is None else self._dirtier(best.log, None, now)
         if found is None:
             self._later(self.start_cleaning, self.cleaner_backoff_ms, now)
         else:

@@ -35,6 +35,7 @@ from rafka.core.receipts.incidents import IncidentKind, TreeIncident
 from rafka.core.replication.partition import Partition
 from rafka.core.script import run
 from rafka.core.shape import value
+from rafka.core.sweep import Sweep
 from rafka.core.tenant.names import visible_name
 from rafka.core.types import MonoNs, Now, TopicIdPartition
 
@@ -43,6 +44,8 @@ BUSY_NS: Final = SECOND // 10
 """The interval of the rounds over all trees, while logs grow."""
 WAITING_NS: Final = SECOND // 100
 """The interval at which waiting requests are looked at, for the events that call nobody."""
+TREE_NS: Final = 9_000
+"""The estimated CPU time of looking at one tree."""
 MAY_BE_BROKEN: Final = "receipts may be broken by an unclean election"
 INCIDENTS_MAX: Final = 1000
 """The incidents in one answer."""
@@ -86,6 +89,10 @@ class ReceiptService:
         self._elected: dict[Partition, TreeIncident] = {}
         """The unclean elections that their trees have yet to hear of."""
         self._rest_at = 0
+        self._sweep: Sweep[Partition] = Sweep(node.out.alarms, self._visit, self._end_round)
+        self._is_resting = False
+        self._is_busy = False
+        """Whether the current round has met a tree that is behind its log."""
 
     def configured(self, topics: list[str], now: Now) -> None:
         """Follow a change of the metadata. topics: those with new settings."""
@@ -93,6 +100,7 @@ class ReceiptService:
         self._topics |= dict.fromkeys(name for name in topics if has_receipts(self._node.image, name))
         if any(name in self._topics for name in topics):
             self._round(now)
+            self._sweep.finish(now)  # no tree may go on from a start that the image no longer has
 
     def _report_unclean_elections(self) -> None:
         """Say that this broker leads without all committed records. It cannot know which of them had receipts."""
@@ -249,29 +257,33 @@ class ReceiptService:
         if node.shutdown.has_begun or node.image.node_id not in node.image.brokers:
             return
         new = (one for name in self._topics for one in (node.partitions.by_name(name) or {}).values())
-        is_busy, is_resting = False, now.mono >= self._rest_at
-        self._rest_at = now.mono + IDLE_NS if is_resting else self._rest_at
-        for partition in dict.fromkeys((*self.trees, *new)):
-            if node.partitions.of_log(partition.log) is None:
-                self.trees.pop(partition, None)
-            elif (tree := self._tree_of(partition)) is not None:
-                keeper = tree.keeper
-                is_busy = (
-                    is_busy
-                    or keeper.tree is None
-                    or keeper.tree.end < keeper.limit
-                    or keeper.log.lacks_leaves
-                )
-                if is_resting:
-                    tree.prover.rest()
-                    keeper.rest()
-                self._work(tree, now, may_grow=True)
-                if keeper.is_cleared and not partition.log.config.receipts:
-                    del self.trees[partition]
+        self._is_busy, self._is_resting = False, now.mono >= self._rest_at
+        self._rest_at = now.mono + IDLE_NS if self._is_resting else self._rest_at
+        self._sweep.begin(dict.fromkeys((*self.trees, *new)), now)
+
+    def _visit(self, partition: Partition, now: Now) -> int:
+        if self._node.partitions.of_log(partition.log) is None:
+            self.trees.pop(partition, None)
+        elif not self._node.shutdown.has_begun and (tree := self._tree_of(partition)) is not None:
+            keeper = tree.keeper
+            if keeper.tree is None or keeper.tree.end < keeper.limit or keeper.log.lacks_leaves:
+                self._is_busy = True
+            if self._is_resting:
+                tree.prover.rest()
+                keeper.rest()
+            self._work(tree, now, may_grow=True)
+            if keeper.is_cleared and not partition.log.config.receipts:
+                del self.trees[partition]
+        return TREE_NS
+
+    def _end_round(self, now: Now) -> None:
+        if self._node.shutdown.has_begun:
+            return
         if self._topics:
             self._publisher.work((one.keeper for one in self.trees.values()), now)
         if self._topics or self.trees:
-            node.out.alarms.set(self._round, MonoNs(now.mono + (BUSY_NS if is_busy else IDLE_NS)))
+            pause_ns = BUSY_NS if self._is_busy else IDLE_NS
+            self._node.out.alarms.set(self._round, MonoNs(now.mono + pause_ns))
 
     def _changed(self, partition: Partition, now: Now) -> None:
         """Go on after a step of a tree. It grows further only for a request: otherwise larger steps are cheaper."""

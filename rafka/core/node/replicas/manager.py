@@ -31,11 +31,14 @@ from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.replication.throttle import Throttle
 from rafka.core.script import Script, StartedScript, run
 from rafka.core.shape import field, mutable, value
+from rafka.core.sweep import Sweep
 from rafka.core.types import MonoNs, Now, Uuid
 
 RENEW_NS = 10_000_000_000
 """The interval between attempts to reopen a failed log."""
 MS = 1_000_000
+ISR_CHECK_NS = 2_000
+"""The estimated CPU time of looking for the lagging followers of one partition."""
 
 
 @value
@@ -80,6 +83,7 @@ class ReplicaManager:
     """Replicas whose old log may still write to its files, with that log unless its files are being deleted."""
     _leads: list[dict[str, object]] = field(factory=list)
     """The partitions that this node began to lead in this turn, for the log output."""
+    _isr_check: Sweep[Partition] = field(init=False)
     _is_looking: bool = False
     _is_registered: bool = False
     """Whether the image has the registration of this incarnation."""
@@ -87,6 +91,7 @@ class ReplicaManager:
     def __attrs_post_init__(self) -> None:
         self.alter_partition = AlterPartitionManager(self.out, self.brokers)
         self.throttle = Throttle(self.brokers.node_id)
+        self._isr_check = Sweep(self.out.alarms, self._check_isr, self._isrs_checked)
 
     def join(self, controllers: ControllerLocator, listener: str | None) -> None:
         """Work in a cluster. listener: the name of the inter-broker listener."""
@@ -411,11 +416,16 @@ class ReplicaManager:
 
     def _check_lag(self, now: Now) -> None:
         """Let the leaders look for lagging followers."""
+        self._isr_check.begin(self._led, now)
+
+    def _check_isr(self, partition: Partition, now: Now) -> int:
+        leading = partition.leading
+        if partition in self._led and leading is not None and leading.tick(now):
+            self.out.moved.append(partition.log)
+        return ISR_CHECK_NS
+
+    def _isrs_checked(self, now: Now) -> None:
         self._is_looking = False
-        for partition in self._led:
-            leading = partition.leading
-            if leading is not None and leading.tick(now):
-                self.out.moved.append(partition.log)
         self._schedule_isr_check(now)
 
     def _opened(self, partition: Partition, _result: None, now: Now) -> None:
