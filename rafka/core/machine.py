@@ -135,14 +135,18 @@ class Alarms(Generic[K]):
         """Forget the alarm `key`, if it is set."""
         self._due.pop(key, None)
 
-    def pop_due(self, now: MonoNs) -> list[K]:
-        """Take out every alarm whose time has come, earliest first."""
+    def pop_due(self, now: MonoNs, room: int = 1 << 30) -> list[K]:
+        """Take out the alarms whose time has come, earliest first.
+
+        room: the most to take. Those for time 0 are not counted: they always come first, and would starve the others.
+        """
         due: list[K] = []
-        while self._heap and self._heap[0][0] <= now:
+        while room and self._heap and self._heap[0][0] <= now:
             at, _, key = heappop(self._heap)
             if self._due.get(key) == at:
                 del self._due[key]
                 due.append(key)
+                room -= at > 0
         self.not_before = self._heap[0][0] if self._heap else NEVER
         return due
 

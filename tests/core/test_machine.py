@@ -156,3 +156,12 @@ def test_a_method_with_one_argument_is_one_alarm() -> None:
     for alarm in alarms.pop_due(MonoNs(9)):
         alarm("now")
     assert list(fired.items()) == [(2, "now"), (1, "now")]
+
+
+def test_alarms_for_time_zero_take_no_room_from_the_others():
+    alarms = Alarms()
+    for key, at in {"a": 0, "b": 0, "c": 1, "d": 2}.items():
+        alarms.set(key, MonoNs(at))
+    assert alarms.pop_due(MonoNs(5), 1) == ["a", "b", "c"]
+    assert alarms.not_before == 2
+    assert alarms.pop_due(MonoNs(5), 1) == ["d"]

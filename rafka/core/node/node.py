@@ -77,6 +77,8 @@ if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
 
 _DISK_EVENTS = frozenset(get_args(DiskEvent))
+ALARMS_A_TURN = 100
+"""Further alarms that are due ring in the next turn: a thousand logs may delete their files at the same time."""
 
 
 @value
@@ -270,7 +272,7 @@ class Node:
             self._settle(now)
         self.purgatory.tick(now)
         if now.mono >= out.alarms.not_before:
-            for alarm in out.alarms.pop_due(now.mono):
+            for alarm in out.alarms.pop_due(now.mono, ALARMS_A_TURN):
                 alarm(now)
         if self.member is not None:
             self._tick_membership(self.member, now)
