@@ -12,6 +12,7 @@ from random import Random
 from fuzz.memory import bounded
 from rafka.core.effects import Close, Effect, Listen, Note, Send
 from rafka.core.events import Connected, Disconnected, Event, Listening, Received
+from rafka.core.record.stream import CpuSteps
 from rafka.core.types import ConnId, MonoNs, Now, WallMs
 from rafka.io.metrics_server import IDLE_NS, LISTEN_TOKEN, REQUEST_NS, MetricsServer
 from rafka.net.http import HttpRequest, HttpResponse
@@ -48,9 +49,10 @@ class Silence:
 class Answers:
     """Pages that always succeed."""
 
-    def answer(self, request: HttpRequest, now: Now, process: object) -> HttpResponse:
+    def answer(self, request: HttpRequest, now: Now, process: object) -> CpuSteps[HttpResponse]:
         del now, process
         assert request.method in ("GET", "HEAD")
+        yield 0
         return HttpResponse(200, b"yes")
 
 

@@ -2,7 +2,8 @@
 
 It is the outermost machine, outside the flight recorder. Its own events never reach the broker and all others pass
 through, so scraping changes neither behaviour nor recordings. It also reads the clock at the end of a turn, which
-gives the duration of the requests answered in that turn.
+gives the duration of the requests answered in that turn. Pages are rendered one at a time, a large one over
+several turns.
 
 Limits:
 - Connections beyond `CONNECTIONS_MAX` are closed at once.
@@ -18,7 +19,9 @@ from rafka.core.config.security.listeners import METRICS_LISTENER
 from rafka.core.effects import Close, Effect, Listen, Note, Send
 from rafka.core.events import Connected, Disconnected, Event, Failed, Listening, Received
 from rafka.core.machine import Machine
+from rafka.core.record.stream import CpuSteps
 from rafka.core.shape import mutable
+from rafka.core.sweep import SWEEP_NS
 from rafka.core.types import ConnId, MonoNs, Now, Token
 from rafka.io.process import process
 from rafka.net.http import HttpRequest, HttpResponse, HttpSession
@@ -67,6 +70,8 @@ class MetricsServer:
         self._port = -1
         """The listener's port; -1 until it is bound."""
         self._clients: dict[ConnId, _HttpClient] = {}
+        self._renderings: dict[ConnId, CpuSteps[HttpResponse]] = {}
+        """The unanswered requests, oldest first."""
         self._effects: list[Effect] = [Listen(*address, LISTEN_TOKEN, METRICS_LISTENER)]
 
     def handle(self, event: Event, now: Now) -> None:
@@ -80,8 +85,10 @@ class MetricsServer:
         self._handle(event, now)
 
     def tick(self, now: Now) -> None:
-        """Tick the machine, and close connections that have timed out."""
+        """Tick the machine, render pages, and close connections that have timed out."""
         self._machine.tick(now)
+        if self._renderings:
+            self._render(now)
         for conn, client in self._clients.items():
             if client.due <= now.mono:
                 self._close(conn, client, "no request in time")
@@ -99,7 +106,7 @@ class MetricsServer:
     def deadline(self) -> MonoNs | None:
         """Return the earliest deadline of the machine and the connections."""
         due = self._machine.deadline()
-        if self._effects:
+        if self._effects or self._renderings:
             return MonoNs(0)
         for client in self._clients.values():
             if not client.is_closing and (due is None or client.due < due):
@@ -120,6 +127,7 @@ class MetricsServer:
             )
             return True
         if isinstance(event, Disconnected):
+            self._renderings.pop(event.conn, None)
             return self._clients.pop(event.conn, None) is not None
         if isinstance(event, Listening) and event.token == LISTEN_TOKEN:
             self._port = event.port
@@ -135,23 +143,40 @@ class MetricsServer:
         if client.is_closing:
             return
         session = client.session
+        if event.conn in self._renderings:
+            session.receive(event.data[:1])  # the response will end the connection; the rest is not kept
+            return
         if session.is_idle:
             client.since = now.mono
         session.receive(event.data)
         request = session.next_request()
         if request is not None:
-            session.answer(self._answer(request, now))
-            client.since = now.mono
-        answer = session.drain()
-        if answer:
-            self._effects.append(Send(event.conn, [answer]))
-        if session.has_ended:
-            self._close(event.conn, client, "the end of HTTP")
+            self._renderings[event.conn] = self._answer(request, now)
+        self._send(event.conn, client)
 
-    def _answer(self, request: HttpRequest, now: Now) -> HttpResponse:
+    def _render(self, now: Now) -> None:
+        spent_ns = 0
+        while self._renderings and spent_ns < SWEEP_NS:
+            conn = next(iter(self._renderings))
+            try:
+                spent_ns += next(self._renderings[conn])
+            except StopIteration as stop:
+                del self._renderings[conn]
+                client = self._clients[conn]
+                client.session.answer(stop.value)
+                client.since = now.mono
+                self._send(conn, client)
+
+    def _send(self, conn: ConnId, client: _HttpClient) -> None:
+        if answer := client.session.drain():
+            self._effects.append(Send(conn, [answer]))
+        if client.session.has_ended:
+            self._close(conn, client, "the end of HTTP")
+
+    def _answer(self, request: HttpRequest, now: Now) -> CpuSteps[HttpResponse]:
         """Render a page. Rendering changes no broker state, so a bug in it fails only the request."""
         try:
-            return self._pages.answer(request, now, process())
+            return (yield from self._pages.answer(request, now, process()))
         except Exception as error:  # noqa: BLE001 – the error is logged
             self._note("error", "page not made", path=request.path, reason=repr(error))
             return HttpResponse(500, b"this page failed to render; see the broker's log output\n")
@@ -159,6 +184,7 @@ class MetricsServer:
     def _close(self, conn: ConnId, client: _HttpClient, reason: str) -> None:
         if not client.is_closing:
             client.is_closing = True
+            self._renderings.pop(conn, None)
             self._effects.append(Close(conn, reason))
 
     def _note(self, level: str, name: str, **fields: object) -> None:

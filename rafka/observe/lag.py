@@ -4,12 +4,16 @@ Records are counted at the scrape where this broker has an in-sync replica. All 
 """
 
 from rafka.core.node.lag.messages import OffsetLag, ReadOffset
-from rafka.core.node.lag.monitor import committed_offsets
+from rafka.core.node.lag.monitor import committed_offsets, partition_at
 from rafka.core.node.node import Node
+from rafka.core.record.stream import CpuSteps
 from rafka.core.shape import field, mutable
 from rafka.observe import catalogue as of
-from rafka.observe.page import Page
+from rafka.observe.page import SAMPLE_NS, Page
 from rafka.observe.topic_labels import OTHER
+
+OFFSET_NS = 2_500
+"""The estimated CPU time of adding up one committed offset."""
 
 
 @mutable(eq=True)
@@ -21,11 +25,14 @@ class _TopicLag:
     unknown: int = 0
 
 
-def put_lag(page: Page, node: Node, pairs_max: int) -> None:
+def put_lag(page: Page, node: Node, pairs_max: int) -> CpuSteps[None]:
     """Add the lag metrics. Pairs of group and topic beyond `pairs_max` share one series."""
     measured = {} if node.lag is None else node.lag.lags
     pairs: dict[tuple[str, str], _TopicLag] = {}
-    for group, offset, _ in committed_offsets(node.coordinators):
+    for group, offset in committed_offsets(node.coordinators):
+        yield OFFSET_NS
+        if (image := partition_at(node.image, offset)) is None:
+            continue
         topic, index, _ = offset
         pair = (group, topic) if (group, topic) in pairs or len(pairs) < pairs_max else (OTHER, OTHER)
         if pair not in pairs:
@@ -35,9 +42,12 @@ def put_lag(page: Page, node: Node, pairs_max: int) -> None:
             pairs[pair].unknown += 1
         else:
             pairs[pair].measured.append(lag)
-        if (records := _records(node, offset, lag)) is not None:
+        if (records := _records(node, offset, image.isr, lag)) is not None:
             pairs[pair].records.append(records)
-    rows = {pair: _samples(one) for pair, one in pairs.items()}
+    rows = {}
+    for pair, one in pairs.items():
+        rows[pair] = _samples(one)
+        yield SAMPLE_NS * (1 + len(one.measured))
     for column, metric in enumerate(
         (of.LAG, of.LAG_SECONDS, of.RETENTION_LEFT, of.LAG_DELETED, of.LAG_UNKNOWN)
     ):
@@ -45,6 +55,7 @@ def put_lag(page: Page, node: Node, pairs_max: int) -> None:
         for pair, row in rows.items():
             if (number := row[column]) is not None:
                 page.sample(number, *pair)
+                yield SAMPLE_NS
 
 
 def _samples(lag: _TopicLag) -> tuple[float | None, ...]:
@@ -57,10 +68,9 @@ def _samples(lag: _TopicLag) -> tuple[float | None, ...]:
     )
 
 
-def _records(node: Node, at: ReadOffset, measured: OffsetLag | None) -> int | None:
+def _records(node: Node, at: ReadOffset, isr: tuple[int, ...], measured: OffsetLag | None) -> int | None:
     topic, index, offset = at
     partition = node.partitions.find(topic, index)
-    is_in_sync = node.image.node_id in node.image.topics[topic].partitions[index].isr
-    if partition is not None and (is_in_sync or measured is None):
+    if partition is not None and (node.image.node_id in isr or measured is None):
         return max(0, partition.high_watermark - max(offset, partition.log.log_start_offset))
     return None if measured is None else measured.records

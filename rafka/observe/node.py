@@ -1,7 +1,8 @@
 """A node's metrics of requests, topics, codecs and groups, read from its machines without changing them.
 
 A scrape runs inside the broker's event loop and formats one line per sample. `topics_max` bounds the samples of
-topics and groups. Each partition costs one addition.
+topics and groups. What grows with the node is a `CpuSteps` generator, which copies a table before it walks over it:
+the node changes between two steps.
 """
 
 from collections import Counter
@@ -17,10 +18,11 @@ from rafka.core.metadata.topics.names import TRANSACTION_STATE
 from rafka.core.node.node import Node
 from rafka.core.raft.roles import Follower, Leader
 from rafka.core.record.compression import CODEC_NAMES
+from rafka.core.record.stream import CpuSteps
 from rafka.core.types import Uuid
 from rafka.net.kafka.meter import Meter
 from rafka.observe import catalogue as of
-from rafka.observe.page import Page
+from rafka.observe.page import HISTOGRAM_NS, SAMPLE_NS, Page
 from rafka.observe.tally import CodecCounters
 from rafka.observe.topic_labels import OTHER, TopicLabels
 
@@ -33,6 +35,8 @@ COUNTS = tuple((index, repr(float((1 << index) - 1))) for index in range(1, 18))
 """Buckets of records in a batch: 1, up to 3, up to 7, … 131,071."""
 LAGS_PER_TOPIC = 5
 """The number of (group, topic) pairs with their own lag sample, as a multiple of `topics_max`."""
+PARTITION_NS, SEGMENT_NS, TOPIC_NS = 400, 100, 4_000
+"""The estimated CPU time of looking at a partition, of adding up a segment, and of adding up a topic."""
 
 TopicNumbers = tuple[int, int, int]
 """Partitions led here, and bytes and offsets of all replicas here, of one topic."""
@@ -59,9 +63,9 @@ def _error_name(code: int) -> str:
         return str(code)
 
 
-def put_topics(page: Page, node: Node, labels: TopicLabels) -> None:
+def put_topics(page: Page, node: Node, labels: TopicLabels) -> CpuSteps[None]:
     """Add the traffic and size of each topic."""
-    traffics, numbers, offline = _topics(node)
+    traffics, numbers, offline = yield from _topics(node)
     led = sum(partitions for partitions, _, _ in numbers.values())
     labels.update(traffics)
     page.one(of.TOPICS, len(traffics))
@@ -85,14 +89,16 @@ def put_topics(page: Page, node: Node, labels: TopicLabels) -> None:
         else:
             shown[label] = traffic
             sized[label] = numbers[topic_id]
-    _put_traffic(page, shown)
+        yield TOPIC_NS
+    yield from _put_traffic(page, shown)
     for at, metric in enumerate((of.TOPIC_PARTITIONS, of.TOPIC_BYTES, of.TOPIC_RECORDS)):
         page.begin(metric)
         for label, row in sized.items():
             page.sample(row[at], label)
+            yield SAMPLE_NS
 
 
-def _topics(node: Node) -> tuple[dict[Uuid, tuple[str, Traffic]], dict[Uuid, TopicNumbers], int]:
+def _topics(node: Node) -> CpuSteps[tuple[dict[Uuid, tuple[str, Traffic]], dict[Uuid, TopicNumbers], int]]:
     """Sum the partitions of each topic, and count the offline partitions."""
     traffics: dict[Uuid, tuple[str, Traffic]] = {}
     numbers: dict[Uuid, TopicNumbers] = {}
@@ -106,10 +112,11 @@ def _topics(node: Node) -> tuple[dict[Uuid, tuple[str, Traffic]], dict[Uuid, Top
         count += partition.following is None
         numbers[topic_id] = count, size_bytes + log.size_bytes, offsets
         offline += log.is_offline
+        yield 3 * PARTITION_NS + SEGMENT_NS * len(log.segments)
     return traffics, numbers, offline
 
 
-def _put_traffic(page: Page, shown: Mapping[str, Traffic]) -> None:
+def _put_traffic(page: Page, shown: Mapping[str, Traffic]) -> CpuSteps[None]:
     page.begin(of.PRODUCED_BYTES)
     for label, traffic in shown.items():
         page.sample(traffic.batch_bytes.total, label)
@@ -119,22 +126,26 @@ def _put_traffic(page: Page, shown: Mapping[str, Traffic]) -> None:
     page.begin(of.FETCHED_BYTES)
     for label, traffic in shown.items():
         page.sample(traffic.fetched_bytes, label)
+    yield 3 * SAMPLE_NS * len(shown)
     page.begin(of.BATCH_BYTES)
     for label, traffic in shown.items():
         page.histogram(traffic.batch_bytes.counts, traffic.batch_bytes.total, SIZES, label)
+        yield HISTOGRAM_NS
     page.begin(of.BATCH_RECORDS)
     for label, traffic in shown.items():
         page.histogram(traffic.batch_records.counts, traffic.batch_records.total, COUNTS, label)
+        yield HISTOGRAM_NS
 
 
-def put_replication(page: Page, node: Node) -> None:
+def put_replication(page: Page, node: Node) -> CpuSteps[None]:
     """Add the state of the cluster as this node's metadata shows it."""
     under_replicated = without_leader = 0
-    for topic in node.image.topics.values():
+    for topic in list(node.image.topics.values()):
         for one in topic.partitions:
             without_leader += one.leader == NO_LEADER
             if one.leader == node.image.node_id:
                 under_replicated += len(one.isr) < len(one.replicas) - len(one.adding_replicas)
+        yield PARTITION_NS * len(topic.partitions)
     page.one(of.UNDER_REPLICATED, under_replicated)
     page.one(of.WITHOUT_LEADER, without_leader)
     role = (

@@ -1,7 +1,7 @@
 """A page of metrics as text, in the format of Prometheus (0.0.4) or of OpenMetrics (1.0).
 
 Both have lines `name{label="text"} number` under a HELP and a TYPE line for each family. OpenMetrics omits a
-counter's `_total` in those two lines, and ends with `# EOF`. A page is rendered within one turn to be consistent, so
+counter's `_total` in those two lines, and ends with `# EOF`. The broker's event loop renders a page, so
 a line must cost no more than one formatted string.
 """
 
@@ -11,6 +11,9 @@ from rafka.observe.catalogue import COUNTER, HISTOGRAM, Metric
 
 PROMETHEUS = "text/plain; version=0.0.4; charset=utf-8"
 OPENMETRICS = "application/openmetrics-text; version=1.0.0; charset=utf-8"
+SAMPLE_NS = 1_000
+HISTOGRAM_NS = 12_000
+"""The estimated CPU time of adding a sample and a histogram."""
 _ESCAPES = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
 
 

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, cast
 
 from rafka.core.config.security.native import native_listeners
 from rafka.core.node.node import Node
+from rafka.core.record.stream import CpuSteps
 from rafka.core.types import Now
 from rafka.net.http import HttpRequest, HttpResponse
 from rafka.net.kafka.session import KafkaProtocol
@@ -18,6 +19,7 @@ from rafka.observe.lag import put_lag
 from rafka.observe.node import (
     LAGS_PER_TOPIC,
     NS,
+    PARTITION_NS,
     TIMES,
     put_codecs,
     put_groups,
@@ -26,7 +28,7 @@ from rafka.observe.node import (
     put_topics,
     put_transactions,
 )
-from rafka.observe.page import Page, wants_openmetrics
+from rafka.observe.page import SAMPLE_NS, Page, wants_openmetrics
 from rafka.observe.quotas import put_quotas
 from rafka.observe.readiness import unready
 from rafka.observe.receipts import put_receipts
@@ -69,11 +71,11 @@ class Pages:
         self._labels = TopicLabels(topics_max)
         self._pairs_max = LAGS_PER_TOPIC * topics_max
 
-    def answer(self, request: HttpRequest, now: Now, process: Process) -> HttpResponse:
-        """Return the requested page."""
+    def answer(self, request: HttpRequest, now: Now, process: Process) -> CpuSteps[HttpResponse]:
+        """Render the requested page. The caller finishes or drops one page before it begins the next."""
         match request.path:
             case "/metrics":
-                page = self.metrics(now, process, openmetrics=wants_openmetrics(request.accept))
+                page = yield from self.metrics(now, process, openmetrics=wants_openmetrics(request.accept))
                 return HttpResponse(200, page.text(), page.content_type)
             case "/readyz":
                 reasons = unready(self._node, now)
@@ -86,21 +88,23 @@ class Pages:
             case _:
                 return HttpResponse(404, b"no such page; there are:\n" + INDEX)
 
-    def metrics(self, now: Now, process: Process, *, openmetrics: bool) -> Page:
+    def metrics(self, now: Now, process: Process, *, openmetrics: bool) -> CpuSteps[Page]:
         """Render the current value of every metric."""
         page = Page(openmetrics=openmetrics)
         page.begin(of.BUILD)
         page.sample(1, *self._build)
         page.one(of.READY, int(not unready(self._node, now)))
+        yield PARTITION_NS * len(self._node.partitions)
         self._put_driver(page)
         self._put_tls(page, now)
         put_requests(page, self._server.protocol.meters, self._node)
         self._put_native(page)
-        put_topics(page, self._node, self._labels)
+        yield from put_topics(page, self._node, self._labels)
         put_codecs(page, self._work)
+        yield 3 * SAMPLE_NS * len(self._work)
         put_groups(page, self._node)
-        put_lag(page, self._node, self._pairs_max)
-        put_replication(page, self._node)
+        yield from put_lag(page, self._node, self._pairs_max)
+        yield from put_replication(page, self._node)
         put_transactions(page, self._node)
         put_share_groups(page, self._node)
         put_clients(page, self._node, now)

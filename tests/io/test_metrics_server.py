@@ -4,6 +4,8 @@ import attrs
 
 from rafka.core.effects import Close, Effect, Listen, Note, Send
 from rafka.core.events import Connected, Disconnected, Event, Failed, Listening, Received, Synced
+from rafka.core.record.stream import CpuSteps
+from rafka.core.sweep import SWEEP_NS
 from rafka.core.types import ConnId, File, MonoNs, Now, Token, WallMs
 from rafka.io.metrics_server import CONNECTIONS_MAX, IDLE_NS, LISTEN_TOKEN, REQUEST_NS, MetricsServer
 from rafka.net.http import HttpRequest, HttpResponse
@@ -38,8 +40,10 @@ class Broker:
 class Pages:
     def __init__(self) -> None:
         self.is_broken = False
+        self.steps_ns: list[int] = []
 
-    def answer(self, request: HttpRequest, now: Now, process: object) -> HttpResponse:
+    def answer(self, request: HttpRequest, now: Now, process: object) -> CpuSteps[HttpResponse]:
+        yield from self.steps_ns
         if self.is_broken:
             raise KeyError("what is not there")
         return HttpResponse(200, request.path.encode())
@@ -97,6 +101,34 @@ def test_http_clients_are_answered_without_involving_the_broker() -> None:
     world.turn(Disconnected(ConnId(1), "gone"))
     assert world.broker.events == []
     assert world.machine.deadline() is None
+
+
+def test_large_pages_take_turns_one_after_the_other() -> None:
+    world = listening()
+    world.pages.steps_ns = [SWEEP_NS] * 2
+    assert world.turn(*(event for n in (1, 2, 3) for event in (guest(n), data(n, GET)))) == []
+    assert world.machine.deadline() == 0
+    turns = [world.turn(Disconnected(ConnId(2), "gone")), world.turn(), world.turn(), world.turn()]
+    assert [[one.conn for one in turn if isinstance(one, Send)] for turn in turns] == [[], [1], [], [3]]
+    assert world.machine.deadline() == IDLE_NS
+
+
+def test_a_request_during_the_rendering_of_a_page_ends_the_connection_after_it() -> None:
+    world = listening()
+    world.pages.steps_ns = [SWEEP_NS]
+    assert world.turn(guest(1), data(1, GET)) == []
+    effects = world.turn(data(1, GET))
+    assert sent(effects).count(b"HTTP/1.1 200 OK") == 1
+    assert effects[-1] == Close(ConnId(1), "the end of HTTP")
+
+
+def test_a_page_is_dropped_when_its_connection_times_out() -> None:
+    world = listening()
+    world.pages.steps_ns = [SWEEP_NS] * 2
+    world.turn(guest(1), data(1, GET))
+    world.mono = REQUEST_NS
+    assert world.turn() == [Close(ConnId(1), "no request in time")]
+    assert (world.turn(), world.machine.deadline()) == ([], None)
 
 
 def test_all_else_is_the_brokers_and_its_effects_come_first() -> None:

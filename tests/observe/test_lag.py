@@ -24,6 +24,7 @@ from rafka.core.log.segment import Segment
 from rafka.core.node.lag import monitor
 from rafka.core.node.lag.messages import OFFSETS_MAX, lag_request, lags_in
 from rafka.core.record.builder import Record, build_batch
+from rafka.core.record.stream import finish
 from rafka.core.recording.frozen import freeze, thaw
 from rafka.observe.lag import put_lag
 from rafka.observe.page import Page
@@ -52,7 +53,7 @@ def commit_of(topic, *offsets):
 
 def lag_of(node):
     page = Page(openmetrics=False)
-    put_lag(page, node, 10)
+    finish(put_lag(page, node, 10))
     lines = [line for line in page.text().decode().splitlines() if not line.startswith("#")]
     return {line.partition("{")[0].removeprefix("rafka_group_"): float(line.split()[-1]) for line in lines}
 

@@ -13,6 +13,7 @@ from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest,
 from rafka.core.events import Terminated
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.record.builder import Record, build_batch
+from rafka.core.record.stream import finish
 from rafka.net.compression import Compression
 from rafka.net.http import HttpRequest
 from rafka.observe.node import put_replication
@@ -37,7 +38,7 @@ def pages_of(world, topics_max=10):
 
 
 def get(world, path, pages=None):
-    answer = (pages or pages_of(world)).answer(HttpRequest("GET", path, ""), world.now, ())
+    answer = finish((pages or pages_of(world)).answer(HttpRequest("GET", path, ""), world.now, ()))
     return answer.status, answer.body.decode()
 
 
@@ -173,7 +174,7 @@ def test_a_broker_counts_a_controller_only_while_it_hears_from_it():
 
     def has_controller():
         page = Page(openmetrics=False)
-        put_replication(page, broker.node)
+        finish(put_replication(page, broker.node))
         return b"\nrafka_known_active_controllers 1" in page.text()
 
     assert has_controller()

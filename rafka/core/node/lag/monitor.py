@@ -4,41 +4,52 @@ Each leader has one request at a time, so a slow one delays only its own partiti
 earlier one: the lag is then unknown instead of stale. Only a broker that serves metrics has a monitor.
 """
 
-from collections.abc import Iterator
 from typing import Final
 
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import bind
-from rafka.core.metadata.image import NO_LEADER, TopicImage
+from rafka.core.metadata.image import NO_LEADER, Image, PartitionImage
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, SHARE_GROUP_STATE
 from rafka.core.node import channels
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.lag.messages import OFFSETS_MAX, OffsetLag, ReadOffset, lag_request, lags_in
 from rafka.core.node.lag.reader import LagReader, OffsetLags
 from rafka.core.shape import field, mutable
+from rafka.core.sweep import Sweep
 from rafka.core.types import MonoNs, Now, Token
 
 _MS: Final = 1_000_000
+_OFFSET_NS: Final = 1_000
+"""The estimated CPU time of finding the leader to ask about one offset."""
+
+GroupOffset = tuple[str, ReadOffset]
 
 
-def committed_offsets(coordinators: Coordinators) -> Iterator[tuple[str, ReadOffset, int]]:
-    """Yield the group, the offset and the partition's leader for each commit or start offset on this broker."""
-    for group, topic, index, offset in _stored_offsets(coordinators):
-        if topic is not None and 0 <= index < len(topic.partitions) and offset >= 0:
-            yield group, (topic.name, index, offset), topic.partitions[index].leader
-
-
-def _stored_offsets(coordinators: Coordinators) -> Iterator[tuple[str, TopicImage | None, int, int]]:
-    image = coordinators.image
+def committed_offsets(coordinators: Coordinators) -> list[GroupOffset]:
+    """List the commits of the groups and the start offsets of the share groups on this broker."""
     groups, shares = coordinators.find(CONSUMER_OFFSETS), coordinators.find(SHARE_GROUP_STATE)
-    for shard in groups.shards.values() if groups else ():
-        for group, committed in shard.offsets.of.items():
-            for (name, index), value in committed.items():
-                yield group, image.topic(name), index, value.offset
-    for shard in shares.shards.values() if shares else ():
-        for (group, topic_id, index), state in shard.states.items():
-            yield group, image.topic_by_id(topic_id), index, state.start_offset
+    commits = [
+        (group, (topic, index, value.offset))
+        for shard in (groups.shards.values() if groups else ())
+        for group, committed in shard.offsets.of.items()
+        for (topic, index), value in committed.items()
+    ]
+    return commits + [
+        (group, (topic.name, index, state.start_offset))
+        for shard in (shares.shards.values() if shares else ())
+        for (group, topic_id, index), state in shard.states.items()
+        if (topic := coordinators.image.topic_by_id(topic_id)) is not None
+    ]
+
+
+def partition_at(image: Image, at: ReadOffset) -> PartitionImage | None:
+    """Return the partition of an offset; None if it does not exist, or the offset is no position."""
+    name, index, offset = at
+    topic = image.topic(name)
+    if topic is None or not 0 <= index < len(topic.partitions) or offset < 0:
+        return None
+    return topic.partitions[index]
 
 
 @mutable(repr=False)
@@ -50,9 +61,17 @@ class LagMonitor:
     interval_ms: int
     lags: dict[tuple[str, str, int], OffsetLag] = field(factory=dict)
     """The latest measurements, by group, topic and partition."""
-    _queues: dict[int, list[tuple[str, ReadOffset]]] = field(factory=dict)
+    _queues: dict[int, list[GroupOffset]] = field(factory=dict)
     """The groups and offsets that are left to measure, by leader. The last OFFSETS_MAX are being measured."""
     _asked: dict[Token, int] = field(factory=dict)
+    _listing: Sweep[GroupOffset] = field(init=False)
+    _listed: dict[int, list[GroupOffset]] = field(factory=dict)
+    """The queues of the next round, as far as they are listed."""
+    _outdated: dict[tuple[str, str, int], OffsetLag] = field(factory=dict)
+    """The measurements whose offsets the listing has not met yet."""
+
+    def __attrs_post_init__(self) -> None:
+        self._listing = Sweep(self.coordinators.out.alarms, self._list, self._ask_leaders)
 
     def schedule(self, now: Now) -> None:
         """Start the next round after the interval."""
@@ -61,18 +80,27 @@ class LagMonitor:
     def end(self) -> None:
         """Start no more measurements."""
         self.coordinators.out.alarms.clear(self._start_round)
+        self._listing.cancel()
         for queue in self._queues.values():
             queue.clear()
 
     def _start_round(self, now: Now) -> None:
+        self._outdated = dict(self.lags)
+        self._listing.begin(committed_offsets(self.coordinators), now)
+
+    def _list(self, committed: GroupOffset, _now: Now) -> int:
+        group, offset = committed
+        partition = partition_at(self.coordinators.image, offset)
+        if partition is not None and partition.leader != NO_LEADER:
+            self._listed.setdefault(partition.leader, []).append(committed)
+            self._outdated.pop((group, offset[0], offset[1]), None)
+        return _OFFSET_NS
+
+    def _ask_leaders(self, now: Now) -> None:
         self.schedule(now)
-        before, self.lags = self.lags, {}
-        queues: dict[int, list[tuple[str, ReadOffset]]] = {}
-        for group, offset, leader in committed_offsets(self.coordinators):
-            if leader != NO_LEADER:
-                queues.setdefault(leader, []).append((group, offset))
-                if (key := (group, offset[0], offset[1])) in before:
-                    self.lags[key] = before[key]
+        for key in self._outdated:
+            self.lags.pop(key, None)
+        queues, self._listed, self._outdated = self._listed, {}, {}
         for leader, queue in queues.items():
             if leader not in self._queues:
                 self._queues[leader] = queue
@@ -103,7 +131,7 @@ class LagMonitor:
         else:
             del self._queues[leader]
 
-    def _store(self, asked: list[tuple[str, ReadOffset]], lags: OffsetLags) -> None:
+    def _store(self, asked: list[GroupOffset], lags: OffsetLags) -> None:
         for group, offset in asked:
             if offset in lags:
                 self.lags[group, offset[0], offset[1]] = lags[offset]
