@@ -34,6 +34,14 @@ ShardParts = Mapping[int, object] | list[tuple[int, object]]
 """Request bodies by partition index; as pairs if a partition may get several."""
 
 
+def check_interval_ns(interval_ms: int, index: int) -> int:
+    """Return the interval of a periodic check in one shard.
+
+    It is up to a tenth shorter, by the partition's index, so that shards that began together check in different turns.
+    """
+    return interval_ms * 1_000 * (1_000 - index % 100)
+
+
 class ShardCaller(Protocol):
     """The part of a shard that waits for another broker."""
 

@@ -33,7 +33,6 @@ from rafka.core.coordinator.group.join import Join, on_join
 from rafka.core.coordinator.group.modern.types import TIMER, TYPE_BY_API, TYPE_BY_RECORD
 from rafka.core.coordinator.group.offset_fetch import distinct_groups, fetch
 from rafka.core.coordinator.group.offsets import (
-    OFFSET_BYTES_MAX,
     CommittedOffsets,
     commit,
     delete,
@@ -50,7 +49,7 @@ from rafka.core.coordinator.group.records import (
 )
 from rafka.core.coordinator.group.settings import GroupSettings, Topics
 from rafka.core.coordinator.group.sync import on_heartbeat, on_leave, on_sync
-from rafka.core.coordinator.shard import MetadataChange, ShardDecision, ShardRecord
+from rafka.core.coordinator.shard import MetadataChange, ShardDecision, ShardRecord, check_interval_ns
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
@@ -67,6 +66,8 @@ if TYPE_CHECKING:
 
 MembershipRequest = JoinGroupRequest | SyncGroupRequest | HeartbeatRequest | LeaveGroupRequest
 EXPIRY: Final = ("expiry",)
+EXPIRED_MAX: Final = 200
+"""A check stops at this many tombstones, and continues once they are committed."""
 PREFIX_MAX: Final = 8_000
 """Characters of a client id or instance id used in a member id, which must fit a string of 32,767 bytes."""
 LATE_NS: Final = 50_000_000
@@ -82,6 +83,7 @@ class GroupShard:
     settings: GroupSettings
     topics: Topics
     entropy: Entropy
+    index: int = 0
     groups: dict[str, Group] = field(factory=dict)
     offsets: CommittedOffsets = field(factory=CommittedOffsets)
     rebalancer: Rebalancer = field(init=False)
@@ -92,6 +94,8 @@ class GroupShard:
     """None until the first request or record of a modern group."""
     _replaced: dict[str, list[tuple[ShardRecord, Group]]] = field(factory=dict)
     """Classic groups that gave way to a modern one, until their tombstone is committed or lost."""
+    _last_expired: ShardRecord | None = None
+    """The last tombstone of a check that has stopped early."""
 
     def __attrs_post_init__(self) -> None:
         self.rebalancer = Rebalancer(self.settings)
@@ -330,30 +334,28 @@ class GroupShard:
 
     def _forget_expired(self, update: GroupUpdate) -> None:
         groups: list[Group | ModernGroup] = [*self.groups.values(), *(self.modern or ())]
-        room = OFFSET_BYTES_MAX
+        limit = len(update.rows) + EXPIRED_MAX
         for group in groups:
             start = len(update.rows)
             for topic, index in expired(group, self.offsets, self.settings, update.now.wall):
                 row = offset_row(group.group_id, topic, index, None)
                 if row[0] not in self._committing:
                     update.rows.append(row)
-                    room -= len(row[0])
-                if room < 0:
+                if len(update.rows) >= limit:
                     break
-            end = len(update.rows)
-            remaining = len(self.offsets.partitions_of(group.group_id)) - (end - start)
+            remaining = len(self.offsets.partitions_of(group.group_id)) - (len(update.rows) - start)
             if not isinstance(group, Group):
                 if group.is_empty and remaining == 0 and group.commits_offsets:
                     self._store().remove(group, update)
             elif group.state is GroupState.EMPTY and remaining == 0 and not group.pending:
                 update.rows.append(group_row(group.group_id, None))
-            room -= sum(len(key) for key, _ in update.rows[end:])
-            if room < 0:
-                break  # the next check goes on
+            if len(update.rows) >= limit:
+                self._last_expired = update.rows[-1]
+                break
         self._expect_expiry(update.now)
 
     def _expect_expiry(self, now: Now) -> None:
-        interval_ns = self.settings.offsets_retention_check_interval_ms * 1_000_000
+        interval_ns = check_interval_ns(self.settings.offsets_retention_check_interval_ms, self.index)
         self.rebalancer.alarms.set(EXPIRY, MonoNs(now.mono + interval_ns))
 
     def started(self, now: Now) -> None:
@@ -401,6 +403,8 @@ class GroupShard:
     ) -> None:
         """Fold one record. Malformed records and those of unknown types are skipped."""
         del offset
+        if record is self._last_expired:
+            self.rebalancer.alarms.set(EXPIRY, now.mono)
         key, value = record
         if key[:2] in TYPE_BY_RECORD:
             if (group_id := self._store().apply(record)) is not None:

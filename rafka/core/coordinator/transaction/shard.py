@@ -21,7 +21,14 @@ from rafka.core.api.init_producer_id_response import InitProducerIdResponse
 from rafka.core.api.list_transactions_request import ListTransactionsRequest
 from rafka.core.api.write_txn_markers_request import WriteTxnMarkersRequest
 from rafka.core.client_identity import ClientIdentity
-from rafka.core.coordinator.shard import MetadataChange, ShardCall, ShardDecision, ShardPartition, ShardRecord
+from rafka.core.coordinator.shard import (
+    MetadataChange,
+    ShardCall,
+    ShardDecision,
+    ShardPartition,
+    ShardRecord,
+    check_interval_ns,
+)
 from rafka.core.coordinator.transaction import admin, requests, transitions
 from rafka.core.coordinator.transaction.markers import PendingMarkers
 from rafka.core.coordinator.transaction.metadata import (
@@ -201,7 +208,7 @@ class TransactionShard:
             self.states.pop(key, None)
             return
         self.states[key] = state
-        self._schedule(_EXPIRY_CHECK, self.settings.expiry_check_ms * MS, now)
+        self._schedule_expiry(now)
         if state.status is TransactionStatus.ONGOING or state.status in PREPARED:
             self.unfinished[key] = until or now.mono + state.timeout_ms * MS
             self._schedule(_ABORT_CHECK, self.settings.abort_check_ms * MS, now)
@@ -385,7 +392,7 @@ class TransactionShard:
                 self._schedule(alarm, self.settings.abort_check_ms * MS, now)
             elif alarm == _EXPIRY_CHECK and self.states:
                 self.pick_overdue(list(self.states), now)
-                self._schedule(alarm, self.settings.expiry_check_ms * MS, now)
+                self._schedule_expiry(now)
         while self._ready and out.size < BATCH_BYTES:
             self._advance(self._ready.popleft(), out, now)
         return out.build()
@@ -411,6 +418,11 @@ class TransactionShard:
             out.add(transaction_record(key, self.states[key], self._level))
         if self._unrecorded:
             self._schedule(_COMPLETIONS, 0, now)
+
+    def _schedule_expiry(self, now: Now) -> None:
+        if _EXPIRY_CHECK not in self._alarms:
+            interval_ns = check_interval_ns(self.settings.expiry_check_ms, self.partition.index)
+            self._alarms.set(_EXPIRY_CHECK, MonoNs(now.mono + interval_ns))
 
     def _schedule(self, alarm: int, delay_ns: int, now: Now) -> None:
         if alarm not in self._alarms:

@@ -35,11 +35,11 @@ class GroupCoordinatorService:
         self._topics = ImageTopics(image)
         self._entropy = entropy
 
-    def new_shard(self, _partition: ShardPartition) -> "GroupShard":
+    def new_shard(self, partition: ShardPartition) -> "GroupShard":
         """Create a shard without groups."""
         from rafka.core.coordinator.group.shard import GroupShard
 
-        return GroupShard(self._settings, self._topics, self._entropy)
+        return GroupShard(self._settings, self._topics, self._entropy, partition.index)
 
     def split(
         self, event: Requested, partition_count: int

@@ -59,14 +59,14 @@ def test_a_commit_whose_records_are_too_large_is_refused(monkeypatch):
 
 
 @pytest.mark.pure
-def test_many_offsets_expire_over_several_checks(monkeypatch):
-    monkeypatch.setattr("rafka.core.coordinator.group.shard.OFFSET_BYTES_MAX", 1)
+def test_many_offsets_expire_in_several_batches(monkeypatch):
+    monkeypatch.setattr("rafka.core.coordinator.group.shard.EXPIRED_MAX", 1)
     world = Groups(offsets_retention_minutes="1", offsets_retention_check_interval_ms="100000")
     assert commit(world, "g", (0, 1), (1, 1)) == [0, 0]
+    logs = [one.log for one in world.node.partitions.by_name("__consumer_offsets").values()]
     world.wait(101_000)
-    assert world.committed("g") == {"g": [(1, 1)]}
-    world.wait(100_000)
     assert (world.committed("g"), world.listed()) == ({"g": []}, [])
+    assert sum(logs[0].traffic.batch_records.counts.values()) == 3, "the commit, and one for each offset"
 
 
 @pytest.mark.parametrize(("entries", "indexes"), [([[0, 0], [1, 0]], [0, 1]), ([None, None], [0])])

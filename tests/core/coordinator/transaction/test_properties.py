@@ -63,7 +63,9 @@ class Model:
         return Now(self.ms * 1_000_000, self.ms)
 
     def load(self):
-        shard = TransactionShard(SETTINGS, self.image, SimpleNamespace(leader_epoch=0), TransactionCounts())
+        shard = TransactionShard(
+            SETTINGS, self.image, SimpleNamespace(index=0, leader_epoch=0), TransactionCounts()
+        )
         for record in self.log:
             shard.apply(record, 0, None, self.now)
         shard.started(self.now)
