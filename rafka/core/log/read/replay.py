@@ -14,11 +14,15 @@ READ_BYTES = 1 << 20
 
 
 def walk(
-    segment: Segment, take: Callable[[memoryview, Header], None], end: int | None = None
+    segment: Segment,
+    take: Callable[[memoryview, Header], None],
+    end: int | None = None,
+    step_bytes: int = READ_BYTES,
 ) -> Script[None]:
     """Check every batch of a segment and give it to `take`, in order. Raises StorageError, CorruptRecord.
 
     end: the written position when the replay started; None if the segment is not being written.
+    step_bytes: after this many, the next batch waits for a later turn.
     """
     position, length = 0, READ_BYTES
     while position < (segment.size_bytes if end is None else end):
@@ -28,11 +32,14 @@ def walk(
         view = memoryview(loaded.data)
         if end is not None:
             view = view[: end - position]
-        used = 0
+        used, pause_at = 0, step_bytes
         while len(view) - used >= HEADER_BYTES:
             size = size_at(view, used)[1]
             if used + size > len(view):
                 break
+            if used >= pause_at:
+                pause_at = used + step_bytes
+                yield Read(segment.file, 0, 1)
             batch = view[used : used + size]
             take(batch, check(batch))
             used += size

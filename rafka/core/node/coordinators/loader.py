@@ -13,6 +13,9 @@ from rafka.core.record.marker import ProducerIdAndEpoch, marker_of
 from rafka.core.script import Script
 from rafka.core.types import Now, Offset
 
+STEP_BYTES = 16 << 10
+"""The bytes that a turn folds: about 300 committed offsets."""
+
 
 def load_shard(
     shard: Shard, log: Log, codecs: Codecs, now: Now
@@ -47,7 +50,7 @@ def _replay(
     generation = log.generation
     try:
         for segment, end in [(segment, segment.size_bytes) for segment in log.segments]:
-            yield from walk(segment, unpack, end)
+            yield from walk(segment, unpack, end, STEP_BYTES)
     except StorageError as error:
         return error
     except CorruptRecord as error:

@@ -3,7 +3,7 @@
     absent ──lead──> loading ──log committed and folded──> serving ──resign──> absent
 
 Requests get NOT_COORDINATOR while the shard is absent, and COORDINATOR_LOAD_IN_PROGRESS while it loads. A new leader
-waits until its whole log is committed before it folds it.
+waits until its whole log is committed before it folds it. It folds one log at a time, so that turns stay short.
 
 A decision is appended as one batch. Once that is committed, its records are applied and its replies are sent. A
 decision without a batch is answered at once, unless a response reveals pending writes: then it waits behind them and
@@ -39,7 +39,7 @@ from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import Codecs
 from rafka.core.record.marker import TransactionMarker, build_marker
 from rafka.core.replication.partition import Partition
-from rafka.core.script import Script, run
+from rafka.core.script import Script
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now, Offset, Token
 
@@ -119,9 +119,11 @@ class CoordinatorRuntime(Generic[S]):
     """Writes to replicated partitions, in the order of their deadlines."""
     _calls: dict[Token, tuple[int, Shard, ShardCall]] = field(factory=dict)
     _replies: FanOut = field(init=False)
+    _folds: ScriptPool = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self._replies = FanOut(self.out, self.coordinator)
+        self._folds = ScriptPool(self.out, 1)
 
     # ---- loading and leadership --------------------------------------------------------------------
 
@@ -173,9 +175,14 @@ class CoordinatorRuntime(Generic[S]):
         if self._loading.get(partition.index) is not load:
             return
         if code is ErrorCode.NONE:
-            run(self._fold(partition, now), self.out, bind(self._loaded, load))
+            self._folds.add(self._fold_unless_resigned(load, now), bind(self._loaded, load))
         elif code is ErrorCode.KAFKA_STORAGE_ERROR and not partition.log.is_offline:
             self.lead(partition, now)  # a full disk refused the tail, so the log now ends earlier
+
+    def _fold_unless_resigned(self, load: _Load, now: Now) -> Script[S | None]:
+        if self._loading.get(load.partition.index) is not load:
+            return None
+        return (yield from self._fold(load.partition, now))
 
     def _fold(self, partition: Partition, now: Now) -> Script[S | None]:
         shard = self.coordinator.new_shard(partition)
