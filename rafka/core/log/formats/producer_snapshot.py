@@ -30,10 +30,13 @@ from typing import Any
 
 from rafka.core.log.producers import SEQUENCES, BatchMetadata, ProducerStateEntry
 from rafka.core.record.crc32c import crc32c
+from rafka.core.record.stream import CpuSteps, finish
 from rafka.core.shape import value
 
 SNAPSHOT = ".snapshot"
 VERSION = 1
+ENTRY_NS = 1_500
+"""The estimated CPU time of encoding one producer."""
 
 _head = Struct(">hI")
 _count = Struct(">i")
@@ -57,7 +60,14 @@ class TransactionSnapshot:
 def snapshot_of(
     states: dict[int, ProducerStateEntry], transactions: TransactionSnapshot | None = None
 ) -> bytes:
-    """Write a snapshot."""
+    """Write a snapshot at once."""
+    return finish(snapshot_steps(states, transactions))
+
+
+def snapshot_steps(
+    states: dict[int, ProducerStateEntry], transactions: TransactionSnapshot | None
+) -> CpuSteps[bytes]:
+    """Write a snapshot. The arguments must not change between the steps."""
     epochs, starts = (
         ({}, {}) if transactions is None else (transactions.coordinator_epochs, transactions.open)
     )
@@ -74,6 +84,7 @@ def snapshot_of(
         if len(batches) > 1:
             former.append(_former.pack(producer, len(batches) - 1))
             former += [_batch.pack(*batch) for batch in batches[:-1]]
+        yield ENTRY_NS
     if transactions is not None:
         former.append(transactions.settled_offset.to_bytes(8))
         for rows in (transactions.ended, transactions.indexes):

@@ -9,7 +9,7 @@ the Sync completes. A point is due at every roll, and after SAVE_BYTES, SAVE_NS 
 rolled segment are synced too. If a save fails, the log continues and retries; until then a recovery reads more.
 """
 
-from rafka.core.effects import Rename, Sync, SyncDir, Unlink, Write
+from rafka.core.effects import Read, Rename, Sync, SyncDir, Unlink, Write
 from rafka.core.errors import StorageError
 from rafka.core.log.directory import ensure
 from rafka.core.log.formats.chain import CHAIN, LINK_BYTES, NO_PRODUCERS, UNKNOWN, ChainLink, encode, interim
@@ -22,7 +22,8 @@ from rafka.core.log.formats.index import (
     offset_entries,
     time_entries,
 )
-from rafka.core.log.formats.producer_snapshot import SNAPSHOT, crc_of, snapshot_of
+from rafka.core.log.formats.producer_snapshot import SNAPSHOT, crc_of, snapshot_steps
+from rafka.core.log.read.cpu_budget import CpuBudget
 from rafka.core.log.recovery import transaction_files
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState, RecoveryPoint
@@ -123,9 +124,10 @@ def save_all(log: LogState, *, durably: bool = True) -> Script[None]:
     try:
         while log.points.to_save:
             point = log.points.to_save[0]
+            snapshot = yield from _encode_producers(point)
             if any(segment is point.segment for segment in log.segments):
                 # The file names of a removed segment may belong to another one.
-                yield from _save(log, point, durably=durably)
+                yield from _save(log, point, snapshot, durably=durably)
             elif point.producers is not None:
                 _pass_on_snapshot(log, point)
             if point in log.points.to_save:  # unless it was abandoned meanwhile
@@ -159,14 +161,24 @@ def _pass_on_snapshot(log: LogState, skipped: RecoveryPoint) -> None:
         following.producers, following.transactions = skipped.producers, skipped.transactions
 
 
-def _save(log: LogState, point: RecoveryPoint, *, durably: bool) -> Script[None]:
+def _encode_producers(point: RecoveryPoint) -> Script[bytes | None]:
+    """Encode a point's snapshot, if it has one. That of thousands of producers takes several turns."""
+
+    def pause() -> Script[None]:
+        yield Read(point.segment.file, 0, 1)
+
+    if point.producers is None:
+        return None
+    return (yield from CpuBudget().run(snapshot_steps(point.producers, point.transactions), pause))
+
+
+def _save(log: LogState, point: RecoveryPoint, snapshot: bytes | None, *, durably: bool) -> Script[None]:
     """Bring a segment's files up to a point. durably: sync them if it was rolled, so that recovery skips it."""
     segment = point.segment
     former, _ = log.points.snapshot
-    if point.producers is not None:
+    if snapshot is not None:
         # At the start of the log or a segment it may replace a durable snapshot, the only record of deleted batches.
         begins = point.end_offset == log.log_start_offset or log.has_segment_at(point.end_offset)
-        snapshot = snapshot_of(point.producers, point.transactions)
         yield from _save_producers(log, point.end_offset, snapshot, durably=point.is_end or begins)
     if log.points.saved_epochs != log.epochs.entries and (durably or needs_epoch_file(log)):
         yield from _save_epochs(log, durably=durably)
