@@ -22,8 +22,8 @@ from rafka.core.metadata.image import NO_LEADER, PartitionImage, TopicImage
 from rafka.core.metadata.nodes.directories import is_reserved
 from rafka.core.metadata.partitions.partition_change import ElectionType, PartitionChange
 
-AT_ONCE: Final = 1000
-"""The most partitions in one periodic election; the next round follows at once."""
+AT_ONCE: Final = 100
+"""The most partitions in one periodic election, which a node applies in one turn. The next round follows at once."""
 
 
 def elect_leaders(request: ElectLeadersRequest, context: ControllerContext) -> ControllerResult:
