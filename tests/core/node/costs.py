@@ -9,6 +9,7 @@ from collections import Counter
 from contextlib import contextmanager
 
 ENTRIES = {"Server.handle", "Server.tick", "Server.drain", "Server.deadline", "Node.handle"}
+TURN_END = "Server.drain"
 
 
 class TurnCosts:
@@ -48,7 +49,7 @@ class TurnCosts:
         self.turns[-1][f"{frame.f_globals.get('__name__', '')}:{frame.f_code.co_qualname}"] += count
         if frame is self._entry:
             self._entry = None
-            if frame.f_code.co_qualname == "Server.drain":
+            if frame.f_code.co_qualname == TURN_END:
                 self.turns.append(Counter())
 
 

@@ -4,9 +4,15 @@ from collections import Counter
 
 import pytest
 
-from rafka.core.node import metadata_publisher
+from rafka.core import sweep
+from rafka.core.coordinator.group import shard
+from rafka.core.log.formats import producer_snapshot
+from rafka.core.metadata.partitions import elections
+from rafka.core.node import metadata_publisher, node
+from rafka.core.node.coordinators import loader
 from rafka.core.node.requests import controller
 from rafka.core.node.validation import backlog, division
+from rafka.core.record.stream import TURN_NS
 from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
 
@@ -14,6 +20,7 @@ STEPS = {
     "divide": division.DividedProduces,
     "_continue": metadata_publisher.MetadataPublisher,
     "_give_way": controller.ControllerRuntime,
+    "_resume": sweep.Sweep,
 }
 
 
@@ -24,6 +31,12 @@ def steps(monkeypatch):
     monkeypatch.setattr(controller, "RECORDS_AT_ONCE", 1)
     monkeypatch.setattr(division, "PART_PARTITIONS", 1)
     monkeypatch.setattr(backlog, "PART_PARTITIONS", 1)
+    monkeypatch.setattr(sweep, "SWEEP_NS", 1)
+    monkeypatch.setattr(node, "ALARMS_A_TURN", 1)
+    monkeypatch.setattr(loader, "STEP_BYTES", 100)
+    monkeypatch.setattr(shard, "EXPIRED_MAX", 1)
+    monkeypatch.setattr(elections, "AT_ONCE", 1)
+    monkeypatch.setattr(producer_snapshot, "ENTRY_NS", TURN_NS + 1)
     counts = Counter()
 
     def counted(name, original):
