@@ -4,10 +4,16 @@ from collections import Counter
 
 import pytest
 
-from rafka.core.node import metadata_publisher
+from rafka.core import sweep
+from rafka.core.coordinator.group import shard
+from rafka.core.log.formats import producer_snapshot
+from rafka.core.metadata.partitions import elections
+from rafka.core.node import metadata_publisher, node
+from rafka.core.node.coordinators import loader
 from rafka.core.node.replicas import fetcher
 from rafka.core.node.requests import controller, fetch
 from rafka.core.node.validation import backlog, division
+from rafka.core.record.stream import TURN_NS
 from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
 
@@ -16,6 +22,7 @@ STEPS = {
     "_continue": metadata_publisher.MetadataPublisher,
     "drop_stale_slices": fetch.FetchAttempt,
     "_give_way": controller.ControllerRuntime,
+    "_resume": sweep.Sweep,
 }
 
 
@@ -29,6 +36,12 @@ def steps(monkeypatch):
     monkeypatch.setattr(fetch, "PARTITIONS_A_TURN", 1)
     monkeypatch.setattr(fetcher, "BATCHES_A_TURN", 2)
     monkeypatch.setattr(backlog, "PART_PARTITIONS", 1)
+    monkeypatch.setattr(sweep, "SWEEP_NS", 1)
+    monkeypatch.setattr(node, "ALARMS_A_TURN", 1)
+    monkeypatch.setattr(loader, "STEP_BYTES", 100)
+    monkeypatch.setattr(shard, "EXPIRED_MAX", 1)
+    monkeypatch.setattr(elections, "AT_ONCE", 1)
+    monkeypatch.setattr(producer_snapshot, "ENTRY_NS", TURN_NS + 1)
     counts = Counter()
 
     def counted(name, original):
