@@ -1,6 +1,6 @@
 """Measures how long a request for many partitions delays another client.
 
-    python bench/turns.py [--partitions 1000] [--rounds 9]
+    python bench/turns [--partitions 1000] [--rounds 9]
 
 While the broker serves the large request, a second connection sends ApiVersions without a pause. The figure is its
 longest round trip, as the median of the rounds. It includes system calls, and may span two turns.
@@ -12,11 +12,14 @@ import select
 import signal
 import socket
 import statistics
+import sys
 import tempfile
 import time
 from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
+
+sys.path.insert(1, str(Path(__file__).resolve().parent.parent))
 
 from partitions import Broker
 from start import receive
