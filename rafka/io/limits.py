@@ -64,6 +64,11 @@ def is_kept_for_imports(fd: int) -> bool:
     return os.name == "posix" and 0 < os.sysconf("SC_OPEN_MAX") - fd <= IMPORT_DESCRIPTORS
 
 
+def are_descriptors_scarce(fd: int) -> bool:
+    """Return whether a new descriptor is in the last quarter, which files may need. POSIX assigns the lowest."""
+    return 0 < os.sysconf("SC_OPEN_MAX") * 3 // 4 <= fd
+
+
 def spare_descriptor() -> int | None:
     """Open a descriptor that can be released when the process runs out of them."""
     try:

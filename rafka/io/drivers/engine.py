@@ -115,9 +115,8 @@ class Engine:
         self.events: list[Event] = []
         self.files = OpenFiles(data_dir, max(FILES_MIN, min(limit // 4, FILES_MAX)))
         self.connections_max = max(1, limit - self.files.limit - DESCRIPTORS_KEPT)
-        self.disk = Disk(
-            self.files, poller, self.events, tally, Reclaimer(poller.soon, self.files.limit // 2)
-        )
+        self._reclaimer = Reclaimer(poller.soon)
+        self.disk = Disk(self.files, poller, self.events, tally, self._reclaimer)
         self.tally = tally
         self.connections: dict[int, SocketConnection] = {}
         self.exit_code: int | None = None
@@ -590,6 +589,7 @@ class Engine:
         self._acceptor.close()
         if self._hasher is not None:
             self._hasher.close()
+        self._reclaimer.close()
         self.files.close()
         if self._tls is not None:
             self._tls.close()

@@ -226,7 +226,8 @@ class EpollReadiness:
 
     def wake(self) -> None:
         """Interrupt the current wait, or the next one."""
-        os.eventfd_write(self._event, 1)
+        if not self._epoll.closed:  # a thread's last call may come after the end
+            os.eventfd_write(self._event, 1)
 
     async def wait(self) -> None:
         """Wait for an edge, or to be woken."""

@@ -42,12 +42,13 @@ from rafka.core.effects import (
 )
 from rafka.core.errors import DISK_FULL
 from rafka.core.events import DiskEvent, Done, Event, Failed, Listed, Loaded, Measured, Synced, Written
+from rafka.core.log.directory import DELETED
 from rafka.core.types import NO_ANSWER, File, Token
 from rafka.io.storage.files import OpenFile, OpenFiles, write_all
 from rafka.io.storage.headroom import Headroom
 from rafka.io.storage.metadata_reserve import first_room_at, reserve
 from rafka.io.storage.positional_io import read_cached
-from rafka.io.storage.reclaimer import Reclaimer
+from rafka.io.storage.reclaimer import Reclaimer, hold
 from rafka.observe.tally import DIRECTORY, FILE, Tally
 
 
@@ -285,7 +286,7 @@ class Disk:
         try:
             # A reserve that is short must get the space before a producer does.
             if reclaimer is not None and removed is not None and not self._headroom.is_short:
-                held = reclaimer.hold(self.files.path(removed))
+                held = hold(self.files.path(removed))
             change()
         except OSError as error:
             if held is not None:
@@ -297,7 +298,9 @@ class Disk:
         if reclaimer is not None and held is not None:
             self.pending += 1
             token = effect.token if is_deferred else NO_ANSWER
-            reclaimer.release(held, partial(self._reclaimed, Done(effect.file, token)))
+            # A truncation must not wait for the thousands of files of a deleted topic.
+            is_urgent = not effect.file.partition("/")[0].endswith(DELETED)
+            reclaimer.release(held, partial(self._reclaimed, Done(effect.file, token)), is_urgent=is_urgent)
         if not is_deferred:
             self.answer(Done(effect.file, effect.token))
 

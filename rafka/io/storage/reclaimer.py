@@ -1,69 +1,84 @@
 """Frees the storage of removed files in a thread.
 
 The kernel frees a file's pages and blocks when its last name and its last descriptor are gone, within the call that
-takes the last of them. That lasts hundreds of milliseconds for a full segment, and several for any file on a volume
-that discards at once. So the loop holds a descriptor while it removes the name, and a thread closes that descriptor.
+takes the last of them. That is slow for a full segment, and for any file on a volume that discards at once. So the
+loop holds a descriptor while it removes the name, and a thread closes that descriptor.
 """
 
 import os
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from threading import Thread
 
-from rafka.io.limits import is_kept_for_imports
+from rafka.io.limits import are_descriptors_scarce
 
 _HOLD: int = getattr(os, "O_PATH", os.O_RDONLY) | getattr(os, "O_NOFOLLOW", 0)
 FILES_AT_ONCE = 16
 """The thread ends after these, so a busy loop does not find hundreds of results in one turn."""
-Call = Callable[[], None]
+LoopCall = Callable[[], None]
+
+
+def hold(path: str) -> int | None:
+    """Open what is about to lose its name. None: the removal itself has to free it, if it exists."""
+    if os.name != "posix":
+        return None
+    try:
+        fd = os.open(path, _HOLD)
+    except OSError:
+        return None
+    if are_descriptors_scarce(fd):
+        os.close(fd)
+        return None
+    return fd
 
 
 class Reclaimer:
-    """The removed files of one driver. soon: runs a call on the loop. limit: of the descriptors that it holds."""
+    """The removed files of one driver. soon: runs a call on the loop."""
 
-    def __init__(self, soon: Callable[[Call], None], limit: int) -> None:
+    def __init__(self, soon: Callable[[LoopCall], None]) -> None:
         self._soon = soon
-        self._limit = limit
-        self._waiting: list[tuple[int, Call]] = []
+        self._waiting: deque[tuple[int, LoopCall]] = deque()
         self._closing = 0
+        self._thread: Thread | None = None
+        self._has_ended = False
 
-    def hold(self, path: str) -> int | None:
-        """Open what is about to lose its name. None: the removal itself has to free it, if it exists."""
-        if os.name != "posix" or len(self._waiting) + self._closing >= self._limit:
-            return None
-        try:
-            fd = os.open(path, _HOLD)
-        except OSError:
-            return None
-        if is_kept_for_imports(fd):
-            os.close(fd)
-            return None
-        return fd
-
-    def release(self, fd: int, then: Call) -> None:
-        """Close a descriptor from `hold`, and make a call on the loop afterwards."""
-        self._waiting.append((fd, then))
+    def release(self, fd: int, then: LoopCall, *, is_urgent: bool) -> None:
+        """Close a descriptor from `hold`, and make a call on the loop afterwards. is_urgent: before the others."""
+        (self._waiting.appendleft if is_urgent else self._waiting.append)((fd, then))
         self._start()
+
+    def close(self) -> None:
+        """Close the remaining descriptors, without their calls. Some remain only after a turn has raised."""
+        self._has_ended = True
+        if self._thread is not None:
+            self._thread.join()
+        while self._waiting:
+            os.close(self._waiting.pop()[0])
 
     def _start(self) -> None:
         if self._closing or not self._waiting:
             return
-        files, self._waiting = self._waiting[:FILES_AT_ONCE], self._waiting[FILES_AT_ONCE:]
-        self._closing = len(files)
+        self._closing = min(len(self._waiting), FILES_AT_ONCE)
+        files = [self._waiting.popleft() for _ in range(self._closing)]
+        thread = Thread(target=self._close, args=(files,), name="rafka-reclaim")
         try:
-            Thread(target=self._close, args=(files,), name="rafka-reclaim").start()
+            thread.start()
         except RuntimeError:  # no thread is available, or the interpreter is ending
             self._close(files)
+        else:
+            self._thread = thread
 
-    def _close(self, files: list[tuple[int, Call]]) -> None:
+    def _close(self, files: list[tuple[int, LoopCall]]) -> None:
         for fd, then in files:
             with suppress(OSError):  # the descriptor is gone either way
                 os.close(fd)
             with suppress(RuntimeError):  # the driver has ended
                 self._soon(partial(self._closed, then))
 
-    def _closed(self, then: Call) -> None:
-        self._closing -= 1
-        self._start()
-        then()
+    def _closed(self, then: LoopCall) -> None:
+        if not self._has_ended:
+            self._closing -= 1
+            then()
+            self._start()

@@ -15,6 +15,7 @@ from rafka.io.storage.files import OpenFiles
 from rafka.io.storage.reclaimer import Reclaimer
 from rafka.observe.tally import Tally
 from tests.clients.support import PATIENCE
+from tests.io.support import REAL, play
 
 pytestmark = pytest.mark.pure
 
@@ -22,11 +23,11 @@ A, B, C = File("a"), File("b"), File("c")
 
 
 class Loop:
-    """A disk with three files, whose reclaimer holds two at most. freed: the thread of each last close."""
+    """A disk with three files. freed: the thread of each last close."""
 
     def __init__(self, root, monkeypatch):
         self.calls, self.answers, self.freed = SimpleQueue(), [], []
-        self.disk = Disk(OpenFiles(str(root)), None, self.answers, Tally(), Reclaimer(self.calls.put, 2))
+        self.disk = Disk(OpenFiles(str(root)), None, self.answers, Tally(), Reclaimer(self.calls.put))
         for file in (A, B, C):
             (root / file).write_bytes(b"old")
         close = os.close
@@ -68,10 +69,35 @@ def test_a_rename_does_not_wait_for_the_file_that_it_replaces(loop):
     assert (loop.answers, loop.freed) == ([Done(A, 1)], ["rafka-reclaim"])
 
 
-def test_beyond_the_limit_an_unlink_frees_the_storage_itself(loop):
-    loop.perform(Unlink(A, Token(1)), Unlink(B, Token(2)), Unlink(C, Token(3)))
+def test_with_few_descriptors_an_unlink_frees_the_storage_itself(loop, monkeypatch):
+    monkeypatch.setattr(os, "sysconf", lambda _: 4)
+    loop.perform(Unlink(A, Token(1)))
+    assert (loop.answers, loop.disk.pending) == ([Done(A, 1)], 0)
+
+
+def test_the_files_of_deleted_logs_come_last(loop, tmp_path):
+    names = [File(f"t-{index}.0-delete") for index in range(3)]
+    for name in names:
+        (tmp_path / name).mkdir()
+    loop.perform(*(Unlink(name, Token(1)) for name in [*names, A]))
     loop.settle()
-    assert [event.token for event in loop.answers] == [3, 1, 2]
+    assert [event.file for event in loop.answers] == [names[0], A, *names[1:]]
+
+
+@pytest.mark.parametrize("driver", REAL)
+def test_a_turn_that_raises_keeps_its_error_and_no_descriptor(driver, tmp_path):
+    def script(s):
+        s.do(*(Unlink(File(str(number))) for number in range(100)))
+        yield
+        raise KeyError("the cause")
+
+    for number in range(100):
+        (tmp_path / str(number)).write_bytes(b"old")
+    with pytest.raises(Exception) as raised:  # trio may wrap it
+        play(driver, script, tmp_path)
+    assert "the cause" in repr(raised.value)
+    with os.scandir("/proc/self/fd") as found:
+        assert not [one for one in found if str(tmp_path) in os.path.realpath(one.path)]
 
 
 def test_a_removal_that_fails_keeps_no_descriptor(loop, tmp_path):
