@@ -82,9 +82,11 @@ class FetchAttempt:
 
     def is_outdated(self, fetch: DelayedFetch) -> bool:
         """Return whether a partition has changed since it was read or skipped."""
-        epoch = fetch.request.replica_state.replica_epoch
+        epoch, keys = fetch.request.replica_state.replica_epoch, fetch.context.partitions
+        # The session may have more partitions than this fetch, from a later one.
+        skipped = (idle for key, idle in fetch.context.idle.items() if key in keys)
         return any(row.has_changed for row in self.rows) or not all(
-            idle.is_unchanged(epoch, None) for idle in fetch.context.idle.values()
+            idle.is_unchanged(epoch, None) for idle in skipped
         )
 
     def drop_stale_slices(self) -> None:

@@ -241,10 +241,16 @@ class FetchHandler:
         self.out.alarms.set(self._continue, MonoNs(0))
 
     def _continue(self, now: Now) -> None:
-        """Give the next divided attempt its turn. Building the response takes a turn of its own."""
-        if not self._divided:
-            return
-        fetch = next(iter(self._divided))
+        """Give a turn to the next follower's and the next consumer's attempt: commits must not wait for consumers."""
+        for is_follower in (True, False):
+            fetch = next((one for one in self._divided if (one.replica_id >= 0) == is_follower), None)
+            if fetch is not None:
+                self._step(fetch, now)
+        if self._divided:
+            self.out.alarms.set(self._continue, MonoNs(0))
+
+    def _step(self, fetch: DelayedFetch, now: Now) -> None:
+        """Continue a divided attempt. Building the response takes a turn of its own."""
         taken = self._divided.pop(fetch)
         taken.at = now
         if taken.position < len(fetch.context.partitions):
@@ -253,8 +259,6 @@ class FetchHandler:
         else:
             taken.drop_stale_slices()
             self._conclude(fetch, taken, now)
-        if self._divided:
-            self.out.alarms.set(self._continue, MonoNs(0))
 
     def _conclude(self, fetch: DelayedFetch, taken: FetchAttempt, now: Now) -> None:
         """Respond, park the fetch, or wait for its lookups."""

@@ -8,9 +8,11 @@ from rafka.core.api.delete_records_request import (
     DeleteRecordsTopic,
 )
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest
+from rafka.core.api.fetch_request import ReplicaState
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Terminated
 from rafka.core.node.requests import fetch
+from tests.core.node.brokers import Cluster
 from tests.core.node.requests.test_fetch import Topic, rows, values
 
 pytestmark = pytest.mark.pure
@@ -67,6 +69,32 @@ def test_a_record_in_a_partition_that_was_skipped_as_idle_ends_the_wait(topic):
     begin(topic, *ALL[1:], session_id=session, session_epoch=1, max_wait_ms=60_000)
     topic.write(b"late")
     assert values(rows(response(topic))[0]) == [b"late"]
+
+
+def test_a_change_in_a_partition_of_a_later_fetch_does_not_keep_an_earlier_one_busy(topic):
+    topic.write(b"first")
+    session = topic.fetch(ALL[0], session_epoch=0).session_id
+    begin(topic, *ALL[:-1], session_id=session, session_epoch=1, max_wait_ms=60_000, min_bytes=1 << 20)
+    topic.world.connect().ask(topic.want(ALL[-1], session_id=session, session_epoch=2))
+    topic.write(b"elsewhere", index=COUNT - 1)
+    topic.write(b"second")
+    assert len(topic.world.node.purgatory) == 1
+
+
+def test_a_follower_does_not_queue_behind_consumers(topic):
+    cluster = Cluster(2)
+    found = cluster.topic("t", *[(1, 2)] * 3)
+    leader, topic.id = cluster[1], found.topic_id
+    consumers, follower = [leader.connect() for _ in range(10)], leader.connect()
+    for consumer in consumers:
+        consumer.send(topic.want(*ALL[:3]))
+    follower.send(
+        topic.want(*ALL[:3], replica_state=ReplicaState(replica_id=2, replica_epoch=cluster[2].epoch))
+    )
+    for _ in range(3):
+        leader.turn()
+    assert follower.answers()
+    assert not any(consumer.answers() for consumer in consumers)
 
 
 def test_a_parked_fetch_is_woken_and_times_out(topic):
