@@ -62,6 +62,21 @@ class StartedScript(Generic[T]):
         return False
 
 
+def until(must_stop: Callable[[], bool], script: Script[T]) -> Script[T | None]:
+    """Run a script, but end it with None instead of its next step once `must_stop` holds."""
+    event: DiskEvent | None = None
+    try:
+        while not must_stop():
+            try:
+                effect = next(script) if event is None else script.send(event)
+            except StopIteration as stop:
+                return cast("T", stop.value)
+            event = yield effect
+        return None
+    finally:
+        script.close()
+
+
 def with_token(effect: DiskEffect, token: Token) -> DiskEffect:
     """Return a copy of an effect with a token. The script's own effect stays unchanged."""
     kind = type(effect)

@@ -2,7 +2,7 @@
 
 It is the outermost machine, outside the flight recorder. Its own events never reach the broker and all others pass
 through, so scraping changes neither behaviour nor recordings. It also reads the clock at the end of a turn, which
-gives the duration of the requests answered in that turn. Pages are rendered one at a time, a large one over
+gives the duration of the requests answered in that turn. Scrapes are rendered one at a time, a large one over
 several turns.
 
 Limits:
@@ -16,10 +16,10 @@ import time
 from collections.abc import Callable
 
 from rafka.core.config.security.listeners import METRICS_LISTENER
-from rafka.core.effects import Close, Effect, Listen, Note, Send
+from rafka.core.effects import Close, Effect, Listen, Note, Pause, Resume, Send
 from rafka.core.events import Connected, Disconnected, Event, Failed, Listening, Received
 from rafka.core.machine import Machine
-from rafka.core.record.stream import CpuSteps
+from rafka.core.record.stream import CpuSteps, finish
 from rafka.core.shape import mutable
 from rafka.core.sweep import SWEEP_NS
 from rafka.core.types import ConnId, MonoNs, Now, Token
@@ -43,6 +43,7 @@ class _HttpClient:
     session: HttpSession
     since: MonoNs
     is_closing: bool = False
+    is_paused: bool = False
 
     @property
     def due(self) -> int:
@@ -150,8 +151,11 @@ class MetricsServer:
             client.since = now.mono
         session.receive(event.data)
         request = session.next_request()
-        if request is not None:
+        if request is not None and request.path == "/metrics":
             self._renderings[event.conn] = self._answer(request, now)
+        elif request is not None:  # a probe must not wait behind scrapes
+            session.answer(finish(self._answer(request, now)))
+            client.since = now.mono
         self._send(event.conn, client)
 
     def _render(self, now: Now) -> None:
@@ -165,7 +169,17 @@ class MetricsServer:
                 client = self._clients[conn]
                 client.session.answer(stop.value)
                 client.since = now.mono
+                if client.is_paused:
+                    client.is_paused = False
+                    self._effects.append(Resume(conn))
                 self._send(conn, client)
+        for conn in self._renderings:
+            client = self._clients[conn]
+            if (
+                not client.is_paused
+            ):  # the driver would end a connection whose client has shut down its own side
+                client.is_paused = True
+                self._effects.append(Pause(conn))
 
     def _send(self, conn: ConnId, client: _HttpClient) -> None:
         if answer := client.session.drain():

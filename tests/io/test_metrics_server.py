@@ -2,7 +2,7 @@
 
 import attrs
 
-from rafka.core.effects import Close, Effect, Listen, Note, Send
+from rafka.core.effects import Close, Effect, Listen, Note, Pause, Resume, Send
 from rafka.core.events import Connected, Disconnected, Event, Failed, Listening, Received, Synced
 from rafka.core.record.stream import CpuSteps
 from rafka.core.sweep import SWEEP_NS
@@ -12,6 +12,7 @@ from rafka.net.http import HttpRequest, HttpResponse
 from rafka.net.kafka.session import KafkaProtocol
 
 GET = b"GET /healthz HTTP/1.1\r\nHost: here\r\n\r\n"
+SCRAPE = GET.replace(b"/healthz", b"/metrics")
 PAGES_AT, CLIENTS_AT = 9644, 9092
 
 
@@ -106,7 +107,9 @@ def test_http_clients_are_answered_without_involving_the_broker() -> None:
 def test_large_pages_take_turns_one_after_the_other() -> None:
     world = listening()
     world.pages.steps_ns = [SWEEP_NS] * 2
-    assert world.turn(*(event for n in (1, 2, 3) for event in (guest(n), data(n, GET)))) == []
+    assert world.turn(*(event for n in (1, 2, 3) for event in (guest(n), data(n, SCRAPE)))) == [
+        Pause(ConnId(n)) for n in (1, 2, 3)
+    ]
     assert world.machine.deadline() == 0
     turns = [world.turn(Disconnected(ConnId(2), "gone")), world.turn(), world.turn(), world.turn()]
     assert [[one.conn for one in turn if isinstance(one, Send)] for turn in turns] == [[], [1], [], [3]]
@@ -116,16 +119,24 @@ def test_large_pages_take_turns_one_after_the_other() -> None:
 def test_a_request_during_the_rendering_of_a_page_ends_the_connection_after_it() -> None:
     world = listening()
     world.pages.steps_ns = [SWEEP_NS]
-    assert world.turn(guest(1), data(1, GET)) == []
-    effects = world.turn(data(1, GET))
+    assert world.turn(guest(1), data(1, SCRAPE)) == [Pause(ConnId(1))]
+    effects = world.turn(data(1, SCRAPE))
+    assert effects[0] == Resume(ConnId(1))
     assert sent(effects).count(b"HTTP/1.1 200 OK") == 1
     assert effects[-1] == Close(ConnId(1), "the end of HTTP")
+
+
+def test_a_probe_does_not_wait_behind_a_scrape() -> None:
+    world = listening()
+    world.pages.steps_ns = [SWEEP_NS] * 2
+    effects = world.turn(guest(1), data(1, SCRAPE), guest(2), data(2, GET))
+    assert [one.conn for one in effects if isinstance(one, Send)] == [2]
 
 
 def test_a_page_is_dropped_when_its_connection_times_out() -> None:
     world = listening()
     world.pages.steps_ns = [SWEEP_NS] * 2
-    world.turn(guest(1), data(1, GET))
+    world.turn(guest(1), data(1, SCRAPE))
     world.mono = REQUEST_NS
     assert world.turn() == [Close(ConnId(1), "no request in time")]
     assert (world.turn(), world.machine.deadline()) == ([], None)

@@ -226,7 +226,7 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "offsets.retention.check.interval.ms",
         ConfigType.LONG,
         "600000",
-        "The interval between checks for expired offsets.",
+        "The longest interval between checks for expired offsets.",
         low=1,
     ),
     Setting(

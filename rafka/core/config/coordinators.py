@@ -67,7 +67,7 @@ COORDINATOR_ROWS: Final = (
         "transaction.remove.expired.transaction.cleanup.interval.ms",
         ConfigType.INT,
         "3600000",
-        "How often the coordinator removes expired transactional ids.",
+        "The longest interval between removals of expired transactional ids.",
         low=1,
     ),
     Setting(

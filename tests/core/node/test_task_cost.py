@@ -10,8 +10,9 @@ from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.produce_request import PartitionProduceData
 from rafka.core.coordinator.group import shard as group_shard
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC
-from rafka.core.events import Connected, Listening, Received, Terminated
+from rafka.core.events import Connected, Done, Listening, Received, Terminated
 from rafka.core.log.formats.producer_snapshot import SNAPSHOT, states_in
+from rafka.core.log.recovery import recovery_point
 from rafka.core.metadata.partitions import elections
 from rafka.core.metadata.topics.names import TRANSACTION_STATE
 from rafka.core.node import node
@@ -314,6 +315,56 @@ def test_a_shard_that_resigns_while_it_waits_for_its_load_is_not_read(monkeypatc
     groups.resign(1)
     world.run()
     assert (list(groups.shards), read) == ([0], [partitions[0].log])
+
+
+def test_a_shard_that_resigns_during_its_load_is_read_no_further(monkeypatch):
+    monkeypatch.setattr(loader, "STEP_BYTES", 1)
+    world = with_offsets(20, 1)
+    groups, partition = world.node.groups, world.node.partitions.find(OFFSETS_TOPIC, 0)
+    groups.resign(0)
+    groups.lead(partition, world.now)
+    world.turn()
+    assert partition.log.replays
+    groups.resign(0)
+    world.turn()
+    assert not partition.log.replays
+
+
+def test_recovery_points_are_not_taken_faster_than_they_are_saved(monkeypatch):
+    monkeypatch.setattr(recovery_point, "SAVE_BYTES", 1)
+    world = with_segments(1, 1)
+    client, points = world.connect(), world.node.partitions.find("t", 0).log.points
+    queued = []
+    for sequence in range(60):
+        client.send(producing("t", batch(b"v", producer_id=0, producer_epoch=0, base_sequence=sequence)), 8)
+        world.turn()
+        queued.append(len(points.to_save))
+    assert 1 <= max(queued) <= 2
+
+
+def test_a_save_ends_with_its_log():
+    world = with_segments(1, 1)
+    log = world.node.partitions.find("t", 0).log
+    save = recovery_point.save_now(log, log.active, log.log_end_offset, is_end=True)
+    first = next(save)
+    delete(world, "t")
+    with pytest.raises(StopIteration):
+        save.send(Done(first.file, first.token))
+
+
+def test_expiry_goes_on_with_the_group_at_which_it_stopped(monkeypatch):
+    monkeypatch.setattr(group_shard, "EXPIRED_MAX", 1)
+    world = with_offsets(6, 1, offsets_topic_num_partitions="1")
+    looked, (shard,) = [], world.node.groups.shards.values()
+    *live, last = shard.groups
+
+    def expired(group, offsets, *_):
+        looked.append(group.group_id)
+        return list(offsets.partitions_of(last)) if group.group_id == last else []
+
+    monkeypatch.setattr(group_shard, "expired", expired)
+    world.wait(600_000)
+    assert (offsets_in(world), looked) == (5, [*live, last])
 
 
 # ---- tasks that are done in one turn, and the size up to which that turn is short ------------------

@@ -40,7 +40,7 @@ FOREVER: Final = (1 << 63) - 1
 """The largest timestamp that can be stored."""
 
 OFFSET_BYTES_MAX: Final = 16 << 20
-"""The records of one commit, or of one round of expiry. Each repeats the group's id, so they can dwarf a request."""
+"""The records of one commit. Each repeats the group's id, so they can dwarf a request."""
 _RECORD_OVERHEAD: Final = 50
 UNKNOWN: Final = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
 

@@ -9,7 +9,7 @@ An alarm that fires late means that the node was paused, so heartbeats and joins
 The shard then holds all alarms for a grace period. An alarm is held only once: a slow node still expires dead members.
 """
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Hashable
 from typing import TYPE_CHECKING, Final
 
@@ -96,6 +96,8 @@ class GroupShard:
     """Classic groups that gave way to a modern one, until their tombstone is committed or lost."""
     _last_expired: ShardRecord | None = None
     """The last tombstone of a check that has stopped early."""
+    _unchecked: deque[str] = field(factory=deque)
+    """The groups that such a check has yet to finish."""
 
     def __attrs_post_init__(self) -> None:
         self.rebalancer = Rebalancer(self.settings)
@@ -333,10 +335,15 @@ class GroupShard:
             self.rebalancer.sync_phase_over(group, update)
 
     def _forget_expired(self, update: GroupUpdate) -> None:
-        groups: list[Group | ModernGroup] = [*self.groups.values(), *(self.modern or ())]
+        unchecked, modern = self._unchecked, self.modern
+        if not unchecked:
+            unchecked += [*self.groups, *(group.group_id for group in modern or ())]
         limit = len(update.rows) + EXPIRED_MAX
-        for group in groups:
-            start = len(update.rows)
+        while unchecked:
+            group_id, start = unchecked.popleft(), len(update.rows)
+            group = self.groups.get(group_id) or (None if modern is None else modern.find(group_id))
+            if group is None:
+                continue
             for topic, index in expired(group, self.offsets, self.settings, update.now.wall):
                 row = offset_row(group.group_id, topic, index, None)
                 if row[0] not in self._committing:
@@ -351,6 +358,7 @@ class GroupShard:
                 update.rows.append(group_row(group.group_id, None))
             if len(update.rows) >= limit:
                 self._last_expired = update.rows[-1]
+                unchecked.appendleft(group_id)
                 break
         self._expect_expiry(update.now)
 

@@ -28,7 +28,7 @@ from rafka.core.log.recovery import transaction_files
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState, RecoveryPoint
 from rafka.core.record.crc32c import crc32c_from
-from rafka.core.script import Script, run_inline
+from rafka.core.script import Script, run_inline, until
 from rafka.core.types import NO_ANSWER, File, Now
 
 SAVE_BYTES = 4 << 20
@@ -41,6 +41,8 @@ def is_due(log: LogState, segment: Segment, now: Now) -> bool:
     """Return whether a point is due by size or time. The first call after a point starts the timer."""
     if log.points.due_at < 0:
         log.points.due_at = now.mono + SAVE_NS
+    if log.points.is_saving:
+        return False  # `saved_position` is behind, and points would be taken faster than they are saved
     return segment.size_bytes - segment.saved_position >= SAVE_BYTES or now.mono >= log.points.due_at
 
 
@@ -122,16 +124,8 @@ def save_all(log: LogState, *, durably: bool = True) -> Script[None]:
         return
     log.points.is_saving = True
     try:
-        while log.points.to_save:
-            point = log.points.to_save[0]
-            snapshot = yield from _encode_producers(point)
-            if any(segment is point.segment for segment in log.segments):
-                # The file names of a removed segment may belong to another one.
-                yield from _save(log, point, snapshot, durably=durably)
-            elif point.producers is not None:
-                _pass_on_snapshot(log, point)
-            if point in log.points.to_save:  # unless it was abandoned meanwhile
-                log.points.to_save.remove(point)
+        # The file names of a log that is offline may belong to another one.
+        yield from until(lambda: log.is_offline, _save_queue(log, durably=durably))
     except StorageError as error:
         log.out.note("warning", "indexes not saved", log=log.directory, reason=str(error))
     finally:
@@ -150,6 +144,21 @@ def needs_epoch_file(log: LogState) -> bool:
     if len(entries) != 1 or not log.segments:  # all segments may be deleted during a save
         return bool(entries)
     return entries[0][1] > log.segments[0].base_offset
+
+
+def _save_queue(log: LogState, *, durably: bool) -> Script[None]:
+    while log.points.to_save:
+        point = log.points.to_save[0]
+        snapshot = yield from _encode_producers(point)
+        if point not in log.points.to_save:
+            continue
+        if any(segment is point.segment for segment in log.segments):
+            # The file names of a removed segment may belong to another one.
+            yield from _save(log, point, snapshot, durably=durably)
+        elif point.producers is not None:
+            _pass_on_snapshot(log, point)
+        if point in log.points.to_save:  # unless it was abandoned meanwhile
+            log.points.to_save.remove(point)
 
 
 def _pass_on_snapshot(log: LogState, skipped: RecoveryPoint) -> None:

@@ -38,7 +38,7 @@ from rafka.core.record.batch import TRANSACTIONAL, Header, batch_of_pairs
 from rafka.core.record.compression import Codecs
 from rafka.core.record.marker import TransactionMarker, build_marker
 from rafka.core.replication.partition import Partition
-from rafka.core.script import Script
+from rafka.core.script import Script, until
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now, Offset, Token
 
@@ -186,14 +186,10 @@ class CoordinatorRuntime(Generic[S]):
         if self._loading.get(partition.index) is not load:
             return
         if code is ErrorCode.NONE:
-            self._folds.add(self._fold_unless_resigned(load, now), bind(self._loaded, load))
+            fold = until(lambda: self._loading.get(partition.index) is not load, self._fold(partition, now))
+            self._folds.add(fold, bind(self._loaded, load))
         elif code is ErrorCode.KAFKA_STORAGE_ERROR and not partition.log.is_offline:
             self.lead(partition, now)  # a full disk refused the tail, so the log now ends earlier
-
-    def _fold_unless_resigned(self, load: _Load, now: Now) -> Script[S | None]:
-        if self._loading.get(load.partition.index) is not load:
-            return None
-        return (yield from self._fold(load.partition, now))
 
     def _fold(self, partition: Partition, now: Now) -> Script[S | None]:
         shard = self.coordinator.new_shard(partition)
