@@ -51,6 +51,8 @@ DISCOVERY: Final = 32
 """Clients find brokers by this request, so an isolated broker avoids answering it."""
 ONE_ERROR: Final = 64
 """A failure to reach the controller or to commit is reported by the top-level error code alone, not per item."""
+DIVIDED: Final = 128
+"""A request with many entries is served in parts; `node/requests/bulk.py` has a row for it."""
 
 _TABLE: Final = {
     Family.PRODUCE: {
@@ -60,7 +62,7 @@ _TABLE: Final = {
         "Fetch": CONCURRENT,
     },
     Family.PARTITION: {
-        "ListOffsets": CONCURRENT,
+        "ListOffsets": CONCURRENT | DIVIDED,
         "DeleteRecords": EXCLUSIVE,
         "OffsetForLeaderEpoch": CONCURRENT,
         "AlterReplicaLogDirs": EXCLUSIVE,
@@ -71,7 +73,7 @@ _TABLE: Final = {
         "ConsumerGroupHeartbeat": EXCLUSIVE,
         "ConsumerGroupDescribe": CONCURRENT,
         "OffsetCommit": EXCLUSIVE,
-        "OffsetFetch": CONCURRENT,
+        "OffsetFetch": CONCURRENT | DIVIDED,
         "JoinGroup": CONCURRENT,
         "Heartbeat": CONCURRENT,
         "LeaveGroup": EXCLUSIVE,
@@ -79,8 +81,8 @@ _TABLE: Final = {
         "StreamsGroupHeartbeat": EXCLUSIVE,
         "StreamsGroupDescribe": CONCURRENT,
         "StreamsGroupTopologyDescriptionUpdate": EXCLUSIVE,
-        "DescribeGroups": CONCURRENT,
-        "DeleteGroups": EXCLUSIVE,
+        "DescribeGroups": CONCURRENT | DIVIDED,
+        "DeleteGroups": EXCLUSIVE | DIVIDED,
         "OffsetDelete": EXCLUSIVE,
         "ShareGroupHeartbeat": EXCLUSIVE,
         "ShareGroupDescribe": CONCURRENT,
@@ -125,18 +127,18 @@ _TABLE: Final = {
         "Metadata": EXCLUSIVE | DISCOVERY,
         "FindCoordinator": EXCLUSIVE | DISCOVERY,
         "ApiVersions": CONCURRENT | EARLY,
-        "CreateTopics": EXCLUSIVE | FORWARDED,
-        "DeleteTopics": EXCLUSIVE | FORWARDED,
+        "CreateTopics": EXCLUSIVE | FORWARDED | DIVIDED,
+        "DeleteTopics": EXCLUSIVE | FORWARDED | DIVIDED,
         "InitProducerId": EXCLUSIVE,
         "DescribeAcls": CONCURRENT,
         "CreateAcls": EXCLUSIVE | FORWARDED,
         "DeleteAcls": EXCLUSIVE | FORWARDED,
-        "DescribeConfigs": CONCURRENT,
-        "AlterConfigs": EXCLUSIVE | FORWARDED,
+        "DescribeConfigs": CONCURRENT | DIVIDED,
+        "AlterConfigs": EXCLUSIVE | FORWARDED | DIVIDED,
         "CreatePartitions": EXCLUSIVE | FORWARDED,
-        "ElectLeaders": EXCLUSIVE | FORWARDED,
-        "IncrementalAlterConfigs": EXCLUSIVE | FORWARDED,
-        "AlterPartitionReassignments": EXCLUSIVE | FORWARDED | ONE_ERROR,
+        "ElectLeaders": EXCLUSIVE | FORWARDED | DIVIDED,
+        "IncrementalAlterConfigs": EXCLUSIVE | FORWARDED | DIVIDED,
+        "AlterPartitionReassignments": EXCLUSIVE | FORWARDED | ONE_ERROR | DIVIDED,
         "ListPartitionReassignments": CONCURRENT | FORWARDED | ONE_ERROR,
         "AlterClientQuotas": EXCLUSIVE | FORWARDED,
         "DescribeClientQuotas": CONCURRENT,

@@ -36,6 +36,8 @@ class ConnectionEvents:
     def disconnected(self, conn: ConnId, now: Now) -> None:
         """Drop a connection's waiting requests and sessions."""
         self.router.disconnected(conn)
+        if self.router.bulk is not None:
+            self.router.bulk.disconnected(conn, now)
         self.security.disconnected(conn)
         self.produces.backlog.disconnected(conn)
         self.fetches.disconnected(conn)

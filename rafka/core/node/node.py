@@ -132,7 +132,9 @@ class Node:
             )
         self.quorum = RaftManager(out, self.image, quorum_config, entropy)
         self.control = ControllerRuntime(out, self._controller(entropy), self.quorum)
-        self.router = Router(self.produces.try_plain, RequestStages(out), is_holding=self.quorum.has_peers)
+        self.router = Router(
+            self.produces.try_plain, RequestStages(out), settings, is_holding=self.quorum.has_peers
+        )
         partitions.history.start(settings.record_history_bytes, self.router.clients)
         self.member = cluster_membership(settings, self.control, partitions, self.router, entropy)
         """None on a single node."""
@@ -350,6 +352,8 @@ class Node:
 
     def _end(self, now: Now) -> None:
         self.produces.end(now)
+        if self.router.bulk is not None:
+            self.router.bulk.is_stopping = True
         self.control.propose_deferred(now)
         self.publisher.end(now)
         if self.events.shares is not None:

@@ -6,16 +6,23 @@ it holds all requests but those that the cluster needs to form. Source: Kafka's 
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Final
 
 from rafka.core.api.api_versions_request import ApiVersionsRequest
-from rafka.core.api_rules import EARLY, RULES, ApiRule, Family
+from rafka.core.api_rules import DIVIDED, EARLY, RULES, ApiRule, Family, keys_with
 from rafka.core.client_identity import ANONYMOUS, FORWARDED_CLIENT, ClientIdentity
+from rafka.core.config.settings import Settings
 from rafka.core.events import Requested
 from rafka.core.node.quorum.config import is_replica_fetch
 from rafka.core.node.requests.produce_messages import requested
 from rafka.core.node.security.stages import RequestStages
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.types import ConnId, Now
+
+if TYPE_CHECKING:
+    from rafka.core.node.requests.bulk import BulkRequests
+
+_DIVIDED: Final = keys_with(DIVIDED)
 
 RequestHandler = Callable[[Requested, ClientIdentity, Now], None]
 RequestCheck = Callable[[Requested, ClientIdentity, Now], bool]
@@ -28,13 +35,21 @@ class Router:
     """Routes the requests of one node. try_plain: serves a plain produce, or returns False."""
 
     def __init__(
-        self, try_plain: Callable[[PlainProduce, Now], bool], stages: RequestStages, *, is_holding: bool
+        self,
+        try_plain: Callable[[PlainProduce, Now], bool],
+        stages: RequestStages,
+        settings: Settings,
+        *,
+        is_holding: bool,
     ) -> None:
+        self.settings = settings
         self.stages = stages
         self.try_plain = try_plain
         self.is_holding = is_holding
         self.clients: dict[ConnId, ClientIdentity] = {}
         self.routes: dict[int, tuple[tuple[RequestCheck, ...], RequestHandler]] = {}
+        self.bulk: BulkRequests | None = None
+        """None until the first request of an API that can be divided."""
         self._held: list[Requested | PlainProduce] = []
         self._on_controller_listener: set[ConnId] = set()
 
@@ -85,7 +100,15 @@ class Router:
             return
         elif client.client_id != request.client_id:
             client = self.clients[request.conn] = client.with_client_id(request.client_id)
-        self.dispatch(request, client, now)
+        if request.api_key not in _DIVIDED or not self._divides(request, client, now):
+            self.dispatch(request, client, now)
+
+    def _divides(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
+        if self.bulk is None:
+            from rafka.core.node.requests.bulk import BulkRequests
+
+            self.bulk = BulkRequests(self.stages, self.settings, self.serve)
+        return self.bulk.take(request, client, now)
 
     def dispatch(self, request: Requested, client: ClientIdentity, now: Now) -> None:
         """Pass an identified client's request through the stages and checks to its handler."""

@@ -18,7 +18,8 @@ CLIENT = ClientIdentity(ClientListener("broker", 9092, "PLAINTEXT"), "127.0.0.1"
 
 def router_of(chain=(), *, is_holding=False):
     """Return a router with two connections, and the list of (API name, client) that its handler fills."""
-    router, handled = Router(lambda *_: False, RequestStages(Outbox()), is_holding=is_holding), []
+    router = Router(lambda *_: False, RequestStages(Outbox()), Settings.from_pairs({}), is_holding=is_holding)
+    handled = []
 
     def handle(event, client, _now):
         handled.append((RULES[event.api_key].api.name, client))
@@ -30,7 +31,8 @@ def router_of(chain=(), *, is_holding=False):
 
 
 def send(router, name, conn=1, client_id=None):
-    router.route(Requested(conn, 1, API_KEYS[name], 0, client_id, None), NOW)
+    key = API_KEYS[name]
+    router.route(Requested(conn, 1, key, 0, client_id, RULES[key].api.request()), NOW)
 
 
 def test_each_request_keeps_its_own_client_id():

@@ -6,16 +6,18 @@ import pytest
 
 from rafka.core.node import metadata_publisher
 from rafka.core.node.replicas import fetcher
-from rafka.core.node.requests import controller, fetch
+from rafka.core.node.requests import bulk, controller, fetch
 from rafka.core.node.validation import backlog, division
 from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
+from tests.core.node.requests.test_request_cost import set_part_size
 
 STEPS = {
     "divide": division.DividedProduces,
     "_continue": metadata_publisher.MetadataPublisher,
     "drop_stale_slices": fetch.FetchAttempt,
     "_give_way": controller.ControllerRuntime,
+    "proceed": bulk._BulkRequest,
 }
 
 
@@ -28,6 +30,7 @@ def steps(monkeypatch):
     monkeypatch.setattr(fetch, "PARTITIONS_A_TURN", 1)
     monkeypatch.setattr(fetcher, "BATCHES_A_TURN", 2)
     monkeypatch.setattr(backlog, "PART_PARTITIONS", 1)
+    set_part_size(monkeypatch, 1)
     counts = Counter()
 
     def counted(name, original):

@@ -7,9 +7,9 @@ A stage may answer a request, replace it, and ask to amend its response. A reque
 again at the controller, with `client.is_forwarded`. A node's requests to itself pass none.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from enum import IntEnum, auto
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Effect, Reply
@@ -28,6 +28,8 @@ Amendment = Callable[[Any, Now], object]
 It runs as the turn's effects leave, and may add effects and set alarms. Handlers cache and share parts of their
 responses, so an amendment copies the parts that it changes.
 """
+TAKEN: Final = object()
+"""An amendment returns this to send nothing. The amendments before it wait for another response to the request."""
 
 
 class StageOrder(IntEnum):
@@ -99,6 +101,16 @@ class RequestStages:
             request = admitted
         return request
 
+    def admit_at(
+        self, positions: Iterable[StageOrder], request: Requested, client: ClientIdentity, now: Now
+    ) -> Requested | None:
+        """Like `admit`, for the stages at some positions."""
+        admitted: Requested | None = request
+        for position in positions:
+            if admitted is not None and position in self._stages:
+                admitted = self._stages[position].admit(admitted, client, now)
+        return admitted
+
     def amend(self, request: Requested, amendment: Amendment) -> None:
         """Pass the response to a request through `amendment`, whether a handler or a stage gives it."""
         self.amendments.setdefault(request.conn, {}).setdefault(request.correlation, []).append(amendment)
@@ -114,11 +126,11 @@ class RequestStages:
         """Return the effects with their responses amended, followed by the effects of the amendments."""
         done: list[Effect] = []
         while effects and self.amendments:
-            done += [self._amended(one) if isinstance(one, Reply) else one for one in effects]
+            done += filter(None, [self._amended(one) if isinstance(one, Reply) else one for one in effects])
             effects = self.out.drain()
         return done + effects
 
-    def _amended(self, reply: Reply) -> Reply:
+    def _amended(self, reply: Reply) -> Reply | None:
         waiting = self.amendments.get(reply.conn)
         if waiting is None or reply.correlation not in waiting:
             return reply
@@ -126,6 +138,8 @@ class RequestStages:
         if not waiting:
             del self.amendments[reply.conn]
         body = reply.body
-        for amendment in reversed(amendments):
-            body = amendment(body, self.now)
-        return Reply(reply.conn, reply.correlation, body)
+        while amendments and body is not TAKEN:
+            body = amendments.pop()(body, self.now)
+        if amendments:
+            self.amendments.setdefault(reply.conn, {})[reply.correlation] = amendments
+        return None if body is TAKEN else Reply(reply.conn, reply.correlation, body)

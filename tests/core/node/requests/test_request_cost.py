@@ -3,16 +3,21 @@
 A scenario prepares a broker for a request of some size, and returns the action that sends it.
 """
 
+from collections import Counter
 from functools import partial
 
 import pytest
 
+from rafka.core.api import alter_configs_request as legacy
+from rafka.core.api import alter_partition_reassignments_request as moves
+from rafka.core.api import incremental_alter_configs_request as incremental
 from rafka.core.api import offset_commit_request as commit
 from rafka.core.api import offset_fetch_request as fetch
 from rafka.core.api import streams_group_heartbeat_request as streams
 from rafka.core.api.consumer_group_heartbeat_request import ConsumerGroupHeartbeatRequest
 from rafka.core.api.create_acls_request import AclCreation, CreateAclsRequest
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
+from rafka.core.api.delete_groups_request import DeleteGroupsRequest
 from rafka.core.api.delete_records_request import (
     DeleteRecordsPartition,
     DeleteRecordsRequest,
@@ -22,12 +27,16 @@ from rafka.core.api.delete_topics_request import DeleteTopicsRequest
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_groups_request import DescribeGroupsRequest
 from rafka.core.api.describe_topic_partitions_request import DescribeTopicPartitionsRequest, TopicRequest
+from rafka.core.api.elect_leaders_request import ElectLeadersRequest, TopicPartitions
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.join_group_request import JoinGroupRequest, JoinGroupRequestProtocol
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
+from rafka.core.api_rules import API_KEYS
 from rafka.core.metadata.topics.names import SHARE_GROUP_STATE
+from rafka.core.node.requests import bulk
+from rafka.core.shape import evolve
 from rafka.net.kafka.codes import errors_in
 from tests.core.node.costs import counted
 from tests.core.node.requests.test_produce import batch, producing
@@ -234,14 +243,44 @@ def acl_creation(count):
     return partial(broker.ask, CreateAclsRequest(creations=acls))
 
 
+def alteration(names, module=incremental, **more):
+    request = module.AlterConfigsRequest if module is legacy else module.IncrementalAlterConfigsRequest
+    change = [module.AlterableConfig(name="retention.ms", value="5000")]
+    resources = [
+        module.AlterConfigsResource(resource_type=2, resource_name=name, configs=change) for name in names
+    ]
+    return request(resources=resources, **more)
+
+
+def election(wanted, **more):
+    topics = wanted and [TopicPartitions(topic=name, partitions=indexes) for name, indexes in wanted]
+    return ElectLeadersRequest(topic_partitions=topics, **more)
+
+
+def reassignment(wanted):
+    def partition(index):
+        return moves.ReassignablePartition(partition_index=index, replicas=[1 if index != 1 else 9])
+
+    topics = [moves.ReassignableTopic(name=name, partitions=list(map(partition, x))) for name, x in wanted]
+    return moves.AlterPartitionReassignmentsRequest(topics=topics)
+
+
+def set_part_size(monkeypatch, size):
+    for key, arrays in bulk.BULK_ARRAYS.items():
+        monkeypatch.setitem(bulk.BULK_ARRAYS, key, [evolve(one, size=size) for one in arrays])
+
+
+def of_leaders(request, count):
+    broker = Broker(1, count)
+    return partial(broker.client.ask, request([(broker.names[0], broker.indexes)]), wait_ms=100)
+
+
 UNDIVIDED = {
     "OffsetCommit, partitions": (800, partial(offset_commit, 1)),
     "OffsetCommit, topics": (400, partial(offset_commit, partitions=1)),
     "OffsetFetch, partitions": (2000, partial(offset_fetch, 1)),
     "OffsetFetch, topics": (750, partial(offset_fetch, partitions=1)),
-    "OffsetFetch, groups": (300, partial(of_groups, all_offsets, 9)),
     "ListGroups, groups": (2000, partial(of_groups, lambda _: ListGroupsRequest(), None)),
-    "DescribeGroups, groups": (700, partial(of_groups, lambda ids: DescribeGroupsRequest(groups=ids), None)),
     "JoinGroup, members": (450, rebalance),
     "ConsumerGroupHeartbeat, partitions": (1000, partial(assignment, 1)),
     "ConsumerGroupHeartbeat, topics": (450, partial(assignment, partitions=1)),
@@ -251,13 +290,20 @@ UNDIVIDED = {
     "Metadata, all topics": (1200, partial(of_topics, lambda _: MetadataRequest(topics=None))),
     "Metadata, named topics": (950, partial(of_topics, metadata)),
     "DescribeTopicPartitions, topics": (650, partial(of_topics, partition_pages)),
-    "DescribeConfigs, topics": (1000, partial(of_topics, configs)),
-    "DescribeConfigs, topics with distinct overrides": (180, distinct_configs),
-    "CreateTopics, topics": (80, partial(of_topics, lambda names: creation(f"new-{x}" for x in names))),
-    "DeleteTopics, topics": (300, topic_deletion),
-    "ListOffsets by time, partitions": (400, partial(of_partitions, offsets_by_time)),
     "DeleteRecords, partitions": (650, partial(of_partitions, record_deletion)),
     "CreateAcls, ACLs": (400, acl_creation),
+}
+IN_PARTS = {
+    "OffsetFetch, groups": (3000, partial(of_groups, all_offsets, 9)),
+    "DescribeGroups, groups": (5000, partial(of_groups, lambda ids: DescribeGroupsRequest(groups=ids), None)),
+    "DeleteGroups, groups": (5000, partial(of_groups, lambda x: DeleteGroupsRequest(groups_names=x), None)),
+    "DescribeConfigs, topics with distinct overrides": (3000, distinct_configs),
+    "IncrementalAlterConfigs, topics": (1500, partial(of_topics, alteration)),
+    "CreateTopics, topics": (2000, partial(of_topics, lambda names: creation(f"new-{x}" for x in names))),
+    "DeleteTopics, topics": (3000, topic_deletion),
+    "ListOffsets, partitions by time": (5000, partial(of_partitions, offsets_by_time)),
+    "AlterPartitionReassignments, partitions": (4000, partial(of_leaders, reassignment)),
+    "ElectLeaders, partitions": (5000, partial(of_leaders, election)),
 }
 
 
@@ -267,15 +313,41 @@ def longest_turn(action):
     return costs.longest
 
 
+def assert_fits(small, large, size):
+    """Extrapolate from a turn at SMALL and at LARGE."""
+    each = (large.total() - small.total()) / (LARGE - SMALL)
+    expected = large.total() + each * (size - LARGE)
+    assert expected <= TURN_BYTECODES, f"a turn is too long, mostly in {large.most_common(5)}"
+
+
 @pytest.mark.parametrize("name", UNDIVIDED)
 def test_a_request_of_the_documented_size(name):
     size, scenario = UNDIVIDED[name]
     scenario(2)()  # imports modules and compiles codecs
     small, large = longest_turn(scenario(SMALL)), longest_turn(scenario(LARGE))
-    each = (large.total() - small.total()) / (LARGE - SMALL)
-    assert each > 0, "the longest turn is not the one that grows"
-    expected = large.total() + each * (size - LARGE)
-    assert expected <= TURN_BYTECODES, f"a turn is too long, mostly in {large.most_common(5)}"
+    assert large.total() > small.total(), "the longest turn is not the one that grows"
+    assert_fits(small, large, size)
+
+
+@pytest.mark.parametrize("name", IN_PARTS)
+def test_a_divided_request_of_the_documented_size(monkeypatch, name):
+    """The first and the last turn grow with the request, and those between with a part, which is half of it here."""
+    size, scenario = IN_PARTS[name]
+    part_size = bulk.BULK_ARRAYS[API_KEYS[name.partition(",")[0]]][0].size
+
+    def turns(count):
+        set_part_size(monkeypatch, count // 2)
+        action = scenario(count + 1)  # the last part is small, since its end shares a turn with the response
+        with counted() as costs:
+            action()
+        (end,) = [n for n, turn in enumerate(costs.turns) if f"{bulk.__name__}:_joined" in turn]
+        return costs.turns[0], max(costs.turns[1:end], key=Counter.total), costs.turns[end]
+
+    turns(2)  # imports modules and compiles codecs
+    small, large = turns(SMALL), turns(LARGE)
+    assert large[1].total() > small[1].total(), "the longest turn is not the one that grows"
+    for costs in zip(small, large, (size, 2 * part_size, size), strict=True):
+        assert_fits(*costs)
 
 
 def test_a_share_fetch_that_loads_many_partitions():

@@ -1,0 +1,256 @@
+"""Serves a request with many independent entries in parts, one after another, and joins their responses.
+
+    whole ─▶ request log ─▶ admission ─▶ quota ─┬▶ part ─▶ the other stages ─▶ checks ─▶ handler or controller
+                                                └─ in a later turn ◀─ response ◀────────────┘
+
+A part has the connection and correlation of the whole, and an amendment keeps its response from the client. The stages
+that may delay a connection see only the whole, so a quota never stalls a request in its middle. A request is served
+whole if an entry repeats, or if its entries can affect each other's results.
+"""
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from itertools import chain
+from operator import attrgetter
+from typing import Any, Final
+
+from rafka.core.api_rules import API_KEYS, EXCLUSIVE, RULES
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.settings import Settings
+from rafka.core.effects import Reply
+from rafka.core.errors import ErrorCode, LocalProtocolError
+from rafka.core.events import Requested
+from rafka.core.message import encode
+from rafka.core.message.base import EncodedArray, replaced
+from rafka.core.metadata.image import TOPIC
+from rafka.core.metadata.topics.creation import PARTITIONS_MAX, USE_DEFAULT
+from rafka.core.node.security.stages import TAKEN, RequestStages, StageOrder
+from rafka.core.shape import field, mutable, value
+from rafka.core.types import ConnId, MonoNs, Now
+
+MS: Final = 1_000_000
+DIVIDING_MS: Final = 5_000
+"""Slow parts must not add up: after half of its timeout, or this time without one, a request's rest is one part."""
+_FOR_WHOLE: Final = [one for one in StageOrder if one <= StageOrder.QUOTA]
+_FOR_PARTS: Final = [one for one in StageOrder if one > StageOrder.QUOTA]
+
+
+def _creates_within_limit(request: Any, settings: Settings) -> bool:
+    """Require that each part sees the topics of those before, and that the whole is within the limit of a request."""
+    counts = [len(one.assignments) or one.num_partitions for one in request.topics]
+    total = sum(count for count in counts if count > 0) + counts.count(USE_DEFAULT) * settings.num_partitions
+    return not request.validate_only and total <= PARTITIONS_MAX
+
+
+def _names_one_way(request: Any, _settings: Settings) -> bool:
+    """Require only names or only ids: a name and an id may mean the same topic."""
+    return len({one.name is None for one in request.topics}) <= 1
+
+
+def _has_only_topics(request: Any, _settings: Settings) -> bool:
+    """Require topics: the other kinds of resources have rules for the whole request."""
+    return {one.resource_type for one in request.resources} == {TOPIC}
+
+
+@value
+class BulkArray:
+    """An array that can be divided, by its names in the request and the response.
+
+    size: the entries of a part; for topics with partitions, the partitions. key: the fields that identify an entry.
+    results: the array of partitions in the response's topics, if any. index: the field that identifies a partition.
+    """
+
+    asked: str
+    answered: str
+    size: int
+    key: tuple[str, ...] = ()
+    results: str = ""
+    index: tuple[str, ...] = ()
+
+
+_RESOURCE, _INDEX = ("resource_name",), ("partition_index",)
+_TABLE: Final = {
+    "CreateTopics": [BulkArray("topics", "topics", 40, ("name",))],
+    "DeleteTopics": [
+        BulkArray("topic_names", "responses", 100),
+        BulkArray("topics", "responses", 100, ("name", "topic_id")),
+    ],
+    "DescribeConfigs": [BulkArray("resources", "results", 100, _RESOURCE)],
+    "AlterConfigs": [BulkArray("resources", "responses", 100, _RESOURCE)],
+    "IncrementalAlterConfigs": [BulkArray("resources", "responses", 100, _RESOURCE)],
+    "DeleteGroups": [BulkArray("groups_names", "results", 100)],
+    "DescribeGroups": [BulkArray("groups", "groups", 200)],
+    "OffsetFetch": [BulkArray("groups", "groups", 100, ("group_id",))],
+    "ListOffsets": [BulkArray("topics", "topics", 200, ("name",), "partitions", _INDEX)],
+    "AlterPartitionReassignments": [BulkArray("topics", "responses", 100, ("name",), "partitions", _INDEX)],
+    "ElectLeaders": [
+        BulkArray("topic_partitions", "replica_election_results", 100, ("topic",), "partition_result")
+    ],
+}
+BULK_ARRAYS: Final = {API_KEYS[name]: arrays for name, arrays in _TABLE.items()}
+"""The arrays of each API with the trait DIVIDED. A version fills at most one of them."""
+_CONDITIONS: Final[dict[str, Callable[[Any, Settings], bool]]] = {
+    "CreateTopics": _creates_within_limit,
+    "DeleteTopics": _names_one_way,
+    **dict.fromkeys(("DescribeConfigs", "AlterConfigs", "IncrementalAlterConfigs"), _has_only_topics),
+}
+
+
+@mutable(repr=False)
+class BulkRequests:
+    """The divided requests of one node. serve: passes a part through the checks to its handler."""
+
+    stages: RequestStages
+    settings: Settings
+    serve: Callable[[Requested, ClientIdentity, Now], None]
+    is_stopping: bool = False
+    open: dict[ConnId, dict[int, "_BulkRequest"]] = field(factory=dict)
+
+    def take(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
+        """Serve a request in parts, or return False.
+
+        A controller divides nothing: after NOT_CONTROLLER for one part, the sender would repeat them all.
+        """
+        if client.is_forwarded or client.listener.is_controller:
+            return False
+        for array in BULK_ARRAYS[request.api_key]:
+            entries = getattr(request.body, array.asked) or ()
+            count = sum(map(len, map(attrgetter("partitions"), entries))) if array.results else len(entries)
+            if count > array.size and self._is_independent(request, array, entries):
+                if self.stages.admit_at(_FOR_WHOLE, request, client, now) is not None:
+                    whole = _BulkRequest(self, request, client, array, deque(_cut(array, entries)), now.mono)
+                    self.open.setdefault(request.conn, {})[request.correlation] = whole
+                    self.stages.out.alarms.set(whole.give_way, MonoNs(0))
+                return True
+        return False
+
+    def disconnected(self, conn: ConnId, now: Now) -> None:
+        """Serve the rest of a write at once, since a client need not wait for its response. Drop the reads."""
+        for whole in self.open.pop(conn, {}).values():
+            self.stages.out.alarms.clear(whole.give_way)
+            self.stages.out.alarms.clear(whole.proceed)
+            if whole.parts and RULES[whole.request.api_key].has(EXCLUSIVE) and not self.is_stopping:
+                whole.serve(whole.rest(), now)
+                self.stages.disconnected(conn)  # they have just heard of it again
+
+    def _is_independent(self, request: Requested, array: BulkArray, entries: Sequence[Any]) -> bool:
+        if array.results and not all(_are_distinct(one.partitions, array.index) for one in entries):
+            return False
+        condition = _CONDITIONS.get(RULES[request.api_key].api.name)
+        return _are_distinct(entries, array.key) and (not condition or condition(request.body, self.settings))
+
+
+@mutable(repr=False)
+class _BulkRequest:
+    """A divided request. parts: the entries of those that have not started."""
+
+    owner: BulkRequests
+    request: Requested
+    client: ClientIdentity
+    array: BulkArray
+    parts: deque[Sequence[Any]]
+    begun: MonoNs
+    responses: list[Any] = field(factory=list)
+
+    def give_way(self, _now: Now) -> None:
+        """Start in the next turn. This alarm rings in the turn that has decoded the request."""
+        self.owner.stages.out.alarms.set(self.proceed, MonoNs(0))
+
+    def proceed(self, now: Now) -> None:
+        """Start the next part, or send the joined response."""
+        owner, request = self.owner, self.request
+        if self.parts and (owner.is_stopping or self._has_timed_out()):
+            from rafka.core.node.cluster.forward_errors import unanswered
+
+            rest, code = self._body(self.rest(), now), ErrorCode.REQUEST_TIMED_OUT
+            self.responses.append(unanswered(request.api_key, request.api_version, rest, code))
+        if self.parts:
+            timeout_ms = getattr(request.body, "timeout_ms", 0)
+            dividing_ms = timeout_ms // 2 if timeout_ms > 0 else DIVIDING_MS
+            is_late = now.mono - self.begun > dividing_ms * MS
+            owner.stages.amend(request, self._answered)
+            self.serve(self.rest() if is_late else self.parts.popleft(), now)
+            return
+        del owner.open[request.conn][request.correlation]
+        response = _joined(self.array, self.responses)
+        owner.stages.out.effects.append(Reply(request.conn, request.correlation, response))
+
+    def rest(self) -> list[Any]:
+        """Remove and return the entries of all parts that have not started."""
+        parts, self.parts = self.parts, deque()
+        return list(chain.from_iterable(parts))
+
+    def serve(self, entries: Sequence[Any], now: Now) -> None:
+        """Serve some of the entries."""
+        whole, body = self.request, self._body(entries, now)
+        part = Requested(
+            whole.conn, whole.correlation, whole.api_key, whole.api_version, whole.client_id, body
+        )
+        admitted = self.owner.stages.admit_at(_FOR_PARTS, part, self.client, now)
+        if admitted is not None:
+            self.owner.serve(admitted, self.client, now)
+
+    def _body(self, entries: Sequence[Any], now: Now) -> Any:
+        whole: Any = self.request.body
+        body = replaced(whole, **{self.array.asked: entries})
+        if getattr(whole, "timeout_ms", 0) > 0:
+            body.timeout_ms = max(1, whole.timeout_ms - (now.mono - self.begun) // MS)
+        return body
+
+    def _answered(self, response: Any, _now: Now) -> object:
+        """Keep a part's response. Its entries are encoded now: forty settings of each new topic add up."""
+        entries, version = getattr(response, self.array.answered), self.request.api_version
+        with suppress(LocalProtocolError):  # the session deals with that
+            entries = EncodedArray(entries, version, b"".join([encode(one, version) for one in entries]))
+        self.responses.append(replaced(response, **{self.array.answered: entries}))
+        self.owner.stages.out.alarms.set(self.proceed, MonoNs(0))
+        return TAKEN
+
+    def _has_timed_out(self) -> bool:
+        """Whether no controller has answered the last part. The response says so at its top, or in every entry."""
+        return any(
+            getattr(one, "error_code", 0) == ErrorCode.REQUEST_TIMED_OUT
+            for last in self.responses[-1:]
+            for one in (last, *getattr(last, self.array.answered)[:1])
+        )
+
+
+def _are_distinct(entries: Sequence[Any], key: tuple[str, ...]) -> bool:
+    return len(set(map(attrgetter(*key), entries) if key else entries)) == len(entries)
+
+
+def _cut(array: BulkArray, entries: Sequence[Any]) -> list[Sequence[Any]]:
+    """Return the entries of each part. Only a topic that exceeds a part is cut."""
+    size = array.size
+    if not array.results:
+        return [entries[at : at + size] for at in range(0, len(entries), size)]
+    parts: list[Any] = []
+    room = -1
+    for topic in entries:
+        for at in range(0, len(topic.partitions) or 1, size):
+            piece = topic.partitions[at : at + size]
+            if len(piece) > room:
+                parts.append([])
+                room = size
+            parts[-1].append(replaced(topic, partitions=piece) if len(topic.partitions) > size else topic)
+            room -= len(piece)
+    return parts
+
+
+def _joined(array: BulkArray, responses: list[Any]) -> object:
+    """Return the entries of all responses, with the first top-level error and the longest throttle time."""
+    pieces = [getattr(one, array.answered) for one in responses]
+    entries = list(chain.from_iterable(pieces))
+    if array.results:
+        topics: dict[object, Any] = {}
+        for name, piece in zip(map(attrgetter(*array.key), entries), entries, strict=True):
+            if (first := topics.setdefault(name, piece)) is not piece:
+                results = getattr(first, array.results) + getattr(piece, array.results)
+                topics[name] = replaced(first, **{array.results: results})
+        entries = list(topics.values())
+    elif all(isinstance(one, EncodedArray) for one in pieces):
+        entries = EncodedArray(entries, pieces[0].version, b"".join([one.data for one in pieces]))
+    head = next((one for one in responses if getattr(one, "error_code", 0)), responses[0])
+    throttle_ms = max(one.throttle_time_ms for one in responses)
+    return replaced(head, throttle_time_ms=throttle_ms, **{array.answered: entries})
