@@ -71,7 +71,7 @@ class BulkArray:
 
 _RESOURCE, _INDEX = ("resource_name",), ("partition_index",)
 _TABLE: Final = {
-    "CreateTopics": [BulkArray("topics", "topics", 40, ("name",))],
+    "CreateTopics": [BulkArray("topics", "topics", 30, ("name",))],
     "DeleteTopics": [
         BulkArray("topic_names", "responses", 100),
         BulkArray("topics", "responses", 100, ("name", "topic_id")),
