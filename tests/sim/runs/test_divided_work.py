@@ -11,11 +11,12 @@ from rafka.core.metadata.partitions import elections
 from rafka.core.node import metadata_publisher, node
 from rafka.core.node.coordinators import loader
 from rafka.core.node.replicas import fetcher
-from rafka.core.node.requests import controller, fetch
+from rafka.core.node.requests import bulk, controller, fetch
 from rafka.core.node.validation import backlog, division
 from rafka.core.record.stream import TURN_NS
 from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
+from tests.core.node.requests.test_request_cost import set_part_size
 
 STEPS = {
     "divide": division.DividedProduces,
@@ -23,6 +24,7 @@ STEPS = {
     "drop_stale_slices": fetch.FetchAttempt,
     "_give_way": controller.ControllerRuntime,
     "_resume": sweep.Sweep,
+    "proceed": bulk._BulkRequest,
 }
 
 
@@ -42,6 +44,7 @@ def steps(monkeypatch):
     monkeypatch.setattr(shard, "EXPIRED_MAX", 1)
     monkeypatch.setattr(elections, "AT_ONCE", 1)
     monkeypatch.setattr(producer_snapshot, "ENTRY_NS", TURN_NS + 1)
+    set_part_size(monkeypatch, 1)
     counts = Counter()
 
     def counted(name, original):
