@@ -34,9 +34,10 @@ SETUP_CQSIZE = 1 << 3
 SETUP_CLAMP = 1 << 4
 SETUP_SUBMIT_ALL = 1 << 7
 SETUP_COOP_TASKRUN = 1 << 8
+SETUP_TASKRUN_FLAG = 1 << 9
 SETUP_SINGLE_ISSUER = 1 << 12
 SETUP_DEFER_TASKRUN = 1 << 13
-PREFERRED = SETUP_SUBMIT_ALL | SETUP_SINGLE_ISSUER | SETUP_DEFER_TASKRUN
+PREFERRED = SETUP_SUBMIT_ALL | SETUP_SINGLE_ISSUER | SETUP_DEFER_TASKRUN | SETUP_TASKRUN_FLAG
 FLAGS = (PREFERRED, SETUP_SUBMIT_ALL | SETUP_COOP_TASKRUN, 0)
 """Tried in this order: Linux 6.1, 5.19, 5.11."""
 FEATURE_SINGLE_MMAP, FEATURE_NODROP, FEATURE_EXT_ARG = 1 << 0, 1 << 1, 1 << 8
@@ -51,6 +52,11 @@ FSYNC_DATASYNC = 1
 POLL_MULTISHOT = 1
 MORE = 1 << 1
 """CQE flag: this submission will complete again."""
+
+SQ_TASKRUN = 1 << 2
+"""Ring flag: deferred completions wait for the next entry into the kernel."""
+REENTRIES_MAX = 64
+"""Of one call of `completions`, which must end under any load."""
 
 Completion = tuple[int, int, int]
 """user_data, result, flags."""
@@ -160,6 +166,7 @@ class Ring:
             cq[0] // 4,
             cq[1] // 4,
         )
+        self._sq_flags = sq[4] // 4
         self._sq_entries, self._cq_entries, self._cqes = sq_entries, cq_entries, cq[5]
         for index in range(sq_entries):  # the indirection is unused: slot n is always SQE n
             self._words[sq[6] // 4 + index] = index
@@ -208,12 +215,20 @@ class Ring:
                 raise _error("io_uring_enter")
 
     def completions(self) -> list[Completion]:
-        """Remove and return all completions, oldest first."""
+        """Remove and return all completions, oldest first.
+
+        Since Linux 6.13 an entry posts at most twenty deferred completions, and a wake-up only one. Without further
+        entries a turn would see few of the ready sockets, and those would wait behind hundreds of syncs.
+        """
+        found = self._take()
+        for _ in range(REENTRIES_MAX):
+            if not self._words[self._sq_flags] & SQ_TASKRUN:
+                break
+            self.enter(0)
+            found += self._take()
         if self._early:
-            found = self._early + self._take()
-            self._early = []
-            return found
-        return self._take()
+            found, self._early = self._early + found, []
+        return found
 
     def _take(self) -> list[Completion]:
         words = self._words

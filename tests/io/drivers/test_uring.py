@@ -1,24 +1,30 @@
 """Races between the io_uring driver and the real kernel, made certain."""
 
+import select
 import socket
-from contextlib import suppress
+from contextlib import closing, suppress
+from itertools import chain
 
 import pytest
 
 import rafka.testing
 from rafka.core.effects import SyncDir
 from rafka.core.types import File
-from rafka.io.drivers.ring import Ring
+from rafka.io.drivers.ring import POLL_ADD, Ring
 from rafka.io.drivers.uring import COMPLETIONS_A_TURN, UringDriver
 from tests.io.support import play
 
 
-def test_a_connection_is_closed_even_if_data_arrives_just_then(monkeypatch):
-    """The kernel holds a socket open for as long as it is polled, and a poll that was just woken is hard to end."""
+def real_ring():
     try:
-        Ring().close()
+        return Ring()
     except OSError as error:
         pytest.skip(f"this system has no io_uring: {error}")
+
+
+def test_a_connection_is_closed_even_if_data_arrives_just_then(monkeypatch):
+    """The kernel holds a socket open for as long as it is polled, and a poll that was just woken is hard to end."""
+    real_ring().close()
     forget = UringDriver.forget
     client = socket.socket()
     client.settimeout(20)
@@ -48,3 +54,19 @@ def test_syncs_that_end_together_are_answered_over_several_turns(tmp_path):
             assert before - left <= COMPLETIONS_A_TURN
 
     play("ring", script, tmp_path, 0)
+
+
+def test_one_turn_hears_of_every_ready_socket():
+    """The kernel posts only twenty deferred completions for each entry."""
+    with closing(real_ring()) as ring:
+        pairs = [socket.socketpair() for _ in range(100)]
+        for number, (near, _) in enumerate(pairs):
+            ring.push(POLL_ADD, near.fileno(), number, flags=select.POLLIN)
+        ring.enter(0)
+        for _, far in pairs:
+            far.send(b"x")
+        ring.enter(0)
+        found = ring.completions()
+    for sock in chain.from_iterable(pairs):
+        sock.close()
+    assert sorted(user_data for user_data, _, _ in found) == list(range(len(pairs)))
