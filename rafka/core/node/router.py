@@ -100,6 +100,8 @@ class Router:
             return
         elif client.client_id != request.client_id:
             client = self.clients[request.conn] = client.with_client_id(request.client_id)
+        if self.bulk is not None and self.bulk.open.get(request.conn) and self.bulk.holds(request):
+            return
         if request.api_key not in _DIVIDED or not self._divides(request, client, now):
             self.dispatch(request, client, now)
 
@@ -107,7 +109,7 @@ class Router:
         if self.bulk is None:
             from rafka.core.node.requests.bulk import BulkRequests
 
-            self.bulk = BulkRequests(self.stages, self.settings, self.serve)
+            self.bulk = BulkRequests(self.stages, self.settings, self.serve, self.route)
         return self.bulk.take(request, client, now)
 
     def dispatch(self, request: Requested, client: ClientIdentity, now: Now) -> None:

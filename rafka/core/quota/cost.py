@@ -41,7 +41,7 @@ def item_count(message: Message) -> int:
     count = 0
     for name in message.__slots__:
         content = getattr(message, name)
-        if content.__class__ is list and content:
+        if isinstance(content, list) and content:
             count += len(content)
             if isinstance(content[0], Message):
                 count += sum(map(item_count, content))

@@ -99,13 +99,32 @@ _CONDITIONS: Final[dict[str, Callable[[Any, Settings], bool]]] = {
 
 @mutable(repr=False)
 class BulkRequests:
-    """The divided requests of one node. serve: passes a part through the checks to its handler."""
+    """The divided requests of one node.
+
+    serve: passes a part through the checks to its handler. route: takes a request that was held.
+    """
 
     stages: RequestStages
     settings: Settings
     serve: Callable[[Requested, ClientIdentity, Now], None]
+    route: Callable[[Requested, Now], None]
     is_stopping: bool = False
     open: dict[ConnId, dict[int, "_BulkRequest"]] = field(factory=dict)
+    _held: dict[ConnId, list[Requested]] = field(factory=dict)
+
+    def holds(self, request: Requested) -> bool:
+        """Hold a write behind its connection's divided requests, whose later parts must not see it."""
+        if not RULES[request.api_key].has(EXCLUSIVE):
+            return False
+        self._held.setdefault(request.conn, []).append(request)
+        return True
+
+    def finished(self, request: Requested, now: Now) -> None:
+        """Forget a request that has its response, and route the writes that were held behind it."""
+        del self.open[request.conn][request.correlation]
+        for held in self._held.pop(request.conn, ()):
+            if not self.is_stopping:
+                self.route(held, now)
 
     def take(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
         """Serve a request in parts, or return False.
@@ -126,7 +145,8 @@ class BulkRequests:
         return False
 
     def disconnected(self, conn: ConnId, now: Now) -> None:
-        """Serve the rest of a write at once, since a client need not wait for its response. Drop the reads."""
+        """Serve the rest of a write at once, since a client need not wait for its response. Drop all else."""
+        self._held.pop(conn, None)
         for whole in self.open.pop(conn, {}).values():
             self.stages.out.alarms.clear(whole.give_way)
             self.stages.out.alarms.clear(whole.proceed)
@@ -172,9 +192,9 @@ class _BulkRequest:
             owner.stages.amend(request, self._answered)
             self.serve(self.rest() if is_late else self.parts.popleft(), now)
             return
-        del owner.open[request.conn][request.correlation]
         response = _joined(self.array, self.responses)
         owner.stages.out.effects.append(Reply(request.conn, request.correlation, response))
+        owner.finished(request, now)
 
     def rest(self) -> list[Any]:
         """Remove and return the entries of all parts that have not started."""

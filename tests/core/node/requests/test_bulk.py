@@ -7,13 +7,15 @@ from rafka.core.api.delete_groups_request import DeleteGroupsRequest
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.describe_groups_request import DescribeGroupsRequest
 from rafka.core.api.list_offsets_request import ListOffsetsRequest
+from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseTopic
 from rafka.core.api_rules import DIVIDED, keys_with
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Terminated
-from rafka.core.message.base import replaced
+from rafka.core.message.base import EncodedArray, replaced
 from rafka.core.metadata.topics.creation import PARTITIONS_MAX
 from rafka.core.node.cluster.forwarder import TIMEOUT_MS
 from rafka.core.node.requests import bulk
+from rafka.core.quota.cost import item_count
 from rafka.core.recording.frozen import freeze, thaw
 from rafka.core.security.acl.model import Acl, AclOperation, ResourceType
 from rafka.net.kafka.codes import errors_in
@@ -165,6 +167,21 @@ def test_a_later_request_waits_for_all_parts_and_the_whole_is_counted_and_logged
     assert [errors_in(one) for one in client.answers().values()] == [[], []]
     assert world.notes.count(("debug", "request completed")) == 2
     assert sum(world.server.protocol.meters[key_of(creation(NEW))].durations.counts.values()) == 1
+
+
+def test_a_write_does_not_overtake_the_reads_before_it():
+    client = World().connect()
+    client.ask(creation(NEW))
+    for request in (configs(NEW[2:]), configs(NEW), deletion(NEW[-1:])):
+        client.send(request)
+    client.world.run()
+    assert [errors_in(one) for one in client.answers().values()] == [[], [], []]
+    assert errors_in(client.ask(configs(NEW))) == [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION]
+
+
+def test_the_entries_of_an_encoded_response_count_towards_the_quota():
+    array = EncodedArray([MetadataResponseTopic(name=name) for name in NEW], 0, b"")
+    assert item_count(MetadataResponse(topics=array)) == len(NEW)
 
 
 # ---- stages ----------------------------------------------------------------------------------------
