@@ -135,6 +135,8 @@ class Prober:
             self._shared.ledger.count("AP1")
             if ErrorCode.UNKNOWN_SERVER_ERROR in error_codes(response):
                 raise Violation("AP1", self._finding(api, version, request, "UNKNOWN_SERVER_ERROR"))
+            if ErrorCode.COORDINATOR_LOAD_IN_PROGRESS in error_codes(response):
+                yield Wait(PAUSE_MS)  # or a whole sweep could pass during one change of leader
         return response
 
     def _finding(self, api: Api, version: int, request: Message, outcome: str) -> str:
