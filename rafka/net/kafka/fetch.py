@@ -27,6 +27,7 @@ from rafka.core.errors import LocalProtocolError
 from rafka.core.message import codec, decode_prefix
 from rafka.core.message.base import Records
 from rafka.core.message.wire import ARRAY_LENGTH_MAX, put_uvarint, read_uvarint
+from rafka.core.node.requests.fetch_results import NO_CURRENT_LEADER, NO_DIVERGING_EPOCH, NO_SNAPSHOT_ID
 from rafka.core.types import ZERO_UUID, FileSlice, Piece, Uuid
 
 _VERSIONS = frozenset(FetchRequest.VERSIONS)
@@ -334,6 +335,8 @@ def _add_records(pieces: list[Piece], records: Records | None) -> None:
 def _has_extras(partition: PartitionData) -> bool:
     """Whether the partition needs tagged fields: a diverging epoch, a current leader or a snapshot id."""
     diverging, leader, snapshot = partition.diverging_epoch, partition.current_leader, partition.snapshot_id
+    if diverging is NO_DIVERGING_EPOCH and leader is NO_CURRENT_LEADER and snapshot is NO_SNAPSHOT_ID:
+        return False
     return not (
         diverging.epoch == -1
         and diverging.end_offset == -1

@@ -392,7 +392,7 @@ def test_a_follower_that_builds_a_fetch_for_the_documented_number_of_partitions(
     with counted() as costs:
         cluster[2].run()
     assert fetcher.is_asked
-    assert_short_turns(costs, 4000 / SAMPLE)
+    assert_short_turns(costs, 3500 / SAMPLE)
 
 
 def test_a_broker_with_the_documented_number_of_replicas_is_fenced_and_gets_its_partitions_back(monkeypatch):

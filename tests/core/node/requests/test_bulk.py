@@ -270,6 +270,7 @@ def test_a_shutdown_refuses_the_parts_that_have_not_started(turns):
 
 
 @pytest.mark.parametrize("turns", range(4))
+@pytest.mark.pure
 def test_a_snapshot_continues_between_parts(turns):
     world = World()
     client = begun(world, configs(NEW), turns)
