@@ -493,7 +493,7 @@ def test_without_acks_no_more_is_held_than_the_buffer_takes(interface):
 
 
 def test_nothing_is_left_behind(interface, b):
-    before = threading.active_count()
+    before = set(threading.enumerate())
 
     async def steps():
         async with (
@@ -504,7 +504,7 @@ def test_nothing_is_left_behind(interface, b):
             await read(consumer, 1)
 
     interface.run(steps)
-    assert threading.active_count() == before
+    assert set(threading.enumerate()) <= before
 
 
 def test_threads_share_a_blocking_producer(b):

@@ -236,7 +236,7 @@ def test_thousands_of_idle_connections_cost_a_descriptor_each_and_little_memory(
         port = yield from s.listen()
         active, active_conn = yield from s.connect(port)
         clients.extend(socket.socket() for _ in range(count))
-        memory, descriptors, threads = resident(), open_descriptors(), threading.active_count()
+        memory, descriptors, threads = resident(), open_descriptors(), set(threading.enumerate())
         for n, client in enumerate(clients):
             client.connect(("127.0.0.1", port))
             if n % 64 == 0:  # well below what the kernel queues for a listener
@@ -244,7 +244,7 @@ def test_thousands_of_idle_connections_cost_a_descriptor_each_and_little_memory(
         yield from s.until(lambda: len(s.connections) == count + 1)
         assert open_descriptors() - descriptors == count
         assert (resident() - memory) // count < IDLE_BYTES_MAX
-        assert threading.active_count() == threads
+        assert set(threading.enumerate()) <= threads  # idle threads of earlier tests may end meanwhile
 
         s.is_quiet = True  # only the active client causes turns
         for n in range(100):

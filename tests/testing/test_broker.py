@@ -96,13 +96,13 @@ def test_a_slow_answer_runs_into_the_clients_timeout(b: rafka.testing.Broker) ->
 
 
 def test_nothing_is_left_behind() -> None:
-    threads = threading.active_count()
+    threads = set(threading.enumerate())
     with rafka.testing.broker() as b:
         data_dir, port = b.data_dir, b.port
         assert data_dir
         assert Path(data_dir).is_dir()
     assert not Path(data_dir).exists()
-    assert threading.active_count() == threads
+    assert set(threading.enumerate()) <= threads
     with pytest.raises(OSError), socket.create_connection(("127.0.0.1", port), 1):
         pass
 
@@ -119,11 +119,11 @@ def test_nothing_is_left_behind() -> None:
 )
 def test_a_broker_that_does_not_start_leaves_nothing_behind_either(wrong, tmp_path, monkeypatch) -> None:
     monkeypatch.setattr("rafka.testing.deployment.MEMORY", str(tmp_path))
-    threads = threading.active_count()
+    threads = set(threading.enumerate())
     with pytest.raises(RafkaError), rafka.testing.broker(**wrong):
         pass
     assert list(tmp_path.iterdir()) == []
-    assert threading.active_count() == threads
+    assert set(threading.enumerate()) <= threads
 
 
 def test_without_a_context_the_data_goes_with_the_broker(tmp_path, monkeypatch) -> None:
