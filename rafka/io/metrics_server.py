@@ -175,9 +175,8 @@ class MetricsServer:
                 self._send(conn, client)
         for conn in self._renderings:
             client = self._clients[conn]
-            if (
-                not client.is_paused
-            ):  # the driver would end a connection whose client has shut down its own side
+            # Without a pause the driver would end a connection whose client has shut down its own side.
+            if not client.is_paused:
                 client.is_paused = True
                 self._effects.append(Pause(conn))
 

@@ -94,22 +94,14 @@ class RequestStages:
 
     def admit(self, request: Requested, client: ClientIdentity, now: Now) -> Requested | None:
         """Pass a request through all stages; None: one of them has disposed of it."""
-        for stage in self.ordered:
-            admitted = stage.admit(request, client, now)
-            if admitted is None:
-                return None
-            request = admitted
-        return request
+        return _admitted(self.ordered, request, client, now)
 
     def admit_at(
         self, positions: Iterable[StageOrder], request: Requested, client: ClientIdentity, now: Now
     ) -> Requested | None:
         """Like `admit`, for the stages at some positions."""
-        admitted: Requested | None = request
-        for position in positions:
-            if admitted is not None and position in self._stages:
-                admitted = self._stages[position].admit(admitted, client, now)
-        return admitted
+        stages = (self._stages[position] for position in positions if position in self._stages)
+        return _admitted(stages, request, client, now)
 
     def amend(self, request: Requested, amendment: Amendment) -> None:
         """Pass the response to a request through `amendment`, whether a handler or a stage gives it."""
@@ -143,3 +135,14 @@ class RequestStages:
         if amendments:
             self.amendments.setdefault(reply.conn, {})[reply.correlation] = amendments
         return None if body is TAKEN else Reply(reply.conn, reply.correlation, body)
+
+
+def _admitted(
+    stages: Iterable[RequestStage], request: Requested, client: ClientIdentity, now: Now
+) -> Requested | None:
+    for stage in stages:
+        admitted = stage.admit(request, client, now)
+        if admitted is None:
+            return None
+        request = admitted
+    return request
