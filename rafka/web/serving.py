@@ -1,6 +1,7 @@
 """Serves Starlette applications with uvicorn, each on its own socket, in one asyncio loop."""
 
 import asyncio
+import logging
 import os
 import signal
 import socket
@@ -77,7 +78,13 @@ def serve(sites: Sequence[WebSite], on_ready: Callable[[], object]) -> None:
                 signal.signal(number, signal.SIG_DFL)
 
     os.environ["PYTHONSAFEPATH"] = "1"  # worker processes must not import from the current directory
+    logging.getLogger("asyncio").addFilter(_is_no_lost_exit_status)
     asyncio.run(main())
+
+
+def _is_no_lost_exit_status(record: logging.LogRecord) -> bool:
+    """Drop asyncio's warning about a worker that `kill` has reaped. anyio kills twice, and reads no exit status."""
+    return "will report returncode 255" not in str(record.msg)
 
 
 @asynccontextmanager

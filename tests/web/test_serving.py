@@ -2,6 +2,8 @@
 
 import asyncio
 import socket
+import subprocess
+import sys
 import threading
 
 import httpx2
@@ -89,3 +91,34 @@ def test_an_endless_response_ends_when_the_client_leaves_or_the_server_stops():
             lines = outliving.send(http.build_request("GET", "/"), stream=True).iter_lines()
             assert next(lines) == "one"
         assert list(lines) == []
+
+
+SHUTDOWN_WITH_A_SLOW_WATCHER = """
+import asyncio, os, signal, threading
+from rafka.web.schemas.worker import in_worker
+from rafka.web.serving import serve
+
+kill, waitpid, reaped = os.kill, os.waitpid, threading.Event()
+
+def kill_at_once(pid, number):
+    kill(pid, number)
+    os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)
+    threading.Timer(0.2, reaped.set).start()
+
+def wait_late(pid, options):
+    reaped.wait()
+    return waitpid(pid, options)
+
+async def work():
+    await in_worker(os.getpid)
+    signal.raise_signal(signal.SIGTERM)
+
+os.kill, os.waitpid = kill_at_once, wait_late
+serve([], lambda: asyncio.create_task(work()))
+"""
+
+
+def test_a_server_stops_silently_although_its_worker_is_reaped_behind_asyncios_back():
+    command = [sys.executable, "-c", SHUTDOWN_WITH_A_SLOW_WATCHER]
+    ended = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (ended.returncode, ended.stderr) == (0, "")
