@@ -4,14 +4,16 @@ import gc
 import signal
 
 import pytest
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 
 # A shell starts background jobs with SIGINT ignored, and children would inherit that; tests send them Ctrl-C.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
 # A test never fails for being slow: other work on the machine must not decide what is correct.
-settings.register_profile("rafka", deadline=None, print_blob=True)
+settings.register_profile(
+    "rafka", deadline=None, suppress_health_check=[HealthCheck.too_slow], print_blob=True
+)
 settings.load_profile("rafka")
 
 

@@ -5,6 +5,7 @@ import os
 import signal
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 from tests.cli.command import in_process
@@ -18,11 +19,11 @@ def ask(broker, *words):
 
 
 def pid_of(directory):
-    """The process whose data directory this is."""
-    for one in Path("/proc").glob("[0-9]*/cmdline"):
-        words = one.read_bytes().split(b"\0") if one.exists() else []
-        if str(directory).encode() in words:
-            return int(one.parent.name)
+    """Return the process whose data directory this is. Any process may end while it is looked at."""
+    for one in Path("/proc").iterdir():
+        with suppress(FileNotFoundError, ProcessLookupError):
+            if one.name.isdigit() and bytes(directory) in (one / "cmdline").read_bytes().split(b"\0"):
+                return int(one.name)
     return None
 
 
