@@ -69,6 +69,14 @@ def test_workers_end_when_their_log_output_has_no_reader(tmp_path):
         assert broker.process.wait(PATIENCE_S) == 0
 
 
+def test_workers_end_by_a_signal_that_another_thread_receives(tmp_path):
+    with running(tmp_path / "data", "--workers", 2) as broker:
+        pid = broker.process.pid
+        threads = {int(one.name) for one in Path(f"/proc/{pid}/task").iterdir()}
+        os.kill(min(threads - {pid}), signal.SIGTERM)  # Linux prefers the thread that is named
+        assert broker.process.wait(PATIENCE_S) == 0
+
+
 def test_workers_that_cannot_start_say_why_and_leave_no_process_behind(tmp_path):
     alone = tmp_path / "alone"
     with running(alone) as broker:

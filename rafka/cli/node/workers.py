@@ -51,6 +51,8 @@ PR_SET_PDEATHSIG: Final = 1
 """The Linux option that signals a process when its parent ends."""
 PAUSE_S: Final = 1.0
 LOOK_S: Final = 0.02
+SIGNAL_LOOK_S: Final = 0.5
+"""The longest wait of the main thread. A signal that another thread receives does not wake it to run the handler."""
 
 
 @attrs.define(eq=False)
@@ -131,9 +133,7 @@ class Workers:
             if not has_told and all(worker.ready.exists() for worker in workers):
                 has_told = True
                 reporter.tell(",".join(worker.ready.read_text("utf-8").strip() for worker in workers))
-            try:
-                event = self._events.get(timeout=None if has_told else LOOK_S)
-            except Empty:
+            if (event := self._next_event(SIGNAL_LOOK_S if has_told else LOOK_S)) is None:
                 continue
             if isinstance(event, int) or not has_told:
                 self._end(workers)
@@ -141,6 +141,12 @@ class Workers:
             click.echo(f"worker {event.number} has died, and is started again", err=True)
             time.sleep(PAUSE_S)
             self._start(event)
+
+    def _next_event(self, timeout_s: float) -> Worker | int | None:
+        try:
+            return self._events.get(timeout=timeout_s)
+        except Empty:
+            return None
 
     def _start(self, worker: Worker) -> None:
         worker.ready.unlink(missing_ok=True)
@@ -177,7 +183,7 @@ class Workers:
             for worker in group:
                 worker.signal_process(signal.SIGTERM)
             while any(worker.process is not None and worker.process.poll() is None for worker in group):
-                if isinstance(self._events.get(), int):
+                if isinstance(self._next_event(SIGNAL_LOOK_S), int):
                     for worker in workers:
                         worker.signal_process(signal.SIGTERM)
 
