@@ -4,14 +4,12 @@ import shutil
 
 from tests.sdk.support import FENCE
 
-BUILT = ("target", "Cargo.lock")
+BUILT = "target"
 
 
 def sources_in(project):
     """The files of a project that no build has written, by their relative paths."""
-    entries = [
-        entry for entry in project.iterdir() if entry.name not in BUILT and not entry.name.startswith(".")
-    ]
+    entries = [entry for entry in project.iterdir() if entry.name != BUILT and not entry.name.startswith(".")]
     paths = sorted(path for entry in entries for path in (entry, *entry.rglob("*")) if path.is_file())
     return {path.relative_to(project): path for path in paths}
 

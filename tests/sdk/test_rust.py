@@ -38,7 +38,7 @@ def locked_crate():
 
 def cargo(crate, *words):
     variables = [f"CARGO_TARGET_DIR={crate / 'target'}", "RUSTDOCFLAGS=-Dwarnings"]
-    return output_of(["env", *variables, "cargo", *words], crate)
+    return output_of(["env", *variables, "cargo", "--locked", *words], crate)
 
 
 def test_it_conforms(tmp_path):
@@ -52,8 +52,7 @@ def test_it_conforms(tmp_path):
 def test_the_linters_are_content():
     with locked_crate() as crate:
         cargo(crate, "fmt", "--check")
-        # No lock file holds the libraries' versions, and a deprecation in a new one is no fault of a commit.
-        cargo(crate, "clippy", "--all-targets", "--", "-D", "warnings", "-A", "deprecated")
+        cargo(crate, "clippy", "--all-targets", "--", "-D", "warnings")
         cargo(crate, "doc", "--no-deps")
 
 
