@@ -193,14 +193,16 @@ def _failure(error: native.ClientError) -> Json:
 def main() -> None:
     """Answer each request of standard input."""
     driver = Driver()
-    for line in sys.stdin:
-        request = json.loads(line)
-        try:
-            reply = getattr(driver, request["op"])(request)
-        except native.ClientError as error:
-            reply = _failure(error)
-        sys.stdout.write(json.dumps(reply) + "\n")
-        sys.stdout.flush()
+    # Under PYTHONUNBUFFERED, sys.stdout drops the rest of a long write that a signal has interrupted.
+    with open(sys.stdout.fileno(), "w", encoding="utf-8", closefd=False) as replies:
+        for line in sys.stdin:
+            request = json.loads(line)
+            try:
+                reply = getattr(driver, request["op"])(request)
+            except native.ClientError as error:
+                reply = _failure(error)
+            replies.write(json.dumps(reply) + "\n")
+            replies.flush()
 
 
 if __name__ == "__main__":

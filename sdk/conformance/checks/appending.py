@@ -216,7 +216,9 @@ def _serving(partition: Partition, faults: Mapping[int, Fault] | None = None) ->
 
 def _serve(partition: Partition, faults: dict[bytes, Fault], broker: ScriptedBroker) -> None:
     for burst in broker.bursts("APPEND"):
-        most = max(Counter(command.peer for command in burst).values())
+        # A repeat that follows its unanswered attempt is the same APPEND.
+        distinct = {(command.peer, *(command.option("SEQUENCE", 3) or ())) for command in burst}
+        most = max(Counter(one[:3] for one in distinct).values())
         require(most <= OPEN_MAX, f"{most} APPENDs are open at once")
         answers = []
         for command in burst:

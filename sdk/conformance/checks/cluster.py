@@ -130,10 +130,10 @@ def check_members_of_a_group_share_the_partitions(kit: Kit) -> None:
 
 
 def check_a_share_group(kit: Kit) -> None:
+    _start_at_the_earliest(kit, "workers")
     topic, real = kit.cluster.topic(), kit.cluster.real
-    _start_at_the_earliest(kit, topic)
     real.produce(topic, "accepted", "released", "rejected", "abandoned")
-    reader = _client(kit).join(topic, topic, share=True)
+    reader = _client(kit).join("workers", topic, share=True)
     records = sorted(reader.take(4), key=lambda record: int(record["offset"]))
     require_equal(
         records, [{**record, "deliveries": 1} for record in _log(kit, topic)], "the first deliveries"
@@ -148,14 +148,15 @@ def check_a_share_group(kit: Kit) -> None:
 
 
 def check_a_share_member_with_many_partitions(kit: Kit) -> None:
+    _start_at_the_earliest(kit, "wide")
     topic, real = kit.cluster.topic(49, replicas=1), kit.cluster.real  # one of the brokers leads over 16
-    _start_at_the_earliest(kit, topic)
     real.produce(topic, *map(str, range(49)))
-    records = _client(kit).join(topic, topic, share=True).take(49)
+    records = _client(kit).join("wide", topic, share=True).take(49)
     require_equal(_places(records), [(index, 0) for index in range(49)], "the deliveries")
 
 
 def _start_at_the_earliest(kit: Kit, group: str) -> None:
+    """Configure a group before its topic is created, so that a broker that knows the topic knows this too."""
     with Admin(kit.cluster.real.bootstrap) as admin:
         admin.alter_configs(group, {"share.auto.offset.reset": "earliest"}, GROUP)
 

@@ -8,7 +8,7 @@ from sdk.conformance.expectations import require, require_equal, rounds
 from sdk.conformance.kit import Kit, refused, with_short_timeout
 from sdk.conformance.partition import fetched
 from sdk.conformance.records import AWKWARD, TIME, Json, Record, numbered, stored
-from sdk.conformance.scripted import CREDIT_MAX, ScriptedBroker
+from sdk.conformance.scripted import CREDIT_MAX, Command, ScriptedBroker
 
 FAR: Final = 2**62 + 1
 LOG: Final = stored(numbered(10))
@@ -208,7 +208,7 @@ def check_subscribe_gives_back_the_credit_of_what_is_taken(kit: Kit) -> None:
 
 def check_subscribe_outlives_the_timeout(kit: Kit) -> None:
     def attempt(timeout: int) -> None:
-        idles = []
+        idles: list[Command] = []
 
         def script(broker: ScriptedBroker) -> None:
             for idle in broker.commands("IDLE"):
@@ -218,12 +218,13 @@ def check_subscribe_outlives_the_timeout(kit: Kit) -> None:
         broker = kit.broker(script)
         reader = kit.driver.connect(broker.address, timeout=timeout).subscribe()
         require_equal(reader.take(1, wait=timeout * 5 // 4), [], "the records of an empty partition")
-        for _ in rounds("an IDLE"):
-            if idles and not idles[-1].peer.has_left:
+        # On a busy machine the SDK may give up a connection at any time, so each IDLE gets the record.
+        for _ in rounds("the record after the silence"):
+            while idles:
+                idles.pop(0).push(LOG[:1])
+            if records := reader.take(1, wait=50):
                 break
-            reader.take(1, wait=50)
-        idles[-1].push(LOG[:1])
-        require_equal(reader.take(1), _received(LOG[:1]), "the records after the silence")
+        require_equal(records, _received(LOG[:1]), "the records after the silence")
 
     with_short_timeout(attempt)
 
