@@ -1,11 +1,14 @@
 """The broker that clients of other ecosystems talk to: one for each test, behind a tap, restarted while they run."""
 
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from tests.clients.support import unique
+from rafka.core.api.list_groups_request import ListGroupsRequest
+from tests.clients.support import unique, until
+from tests.jvm.differential.harness import Wire
 from tests.matrix.tap import Tap, tapped
 from tests.process.restartable_broker import RestartableBroker
 
@@ -13,6 +16,7 @@ SETTINGS = {
     "offsets.topic.num.partitions": "4",
     "auto.create.topics.enable": "false",
     "group.initial.rebalance.delay.ms": "0",
+    "log.retention.ms": "-1",  # some records are of years ago
 }
 CODES = ["none", "gzip", "snappy", "lz4", "zstd"]
 ATTRIBUTES = (
@@ -37,6 +41,9 @@ class Broker:
         # Clients know the tap alone: each life takes a free port, as one that was given up may be another's by now.
         self.lives.address = "127.0.0.1:0"
         self.tap.broker = self.lives.serve("auto")
+        # Some clients give up at a coordinator that is still loading.
+        with closing(Wire(self.direct)) as wire:
+            until(lambda: not wire.ask(ListGroupsRequest()).error_code, "the groups are loaded")
 
     def restart(self) -> None:
         self.lives.stop()
@@ -47,9 +54,12 @@ class Broker:
         self.start()
 
     def codec(self, topic: str) -> str:
-        """The codec of the first batch of a topic's partition 0, as it is on the disk."""
-        segment = self.lives.directory / "data" / f"{topic}-0" / f"{0:020}.log"
-        return CODES[segment.read_bytes()[ATTRIBUTES] & 7]
+        """The codec of the largest batch of a topic's partition 0 on the disk. Clients leave a tiny one plain."""
+        rest, batches = (self.lives.directory / "data" / f"{topic}-0" / f"{0:020}.log").read_bytes(), []
+        while size := int.from_bytes(rest[8:12]):
+            batches.append(rest[: 12 + size])
+            rest = rest[12 + size :]
+        return CODES[max(batches, key=len)[ATTRIBUTES] & 7]
 
 
 @pytest.fixture

@@ -11,12 +11,12 @@ export class Client {
   wait = 200 // milliseconds that a fetch of a member waits for records
 
   constructor(bootstrap) {
-    const common = { clientId: 'matrix', brokers: [bootstrap], logLevel: logLevel.ERROR }
-    // One that gives up soon, as to be refused an unknown topic needs, and one that outlives a broker.
+    const common = { clientId: 'matrix', brokers: [bootstrap], logLevel: logLevel.ERROR, connectionTimeout: 30_000 }
+    // One that gives up soon, as to be refused an unknown topic needs, and one that outlasts a restart or a slow coordinator.
     const [kafka, patient] = [RETRY, { ...RETRY, retries: 100 }].map(retry => new Kafka({ ...common, retry }))
     const idempotent = { idempotent: true, maxInFlightRequests: 1, allowAutoTopicCreation: false }
-    this.kafka = kafka
-    this.admin = kafka.admin()
+    this.kafka = patient
+    this.admin = patient.admin()
     this.producer = kafka.producer({ ...idempotent, retry: RETRY })
     this.patient = patient.producer({ ...idempotent, retry: { ...RETRY, retries: 100 } })
     this.ready = Promise.all([this.admin, this.producer, this.patient].map(one => one.connect()))
@@ -62,7 +62,8 @@ export class Client {
 
   async join(groupId, topic, take) {
     const consumer = this.kafka.consumer({
-      groupId, heartbeatInterval: 200, sessionTimeout: 10_000, maxWaitTimeInMs: this.wait, allowAutoTopicCreation: false
+      groupId, heartbeatInterval: 200, sessionTimeout: 10_000, maxWaitTimeInMs: this.wait, allowAutoTopicCreation: false,
+      retry: { ...RETRY, retries: 100 }
     })
     const next = {}
     await consumer.connect()

@@ -9,9 +9,10 @@ export class Client {
   wait = 200 // milliseconds that a fetch of a member waits for records
 
   constructor(bootstrap) {
-    this.common = { clientId: 'matrix', bootstrapBrokers: [bootstrap], retries: 6, retryDelay: 200, metadataMaxAge: 100 }
+    this.common = { clientId: 'matrix', bootstrapBrokers: [bootstrap], retries: 100, retryDelay: 200, metadataMaxAge: 100 }
     this.admin = new Admin(this.common)
-    const [producer, patient] = [this.common, { ...this.common, retries: 100 }].map(options =>
+    // One that gives up soon, as to be refused an unknown topic needs, and one that outlives a broker.
+    const [producer, patient] = [{ ...this.common, retries: 6 }, this.common].map(options =>
       new Producer({ ...options, idempotent: true, acks: -1, autocreateTopics: false }))
     Object.assign(this, { producer, patient })
   }
