@@ -41,18 +41,23 @@ def made(name: str, *made_from: Path, cache: Path = CACHE) -> Iterator[tuple[Pat
         done.touch()
 
 
+def maven(directory: Path, *words: str) -> None:
+    """Run Maven in a directory, while other workers wait: two downloads of one file get in each other's way."""
+    with made("maven"):
+        command = ["mvn", "-q", "-B", *words]
+        done = subprocess.run(
+            command, cwd=directory, capture_output=True, text=True, timeout=500, check=False
+        )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def jars(kind: str) -> Path:
     """The directory of what `kind`.xml depends on, fetched from Maven Central if it is not here yet."""
     pom = HERE / f"{kind}.xml"
     with made(pom.stem, pom) as (directory, empty):
         if empty:
-            goal = [
-                "dependency:copy-dependencies",
-                "-DincludeScope=runtime",
-                f"-DoutputDirectory={directory}",
-            ]
-            done = run(["mvn", "-q", "-B", "-f", str(pom), *goal], seconds=500)
-            assert done.returncode == 0, done.stdout + done.stderr
+            options = ["-DincludeScope=runtime", f"-DoutputDirectory={directory}"]
+            maven(directory, "-f", str(pom), "dependency:copy-dependencies", *options)
         assert any(directory.glob("*kafka*.jar")), directory
     return directory
 

@@ -4,7 +4,6 @@ import json
 import random
 import re
 import signal
-import subprocess
 from collections import Counter
 from contextlib import closing, suppress
 from urllib.request import urlopen
@@ -17,7 +16,7 @@ from rafka.testing.ports import steady_port
 from tests.clients.support import consumer_of
 from tests.connect.services import Service
 from tests.jvm.engines.recipes import save, shown, until_killed
-from tests.jvm.support import MARKS, jars, made
+from tests.jvm.support import MARKS, jars, made, maven
 from tests.jvm.test_exactly_once import is_accepted
 from tests.test_docs import ROOT
 
@@ -42,12 +41,8 @@ def plugins():
     with made(f"debezium-{artifact.split(':')[2]}") as (directory, empty):
         for name in ("postgres", "jdbc") if empty else ():
             options = [f"-Dartifact={artifact.replace('$name', name)}", "-DoutputDirectory=plugins"]
-            command = ["mvn", "-q", "-B", "dependency:unpack", *options]
             # Maven leaves markers in its working directory, and unpacks nothing where it finds them.
-            done = subprocess.run(
-                command, cwd=directory, capture_output=True, text=True, timeout=500, check=False
-            )
-            assert done.returncode == 0, done.stdout + done.stderr
+            maven(directory, "dependency:unpack", *options)
         assert len(list(directory.glob("plugins/debezium-*"))) == 2, directory
     return directory / "plugins"
 
