@@ -9,6 +9,7 @@ from pathlib import Path
 
 from confluent_kafka import KafkaException
 
+from rafka.testing.ports import steady_ports
 from tests.clients.support import admin_of, until
 from tests.jvm.support import FLAGS, LOGGING, jars, run
 
@@ -36,7 +37,7 @@ def kafka(
     ports: the broker's and the controller's; unset: free ones.
     settings: further lines of its file, which win over those here. options: for Java.
     """
-    port, controller = ports or free_ports(2)
+    port, controller = ports or steady_ports(2)
     data = directory / "data"
     properties = directory / "server.properties"
     properties.write_text(PROPERTIES.format(port=port, controller=controller, data=data) + settings)
@@ -51,7 +52,7 @@ def kafka(
         process = subprocess.Popen(command, stdout=output, stderr=subprocess.STDOUT)
     try:
         address = f"127.0.0.1:{port}"
-        until(lambda: serves(address) or process.poll() is not None, "Kafka serves, or has given up", 60)
+        until(lambda: serves(address) or process.poll() is not None, "Kafka serves, or has given up", 180)
         assert process.poll() is None, log_output.read_text()
         yield address
         process.send_signal(signal.SIGTERM)

@@ -8,7 +8,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.errors import ErrorCode
-from rafka.testing.ports import steady_port
+from rafka.testing.ports import steady_ports
 from tests.cli.members import Member, Members
 from tests.cli.process import rafka
 from tests.clients.support import admin_of, consumer_of, offsets, only, producer_of, read, send, take, until
@@ -113,7 +113,7 @@ def keep_tasks(threads: list[StreamThread], bootstrap: str) -> None:
 
 
 def test_a_cluster_moves_from_kafka_to_rafka_node_by_node(java: None, tmp_path: Path) -> None:
-    ports = steady_port(), steady_port()
+    ports = steady_ports(2)
     second = Member(tmp_path, 2, "broker,controller", SETTINGS)
     controllers = f"127.0.0.1:{ports[1]},{second.controller}"
     lines = {**SETTINGS, "controller.quorum.bootstrap.servers": controllers}

@@ -10,7 +10,7 @@ from random import Random
 
 from rafka.client.drivers.direct import DirectConnection
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
-from tests.clients.support import PATIENCE, unique, until
+from tests.clients.support import PATIENCE, create, unique, until
 
 SEEDS = range(int(os.environ.get("RAFKA_TEST_SEEDS", "4")))
 
@@ -36,6 +36,14 @@ class Wire:
         """Wait until a key has a coordinator. Kafka's may still be loading."""
         request = FindCoordinatorRequest(key_type=key_type, coordinator_keys=[key])
         until(lambda: not self.ask(request).coordinators[0].error_code, f"{key} has a coordinator")
+
+    def await_metadata(self):
+        """Wait until the replicas and the coordinators know of all changes that were answered or shown so far.
+
+        Kafka shows a change to clients before it tells these, but it tells them before it shows the next one.
+        """
+        for _ in range(2):  # the first may be published together with those changes
+            create(self.address, unique("later"))
 
     def close(self):
         self._connection.close()

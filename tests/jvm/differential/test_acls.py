@@ -9,6 +9,7 @@ from rafka.core.api.sasl_handshake_request import SaslHandshakeRequest
 from rafka.core.security.acl.model import AclFilter, PatternType, ResourceType
 from rafka.core.security.acl.wire import acl_of, filter_fields
 from rafka.sim.protocol.requests import NAME
+from rafka.testing.ports import steady_ports
 from tests.clients.support import until
 from tests.core.node.security.acl_cases import (
     CASES,
@@ -29,7 +30,7 @@ from tests.core.node.security.acl_cases import (
     without,
 )
 from tests.core.node.test_quorum_nodes import creates
-from tests.jvm.apache import free_ports, kafka
+from tests.jvm.apache import kafka
 from tests.jvm.differential.harness import Wire
 from tests.jvm.support import MARKS
 
@@ -67,7 +68,7 @@ class KafkaMatrix:
 
 @pytest.fixture(scope="module")
 def both(java, tmp_path_factory):
-    ports = dict(zip(("PLAINTEXT", "CONTROLLER", "USERS", "OPERATORS"), free_ports(4), strict=True))
+    ports = dict(zip(("PLAINTEXT", "CONTROLLER", "USERS", "OPERATORS"), steady_ports(4), strict=True))
     logins = " ".join(f'user_{user}="test"' for user in users())
     jaas = f"org.apache.kafka.common.security.plain.PlainLoginModule required {logins};"
     settings = SETTINGS | {
@@ -167,12 +168,13 @@ def test_acls_are_created_filtered_and_deleted_alike(both):
     ]
 
     def run(ask):
-        yield [
-            one.error_code for one in ask(creation(*good, *(good[0]._replace(**one) for one in odd))).results
-        ]
+        asked = [*good, *(good[0]._replace(**one) for one in odd)]
+        codes = [one.error_code for one in ask(creation(*asked)).results]
+        yield codes
+        created = {one for one, code in zip(asked, codes, strict=True) if not code}
         everything = DescribeAclsRequest(**filter_fields(filters[0]))
         until(
-            lambda: sum(len(one.acls) for one in ask(everything).resources) >= len(good),
+            lambda: sum(len(one.acls) for one in ask(everything).resources) >= len(created),
             "the broker has the ACLs",
         )
         for wanted in filters:

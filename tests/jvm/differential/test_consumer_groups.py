@@ -24,7 +24,7 @@ from rafka.core.api.offset_delete_request import (
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest, OffsetFetchRequestGroup
 from rafka.core.errors import ErrorCode
 from rafka.core.node.cluster.forwarder import error_codes
-from tests.clients.support import create, until, visible
+from tests.clients.support import create, until
 from tests.core.coordinator.group.consumer.members import RawClassicMember, RawMember, describe
 from tests.core.metadata.test_configs import GROUP, SET, alter, step
 from tests.jvm.differential.harness import SEEDS, compare
@@ -215,7 +215,8 @@ def consumer_group(wire, random, name):
     program = Program(wire.ask, random, name)
     assert alter(wire, *(step(SET, *one) for one in SETTINGS.items()), kind=GROUP, name=name) == 0
     for topic, indexes in program.topics.items():
-        visible(wire.address, create(wire.address, topic, len(indexes)), len(indexes))
+        create(wire.address, topic, len(indexes))
+    wire.await_metadata()
     wire.find_coordinator(name)
     until(lambda: not wire.ask(ListGroupsRequest()).error_code, "all groups are loaded")
     until(lambda: program.described()[0] == ErrorCode.GROUP_ID_NOT_FOUND, "the coordinator serves")

@@ -17,9 +17,10 @@ from rafka.core.api.sasl_authenticate_request import SaslAuthenticateRequest
 from rafka.core.api.sasl_handshake_request import SaslHandshakeRequest
 from rafka.core.security.sasl.client import SaslCredentials
 from rafka.core.security.sasl.credentials import token_hmac
+from rafka.testing.ports import steady_ports
 from tests.clients.support import until
 from tests.core.node.authentication.world import ALICE, BOB, SHA256, SHA512, token_login, upsertion
-from tests.jvm.apache import free_ports, kafka
+from tests.jvm.apache import kafka
 from tests.jvm.differential.harness import compare
 from tests.jvm.support import MARKS
 from tests.security.logins import log_in, on_new_connection
@@ -39,7 +40,7 @@ SETTINGS = {
 
 @pytest.fixture(scope="module")
 def brokers(java, tmp_path_factory):
-    plain, controller, secure = free_ports(3)
+    plain, controller, secure = steady_ports(3)
     listeners = (
         f"PLAINTEXT://127.0.0.1:{plain},CONTROLLER://127.0.0.1:{controller},SECURE://127.0.0.1:{secure}"
     )

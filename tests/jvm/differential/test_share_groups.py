@@ -20,8 +20,9 @@ from rafka.core.share.acknowledgements import ACCEPT, RELEASE, RENEW
 from tests.clients.support import until
 from tests.core.node.share.sharing import Worker
 from tests.jvm.differential.harness import SEEDS, compare
+from tests.jvm.support import MARKS
 
-pytestmark = pytest.mark.jvm
+pytestmark = MARKS
 
 BAD_HEARTBEATS = (
     {"member_epoch": 99},
@@ -92,6 +93,7 @@ def share(wire, random, name):
     topic_id = wire.ask(CreateTopicsRequest(topics=[topic], timeout_ms=30_000)).topics[0].topic_id
     first, second = workers = [Worker(wire, name, topic_id, member_id) for member_id in "ab"]
     first.configure(share_auto_offset_reset="earliest", share_delivery_count_limit="2")
+    wire.await_metadata()
     wire.find_coordinator(name)
     until(lambda: not first.produce(batch(3)), "the topic has a leader")
     until(lambda: first.delete_offsets() == ErrorCode.GROUP_ID_NOT_FOUND, "the coordinator has loaded")

@@ -121,6 +121,7 @@ def calls(producer, random, step, topic_id):
 
 def transactions(wire, random, name):
     create(wire.address, name, 2, retention_ms=-1)
+    wire.await_metadata()
     topic_id = wire.ask(MetadataRequest(topics=[MetadataRequestTopic(name=name)])).topics[0].topic_id
     wire.find_coordinator(name)
     until(lambda: fetch_offset(wire.ask, name, name, 0) == -1, "the groups are loaded")
@@ -153,6 +154,7 @@ def test_transactional_requests_get_kafkas_answers(apache, bootstrap, seed):
 def resumed_commits(wire, _random, name):
     """Flink commits a checkpoint's transactions again when it resumes, by a producer that knows only protocol 1."""
     create(wire.address, name, retention_ms=-1)
+    wire.await_metadata()
     producer = RawProducer(wire.ask, name, name, 2)
     wire.find_coordinator(name, 1)
     for was_committed in (False, True):
