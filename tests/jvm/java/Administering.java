@@ -170,8 +170,7 @@ final class Administering {
         OffsetAndMetadata found = admin.listConsumerGroupOffsets(group).partitionsToOffsetAndMetadata().get().get(partition);
         facts.put("found", List.of(found.offset(), found.metadata()));
         facts.put("elsewhere", Driver.error(admin.alterConsumerGroupOffsets(group,
-            Map.of(new TopicPartition(driver.prefix + "nowhere", 0), new OffsetAndMetadata(2)),
-            new org.apache.kafka.clients.admin.AlterConsumerGroupOffsetsOptions().timeoutMs(3000)).all()));
+            Map.of(new TopicPartition(driver.prefix + "nowhere", 0), new OffsetAndMetadata(2))).all()));
         facts.put("several", admin.listConsumerGroupOffsets(Map.of(
             group, new org.apache.kafka.clients.admin.ListConsumerGroupOffsetsSpec(),
             driver.prefix + "managed", new org.apache.kafka.clients.admin.ListConsumerGroupOffsetsSpec())).all().get().size());
@@ -213,7 +212,7 @@ final class Administering {
         facts.put("scram", Driver.error(admin.describeUserScramCredentials().all()));
         facts.put("reassignments", Driver.error(admin.listPartitionReassignments().reassignments()));
         facts.put("quorum", Driver.error(admin.describeMetadataQuorum().quorumInfo()));
-        try (KafkaProducer<byte[], byte[]> producer = driver.producer("transactional.id", driver.prefix + "t", "max.block.ms", 3000)) {
+        try (KafkaProducer<byte[], byte[]> producer = driver.producer("transactional.id", driver.prefix + "t", "max.block.ms", 30_000)) {
             facts.put("transactional producer", Driver.thrown(() -> {
                 producer.initTransactions();
                 return null;

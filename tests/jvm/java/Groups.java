@@ -212,7 +212,11 @@ final class Groups {
     private void late(Map<String, Object> facts) throws Exception {
         Member member = new Member("late", "RangeAssignor", "max.poll.interval.ms", 500);
         balance(new int[] {4}, member);
-        Thread.sleep(900); // its own heartbeat thread leaves the group after 500 ms
+        String group = driver.prefix + "late";
+        Driver.until("its own heartbeat thread leaves the group", () -> {
+            Thread.sleep(100);
+            return driver.admin.describeConsumerGroups(List.of(group)).all().get().get(group).members().isEmpty();
+        });
         facts.put("commit", Driver.thrown(() -> {
             member.consumer.commitSync(Map.of(new TopicPartition(topic, 0), new OffsetAndMetadata(1)));
             return null;

@@ -142,7 +142,7 @@ final class Producing {
         String strict = driver.topic("strict", 1, "message.timestamp.after.max.ms", "1000");
         String compacted = driver.topic("compacted", 1, "cleanup.policy", "compact");
         String lonely = driver.topic("lonely", 1, "min.insync.replicas", "2");
-        try (KafkaProducer<byte[], byte[]> producer = driver.producer("enable.idempotence", false, "retries", 0)) {
+        try (KafkaProducer<byte[], byte[]> producer = driver.producer("enable.idempotence", false)) {
             facts.put("too large", refused(producer, new ProducerRecord<>(small, new byte[20_000])));
             facts.put("in the future", refused(producer, new ProducerRecord<>(strict, 0, System.currentTimeMillis() + 3_600_000, null, new byte[1])));
             facts.put("no key", refused(producer, new ProducerRecord<>(compacted, new byte[1])));

@@ -27,6 +27,7 @@ final class Surviving {
     private int before;
     private int repeated;
     private volatile boolean ended;
+    private volatile boolean isAllSent;
 
     Surviving(Driver driver) {
         this.driver = driver;
@@ -73,6 +74,8 @@ final class Surviving {
                 Thread.sleep(1);
             }
             producer.flush();
+        } finally {
+            isAllSent = true;
         }
         List<Boolean> inOrder = new ArrayList<>();
         for (List<Future<RecordMetadata>> futures : sent.values()) {
@@ -98,7 +101,7 @@ final class Surviving {
         try (KafkaConsumer<byte[], byte[]> consumer = driver.consumer("group.id", driver.prefix + "survivor", "group.instance.id", "s",
                 "reconnect.backoff.ms", 20, "reconnect.backoff.max.ms", 100, "retry.backoff.ms", 20, "heartbeat.interval.ms", 200)) {
             consumer.subscribe(List.of(topic));
-            while (!ended || !isAllRead()) {
+            while (!isAllSent || !isAllRead()) {
                 for (ConsumerRecord<byte[], byte[]> record : consumer.poll(Duration.ofMillis(50))) {
                     take(record.partition(), Integer.parseInt(Driver.text(record.value())));
                 }

@@ -26,20 +26,34 @@ def cluster(java: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cl
         yield nodes
 
 
+def quorum_status(cluster: Cluster, *words: str) -> dict[str, str]:
+    """Return what the tool says once it names the nodes' leader. A pause of the leader causes an election."""
+
+    def agreed() -> dict[str, str] | None:
+        printed = tool("MetadataQuorumCommand", *words, "--status")
+        status = dict(re.findall(r"^(\w+): +(.*)$", printed, re.MULTILINE))
+        return status if int(status["LeaderId"]) == cluster.leader() else None
+
+    return until(agreed, "the tool names the leader")
+
+
 def test_kafka_metadata_quorum_lists_the_voters(cluster: Cluster) -> None:
     at = ["--bootstrap-server", cluster.bootstrap, "describe"]
-    status = dict(re.findall(r"^(\w+): +(.*)$", tool("MetadataQuorumCommand", *at, "--status"), re.MULTILINE))
-    assert int(status["LeaderId"]) == cluster.leader()
+    status = quorum_status(cluster, *at)
     assert int(status["HighWatermark"]) > 0
     assert {voter["id"] for voter in json.loads(status["CurrentVoters"])} == {1, 2, 3}
     replicas = tool("MetadataQuorumCommand", *at, "--replication").splitlines()
     assert sorted(row.split()[-1] for row in replicas[1:]) == ["Follower", "Follower", "Leader"]
     controllers = ["--bootstrap-controller", f"127.0.0.1:{cluster.nodes.nodes[0].controller_port}"]
-    assert f"LeaderId:               {cluster.leader()}" in tool(
-        "MetadataQuorumCommand", *controllers, "describe", "--status"
-    )
+    quorum_status(cluster, *controllers, "describe")
     features = tool("FeatureCommand", "--bootstrap-server", cluster.bootstrap, "describe")
     assert re.search(r"kraft\.version\s.*FinalizedVersionLevel: 1\s", features), "its voters can be changed"
+
+
+def await_description(cluster: Cluster, topic: str, pattern: str) -> None:
+    """Wait until the tool describes a topic so. It asks any node, which may lag behind the controller."""
+    words = ["--bootstrap-server", cluster.bootstrap, "--describe", "--topic", topic]
+    until(lambda: re.search(pattern, tool("TopicCommand", *words)), f"the description has {pattern}")
 
 
 def test_kafka_reassign_partitions_moves_them_and_leaders_are_elected(
@@ -56,15 +70,16 @@ def test_kafka_reassign_partitions_moves_them_and_leaders_are_elected(
     until(
         lambda: f"Reassignment of partition {name}-0 is completed" in tool(*move, "--verify"), "it has moved"
     )
-    described = tool("TopicCommand", *at, "--describe", "--topic", name)
-    assert re.search(r"Partition: 0\s+Leader: \d\s+Replicas: 3,2\s+Isr: [23],[23]\s", described), described
+    await_description(cluster, name, r"Partition: 0\s+Leader: \d\s+Replicas: 3,2\s+Isr: [23],[23]\s")
     cluster("restart", "3")
     admin = admin_of(cluster.bootstrap)
     until(lambda: 3 in admin.list_topics(name, 10).topics[name].partitions[0].isrs, "it is in sync again")
     tool("LeaderElectionCommand", *at, "--election-type", "preferred", "--topic", name, "--partition", "0")
-    described = tool("TopicCommand", *at, "--describe", "--topic", name)
-    assert re.search(r"Partition: 0\s+Leader: 3\s", described), described
-    assert tool("TopicCommand", *at, "--describe", "--under-replicated-partitions") == ""
+    await_description(cluster, name, r"Partition: 0\s+Leader: 3\s")
+    until(
+        lambda: tool("TopicCommand", *at, "--describe", "--under-replicated-partitions") == "",
+        "the replicas of all topics are in sync",
+    )
 
 
 def test_kafka_reassign_partitions_plans_bounds_and_takes_back(
@@ -80,16 +95,14 @@ def test_kafka_reassign_partitions_plans_bounds_and_takes_back(
     plan.write_text(proposed)
     assert [sorted(one["replicas"]) for one in json.loads(proposed)["partitions"]] == [[2, 3]]
     move = ["reassign.ReassignPartitionsCommand", *at, "--reassignment-json-file", str(plan)]
-    tool(*move, "--execute", "--throttle", "100000")
+    tool(*move, "--execute", "--throttle", "10000")  # the move takes minutes, so it outlasts three slow tools
     listed = tool("reassign.ReassignPartitionsCommand", *at, "--list")
     assert re.search(rf"{name}-0: replicas: \S+ adding: 3. removing: 1.", listed), listed
-    faster = tool(*move, "--execute", "--additional", "--throttle", "100001")
-    assert "The inter-broker throttle limit was set to 100001 B/s" in faster
+    faster = tool(*move, "--execute", "--additional", "--throttle", "10001")
+    assert "The inter-broker throttle limit was set to 10001 B/s" in faster
     assert f"Successfully cancelled partition reassignment for: {name}-0" in tool(*move, "--cancel")
     assert "No partition reassignments found" in tool("reassign.ReassignPartitionsCommand", *at, "--list")
-    assert re.search(
-        r"Replicas: 1,2\s|Replicas: 2,1\s", tool("TopicCommand", *at, "--describe", "--topic", name)
-    )
+    await_description(cluster, name, r"Replicas: 1,2\s|Replicas: 2,1\s")
 
 
 def test_kafka_leader_election_elects_an_unclean_leader(cluster: Cluster, name: str) -> None:
@@ -123,9 +136,9 @@ def test_kafka_metadata_shell_walks_a_snapshot_of_the_cluster(
         cluster.create(f"{name}-{number}", 1)
 
     def is_listed() -> bool:
-        newest = max((cluster.directory / "node-1" / METADATA).glob("*.checkpoint"))
-        taken = shutil.copy(newest, tmp_path)  # the shell wants a directory that no node uses
-        at = ["--snapshot", str(taken), "ls", "/image/topics/byName"]
+        # The shell wants a directory that no node uses.
+        copy = until(lambda: copy_of(cluster.directory / "node-1" / METADATA, tmp_path / METADATA), "a copy")
+        at = ["--snapshot", str(max(copy.glob("*.checkpoint"))), "ls", "/image/topics/byName"]
         return f"{name}-0" in tool("org.apache.kafka.shell.MetadataShell", *at).split()
 
     until(is_listed, "the shell lists the first topic in the newest snapshot")

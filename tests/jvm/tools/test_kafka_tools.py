@@ -24,7 +24,8 @@ from tests.process.restartable_broker import RestartableBroker
 pytestmark = MARKS
 
 COMPLAINTS = re.compile(
-    r"isvalid: false|Mismatches in|mismatch|out of order|Non-consecutive|corrupt|No data log|Exception|Error",
+    r"isvalid: false|Mismatches in|mismatch|out of order|Non-consecutive|corrupt|No data log|Exception"
+    r"|(?-i:Error|ERROR|error)",  # in any other case, random ids may spell it
     re.I,
 )
 
@@ -111,7 +112,7 @@ def test_offsets_records_directories_and_versions(bootstrap: str, name: str, tmp
         "--throughput",
         "-1",
     )
-    assert measured.startswith("4000 records sent")
+    assert measured.splitlines()[-1].startswith("4000 records sent")  # a slow run reports in between
     ends = dict(
         line.rsplit(":", 1) for line in tool("GetOffsetShell", *at, "--topic", name, "--time", "-1").split()
     )
