@@ -7,7 +7,7 @@ import pytest
 from rafka.core.api import APIS
 from rafka.core.api.offset_commit_request import OffsetCommitRequest
 from rafka.core.errors import RemoteProtocolError
-from rafka.core.message import decode, encode, wire
+from rafka.core.message import codec, decode, encode, wire
 
 PROMISES = {
     "an array of 2^31 - 1": bytes.fromhex("7fffffff") * 256,
@@ -26,6 +26,7 @@ MEMORY_MAX = 1 << 20
 def test_what_is_only_promised_costs_nothing(key: int) -> None:
     cls = APIS[key].request
     for version in cls.VERSIONS:
+        assert codec(cls, version).decode  # compiled here: its names may make Python's table of names grow
         for what, body in PROMISES.items():
             for start in range(3):  # the leading bytes are read as another field each time
                 tracemalloc.start()
