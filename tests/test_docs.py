@@ -23,10 +23,9 @@ import json
 import os
 import re
 import signal
-import socket
 import subprocess
 import sys
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -69,11 +68,8 @@ class Reader:
         self.printed = ""
         self.node_ports = []
         self.bootstrap = DOCUMENTED
-        self.addresses = {}
-        with ExitStack() as held:
-            for documented in HTTP_ADDRESSES:
-                free = held.enter_context(socket.create_server(("127.0.0.1", 0)))
-                self.addresses[documented] = f"127.0.0.1:{free.getsockname()[1]}"
+        ports = zip(HTTP_ADDRESSES, steady_ports(len(HTTP_ADDRESSES)), strict=True)
+        self.addresses = {documented: f"127.0.0.1:{port}" for documented, port in ports}
         commands = place / "bin"
         commands.mkdir()
         for name, words in {"rafka": "-m rafka", "python": "", "python3": ""}.items():

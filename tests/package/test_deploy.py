@@ -7,7 +7,6 @@ import json
 import os
 import re
 import shutil
-import socket
 import subprocess
 import sys
 from contextlib import ExitStack, contextmanager
@@ -16,6 +15,7 @@ from http.client import HTTPConnection
 import pytest
 import yaml
 
+from rafka.testing.ports import steady_ports
 from tests.cli.process import ROOT, until
 from tests.package.test_install import OUTSIDE, run
 from tests.test_docs import blocks
@@ -23,6 +23,8 @@ from tests.test_docs import blocks
 pytestmark = [pytest.mark.install, pytest.mark.timeout(600)]
 DEPLOY = ROOT / "deploy"
 BUILD_STAGE, FINAL_STAGE = (DEPLOY / "Dockerfile").read_text().split("\nFROM ")[1:]
+WITHOUT_BYTECODE = shutil.ignore_patterns("__pycache__")
+"""As in .dockerignore. Other tests' processes create and rename files there during the copy."""
 
 
 def instructions(stage, kind):
@@ -42,7 +44,7 @@ def image(tmp_path_factory):
         for name in sources:
             assert f"!{name}" in (ROOT / ".dockerignore").read_text().split()
             if (ROOT / name).is_dir():
-                shutil.copytree(ROOT / name, directory, dirs_exist_ok=True)
+                shutil.copytree(ROOT / name, directory, ignore=WITHOUT_BYTECODE, dirs_exist_ok=True)
             else:
                 shutil.copy(ROOT / name, directory)
     for script in instructions(BUILD_STAGE, "RUN"):
@@ -54,11 +56,7 @@ def image(tmp_path_factory):
 
 @pytest.fixture
 def ports():
-    with ExitStack() as stack:
-        return {
-            port: stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1]
-            for port in (9092, 9093, 19092, 9644, 9080)
-        }
+    return dict(zip((9092, 9093, 19092, 9644, 9080), steady_ports(5), strict=True))
 
 
 class Container:
