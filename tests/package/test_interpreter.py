@@ -18,7 +18,9 @@ def test_a_broker_starts_and_serves_a_group(tmp_path, driver):
         sent = rafka("produce", "t", "one", "two", "--compression", "zstd", "-b", broker.bootstrap)
         assert sent.returncode == 0, sent.stderr
         read = rafka("consume", "t", "--group", "g", "--from-beginning", "--to-end", "-b", broker.bootstrap)
-        assert (read.stdout, read.stderr) == ("one\ntwo\n", "")
+        # The first group creates the offsets topic, and the command says so if that takes a second.
+        trouble = [line for line in read.stderr.splitlines() if not line.startswith("asking again for")]
+        assert (read.stdout, trouble) == ("one\ntwo\n", [])
         assert broker.stop() == 0
         assert "Warning:" not in broker.err
 
