@@ -48,7 +48,7 @@ class Site:
     def __init__(self, broker, folder):
         self.broker, self.folder, self.name = broker, folder, folder.name
         self.source, self.sink = f"{self.name}.in", f"{self.name}.out"
-        broker.create_topic(self.source, 2)
+        broker.create_topic(self.source, 2, retention_ms=-1)  # some records are of 1970
         self.events = stream(self.source)
         self.counting = self.events.count(name="counts").to(self.sink)
 
