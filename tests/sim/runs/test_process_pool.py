@@ -14,7 +14,7 @@ def square(number: int) -> int:
 
 
 def square_or_die(number: int) -> int:
-    if number == 5:
+    if number == 29:  # the last: a pool that breaks during a `submit` may lose that task
         os.kill(os.getpid(), signal.SIGKILL)  # as the OOM killer does
     return number * number
 
