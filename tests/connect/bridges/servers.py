@@ -17,11 +17,12 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from rafka.connect.connectors.s3.bucket import BucketSettings
+from rafka.connect import RetriableError
+from rafka.connect.connectors.s3.bucket import BucketSettings, store_errors
 from rafka.connect.pipeline.file import parse_pipeline
 from rafka.connect.settings import SettingsReader
 from rafka.testing.ports import steady_port, steady_ports
-from tests.connect.services import CACHE, Service
+from tests.connect.services import CACHE, Service, wait_until
 from tests.connect.support import unique
 
 PASSWORD = "p@ss/word#1"
@@ -69,6 +70,10 @@ def _offer_tls(service):
     return service.tls["port"]
 
 
+def _serves_both_ports(service):
+    return is_listening(service.port) and is_listening(service.tls["port"])
+
+
 @contextmanager
 def mosquitto():
     with Service("mosquitto") as service:
@@ -79,7 +84,9 @@ def mosquitto():
             f"listener {_offer_tls(service)} 127.0.0.1\ncertfile cert.pem\nkeyfile key.pem\n"
         )
         service.settings = {"port": service.port, "user": "rafka", "password": PASSWORD}
-        service.start(service.prefix / "sbin/mosquitto", "-c", "conf")
+        service.start(
+            service.prefix / "sbin/mosquitto", "-c", "conf", ready=lambda: _serves_both_ports(service)
+        )
         yield service
 
 
@@ -100,6 +107,7 @@ def redis_server():
             PASSWORD,
             *durable,
             *tls,
+            ready=lambda: _serves_both_ports(service),
         )
         yield service
 
@@ -125,13 +133,17 @@ def _nats_program():
 
 
 @contextmanager
-def nats_server(*options):
+def nats_server(tls=False):
     program = _nats_program()
     with Service("mosquitto") as service:  # only for its folder, port and process
         service.settings = {"port": service.port, "user": "rafka", "password": PASSWORD}
         service.tls = {"tls": True, "port": service.port, "ca_file": certify(service.folder)["ca_file"]}
         address, login = ["-a", "127.0.0.1", "-p", service.port], ["--user", "rafka", "--pass", PASSWORD]
-        service.start(program, *address, *login, "-js", "-sd", ".", *options)
+        (service.folder / "conf").write_text(  # by default a client has 2 s for its handshake and its login
+            "authorization { timeout: 60 }\n"
+            + 'tls { cert_file: "cert.pem", key_file: "key.pem", timeout: 60 }\n' * tls
+        )
+        service.start(program, "-c", "conf", *address, *login, "-js", "-sd", ".")
         yield service
 
 
@@ -163,7 +175,7 @@ def rabbitmq():
             mapper.start("epmd", "-port", mapper_port, "-address", "127.0.0.1")
             service.start(
                 service.prefix / "lib/rabbitmq/sbin/rabbitmq-server",
-                ready=lambda: is_listening(service.port) and is_listening(service.tls["port"]),
+                ready=lambda: _serves_both_ports(service),
             )
             yield service
 
@@ -172,6 +184,12 @@ def store_of(settings):
     names = ("bucket", "prefix", "endpoint", "access_key", "secret_key")
     given = {name: settings[name] for name in names if name in settings}
     return SettingsReader(takes_plain_secrets=True).read(BucketSettings, given).store()
+
+
+def _takes_data(settings):
+    with suppress(RetriableError), store_errors():
+        return store_of(settings).put("first", b"x")
+    return False
 
 
 @contextmanager
@@ -222,6 +240,7 @@ def seaweedfs():
             "secret_key": PASSWORD,
         }
         try:
+            wait_until(lambda: _takes_data(gateway.settings), "a volume")
             yield gateway
         finally:
             for port in (grpc_port, *numbers):  # it leaves a socket for each, outside its folder

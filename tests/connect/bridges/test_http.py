@@ -25,6 +25,12 @@ from tests.connect.support import committed, drain, example, running, unique
 SECRET = "whsec_c2VjcmV0IG9mIHRoZSB0ZXN0cw=="
 
 
+@pytest.fixture(autouse=True)
+def _patient_server(monkeypatch):
+    """Let a refused client finish sending however slow it is, and let no thread of a server outlive its test."""
+    monkeypatch.setattr(server, "LINGER_S", 60)
+
+
 @contextmanager
 def webhooks(**settings):
     """Yield a running source's harness and a client for it."""
@@ -167,7 +173,7 @@ def test_a_signed_sink_waits_for_its_server_and_feeds_it_exactly_once(broker, tm
         with running(broker, taking):
             broker.produce(first, "6")  # the first server may have taken all others
             wait_until(lambda: run.progress.written == 7)
-            assert httpx2.post(f"http://127.0.0.1:{port}", verify=False).status_code == 401
+            assert httpx2.post(f"http://127.0.0.1:{port}", verify=False, timeout=60).status_code == 401
     assert [int(one.value) for one in committed(broker, second)] == list(range(7))
 
 

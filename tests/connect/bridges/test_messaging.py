@@ -45,6 +45,12 @@ class Channel:
         return harness
 
 
+def await_subscription(broker, run):
+    """Wait until the server keeps messages for a source. Only RabbitMQ's shows that by no first position."""
+    positions = f"connect-{run.task.pipeline}-offsets"
+    wait_until(lambda: run.turns if run.task.connector is RabbitSource else committed(broker, positions))
+
+
 class SystemTests:
     is_exactly_once = True
     keeps_headers = True
@@ -132,7 +138,7 @@ class SystemTests:
             return "failed" in states or {one.value for one in committed(broker, second)} >= {*wanted}
 
         with running(broker, task_of(kind | channel.reading, topic(second), tmp_path)) as reading:
-            wait_until(lambda: reading.turns > 1)
+            await_subscription(broker, reading)
             with running(broker, task_of(topic(first), kind | channel.writing, tmp_path)) as writing:
                 broker.produce(first, *NUMBERS[:3])
                 wait_until(lambda: has(NUMBERS[:3]))
@@ -170,7 +176,7 @@ class TestMqtt(SystemTests):
 
     def test_the_manuals_example(self, channel, broker, manual):
         with manual(0) as run:
-            wait_until(lambda: run.turns > 1)
+            await_subscription(broker, run)
             channel.send(["21"], topic="sensors/hall/temperature")
             assert broker.wait_for("temperatures", timeout_s=60) == [(b"sensors/hall/temperature", b"21")]
 
@@ -265,7 +271,8 @@ class NatsChannel(Channel):
 
     def manage(self, request):
         async def send():
-            client = await nats.connect(f"127.0.0.1:{self.service.port}", user="rafka", password=PASSWORD)
+            address = f"127.0.0.1:{self.service.port}"
+            client = await nats.connect(address, user="rafka", password=PASSWORD, connect_timeout=60)
             await request(client.jetstream(timeout=60))
             await client.close()
 
@@ -288,7 +295,7 @@ class TestNats(SystemTests):
             yield running_service
 
     def test_tls_checks_the_server(self):
-        with servers.nats_server("--tls", "--tlscert", "cert.pem", "--tlskey", "key.pem") as secure:
+        with servers.nats_server(tls=True) as secure:
             super().test_tls_checks_the_server(secure)
             with pytest.raises(RetriableError):
                 SinkHarness(NatsSink, secure.settings).write([], timeout_s=0)
@@ -364,7 +371,7 @@ class TestRabbit(SystemTests):
 
     def test_the_manuals_example(self, channel, broker, manual):
         with manual(3) as run:
-            wait_until(lambda: run.turns > 1)
+            await_subscription(broker, run)
             channel.send(["7"], routing_key="orders.eu")
             assert broker.wait_for("orders", timeout_s=60) == [(b"orders.eu", b"7")]
 
