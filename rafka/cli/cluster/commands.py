@@ -4,6 +4,7 @@ In production every machine runs `rafka run` under its own supervisor. Exit code
 """
 
 import json
+import os
 import signal
 import socket
 import time
@@ -358,18 +359,15 @@ def toml_of(settings: Mapping[str, object]) -> str:
 
 def _ports(first: int, count: int) -> list[int]:
     """Return ports that are free now: those from `first` on, or any. Raises: RafkaError."""
-    taken: list[socket.socket] = []
-    try:
-        for offset in range(count):
-            taken.append(socket.socket())
-            taken[-1].setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            port = first + offset if first else 0
-            try:
-                taken[-1].bind(("127.0.0.1", port))
-            except OSError as error:
-                why = f"port {port} cannot be used: {error.strerror}; choose another with --port"
-                raise RafkaError(why) from error
-        return [one.getsockname()[1] for one in taken]
-    finally:
-        for one in taken:
-            one.close()
+    from rafka.testing.ports import HOST, steady_ports
+
+    if not first:
+        return steady_ports(count)
+    ports = list(range(first, first + count))
+    for port in ports:
+        try:
+            socket.create_server((HOST, port)).close()
+        except OSError as error:
+            why = f"port {port} cannot be used: {os.strerror(error.errno or 0)}; choose another with --port"
+            raise RafkaError(why) from error
+    return ports

@@ -84,13 +84,13 @@ def _running(found: "LocalCluster", nodes: "list[NodeProcess]") -> str:
 def _prepared(found: "LocalCluster") -> "NodeProcess":
     """Create a node's directory and settings. All but its id and addresses are copied from the first node."""
     from rafka.cli.cluster.processes import HOST, NodeProcess
-    from rafka.cli.node.workers import free_port
     from rafka.cli.settings.files import read_config
     from rafka.core.node.quorum.bootstrap import formatted
     from rafka.core.raft.voters import NO_VOTERS
     from rafka.io.storage.datadir import format_data_dir, random_uuid
+    from rafka.testing.ports import steady_ports
 
-    node = NodeProcess(max(one.id for one in found.nodes) + 1, free_port(), free_port())
+    node = NodeProcess(max(one.id for one in found.nodes) + 1, *steady_ports(2))
     while found.data_dir(node).exists():  # left by an interrupted `remove`
         node.id += 1
     files = formatted(NO_VOTERS, time.time_ns() // 1_000_000)

@@ -43,6 +43,7 @@ from rafka.io.log_output import keep_recent, open_log_output
 from rafka.io.signals import handled_signals
 from rafka.io.storage.auto_format import format_node, is_only_controller
 from rafka.io.storage.datadir import META, identity_of, random_uuid, uuid_text
+from rafka.testing.ports import steady_port
 
 OWN_VARIABLES: Final = ("RAFKA_LISTEN", "RAFKA_DATA_DIR", "RAFKA_METRICS_LISTEN")
 """The variables whose values are already part of each worker's settings."""
@@ -202,7 +203,7 @@ def plan(base: Settings, count: int) -> list[dict[str, str]]:
         )
     if not base.membership.is_clustered:
         last = max(one.port for one in base.listeners)
-        controller = f"127.0.0.1:{last + count if last else free_port()}"
+        controller = f"127.0.0.1:{last + count if last else steady_port()}"
         given["listeners"] += f",CONTROLLER://{controller}"
         given |= {ROLES: "broker,controller", CONTROLLER_NAMES: "CONTROLLER", BOOTSTRAP: controller}
         given = _controller_security(base) | given | _protocol_map(base)
@@ -259,14 +260,6 @@ def _moved(address: str, place: int) -> str:
     """Return an address with its port raised. Port 0 stays 0."""
     host, _, port = address.rpartition(":")
     return f"{host}:{int(port) + place if int(port) else 0}"
-
-
-def free_port() -> int:
-    """Return a port that is currently free."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
 
 
 def check_root(root: Path, count: int) -> None:
