@@ -136,11 +136,10 @@ class LocalCluster:
         """Wait until the nodes serve. Raises RafkaError with the last log output of a node that does not."""
         deadline = time.monotonic() + READY_S
         while True:
-            states = {node.id: self.state(node) for node in nodes}
             for node in nodes:
-                if states[node.id] == STOPPED:  # the others may wait for it
+                if self.state(node) == STOPPED:  # the others may wait for it
                     raise RafkaError(f"node {node.id} has stopped: {self._last_words(node)}")
-            waiting = [node for node in nodes if states[node.id] == STARTING]
+            waiting = [node for node in nodes if not self._ready(node).exists()]
             if not waiting:
                 return
             if time.monotonic() > deadline:
