@@ -11,6 +11,7 @@ import socket
 import struct
 from collections.abc import Callable, Generator, Iterator
 from heapq import heappop, heappush
+from pathlib import Path
 from random import Random
 
 import attrs
@@ -46,6 +47,18 @@ Script = Generator[None, None, None]
 def pattern(size: int, seed: int = 0) -> bytes:
     """Bytes that are nowhere alike, the same every time."""
     return Random(seed).randbytes(size)
+
+
+def open_descriptors() -> set[tuple[str, str]]:
+    """The descriptors of this process, and what they refer to.
+
+    Look for new ones instead of counting: the collector may close those of earlier tests at any time.
+    """
+    found = set()
+    for link in list(Path("/proc/self/fd").iterdir()):
+        with contextlib.suppress(FileNotFoundError):  # the listing's own, for one
+            found.add((link.name, str(link.readlink())))
+    return found
 
 
 @contextlib.contextmanager

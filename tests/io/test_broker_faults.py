@@ -5,11 +5,12 @@ error, and a restart on a sound disk restores full service.
 """
 
 import struct
+from contextlib import closing
 
 import pytest
 from confluent_kafka import TopicPartition
 
-from tests.clients.support import consumer_of, read, take, until
+from tests.clients.support import consumer_of, read, until
 from tests.io.brokers import Ballast, Broker, Sender, api_versions, asks, frame, reset
 from tests.io.support import KIB, REAL
 
@@ -77,22 +78,18 @@ def test_an_unreadable_partition_affects_only_its_readers(driver, tmp_path):
         sender = Sender(broker.address)
         assert sender.send("bad", 50, 2 * KIB) + sender.send("good", 50, 2 * KIB) == [""] * 100
         broker.break_disk("send 5 /bad-0/", "read 5 /bad-0/")
-        with pytest.raises(AssertionError, match="0 of 50 messages"):
-            read_for(broker, "bad", 50, seconds=1)
+        with closing(consumer_of(broker.address, "reader")) as consumer:
+            consumer.assign([TopicPartition("bad", 0, 0)])
+
+            def has_failed_twice():
+                assert consumer.consume(1, 0.1) == []
+                return broker.log_output.count("Input/output error") > 1
+
+            until(has_failed_twice, "the reader has tried again")
         held(broker, sender, "good")
         assert sender.send("good", 20) == [""] * 20
-        assert "Input/output error" in broker.log_output
         broker.mend_disk()
         held(broker, sender, "bad")
-
-
-def read_for(broker, topic, count, seconds):
-    consumer = consumer_of(broker.address, "reader")
-    consumer.assign([TopicPartition(topic, 0, 0)])
-    try:
-        return take(consumer, count, seconds)
-    finally:
-        consumer.close()
 
 
 def test_without_descriptors_new_clients_are_refused_and_connected_ones_served(driver, tmp_path):

@@ -88,7 +88,11 @@ class Client:
     def offset(self):
         topic = OffsetFetchRequestTopics(name="orders", topic_id=self.id_of("orders"), partition_indexes=[0])
         group = OffsetFetchRequestGroup(group_id="g", topics=[topic])
-        (found,) = ask(self.port, OffsetFetchRequest(groups=[group], require_stable=True))[0].groups
+        request = OffsetFetchRequest(groups=[group], require_stable=True)
+        (found,) = until(
+            lambda: [one for one in ask(self.port, request)[0].groups if not one.error_code],
+            "the group is loaded",
+        )
         return found.topics[0].partitions[0].committed_offset
 
     def names(self):
@@ -159,7 +163,6 @@ def test_records_offsets_and_metadata_are_refused_while_it_is_full_and_taken_aga
         if not ballast.prefix:  # a namespace of its own, and the disk in it, has ended with the broker
             with Broker(tmp_path, driver, data=ballast.directory / "data") as broker:
                 client.port = broker.port
-                until(lambda: client.offset() == client.committed, "the group is loaded")
                 held(broker, sender, client)
     finally:
         ballast.close()

@@ -105,6 +105,7 @@ def test_a_frame_that_is_dripped_byte_by_byte_does_not_hold_its_connection_for_e
     with Broker(tmp_path, driver, settings={"connections.max.idle.ms": "1000"}) as broker:
         dripping = broker.connect()
         dripping.sendall(struct.pack(">i", 1 << 20))
+        dripping.setblocking(False)  # or `has_ended` would wait for the end, and nothing would drip
 
         def drip():
             with contextlib.suppress(ConnectionError):
@@ -112,8 +113,7 @@ def test_a_frame_that_is_dripped_byte_by_byte_does_not_hold_its_connection_for_e
             return has_ended(dripping)
 
         until(drip, "the connection is closed")
-        with broker.connect() as other:
-            assert asks(other)
+        until(lambda: asks(broker.connect()), "a client that is not idle for a second is served")
 
 
 def test_sizes_that_are_only_promised_are_not_paid_for(broker):
@@ -213,7 +213,8 @@ def test_the_broker_survives_arbitrary_bytes(broker, first):
         with contextlib.suppress(ConnectionError):
             sock.sendall(stream)
         if seed % 3:
-            sock.shutdown(socket.SHUT_WR)
+            with contextlib.suppress(OSError):  # ENOTCONN: the broker has reset it already
+                sock.shutdown(socket.SHUT_WR)
         honest.is_answered()
     honest.is_answered()
     honest.is_unharmed(SPARE_BYTES + 8 * sent)

@@ -19,7 +19,7 @@ from rafka.core.types import File, FileSlice
 from rafka.io.drivers import engine as driver_module
 from rafka.io.drivers.engine import TURN_BYTES_MAX, UNSENT_MAX
 from rafka.io.drivers.sockets import TURN_BYTES
-from tests.io.support import KIB, MIB, REAL, echo, pattern, play
+from tests.io.support import KIB, MIB, REAL, Client, echo, open_descriptors, pattern, play
 
 A = File("a")
 IDLE_BYTES_MAX = 12 * KIB
@@ -94,7 +94,8 @@ def test_blocked_connections_share_the_limit_of_unsent_bytes(run, monkeypatch):
                 client.send(b"r")
             yield
             idle = idle + 1 if sent.total() == before else 0
-        assert all(conn.is_blocked for conn in s.connections)
+        # A delayed ACK may have made room in this very turn.
+        yield from s.until(lambda: all(conn.is_blocked for conn in s.connections))
         assert sum(conn.unsent for conn in s.connections) <= 1 * MIB + 8 * len(answer)
         for client, conn in slow:
             yield from s.until(
@@ -242,7 +243,7 @@ def test_thousands_of_idle_connections_cost_a_descriptor_each_and_little_memory(
             if n % 64 == 0:  # well below what the kernel queues for a listener
                 yield
         yield from s.until(lambda: len(s.connections) == count + 1)
-        assert open_descriptors() - descriptors == count
+        assert len(open_descriptors() - descriptors) == count
         assert (resident() - memory) // count < IDLE_BYTES_MAX
         assert set(threading.enumerate()) <= threads  # idle threads of earlier tests may end meanwhile
 
@@ -273,10 +274,6 @@ def in_queue(sock):
 def resident():
     """Bytes of this process in memory."""
     return int(Path("/proc/self/statm").read_text().split()[1]) * resource.getpagesize()
-
-
-def open_descriptors():
-    return len(list(Path("/proc/self/fd").iterdir()))
 
 
 def test_without_descriptors_clients_are_turned_away_and_the_others_served(run):
@@ -314,6 +311,19 @@ def test_without_descriptors_clients_are_turned_away_and_the_others_served(run):
     assert scenario.notes[0].fields["error"] == "Too many open files"
 
 
+def test_a_shortage_is_logged_once_although_clients_come_one_by_one(run):
+    def script(s):
+        port = yield from s.listen()
+        engine = s.runner._engine
+        engine.connections_max = 0
+        for _ in range(2):
+            s.clients.append(Client(port))
+            yield from s.pull_to_end(s.clients[-1])
+            yield from s.until(lambda: not engine._acceptable)
+
+    assert [note.name for note in run(script).notes] == ["accepting paused"]
+
+
 def test_a_module_can_be_loaded_while_more_files_are_synced_than_descriptors_exist(run, tmp_path):
     """The broker imports codecs and rare handlers at their first use, and an error there would end it."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -323,7 +333,7 @@ def test_a_module_can_be_loaded_while_more_files_are_synced_than_descriptors_exi
     def script(s):
         port = yield from s.listen()
         clients = [socket.socket() for _ in range(8)]
-        limit = open_descriptors() + 20
+        limit = len(open_descriptors()) + 20
         resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
         files = [File(f"{n}.log") for n in range(200)]
         for file in files:

@@ -3,14 +3,13 @@
 import os
 import signal
 import socket
-from pathlib import Path
 
 import pytest
 
 from rafka.core.effects import Close, Send, Stop, Sync, Write
 from rafka.core.events import Connected, Received, Terminated
 from rafka.core.types import File, FileSlice, Token
-from tests.io.support import DRIVERS, MIB, pattern, play
+from tests.io.support import DRIVERS, MIB, open_descriptors, pattern, play
 
 A = File("a")
 
@@ -112,12 +111,9 @@ def test_a_run_leaves_no_descriptor_open(run):
         yield from s.until(lambda: s.ends(conn))
         yield from s.connect(port)
 
-    def descriptors():
-        return sorted(int(p.name) for p in Path("/proc/self/fd").iterdir())
-
-    before = descriptors()
+    before = open_descriptors()
     run(script)
-    assert descriptors() == before
+    assert open_descriptors() <= before
 
 
 def test_an_exception_of_the_machine_propagates_and_all_is_closed(run):
@@ -130,10 +126,10 @@ def test_an_exception_of_the_machine_propagates_and_all_is_closed(run):
         finally:
             client.sock.close()
 
-    before = sorted(Path("/proc/self/fd").iterdir())
+    before = open_descriptors()
     with pytest.raises(ZeroDivisionError, match="a bug"):
         run(script)
-    assert sorted(Path("/proc/self/fd").iterdir()) == before
+    assert open_descriptors() <= before
 
 
 def test_an_end_that_is_asked_for_behind_much_else_is_heard(run):

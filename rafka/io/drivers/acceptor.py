@@ -73,7 +73,7 @@ class Acceptor:
                     sock, peer = listener.accept()
                 except BlockingIOError:
                     self.acceptable.remove(listener)
-                    self._is_refusing = False
+                    self._is_refusing &= not self._has_room()
                     self._poller.listen_again(listener)
                     break
                 except OSError as error:

@@ -3,7 +3,6 @@
 import errno
 import os
 import socket
-import time
 
 import pytest
 
@@ -12,6 +11,7 @@ from rafka.core.events import Connected, Dialled, Disconnected, Filled, Received
 from rafka.core.types import ConnId
 from rafka.io.drivers.connector import Connector
 from rafka.net.peers import PeerLimits
+from rafka.testing.ports import steady_port
 from tests.clients.support import until
 from tests.io.support import DRIVERS, KIB, MIB, deaf, pattern, play, resolved
 
@@ -68,16 +68,10 @@ def test_an_abandoned_connection_to_a_name_is_closed_when_it_succeeds():
     assert taken == []
 
 
-def closed_port():
-    with socket.socket() as sock:
-        sock.bind(("127.0.0.1", 0))
-        return sock.getsockname()[1]
-
-
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
 def test_a_refused_connection_is_reported_once(run, host):
     def script(s):
-        s.do(Dial(ONE, host, closed_port()), Send(ONE, [b"hello"]))
+        s.do(Dial(ONE, host, steady_port()), Send(ONE, [b"hello"]))
         yield from s.until(lambda: s.ends(ONE))
         for _ in range(5):
             yield
@@ -114,11 +108,14 @@ def test_a_name_is_reached_in_time_though_its_first_address_is_silent(tmp_path, 
         port = yield from s.listen()
         addresses = [resolved(silent.getsockname()), resolved(("127.0.0.1", port))]
         monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: addresses)
-        began = time.monotonic()
+        timeouts, settimeout = [], socket.socket.settimeout
+        monkeypatch.setattr(
+            socket.socket, "settimeout", lambda *how: timeouts.append(how[1]) or settimeout(*how)
+        )
         s.do(Dial(ONE, "two-addresses", port))
         yield from s.until(lambda: of(s, ONE))
         assert of(s, ONE) == [Dialled(ONE)]
-        assert time.monotonic() - began < PeerLimits().setup_ms_max / 1000 / 2
+        assert timeouts[0] < PeerLimits().setup_ms_max / 1000 / 2
 
     with deaf() as silent:
         play("trio", script, tmp_path)

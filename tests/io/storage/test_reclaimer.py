@@ -15,7 +15,7 @@ from rafka.io.storage.files import OpenFiles
 from rafka.io.storage.reclaimer import Reclaimer
 from rafka.observe.tally import Tally
 from tests.clients.support import PATIENCE
-from tests.io.support import REAL, play
+from tests.io.support import REAL, open_descriptors, play
 
 pytestmark = pytest.mark.pure
 
@@ -96,16 +96,15 @@ def test_a_turn_that_raises_keeps_its_error_and_no_descriptor(driver, tmp_path):
     with pytest.raises(Exception) as raised:  # trio may wrap it
         play(driver, script, tmp_path)
     assert "the cause" in repr(raised.value)
-    with os.scandir("/proc/self/fd") as found:
-        assert not [one for one in found if str(tmp_path) in os.path.realpath(one.path)]
+    assert not [target for _, target in open_descriptors() if str(tmp_path) in target]
 
 
 def test_a_removal_that_fails_keeps_no_descriptor(loop, tmp_path):
     (tmp_path / "full" / "inner").mkdir(parents=True)
-    before = len(os.listdir("/dev/fd"))  # noqa: PTH208
+    before = open_descriptors()
     loop.perform(Unlink(File("full"), Token(1)), Rename(File("missing"), A, Token(2)))
     assert [type(event) for event in loop.answers] == [Failed, Failed]
-    assert (loop.disk.pending, len(os.listdir("/dev/fd"))) == (0, before)  # noqa: PTH208
+    assert (loop.disk.pending, open_descriptors() - before) == (0, set())
 
 
 def test_a_short_reserve_gets_the_space_before_the_next_effect(tmp_path, monkeypatch):
