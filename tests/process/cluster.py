@@ -5,16 +5,26 @@ from typing import Self
 
 from confluent_kafka.admin import NewTopic
 
-from rafka.cli.cluster.processes import RUNNING, LocalCluster, leader_of, read
+from rafka.cli.cluster.processes import PAUSED, RUNNING, LocalCluster, leader_of, read
 from rafka.cli.network.connection import BrokerConnection
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.find_coordinator_response import FindCoordinatorResponse
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
-from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseTopic
 from tests.cli.command import cluster_command
-from tests.clients.support import PATIENCE, admin_of, only, until, visible
+from tests.clients.support import PATIENCE, admin_of, only, until
 
 NODES = 3
+
+
+def replica_counts(bootstrap: str, node_id: int) -> set[int]:
+    """How many replicas a node has, according to each of these brokers. Some learn of a change later than others."""
+    counts = set()
+    for address in bootstrap.split(","):
+        with BrokerConnection(address, PATIENCE) as wire:
+            topics = wire.call(MetadataRequest(topics=None), MetadataResponse).topics
+        counts.add(sum(node_id in one.replica_nodes for topic in topics for one in topic.partitions))
+    return counts
 
 
 class Asked:
@@ -33,11 +43,22 @@ class Asked:
     def bootstrap(self) -> str:
         return ",".join(self.addresses().values())
 
-    def create(self, topic: str, partitions: int) -> None:
-        """Make a topic with a replica on every node."""
+    def create(self, topic: str, partitions: int, replicas: int = NODES) -> None:
+        """Make a topic, and wait until every running node knows it."""
         admin = admin_of(self.bootstrap)
-        only(admin.create_topics([NewTopic(topic, partitions, NODES)]))
-        visible(self.bootstrap, topic, partitions)
+        only(admin.create_topics([NewTopic(topic, partitions, replicas)]))
+
+        def is_known(node: int) -> bool:
+            return sum(one.leader_id >= 0 for one in self.described(node, topic).partitions) == partitions
+
+        until(lambda: all(map(is_known, self.addresses())), f"all nodes know the leaders of {topic}")
+
+    def described(self, node_id: int, topic: str) -> MetadataResponseTopic:
+        """What a node knows of a topic."""
+        request = MetadataRequest(topics=[MetadataRequestTopic(name=topic)], allow_auto_topic_creation=False)
+        with BrokerConnection(self.addresses()[node_id], PATIENCE) as wire:
+            (found,) = wire.call(request, MetadataResponse).topics
+        return found
 
     def leader(self, *, but: int = 0) -> int:
         """The quorum's leader, once all running nodes but at most one agree on it."""
@@ -61,10 +82,7 @@ class Asked:
 
     def leads(self, node_id: int, topic: str) -> list[int]:
         """Which partitions of a topic a node leads, as another says."""
-        other = next(address for node, address in self.addresses().items() if node != node_id)
-        request = MetadataRequest(topics=[MetadataRequestTopic(name=topic)])
-        with BrokerConnection(other, PATIENCE) as wire:
-            (found,) = wire.call(request, MetadataResponse).topics
+        found = self.described(next(node for node in self.addresses() if node != node_id), topic)
         return [one.partition_index for one in found.partitions if one.leader_id == node_id]
 
     def agree_on(self, topic: str, partitions: int) -> bool:
@@ -97,12 +115,17 @@ class Cluster(Asked):
 
     def __init__(self, directory: Path, settings: dict[str, str]) -> None:
         super().__init__(directory)
+        self._paused: set[str] = set()
         self._words = [word for name, text in settings.items() for word in ("--set", f"{name}={text}")]
 
     def __call__(self, command: str, *words: str) -> str:
         """Run `rafka cluster`, which must succeed; what it printed."""
         done = cluster_command(command, "--data-dir", self.directory, *words)
         assert done.returncode == 0, f"{command}: {done.stderr}\n{self.log_output}"
+        if command == "pause":
+            self._paused.add(words[0])
+        elif command in ("resume", "restart"):
+            self._paused.discard(words[0])
         return str(done.stdout)
 
     def __enter__(self) -> Self:
@@ -122,4 +145,8 @@ class Cluster(Asked):
 
     def addresses(self) -> dict[int, str]:
         nodes = self.nodes
-        return {node.id: f"127.0.0.1:{node.port}" for node in nodes.nodes if nodes.state(node) == RUNNING}
+        return {
+            node.id: f"127.0.0.1:{node.port}"
+            for node in nodes.nodes
+            if nodes.state(node) in (RUNNING, PAUSED) and str(node.id) not in self._paused
+        }

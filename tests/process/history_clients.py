@@ -71,13 +71,12 @@ Send = Callable[[list[tuple[int, bytes]]], list[int]]
 
 
 class Sender(Worker):
-    """A producer. silence_s: the longest round since that was last set to 0."""
+    """A producer. rounds: how many were acknowledged."""
 
     def __init__(self, notes: Notes, bootstrap: str) -> None:
         self.notes, self.bootstrap = notes, bootstrap
         self.rounds = 0
         self._brisk_until = BRISK_ROUNDS
-        self.silence_s = 0.0
         self._process = notes.process()
         super().__init__()
 
@@ -98,7 +97,6 @@ class Sender(Worker):
         notes, first = self.notes, self.rounds * RECORDS
         count = len(notes.keys)
         values = [(n % count, f"{self._process}-{n}") for n in range(first, first + RECORDS)]
-        began = time.monotonic()
         notes.note(self._process, "invoke", "send", [["send", notes.keys[p], value] for p, value in values])
         offsets = send([(partition, value.encode() + PADDING) for partition, value in values])
         told = zip(values, offsets, strict=True)
@@ -108,7 +106,6 @@ class Sender(Worker):
             for partition, _ in values:
                 notes.acknowledged[notes.keys[partition]] += 1
         self.rounds += 1
-        self.silence_s = max(self.silence_s, time.monotonic() - began)
 
 
 class ConfluentSender(Sender):

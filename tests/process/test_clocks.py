@@ -1,9 +1,11 @@
 """The machine of one real node has a clock that is hours wrong. Only `time.time_ns` is told so, and only in its process."""
 
+import re
 from pathlib import Path
 
+from rafka.core.metadata.nodes.clock_majority import APART_MS
 from tests.cli.process import ENVIRONMENT, ROOT, rafka
-from tests.clients.support import create, offsets, producer_of, send, until
+from tests.clients.support import offsets, producer_of, send, until
 from tests.process.cluster import Cluster
 from tests.process.trial import SETTINGS
 
@@ -21,24 +23,30 @@ def test_a_clock_that_is_hours_behind_is_said_where_it_is_and_felt_nowhere(tmp_p
     (tmp_path / "sitecustomize.py").write_text(SHIFTED.format(ahead=str(ahead)))
     shifted = ENVIRONMENT | {"PYTHONPATH": f"{tmp_path}:{ROOT}"}
 
+    def shift(seconds: int) -> None:
+        new = tmp_path / "new"  # the node must never read an empty file
+        new.write_text(str(seconds))
+        new.replace(ahead)
+
     def said(words: str) -> int:
         return (nodes / f"node-{AT_FAULT}.log").read_text().count(words)
 
     with Cluster(nodes, SETTINGS) as cluster:
         cluster.expected = ("clock is wrong",)
-        create(cluster.bootstrap, "t", 3)
+        cluster.create("t", 3, replicas=1)
         (partition,) = cluster.leads(AT_FAULT, "t")
-        ahead.write_text(f"-{HOURS_S}")
+        shift(-HOURS_S)
         again = rafka("cluster", "restart", str(AT_FAULT), "--data-dir", nodes, env=shifted)
         assert again.returncode == 0, again.stderr
         until(lambda: cluster.leads(AT_FAULT, "t") == [partition], "no other broker can lead it")
         producer = producer_of(cluster.bootstrap)
         assert offsets(send(producer, "t", [b"from the start"], partition=partition)) == [0]
         until(lambda: said("clock is wrong"), "the log output says so")
-        assert said(f"ahead_s=-{HOURS_S}") == 1
-        ahead.write_text("0")
+        (ahead_s,) = map(int, re.findall(r"ahead_s=(-?\d+)", cluster.log_output))
+        assert abs(ahead_s + HOURS_S) < APART_MS / 1000  # heartbeats take their time to arrive
+        shift(0)
         until(lambda: said("clock is right again"), "the log output says so")
-        ahead.write_text(f"-{HOURS_S}")
+        shift(-HOURS_S)
         assert offsets(send(producer, "t", [b"while it runs"], partition=partition)) == [1]
         until(lambda: said("clock is wrong") == 2, "the log output says so again")
         assert cluster.log_output.count("clock is wrong") == 2, "no other node's clock is wrong"

@@ -1,4 +1,4 @@
-"""A cluster whose disks and wires are really bad: one node's disk is full; one node is cut off from the others, but not from
+"""A cluster in which one node's disk is full, one node stands still, or one is cut off from the others but not from
 its clients. The others go on, nothing that was acknowledged is lost, and all is well afterwards.
 """
 
@@ -7,11 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.clients.support import offsets, producer_of, send, until
+from rafka.cli.network.connection import BrokerConnection
+from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.api.produce_response import ProduceResponse
+from rafka.core.record.builder import build_batch
+from tests.clients.support import PATIENCE, until
 from tests.io.brokers import Ballast
 from tests.process.cluster import Cluster
 from tests.process.network_namespaces import Wired, wires
-from tests.process.trial import QUIET, SESSION_S, SETTINGS, Trial
+from tests.process.trial import LONG_SESSIONS, QUIET, SESSION_S, SETTINGS, Trial
 
 pytestmark = QUIET
 
@@ -21,18 +25,27 @@ def test_one_full_disk_stops_no_client(tmp_path: Path) -> None:
     try:
         if not ballast.is_mounted:
             pytest.skip("nothing can be mounted here")
-        with Cluster(tmp_path, SETTINGS) as cluster, Trial(cluster, tmp_path) as trial:
+        with Cluster(tmp_path, LONG_SESSIONS) as cluster, Trial(cluster, tmp_path) as trial:
             cluster.expected = ("log failed", "election not written")
-            trial.silence()
             ballast.fill()
             until(lambda: cluster.leads(2, trial.topic) == [], "others lead what it led")
             trial.go_on()
-            assert max(trial.silence()) < SESSION_S
             time.sleep(1)  # some more of what it has to copy later
             ballast.empty()
             trial.go_on()
     finally:
         ballast.close()
+
+
+def test_a_node_that_stands_still_is_replaced_and_comes_back(tmp_path: Path) -> None:
+    with Cluster(tmp_path / "nodes", SETTINGS) as cluster, Trial(cluster, tmp_path) as trial:
+        node = cluster.leader()
+        cluster("pause", str(node))
+        until(lambda: cluster.leader(but=node) != node, "another leads the quorum")
+        until(lambda: cluster.leads(node, trial.topic) == [], "others lead what it led")
+        time.sleep(SESSION_S)
+        cluster("resume", str(node))
+        trial.go_on()
 
 
 def test_an_isolated_node_acknowledges_nothing(tmp_path: Path) -> None:
@@ -44,9 +57,17 @@ def test_an_isolated_node_acknowledges_nothing(tmp_path: Path) -> None:
     ):
         alone = cluster.leader()
         partition = cluster.leads(alone, trial.topic)[0]
-        made.cut(alone)
-        stray = producer_of(cluster.addresses()[alone], acks=1)
-        offsets(send(stray, trial.topic, [b"lost"], partition=partition))  # acks=1 promises no more than that
+        data = PartitionProduceData(index=partition, records=build_batch([b"lost"], timestamp=1))
+        topic = TopicProduceData(
+            name=trial.topic, topic_id=cluster.described(alone, trial.topic).topic_id, partition_data=[data]
+        )
+        # A client library would first ask for metadata, and might hear of the next leader.
+        with BrokerConnection(cluster.addresses()[alone], PATIENCE) as stray:
+            made.cut(alone)
+            answer = stray.call(
+                ProduceRequest(acks=1, timeout_ms=30_000, topic_data=[topic]), ProduceResponse
+            )
+        assert answer.responses[0].partition_responses[0].error_code == 0  # acks=1 promises no more than that
         until(lambda: cluster.leads(alone, trial.topic) == [], "the others lead what it led")
         trial.go_on()
         made.mend(alone)

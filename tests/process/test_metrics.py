@@ -1,6 +1,7 @@
 """The pages of a broker that runs: what they say of what was done to it, and that nothing done to them hurts it."""
 
 import re
+import signal
 import socket
 import struct
 import urllib.error
@@ -205,8 +206,12 @@ def test_many_producers_share_their_syncs(observed):
         clients = [stack.enter_context(broker.client()) for _ in range(64)]
         before = broker.numbers()
         for _ in range(10):
+            broker.process.send_signal(
+                signal.SIGSTOP
+            )  # or it might be done with each before the next is sent
             for client in clients:
                 client.sendall(frame)
+            broker.process.send_signal(signal.SIGCONT)
             for client in clients:
                 answered(client)
         after = broker.numbers()

@@ -14,7 +14,8 @@ def asked(node, *words, code=0):
 
 
 def test_voters_become_three_and_one_gets_a_new_disk(tmp_path):
-    with Members(tmp_path) as members:
+    # No pause of a process shall cause an election.
+    with Members(tmp_path, controller_quorum_fetch_timeout_ms=60_000) as members:
         first = members.add(1, "broker,controller", "--standalone")
         others = [members.add(number, "broker,controller", "--no-initial-controllers") for number in (2, 3)]
         members.serve()
@@ -37,7 +38,7 @@ def test_voters_become_three_and_one_gets_a_new_disk(tmp_path):
         assert "`rafka quorum remove 3` first" in asked(first, "add", 3, code=1)
         assert asked(first, "remove", 3) == "voters: 1, 2\n"
         assert asked(first, "add", 3) == "voters: 1, 2, 3\n"
-        assert "epoch 1; 1 of 3 voters may fail" in asked(first, "describe")
+        until(lambda: "epoch 1; 1 of 3 voters may fail" in asked(first, "describe"), "all voters fetch")
         assert asked(lost, "remove", 1) == "voters: 2, 3\n"
         assert first.stop() == 0
-        assert "none of 2 voters may fail" in asked(lost, "describe")
+        until(lambda: "none of 2 voters may fail" in asked(lost, "describe"), "both voters fetch")

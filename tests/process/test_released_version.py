@@ -6,6 +6,7 @@ import shutil
 import socket
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -18,6 +19,7 @@ from rafka.core.api.update_features_response import UpdateFeaturesResponse
 from rafka.core.metadata.features import COORDINATOR_LEVELS, LEVEL_MAX, METADATA_FEATURE
 from rafka.core.record.builder import build_batch
 from rafka.net.kafka.client_session import ClientSession
+from rafka.testing.ports import reserve, steady_port
 from tests.cli.command import in_process
 from tests.cli.process import ENVIRONMENT, ROOT, rafka, running
 from tests.process.cluster import Cluster
@@ -53,6 +55,16 @@ def command_of(source, *words):
     return done.stdout
 
 
+def first_of_ports(count):
+    """Reserve consecutive ports. The released `--port 0` takes ephemeral ones, which others may get meanwhile."""
+    while True:
+        first = steady_port()
+        with suppress(OSError):
+            for port in range(first + 1, first + count):
+                reserve(port)
+            return first
+
+
 def sources_of(cluster):
     """Where each node's code comes from: `python -m` takes it from the working directory."""
     return {node.id: Path(f"/proc/{node.pid}/cwd").readlink() for node in cluster.nodes.nodes}
@@ -69,7 +81,7 @@ def coordinator_levels(bootstrap):
 def test_a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load(released, tmp_path):
     directory = tmp_path / "cluster"
     settings = [word for pair in SETTINGS.items() for word in ("--set", "=".join(pair))]
-    command_of(released, "cluster", "up", "--port", "0", "--data-dir", directory, *settings)
+    command_of(released, "cluster", "up", "--port", first_of_ports(6), "--data-dir", directory, *settings)
     with Cluster(directory, {}) as cluster, Trial(cluster, tmp_path) as trial:
         expected = dict.fromkeys((1, 2, 3), released)
         transaction = ["produce", "made-in-step-0-1", "value", "--transactional-id", "t"]

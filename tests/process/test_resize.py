@@ -9,6 +9,7 @@ import pytest
 from tests.cli.command import cluster_command, in_process
 from tests.cli.process import ENVIRONMENT
 from tests.clients.support import until
+from tests.process.cluster import replica_counts
 
 
 @pytest.fixture
@@ -28,7 +29,8 @@ def test_a_local_cluster_grows(cluster):
     assert both.startswith(first + ",")
     bootstrap = both.partition("=")[2]
     found = json.loads(in_process("quorum", "describe", "--json", "--bootstrap", bootstrap).stdout)
-    assert [(row["node"], row["part"]) for row in found["replicas"]] == [(1, "leader"), (2, "voter")]
+    parts = {row["node"]: row["part"] for row in found["replicas"]}
+    assert parts in ({1: "leader", 2: "voter"}, {1: "voter", 2: "leader"})  # a pause causes an election
     cluster("down")
     assert "`rafka cluster up` starts them" in cluster("add", code=1)
     assert cluster("up").strip() == both
@@ -54,7 +56,7 @@ def test_a_node_that_may_have_its_vote_is_not_stopped(cluster, tmp_path):
     bootstrap = cluster("up", "--nodes", 1, "--port", 0).strip().partition("=")[2]
     words = [sys.executable, "-c", INTERRUPTED, "cluster", "add", "--data-dir", tmp_path / "c"]
     assert subprocess.run(words, env=ENVIRONMENT, capture_output=True, check=False).returncode == 130
-    created = in_process("topic", "create", "t", "--retry-for", 5, "--bootstrap", bootstrap)
+    created = in_process("topic", "create", "t", "--retry-for", 30, "--bootstrap", bootstrap)
     assert created.returncode == 0, created.stderr
 
 
@@ -67,10 +69,12 @@ def test_a_node_that_is_gone_is_replaced_by_another(cluster, tmp_path):
     assert (
         in_process("topic", "create", "t", "--partitions", 4, "--replication-factor", 4, *at).returncode == 0
     )
+    until(lambda: replica_counts(bootstrap, 1) == {4}, "all nodes know the topic")
     assert "broker 1 has 4 replicas, such as t-0: run `rafka balance --drain 1` first" in cluster(
         "remove", 1, code=1
     )
     assert in_process("topic", "delete", "t", *at).returncode == 0
+    until(lambda: replica_counts(bootstrap, 1) == {0}, "all nodes know that it is deleted")
     assert cluster("remove", 1).strip() == f"bootstrap.servers={bootstrap}"
     assert not list((tmp_path / "c").glob("node-1*"))
     found = json.loads(in_process("quorum", "describe", "--json", *at).stdout)
@@ -96,6 +100,7 @@ def test_a_broker_that_stays_offline_is_replaced_automatically(cluster, tmp_path
     assert (
         in_process("topic", "create", "t", "--partitions", 4, "--replication-factor", 3, *at).returncode == 0
     )
+    until(lambda: replica_counts(at[1], 4) == {3}, "all nodes know the topic")
     assert in_process("produce", "t", "a", "b", "c", *at).returncode == 0
 
     def held():

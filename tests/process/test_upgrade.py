@@ -5,12 +5,15 @@ from pathlib import Path
 
 from tests.cli.command import in_process
 from tests.cli.process import ENVIRONMENT, ROOT, rafka
-from tests.process.cluster import Cluster
+from tests.clients.support import until
+from tests.process.cluster import Cluster, replica_counts
 
 
 def test_a_cluster_goes_on_without_the_files_that_it_was_started_from(tmp_path: Path) -> None:
     old = tmp_path / "old"
-    shutil.copytree(ROOT / "rafka", old / "rafka")
+    shutil.copytree(
+        ROOT / "rafka", old / "rafka", ignore=shutil.ignore_patterns("*.pyc.*")
+    )  # being written by others
     words = ["cluster", "up", "--port", "0", "--data-dir", tmp_path / "cluster"]
     words += ["--set", "offsets.topic.num.partitions=6"]
     started = rafka(*words, env=ENVIRONMENT | {"PYTHONPATH": str(old)}, cwd=old)
@@ -32,5 +35,6 @@ def test_a_cluster_goes_on_without_the_files_that_it_was_started_from(tmp_path: 
         assert added.count(":") == 4
         done("balance", "--yes")
         done("balance", "--yes", "--drain", "4")
+        until(lambda: replica_counts(cluster.bootstrap, 4) == {0}, "all nodes know that it is drained")
         cluster("remove", "4")
         assert sorted(done("consume", "t", "--from-beginning", "--to-end").split()) == ["1", "2", "3"]

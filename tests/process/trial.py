@@ -26,6 +26,8 @@ SETTINGS = {
     "offsets.topic.num.partitions": "4",
     "group.initial.rebalance.delay.ms": "0",
 }
+LONG_SESSIONS = SETTINGS | {"broker.session.timeout.ms": "600000"}
+"""A session outlasts the test, so clients go on only if the cluster does not wait for one to expire."""
 
 
 class Trial:
@@ -77,13 +79,6 @@ class Trial:
     def _hurry(self) -> None:
         for sender in self.senders:
             sender.hurry()
-
-    def silence(self) -> list[float]:
-        """The longest time for which each producer waited since this was last asked, in seconds."""
-        found = [round(one.silence_s, 2) for one in self.senders]
-        for one in self.senders:
-            one.silence_s = 0.0
-        return found
 
     def __exit__(self, kind: object, *_: object) -> None:
         try:

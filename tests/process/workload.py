@@ -136,7 +136,7 @@ class RawProducer(PacedWorker):
     def work(self, stopping: Callable[[], bool]) -> None:
         while not stopping():
             try:
-                with socket.create_connection(self._address, timeout=5) as connection:
+                with socket.create_connection(self._address, timeout=PATIENCE) as connection:
                     self._converse(connection, stopping)
             except OSError:
                 time.sleep(0.01)  # the broker is restarting
@@ -151,6 +151,8 @@ class RawProducer(PacedWorker):
                 self.sent += 1
                 connection.sendall(produce_request(self._topic, number))
                 flying.append(number)
+            if not flying:  # told to stop just now
+                return
             error, offset = read_answer(inbox, flying[0])
             number = flying.pop(0)
             if error:
@@ -179,6 +181,7 @@ class Member(Worker):
             "heartbeat.interval.ms": 300,
             "fetch.wait.max.ms": 100,
             "coordinator.query.interval.ms": 500,
+            "metadata.recovery.strategy": "none",  # beginning anew would lose a commit under way for ever
             **FAST,
         }
         self._consumer = Consumer(settings | {"bootstrap.servers": bootstrap, "group.id": group})
