@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from rafka.cli.network.errors import CONTROLLER_HINT, check
+from rafka.cli.network.errors import CONTROLLER_HINT, Unavailable, check
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.retry import answer_ms
 from rafka.client.partitioner import partition_of
@@ -37,6 +37,8 @@ ALL = -1
 NO_IDS = f"the broker has none, and gets none from a controller: {CONTROLLER_HINT}"
 STORED = (ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER)
 TOO_LARGE = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
+UNKNOWN = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
+"""The leader may not have heard of a new topic yet. Fresh metadata tells that from a deletion."""
 
 BatchContent = Sequence[Record] | Sequence[bytes]
 
@@ -119,6 +121,8 @@ class ConsoleProducer:
         oversized: list[int] = []
 
         def attempt() -> None:
+            if self._cluster.topics[self.topic].topic_id != self._topic_id:  # deleted, and created again
+                check(ErrorCode.UNKNOWN_TOPIC_ID, self.topic, None)
             leaders: dict[int, list[PartitionProduceData]] = defaultdict(list)
             for partition, data in unsent.items():
                 leaders[self._cluster.leader(self.topic, partition)].append(data)
@@ -133,6 +137,8 @@ class ConsoleProducer:
                         self._acknowledged(count)
                     elif result.error_code in TOO_LARGE and count > 1:
                         oversized.append(partition)
+                    elif result.error_code in UNKNOWN:
+                        raise Unavailable(f"the leader of {self.topic}-{partition} does not know it yet")
                     else:
                         check(result.error_code, f"{self.topic}-{partition}", result.error_message)
                     del unsent[partition]

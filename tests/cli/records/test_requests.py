@@ -22,6 +22,7 @@ from rafka.core.api.metadata_response import (
 )
 from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.api.produce_response import PartitionProduceResponse, ProduceResponse, TopicProduceResponse
+from rafka.core.errors import ErrorCode
 from rafka.core.record.batch import check
 from rafka.core.record.builder import Record, build_batch, records_of
 from rafka.net.compression import Compression
@@ -180,6 +181,37 @@ def test_a_refused_batch_fails_the_command(orders):
     answer = ask(orders, "produce", "--partition", "0", "x")
     assert (answer.exit_code, answer.stdout) == (1, "")
     assert answer.stderr.startswith("Error: orders-0: the batch is larger than the topic allows")
+
+
+@pytest.mark.parametrize("code", [ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION])
+def test_a_leader_that_has_not_heard_of_a_new_topic_is_asked_again(orders, code):
+    refusals = iter([code, ErrorCode.NONE])
+
+    def behind_at_first(request):
+        orders.refusal = next(refusals)
+        return accept(orders, request)
+
+    orders.answers["ProduceRequest"] = behind_at_first
+    answer = ask(orders, "produce", "x")
+    assert (answer.exit_code, answer.stdout) == (0, "sent 1 record(s) to orders\n")
+
+
+@pytest.mark.parametrize(
+    ("change", "sentence"),
+    [
+        ({"error_code": ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}, "there is no topic orders"),
+        ({"topic_id": TOPIC_ID[::-1]}, "orders: there is no such topic any more"),
+    ],
+)
+def test_a_topic_that_is_deleted_or_replaced_meanwhile_fails_the_command(orders, change, sentence):
+    def gone(request):
+        orders.answers["MetadataRequest"].topics = [MetadataResponseTopic(name="orders", **change)]
+        return accept(orders, request)
+
+    orders.refusal, orders.answers["ProduceRequest"] = ErrorCode.UNKNOWN_TOPIC_ID, gone
+    answer = ask(orders, "produce", "x")
+    assert (answer.exit_code, len(orders.produced)) == (1, 1)
+    assert answer.stderr.startswith(f"Error: {sentence}")
 
 
 def test_a_batch_without_an_answer_is_sent_again_with_its_numbers(orders, monkeypatch):
