@@ -23,10 +23,9 @@ import json
 import os
 import re
 import signal
-import socket
 import subprocess
 import sys
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -67,13 +66,9 @@ class Reader:
         self.background = []
         self.alongside = []
         self.printed = ""
-        self.node_ports = []
         self.bootstrap = DOCUMENTED
-        self.addresses = {}
-        with ExitStack() as held:
-            for documented in HTTP_ADDRESSES:
-                free = held.enter_context(socket.create_server(("127.0.0.1", 0)))
-                self.addresses[documented] = f"127.0.0.1:{free.getsockname()[1]}"
+        self.node_ports = steady_ports(9 + len(HTTP_ADDRESSES))
+        self.addresses = {documented: f"127.0.0.1:{self.node_ports.pop()}" for documented in HTTP_ADDRESSES}
         commands = place / "bin"
         commands.mkdir()
         for name, words in {"rafka": "-m rafka", "python": "", "python3": ""}.items():
@@ -101,7 +96,7 @@ class Reader:
             block = Block(block.kind, block.code.replace(documented, actual))
         if NODE_AT.search(block.code):
             self.environment.pop("RAFKA_LISTEN", None)
-            ports = self.node_ports = self.node_ports or steady_ports(9)
+            ports = self.node_ports
             block = Block(
                 block.kind, NODE_AT.sub(lambda at: str(ports[3 * int(at[1]) + int(at[2]) - 4]), block.code)
             )
@@ -155,10 +150,13 @@ class Reader:
 
     def serve(self, script):
         """Start it and wait until it says where it serves: from then on that is the broker of the page."""
-        with self.log.open("w") as log:
+        with self.log.open("a") as log:  # an earlier broker of the page may still write to it
+            start = len(self.log.read_text())
             process = self.start(["bash", "-euo", "pipefail", "-c", script], log, subprocess.STDOUT)
         self.background.append(process)
-        ready = until(lambda: READY.search(self.log.read_text()) or process.poll() is not None, "it serves")
+        ready = until(
+            lambda: READY.search(self.log.read_text(), start) or process.poll() is not None, "it serves"
+        )
         assert ready is not True, self.log.read_text()
         self.bootstrap = self.environment["RAFKA_BOOTSTRAP"] = ready[1]
 
