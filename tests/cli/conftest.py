@@ -1,5 +1,6 @@
 """A broker that answers as its script says: one real socket, real frames, and no broker behind it."""
 
+import math
 import socket
 import threading
 from contextlib import suppress
@@ -8,6 +9,7 @@ import click
 import pytest
 
 from rafka import testing
+from rafka.cli.network import retry
 from rafka.core.api import APIS, request_header_version, response_header_version
 from rafka.core.api.api_versions_response import ApiVersion, ApiVersionsResponse
 from rafka.core.api.request_header import RequestHeader
@@ -24,6 +26,20 @@ def settings_folder(tmp_path, monkeypatch):
     for name in ("RAFKA_BOOTSTRAP", "RAFKA_PROFILE", "RAFKA_COMMAND_CONFIG"):
         monkeypatch.delenv(name, raising=False)
     return tmp_path / "settings" / "rafka"
+
+
+@pytest.fixture(autouse=True)
+def _without_notices_of_long_waits(monkeypatch):
+    """Keep what a command in this process prints independent of the machine's speed."""
+    monkeypatch.setattr(retry, "NOTICE_AFTER_S", math.inf)
+
+
+@pytest.fixture
+def closed_address():
+    """An address that refuses connections. Its port stays bound, so that no other process can listen there."""
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        yield f"127.0.0.1:{closed.getsockname()[1]}"
 
 
 class ScriptedBroker:

@@ -1,7 +1,6 @@
 """`rafka health` against a broker that answers as it is told, and against real nodes of which one dies."""
 
 import json
-import socket
 
 import pytest
 from click.testing import CliRunner
@@ -226,11 +225,10 @@ def test_a_disk_that_has_failed_under_a_broker_that_runs(cluster):
     assert cluster.ask(code=1) == said
 
 
-def test_a_broker_unreachable_at_its_advertised_address(cluster):
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        free = f"127.0.0.1:{server.getsockname()[1]}"
-    cluster.addresses[2] = free
-    assert cluster.ask(code=1).startswith(f"broker 2 does not answer at {free}, where clients are sent: ")
+def test_a_broker_unreachable_at_its_advertised_address(cluster, closed_address):
+    cluster.addresses[2] = closed_address
+    said = cluster.ask(code=1)
+    assert said.startswith(f"broker 2 does not answer at {closed_address}, where clients are sent: ")
 
 
 def test_voters_that_are_silent_or_late(cluster):

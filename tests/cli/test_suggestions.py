@@ -1,6 +1,6 @@
 """What a shell is offered when it asks rafka itself: settings by their tables, topics and groups by the broker."""
 
-import time
+import threading
 
 import pytest
 from click.shell_completion import BashComplete
@@ -10,12 +10,17 @@ from rafka.cli.main import rafka
 from rafka.core.api.list_groups_response import ListedGroup, ListGroupsResponse
 from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseBroker, MetadataResponseTopic
 from rafka.core.config.topic import TOPIC_SETTINGS
+from tests.cli.process import PATIENCE_S
+
+TIMEOUT_S = suggestions.TIMEOUT_S
 
 
 @pytest.fixture
 def offered(scripted, monkeypatch):
     """Return what stands behind the words of a command line, the last of them incomplete."""
     monkeypatch.setenv("RAFKA_BOOTSTRAP", scripted.bootstrap)
+    for limit in ("TIMEOUT_S", "ALL_S"):
+        monkeypatch.setattr(suggestions, limit, PATIENCE_S)
     host, _, port = scripted.bootstrap.partition(":")
     names = {"orders": False, "orders-old": False, "__consumer_offsets": True}
     scripted.answers["MetadataRequest"] = MetadataResponse(
@@ -68,8 +73,14 @@ def test_without_a_broker_completion_is_empty_and_does_not_wait(offered, monkeyp
     assert offered("group", "describe", "") == []
 
 
-def test_a_broker_that_does_not_answer_is_not_waited_for(offered, scripted):
-    scripted.answers["MetadataRequest"] = lambda _: time.sleep(2 * suggestions.TIMEOUT_S)
-    began = time.monotonic()
+def test_a_broker_that_does_not_answer_is_not_waited_for(offered, scripted, monkeypatch):
+    monkeypatch.setattr(suggestions, "TIMEOUT_S", TIMEOUT_S)
+    topics, has_ended = scripted.answers["MetadataRequest"], threading.Event()
+
+    def late(_):
+        has_ended.wait(20 * TIMEOUT_S)
+        return topics
+
+    scripted.answers["MetadataRequest"] = late
     assert offered("consume", "") == []
-    assert time.monotonic() - began < 4 * suggestions.TIMEOUT_S
+    has_ended.set()

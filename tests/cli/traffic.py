@@ -2,6 +2,8 @@
 
 import threading
 
+from tests.cli.command import in_process
+from tests.cli.process import until
 from tests.clients.support import consumer_of, producer_of
 
 
@@ -17,6 +19,8 @@ class Traffic:
         )
 
     def __enter__(self):
+        # A broker that has not heard of the topic yet would give the consumer an error.
+        until(lambda: all(map(self.is_known_at, self.bootstrap.split(","))), "all brokers know the topic")
         self.producing.start()
         self.consuming.start()
         return self
@@ -25,6 +29,9 @@ class Traffic:
         self.is_over.set()
         self.producing.join()
         self.consuming.join()
+
+    def is_known_at(self, address):
+        return self.topic in in_process("topic", "list", "--names", "--bootstrap", address).stdout.split()
 
     def delivered(self, error, message):
         (self.trouble if error else self.sent).append(error or message.value())
@@ -41,7 +48,7 @@ class Traffic:
 
     def consume(self):
         # It commits by itself: were its group to lose it, it would read again what it had not committed.
-        consumer = consumer_of(self.bootstrap, "readers", enable_auto_commit=True)
+        consumer = consumer_of(self.bootstrap, "readers", enable_auto_commit=True, session_timeout_ms=45_000)
         consumer.subscribe([self.topic])
         try:
             while self.producing.is_alive() or len(self.read) < len(self.sent):

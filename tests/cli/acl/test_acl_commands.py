@@ -6,22 +6,24 @@ from rafka import testing
 from rafka.cli.acl.learning import least_rights
 from rafka.client import Consumer, NotAuthorized, Producer
 from rafka.core.config.properties import write_properties
+from rafka.core.metadata.topics.names import AUDIT_TOPIC
 from rafka.core.security.audit.entry import AuditEntry
+from rafka.testing.ports import steady_ports
 from tests.cli.command import CommandLine
 from tests.clients.support import until
 from tests.core.node.security.acl_cases import SETTINGS
-from tests.jvm.apache import free_ports
 
 
 @pytest.fixture(scope="module")
 def cli():
-    admin, users = free_ports(2)
+    admin, users = steady_ports(2)
     settings = SETTINGS | {
         "listeners": f"PLAINTEXT://127.0.0.1:{admin},SASL_PLAINTEXT://127.0.0.1:{users}",
         "sasl.scram.initial.users": "SCRAM-SHA-256=[name=app,password=test] SCRAM-SHA-256=[name=job,password=test]",
         "audit.log.enable": "true",
     }
     with testing.broker(topics={"orders": 1, "payroll": 1}, settings=settings, port=admin) as broker:
+        broker.wait_for(AUDIT_TOPIC)
         cli = CommandLine(broker.bootstrap)
         cli.users = f"127.0.0.1:{users}"
         yield cli
@@ -95,7 +97,7 @@ def test_an_application_works_with_its_learned_rights_and_can_do_no_more(cli):
     assert "no requests of User:app" in cli("acl learn --for app", 1).stderr
     cli("acl add --for app all * group:*")
     work("orders")
-    until(lambda: cli("audit show --json").stdout.count('"Fetch"'), "the audit log has the reads")
+    until(lambda: cli("audit show --user app --json").stdout.count('"Fetch"'), "the audit log has the reads")
     assert rights(cli.json("acl learn --for app --apply")) == [
         "read group:g",
         "read topic:orders",

@@ -4,6 +4,7 @@ import json
 
 from rafka import testing
 from rafka.client import Admin
+from rafka.core.metadata.topics.names import AUDIT_TOPIC
 from tests.cli.command import CommandLine
 from tests.clients.support import until
 from tests.core.node.security.acl_cases import SETTINGS
@@ -23,8 +24,9 @@ def test_entries_are_shown_as_text_and_the_chain_is_verified():
         Admin(broker.bootstrap, client_id='a\n\x1b[2J" b=c') as admin,
     ):
         cli = CommandLine(broker.bootstrap)
+        broker.wait_for(AUDIT_TOPIC)
         admin.create_topic("orders")
-        until(lambda: cli("audit show --event request").stdout, "the request is stored")
+        until(lambda: cli("audit show --event request --resource orders").stdout, "the request is stored")
         (line,) = cli(
             "audit show --event request --user ANONYMOUS --resource orders --since 1h"
         ).stdout.splitlines()

@@ -5,6 +5,7 @@ import signal
 import subprocess
 import sys
 from collections import Counter
+from contextlib import contextmanager
 from types import SimpleNamespace
 
 import pytest
@@ -78,6 +79,7 @@ class Cluster:
         made = rafka("cluster", "up", "--nodes", "3", "--port", "0", "--data-dir", path / "c", "--set", few)
         assert made.returncode == 0, made.stderr
         self.bootstrap = made.stdout.strip().partition("=")[2]
+        self.addresses = self.bootstrap.split(",")
         state = json.loads((path / "c" / "cluster.json").read_text("utf-8"))
         controllers = ", ".join(f'"127.0.0.1:{node["controller_port"]}"' for node in state["nodes"])
         self.settings = path / "node-4.toml"
@@ -93,19 +95,27 @@ class Cluster:
         assert in_process("format", *words).returncode == 0
 
     def metadata_offsets(self):
-        ports = [int(address.rpartition(":")[2]) for address in self.bootstrap.split(",")]
+        ports = [int(address.rpartition(":")[2]) for address in self.addresses]
         request = ApiVersionsRequest(client_software_name="test", client_software_version="1")
         return [ask(port, request)[0].finalized_features_epoch for port in ports]
 
-    def __call__(self, *words, code=0):
+    def settle(self):
+        """Wait until all nodes know what has happened so far: a command may ask any of them."""
         newest = max(self.metadata_offsets())
         until(lambda: min(self.metadata_offsets()) >= newest, "all nodes know what earlier commands did")
+
+    def __call__(self, *words, code=0):
+        self.settle()
         run = in_process(*words, "--bootstrap", self.bootstrap)
         assert run.returncode == code, run.stderr
         return run.stderr if code else run.stdout
 
+    @contextmanager
     def fourth(self):
-        return running(self.path / "node-4", "--config", self.settings)
+        with running(self.path / "node-4", "--config", self.settings) as broker:
+            self.addresses.append(broker.bootstrap)
+            self.settle()
+            yield broker
 
     def begin(self, rate):
         """Start `rafka balance` with a throttle, and wait until both hold: it has moved something, and not its last."""
@@ -192,6 +202,7 @@ def test_a_broker_joins_gets_its_share_and_is_emptied_again_while_clients_go_on(
         cluster("balance", "--yes", "--drain", "4")
         assert [cluster.replicas(topic)[4] for topic in ("busy", "large", "__consumer_offsets")] == [0, 0, 0]
         assert fourth.stop() == 0
+        cluster.addresses.remove(fourth.bootstrap)
         cluster("unregister", "4")
         count = max(500, len(traffic.sent) + 100)
         until(lambda: len(traffic.sent) > count, "the producer goes on")

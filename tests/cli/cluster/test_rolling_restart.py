@@ -17,7 +17,8 @@ def local(tmp_path):
 
 @pytest.mark.timeout(300)
 def test_nodes_are_restarted_one_after_the_other_and_the_leader_last(local) -> None:
-    up = local("up", "--nodes", "3", "--port", "0", "--set", "offsets.topic.num.partitions=6")
+    steady = "--set=controller.quorum.fetch.timeout.ms=6000"  # a leader that stalls stays the leader
+    up = local("up", "--nodes", "3", "--port", "0", "--set", "offsets.topic.num.partitions=6", steady)
     assert up.returncode == 0, up.stderr
     bootstrap = up.stdout.strip().partition("=")[2]
     assert in_process("topic", "create", "t", "--partitions", "6", "--bootstrap", bootstrap).returncode == 0
@@ -31,7 +32,8 @@ def test_nodes_are_restarted_one_after_the_other_and_the_leader_last(local) -> N
     *lines, end = run.stdout.splitlines()
     order = [int(line.split()[2]) for line in lines]
     assert lines == [f"restarted node {node} ({n} of 3)" for n, node in enumerate(order, 1)]
-    assert (sorted(order), order[-1]) == ([1, 2, 3], before[0]["leader"])
+    leaders = {one["leader"] for one in before} - {None}  # a node that answers late reports none
+    assert (sorted(order), {order[-1]}) == ([1, 2, 3], leaders)
     assert end == "all partitions are in sync"
     assert "spare" not in run.stderr
     after = json.loads(local("status", "--json").stdout)["nodes"]

@@ -10,9 +10,11 @@ from click.testing import CliRunner
 
 from rafka.cli.main import rafka
 from rafka.cli.network import connection as wire
+from rafka.cli.network import security
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.api.sasl_handshake_response import SaslHandshakeResponse
+from tests.cli.process import PATIENCE_S
 
 
 @contextmanager
@@ -54,15 +56,17 @@ def test_what_no_host_can_be_called_is_no_broker(host):
     ],
 )
 def test_the_port_of_something_else_is_told_from_a_brokers(answer, words, monkeypatch):
-    monkeypatch.setattr(wire, "HANDSHAKE_S", 0.3)
+    if answer is None:
+        monkeypatch.setattr(wire, "HANDSHAKE_S", 0.3)
     with port_that_says(answer) as address:
         said = CliRunner().invoke(rafka, ["topic", "list", "--bootstrap", address])
     assert said.exit_code == 1
     assert f"Error: {address}{words}" in said.stderr
 
 
-def test_a_listener_that_wants_a_login_says_which(scripted):
+def test_a_listener_that_wants_a_login_says_which(scripted, monkeypatch):
     """As Kafka does: it answers the greeting, and closes the connection at any request but this one."""
+    monkeypatch.setattr(security, "TIMEOUT_S", PATIENCE_S)
     scripted.answers["SaslHandshakeRequest"] = SaslHandshakeResponse(error_code=33, mechanisms=["PLAIN"])
     said = CliRunner().invoke(rafka, ["topic", "list", "--bootstrap", scripted.bootstrap])
     assert (said.exit_code, said.stderr) == (
@@ -74,7 +78,8 @@ def test_a_listener_that_wants_a_login_says_which(scripted):
     )
 
 
-def test_a_server_that_closes_without_a_word_is_asked_whether_it_wants_tls():
+def test_a_server_that_closes_without_a_word_is_asked_whether_it_wants_tls(monkeypatch):
+    monkeypatch.setattr(security, "TIMEOUT_S", PATIENCE_S)
     with socket.create_server(("127.0.0.1", 0)) as listener:
 
         def serve():

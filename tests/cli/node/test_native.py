@@ -8,8 +8,9 @@ from base64 import b64encode
 import pytest
 
 from rafka.testing import cluster
+from rafka.testing.client import describe
 from rafka.testing.ports import steady_ports
-from tests.cli.process import PATIENCE_S, Running, rafka
+from tests.cli.process import PATIENCE_S, Running, rafka, until
 from tests.net.native.world import records, responses
 
 
@@ -58,9 +59,16 @@ def test_a_wrong_address_is_a_usage_error(tmp_path):
     assert (done.returncode, "neither a port nor host:port" in done.stderr) == (2, True)
 
 
+def agree_on_a_running_leader(nodes, topic):
+    running = {node.id: node for node in nodes.nodes if node.is_running}
+    leaders = {describe(node.port, topic).partitions[0].leader_id for node in running.values()}
+    return len(leaders) == 1 and leaders <= running.keys()
+
+
 def test_a_referral_follows_the_leader():
     with cluster(topics={"t": 1}, native=True) as nodes:
         for count in (1, 2):
+            until(lambda: agree_on_a_running_leader(nodes, "t"), "every node knows the leader")
             leader = nodes.leader("t")
             other = next(node for node in nodes.nodes if node is not leader and node.is_running)
             (refusal,) = session(other.native, 'a APPEND t/0 "x"')

@@ -104,6 +104,7 @@ def test_settings_come_from_the_file_and_the_line_and_are_obeyed(tmp_path):
 
 def test_clients_are_told_the_advertised_address(tmp_path):
     with running(tmp_path / "data", "--advertise", "localhost:1234") as broker:
+        assert in_process("topic", "create", "t", "--bootstrap", broker.bootstrap).returncode == 0
         told = in_process("produce", "t", "x", "--retry-for", "0", "--bootstrap", broker.bootstrap)
     assert told.returncode == 1
     assert "localhost:1234" in told.stderr
@@ -135,12 +136,15 @@ def test_every_listener_is_told_with_the_port_that_it_got(tmp_path):
 def test_a_second_process_on_the_same_data_is_refused(tmp_path):
     data = tmp_path / "data"
     with running(data) as broker:
+        broker.process.send_signal(signal.SIGSTOP)  # or its own writes would count as the second one's
+        os.waitpid(broker.process.pid, os.WUNTRACED)
         before = tree(data)
         sentence = refused(data, "--listen", "127.0.0.1:0")
         assert refused(data, "--listen", broker.bootstrap) == sentence, (
             "that the port is taken follows from it"
         )
         assert tree(data) == before
+        broker.process.send_signal(signal.SIGCONT)
         assert in_process("topic", "list", "--bootstrap", broker.bootstrap).returncode == 0
     assert sentence.startswith(f"data directory {data} is in use by another process")
 

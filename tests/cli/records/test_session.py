@@ -1,6 +1,7 @@
 """A running `consume` while the cluster changes. Each step happens between two polls."""
 
 import json
+import signal
 import sys
 
 import pytest
@@ -67,6 +68,13 @@ def test_only_a_terminal_gets_the_waiting_hint(bootstrap, topic, monkeypatch, ca
     monkeypatch.setattr(sys.stderr, "isatty", lambda: is_terminal)
     rafka.main(["consume", topic, "--timeout", "0", "-b", bootstrap], standalone_mode=False)
     assert capsys.readouterr().err.count("waiting for new records; --from-beginning") == is_terminal
+
+
+def test_a_member_commits_all_that_it_has_printed_when_sigterm_comes(run, topic, monkeypatch):
+    run("produce", topic, "a", "b")
+    between_polls(monkeypatch, lambda: signal.raise_signal(signal.SIGTERM))
+    assert run("consume", topic, "-g", topic, "--from-beginning", code=143).stdout == "a\nb\n"
+    assert run("consume", topic, "-g", topic, "-e").stdout == ""
 
 
 def test_a_member_waits_for_a_pending_commit(run, topic, monkeypatch):

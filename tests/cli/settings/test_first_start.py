@@ -6,9 +6,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from rafka.cli.node.workers import free_port
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.testing.client import ask
+from rafka.testing.ports import steady_port, steady_ports
 from tests.cli.command import in_process
 from tests.cli.process import ENVIRONMENT, rafka, running
 
@@ -35,7 +35,7 @@ def metadata(broker):
 
 @pytest.mark.parametrize("source", ["file", "env:"])
 def test_a_combined_node_without_other_controllers_formats_itself_once(tmp_path, monkeypatch, source):
-    port = free_port()
+    port = steady_port()
     if source == "file":
         source = saved(tmp_path / "server.properties", node(1, port, bootstrap_servers=f"localhost:{port}"))
     else:
@@ -53,7 +53,7 @@ def test_a_combined_node_without_other_controllers_formats_itself_once(tmp_path,
 
 
 def test_the_printed_commands_format_several_voters_into_one_cluster(tmp_path):
-    ports = {1: free_port(), 2: free_port()}
+    ports = dict(enumerate(steady_ports(2), 1))
     voters = ",".join(f"{number}@127.0.0.1:{port}" for number, port in ports.items())
     brokers = []
     for number, port in ports.items():
@@ -76,7 +76,7 @@ def test_the_printed_commands_format_several_voters_into_one_cluster(tmp_path):
 
 
 def test_a_directory_of_a_static_quorum_is_refused(tmp_path):
-    port = free_port()
+    port = steady_port()
     (tmp_path / "__cluster_metadata-0").mkdir()
     (tmp_path / "__cluster_metadata-0/quorum-state").write_text('{"data_version":0}', "utf-8")
     file = saved(tmp_path / "server.properties", node(1, port, voters=f"1@127.0.0.1:{port}"))

@@ -187,10 +187,10 @@ def test_ctrl_c_ends_an_endless_query(cli):
     # In a process of its own, which can be killed if it does not hear.
     script = """if True:
         import os, signal, threading
+        from concurrent.futures import Future
         from rafka.cli import main
-        from rafka.sql.session import SqlSession
-        ctrl_c, result = threading.Timer(0.1, os.kill, (os.getpid(), signal.SIGINT)), SqlSession.result
-        SqlSession.result = lambda session: (result(session), ctrl_c.start())[0]
+        ctrl_c, result = threading.Timer(0.1, os.kill, (os.getpid(), signal.SIGINT)), Future.result
+        Future.result = lambda query: (ctrl_c.start(), result(query))[1]
         main.main()"""
     query = "SELECT sum(i % 7) FROM range(1000000000000000) t(i)"
     command = [sys.executable, "-c", script, "sql", query, "-b", cli.bootstrap]

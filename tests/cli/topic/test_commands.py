@@ -1,12 +1,13 @@
 import json
 import socket
-import time
+import threading
 
 import pytest
 from click.testing import CliRunner
 
 from rafka.cli.main import rafka
 from rafka.cli.network import connection, retry
+from rafka.client.drivers.direct import DirectConnection
 from rafka.core.api.create_partitions_request import CreatePartitionsRequest, CreatePartitionsTopic
 from rafka.core.api.create_partitions_response import CreatePartitionsResponse, CreatePartitionsTopicResult
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
@@ -33,6 +34,7 @@ from rafka.core.api.metadata_response import (
     MetadataResponsePartition,
     MetadataResponseTopic,
 )
+from tests.cli.process import PATIENCE_S, until
 
 TOPIC_ID = bytes(range(16))
 USAGE = ["start", "end", "records", "bytes"]
@@ -269,28 +271,46 @@ def test_a_broker_that_hangs_up_is_named(scripted, ask):
     assert answer.stderr == f"Error: {scripted.bootstrap} closed the connection\n"
 
 
+@pytest.fixture
+def _patient_handshake(scripted, monkeypatch):
+    """Exempt the handshake with the scripted broker from a timeout that the test shortens."""
+
+    def connect(place, client_id, timeout_s, security):
+        is_scripted = place == scripted.socket.getsockname()
+        return DirectConnection(place, client_id, PATIENCE_S if is_scripted else timeout_s, security)
+
+    monkeypatch.setattr(connection, "DirectConnection", connect)
+
+
+@pytest.mark.usefixtures("_patient_handshake")
 def test_a_broker_gets_no_more_time_than_was_asked_for(scripted, ask, monkeypatch):
     monkeypatch.setattr(retry, "OUTAGE_S", retry.OUTAGE_S)  # the option sets it
     monkeypatch.setattr(retry, "ANSWER_MIN_S", 0.2)
-    scripted.answers["CreateTopicsRequest"] = lambda _: time.sleep(0.5)
+    has_ended = threading.Event()
+
+    def hang_up_late(_):
+        has_ended.wait(PATIENCE_S)
+
+    scripted.answers["CreateTopicsRequest"] = hang_up_late
     answer = ask("create", "t", "--retry-for", "0")
+    has_ended.set()
     assert answer.exit_code == 1
     assert (
         answer.stderr
         == f"Error: {scripted.bootstrap} does not answer: is a majority of the controllers running?\n"
     )
+    until(lambda: scripted.asked, "the broker has read the request")
     ask("create", "t", "--retry-for", "3")
     assert [one.timeout_ms for one in scripted.asked if isinstance(one, CreateTopicsRequest)] == [200, 3_000]
 
 
-def test_a_closed_port_is_reported_in_one_sentence():
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        free = f"127.0.0.1:{server.getsockname()[1]}"
-    answer = CliRunner().invoke(rafka, ["topic", "list", "--bootstrap", free])
+def test_a_closed_port_is_reported_in_one_sentence(closed_address):
+    answer = CliRunner().invoke(rafka, ["topic", "list", "--bootstrap", closed_address])
     assert answer.exit_code == 1
-    assert answer.stderr == f"Error: cannot connect to {free}: is a broker running there?\n"
+    assert answer.stderr == f"Error: cannot connect to {closed_address}: is a broker running there?\n"
 
 
+@pytest.mark.usefixtures("_patient_handshake")
 def test_a_broker_that_stands_still_is_passed_over(scripted, monkeypatch):
     monkeypatch.setattr(connection, "HANDSHAKE_S", 0.05)
     scripted.answers["MetadataRequest"] = MetadataResponse()
@@ -299,11 +319,9 @@ def test_a_broker_that_stands_still_is_passed_over(scripted, monkeypatch):
         assert CliRunner().invoke(rafka, ["topic", "list", "--bootstrap", bootstrap]).exit_code == 0
 
 
-def test_the_next_address_is_tried_when_the_first_does_not_answer(scripted):
+def test_the_next_address_is_tried_when_the_first_does_not_answer(scripted, closed_address):
     scripted.answers["MetadataRequest"] = MetadataResponse(topics=[])
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        free = f"127.0.0.1:{server.getsockname()[1]}"
-    both = f"{free}, {scripted.bootstrap}"
+    both = f"{closed_address}, {scripted.bootstrap}"
     answer = CliRunner().invoke(rafka, ["topic", "list", "--json", "--bootstrap", both])
     assert (answer.exit_code, answer.stdout) == (0, "[]\n")
 
