@@ -5,13 +5,25 @@ import uuid
 import pytest
 
 import rafka.testing
-from rafka.client import Admin
+from rafka.client import Admin, aio, on_trio
+from rafka.client.drivers import thread
 from tests.client.interfaces import QUICK_GROUPS, Interface
 
 
 @pytest.fixture(params=["asyncio", "trio", "blocking"])
 def interface(request):
     return Interface(request.param)
+
+
+@pytest.fixture
+def linger(monkeypatch):
+    """Set the seconds that a closing link of any driver may take to send its remaining bytes."""
+
+    def set_linger(seconds):
+        for module in (aio, on_trio, thread):
+            monkeypatch.setattr(module, "LINGER_S", seconds)
+
+    return set_linger
 
 
 @pytest.fixture(scope="module")

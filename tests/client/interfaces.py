@@ -103,6 +103,13 @@ def until(condition):
     assert any(condition() for _ in attempts())
 
 
+def miss_the_poll_interval(consumer):
+    """Date the last poll of a blocking consumer back, and wait until it has given up its partitions."""
+    with consumer._driver.lock:
+        consumer.machine._polled_at -= consumer.machine._poll_interval_ns()
+    until(lambda: not consumer.assignment())
+
+
 def take(consumer, count):
     """Poll a blocking consumer for exactly this many records."""
     records = []

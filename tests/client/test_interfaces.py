@@ -1,6 +1,7 @@
 """Each client interface against a real broker that is slow, silent, stopped or restarted."""
 
 import threading
+from contextlib import nullcontext
 
 import confluent_kafka
 import pytest
@@ -11,11 +12,12 @@ from rafka.client.consumer.callbacks import Assigned, Lost, Revoked
 from rafka.client.errors import BrokerError, ClientError, Closed, CommitFailed, NoOffset, TimedOut
 from rafka.client.offsets import TopicPartition
 from rafka.core.errors import ConfigError, ErrorCode
-from tests.client.interfaces import Interface
+from rafka.testing.waits import attempts
+from tests.client.interfaces import Interface, until
 
 QUICK = {"backoff_ms": 5, "backoff_max_ms": 50}
 GROUP = {"heartbeat_interval_ms": 20, "fetch_max_wait_ms": 20, "auto_offset_reset": "earliest", **QUICK}
-PATIENCE = 10.0
+PATIENCE = 30.0
 
 
 @pytest.fixture
@@ -143,8 +145,8 @@ def test_a_refusal_for_good_is_raised(interface, b):
                 await producer.send("one", b"no")
             assert refused.value.code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
             assert (await producer.send("one", b"yes")).offset == 0
+        b.fail("Fetch", "TOPIC_AUTHORIZATION_FAILED", times=1)
         async with interface.Consumer(b.bootstrap, "one", **GROUP) as consumer:
-            b.fail("Fetch", "TOPIC_AUTHORIZATION_FAILED", times=1)
             with pytest.raises(BrokerError):
                 await consumer.poll(PATIENCE)
             assert [r.value for r in await read(consumer, 1)] == [b"yes"]
@@ -153,10 +155,12 @@ def test_a_refusal_for_good_is_raised(interface, b):
 
 
 def test_a_broker_that_is_restarted_is_found_again_by_all(interface, b):
+    manual = {"group_id": "g", "enable_auto_commit": False, **GROUP}
+
     async def steps():
         async with (
             interface.Producer(b.bootstrap, **QUICK) as producer,
-            interface.Consumer(b.bootstrap, "one", group_id="g", **GROUP) as consumer,
+            interface.Consumer(b.bootstrap, "one", **manual) as consumer,
             interface.Admin(b.bootstrap, **QUICK) as admin,
         ):
             await producer.send("one", b"before")
@@ -179,7 +183,7 @@ def test_a_broker_that_is_restarted_is_found_again_by_all(interface, b):
 
 async def settled(consumers, sizes):
     """Poll the members alternately until they have the given numbers of partitions."""
-    for _ in range(500):
+    for _ in attempts():
         for consumer in consumers:
             await consumer.poll(0.01)
         if sorted(len(consumer.assignment()) for consumer in consumers) == sizes:
@@ -276,18 +280,17 @@ def test_unsubscribe_commits_the_processed_records(interface, b):
     interface.run(steps)
 
 
-def test_a_member_that_the_group_has_thrown_out_comes_back(interface):
+def test_a_member_that_the_group_has_thrown_out_comes_back(interface, b):
     async def steps():
-        named = {"group_id": "g", "session_timeout_ms": 200, **GROUP}
         async with (
-            interface.Consumer(b.bootstrap, "orders", **named) as consumer,
+            interface.Consumer(b.bootstrap, "orders", group_id="g", **GROUP) as consumer,
             interface.Admin(b.bootstrap) as admin,
         ):
             await settled([consumer], [2])
             assert [type(notice) for notice in consumer.notices()] == [Assigned]
             b.close("Heartbeat")
-            while (await admin.describe_group("g")).members:
-                await consumer.poll(0.02)
+            b.advance(minutes=1)  # beyond the session
+            assert (await admin.describe_group("g")).members == []
             b.heal()
             notices = []
             while Assigned not in map(type, notices):
@@ -296,8 +299,7 @@ def test_a_member_that_the_group_has_thrown_out_comes_back(interface):
             assert [type(notice) for notice in notices] == [Lost, Assigned]
             assert len(consumer.assignment()) == 2
 
-    with rafka.testing.broker(topics={"orders": 2}, settings={"group.min.session.timeout.ms": 100}) as b:
-        interface.run(steps)
+    interface.run(steps)
 
 
 def test_seeking_pausing_and_the_bounds_of_partitions(interface, b):
@@ -411,13 +413,18 @@ def test_an_admin_makes_changes_and_removes(interface, b):
 
 
 def test_operations_time_out_without_a_broker(interface):
+    async def times_out(client, call, words):
+        while not client.machine.cluster.failure:  # a deadline may come before the first refusal
+            with pytest.raises(TimedOut):
+                await call()
+        with pytest.raises(TimedOut, match=words):
+            await call()
+
     async def steps():
-        async with interface.Admin("localhost:1", operation_timeout_ms=200, **QUICK) as admin:
-            with pytest.raises(TimedOut, match="listing topics took too long: localhost:1: "):
-                await admin.list_topics()
-        async with interface.Producer("localhost:1", topic_timeout_ms=200, **QUICK) as producer:
-            with pytest.raises(TimedOut, match="one: localhost:1: "):
-                await producer.send("one", b"x")
+        async with interface.Admin("localhost:1", operation_timeout_ms=50, **QUICK) as admin:
+            await times_out(admin, admin.list_topics, "listing topics took too long: localhost:1: ")
+        async with interface.Producer("localhost:1", topic_timeout_ms=50, **QUICK) as producer:
+            await times_out(producer, lambda: producer.send("one", b"x"), "one: localhost:1: ")
 
     interface.run(steps)
 
@@ -476,20 +483,24 @@ def test_an_address_with_a_slip_in_it_costs_nothing_but_itself(interface, b):
     interface.run(steps)
 
 
-def test_without_acks_no_more_is_held_than_the_buffer_takes(interface):
+def test_without_acks_no_more_is_held_than_the_buffer_takes(interface, linger):
+    linger(PATIENCE)
+
     async def steps():
         options = {"acks": 0, "enable_idempotence": False, "buffer_memory": 1 << 20, "linger_ms": 0}
         async with interface.Producer(b.bootstrap, **options, **QUICK) as producer:
             most = 0
             for n in range(600):
                 await producer.enqueue("one", b"%03d" % n + bytes(99_997))
-                most = max(most, producer.machine.unsent_bytes())
+                with producer._driver.lock if interface.name == "blocking" else nullcontext():
+                    most = max(most, producer.machine.unsent_bytes())
             await producer.flush()
             return most
 
     with rafka.testing.broker(topics={"one": 1}) as b:
         assert interface.run(steps) <= 2 << 20
-        assert len(b.wait_for("one", 600)) == 600  # without acks, flush returns before the broker has read
+        # Without acks, flush returns before the broker has read.
+        assert len(b.wait_for("one", 600, timeout_s=PATIENCE)) == 600
 
 
 def test_nothing_is_left_behind(interface, b):
@@ -504,7 +515,9 @@ def test_nothing_is_left_behind(interface, b):
             await read(consumer, 1)
 
     interface.run(steps)
-    assert set(threading.enumerate()) <= before
+    # A thread that has handed over the addresses of a name may still be ending.
+    assert [one for one in set(threading.enumerate()) - before if "_look_up" not in one.name] == []
+    until(lambda: set(threading.enumerate()) <= before)
 
 
 def test_threads_share_a_blocking_producer(b):

@@ -2,6 +2,7 @@
 
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 
 import pytest
 
@@ -11,7 +12,7 @@ from rafka.client.consumer.callbacks import Assigned, CallbackQueue, Lost, Revok
 from rafka.client.errors import ClientError, Closed
 from rafka.core.errors import ConfigError
 from tests.client.group.test_groups import GROUP
-from tests.client.interfaces import Interface
+from tests.client.interfaces import Interface, miss_the_poll_interval
 
 T0 = ("t", 0)
 
@@ -51,12 +52,13 @@ def test_on_revoke_commits_before_another_member_takes_over(interface, b, option
         async with interface.Consumer(b.bootstrap, "t", on_revoke=commit, client_id="z", **options) as first:
             assert len(await first.poll(30, 3)) == 3
             first.pause([T0])
-            with blocking.Consumer(b.bootstrap, "t", client_id="a", **options) as second:
-                while not (records := second.poll(0)):
-                    await first.poll(0.02)
-                assert [record.offset for record in records] == [3, 4]
+            second = later.enter_context(blocking.Consumer(b.bootstrap, "t", client_id="a", **options))
+            while not (records := second.poll(0)):
+                await first.poll(0.02)
+            assert [record.offset for record in records] == [3, 4]
 
-    interface.run(steps)
+    with ExitStack() as later:  # if the second left sooner, the first might get the partition back
+        interface.run(steps)
     assert revoked == [([T0], [T0])]
 
 
@@ -127,10 +129,9 @@ def test_on_lost_runs_in_place_of_on_revoke_when_the_member_was_removed(b, optio
     calls = []
     for name in ("on_assign", "on_revoke", "on_lost"):
         options[name] = lambda consumer, partitions, name=name: calls.append(name)
-    with blocking.Consumer(b.bootstrap, "t", max_poll_interval_ms=1_000, **options) as consumer:
+    with blocking.Consumer(b.bootstrap, "t", **options) as consumer:
         consumer.poll(30)
-        while consumer.assignment():
-            time.sleep(0.02)
+        miss_the_poll_interval(consumer)
         consumer.poll(30)
         assert calls == ["on_assign", "on_lost", "on_assign"]
 

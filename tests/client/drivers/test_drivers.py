@@ -4,20 +4,22 @@ import asyncio
 import socket
 import threading
 import time
+from functools import partial
 
 import pytest
 import trio
 import trio.testing
 
-from rafka.client import aio, on_trio
+from rafka.client import aio
 from rafka.client.aio import AsyncioDriver
-from rafka.client.drivers import thread
 from rafka.client.drivers.system import ClientEntropy
 from rafka.client.drivers.thread import ThreadDriver
 from rafka.client.machine import ClientMachine
 from rafka.client.on_trio import TrioDriver
 from rafka.client.outputs import Dial, HangUp, Pending, Transmit
 from rafka.client.settings import ClientSettings
+from rafka.testing.waits import TIMEOUT_S
+from tests.client.interfaces import until
 from tests.io.support import deaf, resolved
 
 MUCH = bytes(16 << 20)
@@ -71,8 +73,9 @@ class Slow:
 
 
 @pytest.fixture(params=["asyncio", "trio"])
-def run(request):
+def run(request, linger):
     """Run a coroutine function with a machine that has been started, and its driver."""
+    linger(TIMEOUT_S)
 
     async def whole(steps):
         machine = ByHand()
@@ -151,112 +154,98 @@ def test_nothing_is_left_of_a_connection_that_the_broker_has_ended():
 
 
 @pytest.mark.parametrize("loop", ["asyncio", "trio", "thread"])
-def test_a_connection_that_was_hung_up_does_not_wait_for_ever_for_a_peer_that_takes_nothing(
-    loop, monkeypatch
-):
-    module = {"asyncio": aio, "trio": on_trio, "thread": thread}[loop]
-    monkeypatch.setattr(module, "LINGER_S", 0.05)
+def test_a_connection_that_was_hung_up_does_not_wait_for_ever_for_a_peer_that_takes_nothing(loop, linger):
+    linger(0.05)
     machine = ByHand()
     with socket.create_server(("127.0.0.1", 0)) as deaf:
-        steps = [Dial(1, *deaf.getsockname())], [Transmit(1, MUCH)], [HangUp(1)]
-        if loop == "thread":
-            driver = ThreadDriver(machine)
-            for outputs in steps:
-                with driver.lock:
-                    machine.out.outputs += outputs
-                    driver.schedule_turn()
-                time.sleep(0.1)
-            time.sleep(0.2)
-            left = list(driver._links)
-            driver.stop()
-        else:
-            left = in_loop(loop, machine, steps)
+        drive(
+            loop,
+            machine,
+            (Dial(1, *deaf.getsockname()), lambda _: machine.heard),
+            (Transmit(1, MUCH), lambda driver: driver.unsent_bytes() > 0),
+            (HangUp(1), lambda driver: not (driver._open if loop == "asyncio" else driver._links)),
+        )
     assert machine.heard[0] == ("connected", 1)
-    assert left == []
 
 
-def in_loop(loop, machine, steps):
-    """Do what is asked for, and return which connections are left."""
-    sleep = trio.sleep if loop == "trio" else asyncio.sleep
+def drive(loop, machine, *steps):
+    """Run a driver through steps. Each is an output, and a condition on the driver to wait for after it."""
 
-    async def whole():
-        driver = (TrioDriver if loop == "trio" else AsyncioDriver)(machine)
+    async def in_loop(driver, sleep):
         await driver.start()
-        for outputs in steps:
-            await do(driver, *outputs)
-            await sleep(0.1)
-        await sleep(0.2)
-        left = list(driver._links if loop == "trio" else driver._open)
+        for output, holds in steps:
+            await do(driver, output)
+            end = time.monotonic() + TIMEOUT_S
+            while not holds(driver):
+                assert time.monotonic() < end
+                await sleep(0.01)
         await driver.stop()
-        return left
 
-    return trio.run(whole) if loop == "trio" else asyncio.run(whole())
+    def holds_locked(holds):
+        with driver.lock:
+            return holds(driver)
+
+    if loop == "trio":
+        trio.run(in_loop, TrioDriver(machine), trio.sleep)
+    elif loop == "asyncio":
+        asyncio.run(in_loop(AsyncioDriver(machine), asyncio.sleep))
+    else:
+        driver = ThreadDriver(machine)
+        for output, holds in steps:
+            do_in_thread(driver, output)
+            until(partial(holds_locked, holds))
+        driver.stop()
 
 
-def threaded(machine, *outputs):
-    """A driver with a thread, and what it is asked for."""
-    driver = ThreadDriver(machine)
+def do_in_thread(driver, *outputs):
+    """Hand outputs to a driver with a thread, and wait until it has performed them."""
     with driver.lock:
-        machine.out.outputs += outputs
+        driver.machine.out.outputs += outputs
         driver.schedule_turn()
-    return driver
-
-
-def until(condition):
-    end = time.monotonic() + 10
-    while not condition():
-        assert time.monotonic() < end
-        time.sleep(0.01)
+    until(lambda: not driver.machine.out.outputs)
 
 
 def test_a_name_that_is_looked_up_slowly_holds_up_no_other_connection_and_no_end(monkeypatch):
-    resolve, is_over = socket.getaddrinfo, threading.Event()
+    resolve, looking = socket.getaddrinfo, set()
+    is_over = {"slow": threading.Event(), "slower": threading.Event()}
 
     def slow(host, *rest, **how):
-        if host == "slow":
-            is_over.wait(30)
+        if host in is_over:
+            looking.add(host)
+            is_over[host].wait(TIMEOUT_S)
+            looking.discard(host)
         return resolve("127.0.0.1", *rest, **how)
 
     monkeypatch.setattr(socket, "getaddrinfo", slow)
     machine = ByHand()
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
-        driver = threaded(machine, Dial(1, "slow", port), Dial(2, "quick", port), Dial(3, "slow", port))
+        driver = ThreadDriver(machine)
         try:
+            do_in_thread(driver, Dial(1, "slow", port), Dial(2, "quick", port), Dial(3, "slow", port))
             until(lambda: machine.heard == [("connected", 2)])
-            with driver.lock:
-                machine.out.outputs.append(HangUp(1))
-                driver.schedule_turn()
-            began = time.monotonic()
-            is_over.set()
+            do_in_thread(driver, HangUp(1))
+            is_over["slow"].set()
             until(lambda: ("connected", 3) in machine.heard)
-            assert ("connected", 1) not in machine.heard
-            is_over.clear()
-            with driver.lock:
-                machine.out.outputs.append(Dial(4, "slow", port))
-                driver.schedule_turn()
-            time.sleep(0.05)
+            do_in_thread(driver, Dial(4, "slower", port))
+            until(lambda: "slower" in looking)
             driver.stop()
-            assert time.monotonic() - began < 5
+            assert "slower" in looking
+            assert ("connected", 1) not in machine.heard
         finally:
-            is_over.set()
+            for event in is_over.values():
+                event.set()
             driver.stop()
 
 
 @pytest.mark.parametrize("loop", ["asyncio", "trio", "thread"])
 def test_a_name_is_reached_though_its_first_address_is_silent(loop, monkeypatch):
     machine = ByHand()
+    monkeypatch.setattr(aio, "NEXT_AFTER_S", 0.1)
     with deaf() as silent, socket.create_server(("127.0.0.1", 0)) as server:
         addresses = [resolved(silent.getsockname()), resolved(server.getsockname())]
         monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: addresses)
-        dial = Dial(1, "two-addresses", server.getsockname()[1])
-        if loop == "thread":
-            driver = threaded(machine, dial)
-            until(lambda: machine.heard)
-            driver.stop()
-        else:
-            monkeypatch.setattr(aio, "NEXT_AFTER_S", 0.1)
-            in_loop(loop, machine, [[dial], [], [], []])
+        drive(loop, machine, (Dial(1, "two-addresses", server.getsockname()[1]), lambda _: machine.heard))
     assert machine.heard[0] == ("connected", 1)
 
 
@@ -273,7 +262,7 @@ def test_a_task_that_is_cancelled_just_when_its_result_is_there_is_cancelled(bre
         for _ in range(breaths):
             await driver.checkpoint()
         task.cancel()
-        await asyncio.wait([task], timeout=1)
+        await asyncio.wait([task], timeout=TIMEOUT_S)
         assert task.cancelled()
         await driver.stop()
 

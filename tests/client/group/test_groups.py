@@ -1,7 +1,6 @@
 """Members of one group against a real broker that drops, closes and restarts, and members whose task is cancelled."""
 
 import asyncio
-import time
 from random import Random
 
 import pytest
@@ -9,6 +8,7 @@ import trio
 
 import rafka.testing
 from rafka.client import aio, blocking, on_trio
+from tests.client.interfaces import until
 
 QUICK = {"backoff_ms": 5, "backoff_max_ms": 50}
 GROUP = {
@@ -79,15 +79,16 @@ def test_every_record_is_processed_whatever_happens_to_the_group(seed):
 
 def test_a_member_that_trio_cancels_leaves_its_group():
     async def main():
-        with trio.move_on_after(0.3) as scope:
+        with trio.CancelScope() as scope:
             async with on_trio.Consumer(b.bootstrap, "t", **GROUP) as consumer:
                 async for _ in consumer:
-                    pass
+                    scope.deadline = trio.current_time() + 0.05  # it has joined, and waits for more
         assert scope.cancelled_caught
         async with on_trio.Admin(b.bootstrap) as admin:
             assert (await admin.describe_group("g")).members == []
 
     with rafka.testing.broker(topics={"t": 1}) as b:
+        b.produce("t", "v")
         trio.run(main)
 
 
@@ -134,7 +135,4 @@ def test_what_is_subscribed_to_while_the_group_rebalances_is_read_too():
     ):
         consumer.poll(0.05)  # it is joining now
         consumer.subscribe(["a", "b"])
-        until = time.monotonic() + 10
-        while consumer.assignment() != both and time.monotonic() < until:
-            consumer.poll(0.05)
-        assert consumer.assignment() == both
+        until(lambda: not consumer.poll(0.05) and consumer.assignment() == both)

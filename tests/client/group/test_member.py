@@ -1,6 +1,5 @@
 """Members that are removed, refused, fenced or restarted, against a real broker."""
 
-import time
 from contextlib import suppress
 
 import pytest
@@ -9,6 +8,7 @@ import rafka.testing
 from rafka.client.blocking import Admin, Consumer, Producer
 from rafka.client.errors import BrokerError, CommitFailed, Fenced
 from tests.client.group.test_groups import GROUP
+from tests.client.interfaces import miss_the_poll_interval
 
 T0 = ("t", 0)
 MANUAL = GROUP | {"enable_auto_commit": False}
@@ -28,11 +28,12 @@ def b():
 
 
 def test_a_commit_after_the_poll_interval_fails_until_the_member_has_rejoined(b):
-    with Consumer(b.bootstrap, "t", max_poll_interval_ms=1_000, **MANUAL) as consumer:
+    b.close("JoinGroup")  # a member would commit its first position
+    with Consumer(b.bootstrap, "t", **MANUAL) as consumer:
         consumer.commit()  # nothing was polled, so nothing is lost
+        b.heal()
         assert consumer.poll(30)
-        while consumer.assignment():
-            time.sleep(0.02)
+        miss_the_poll_interval(consumer)
         for offsets in (None, {T0: 1}):
             with pytest.raises(CommitFailed, match="max_poll_interval_ms"):
                 consumer.commit(offsets)
