@@ -5,6 +5,7 @@ from confluent_kafka import OFFSET_BEGINNING, KafkaError, KafkaException, TopicP
 
 from tests.clients.support import (
     CODECS,
+    PATIENCE,
     consumer_of,
     create,
     offsets,
@@ -120,7 +121,7 @@ def test_offsets_are_found_by_time(bootstrap: str, name: str) -> None:
         offsets(send(producer, name, [b"%d" % step], timestamp=base + 1000 * step))
     consumer = consumer_of(bootstrap, name)
     for asked, expected in [(0, 0), (base, 0), (base + 1, 1), (base + 3000, 3), (base + 4001, -1)]:
-        (found,) = consumer.offsets_for_times([TopicPartition(name, 0, asked)], timeout=10)
+        (found,) = consumer.offsets_for_times([TopicPartition(name, 0, asked)], timeout=PATIENCE)
         assert (asked, found.offset) == (asked, expected)
     consumer.close()
 
@@ -128,9 +129,9 @@ def test_offsets_are_found_by_time(bootstrap: str, name: str) -> None:
 def test_the_watermarks_are_the_ends_of_the_log(bootstrap: str, name: str) -> None:
     create(bootstrap, name)
     consumer = consumer_of(bootstrap, name)
-    assert consumer.get_watermark_offsets(TopicPartition(name, 0), timeout=10) == (0, 0)
+    assert consumer.get_watermark_offsets(TopicPartition(name, 0), timeout=PATIENCE) == (0, 0)
     send(producer_of(bootstrap), name, [b"a", b"b", b"c"])
-    assert consumer.get_watermark_offsets(TopicPartition(name, 0), timeout=10) == (0, 3)
+    assert consumer.get_watermark_offsets(TopicPartition(name, 0), timeout=PATIENCE) == (0, 3)
     consumer.close()
 
 
@@ -167,11 +168,11 @@ def test_an_offset_out_of_range_resets_or_is_reported(bootstrap: str, name: str)
 
 def test_an_idle_consumer_gets_a_record_that_comes_later(bootstrap: str, name: str) -> None:
     create(bootstrap, name)
-    consumer = consumer_of(bootstrap, name, fetch_wait_max_ms=5000)
+    consumer = consumer_of(bootstrap, name, fetch_wait_max_ms=50_000)  # longer than `take` waits
     consumer.assign([TopicPartition(name, 0, 0)])
     assert consumer.consume(1, 0.3) == []
     send(producer_of(bootstrap), name, [b"late"])
-    assert take(consumer, 1, seconds=4)[0].value() == b"late"
+    assert take(consumer, 1)[0].value() == b"late"
     consumer.close()
 
 

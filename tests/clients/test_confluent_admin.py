@@ -72,7 +72,7 @@ def test_a_topic_made_again_is_empty(bootstrap: str, name: str) -> None:
     until(lambda: name not in admin.list_topics(timeout=PATIENCE).topics, "the topic is gone")
     create(bootstrap, name)
     consumer = consumer_of(bootstrap, name)
-    assert consumer.get_watermark_offsets(TopicPartition(name, 0), timeout=10) == (0, 0)
+    assert consumer.get_watermark_offsets(TopicPartition(name, 0), timeout=PATIENCE) == (0, 0)
     consumer.close()
     send(producer_of(bootstrap), name, [b"new"])
     assert [message.value() for message in read(bootstrap, name, 1)] == [b"new"]
@@ -270,7 +270,7 @@ def test_a_groups_offsets_are_listed_altered_and_the_group_deleted(bootstrap: st
     listed = only(admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(name)]))
     assert sorted((one.partition, one.offset) for one in listed.topic_partitions) == [(0, 5), (1, 7)]
     consumer = consumer_of(bootstrap, name)
-    assert [one.offset for one in consumer.committed(wanted, timeout=10)] == [5, 7]
+    assert [one.offset for one in consumer.committed(wanted, timeout=PATIENCE)] == [5, 7]
     consumer.close()
     only(admin.delete_consumer_groups([name]))
     listed = only(

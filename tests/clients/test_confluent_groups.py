@@ -148,7 +148,7 @@ def test_a_new_member_resumes_where_the_group_committed(bootstrap: str, name: st
     assert (done.error, done.offset) == (None, 4)
     first.close()
     second = consumer_of(bootstrap, name)
-    (committed,) = second.committed([TopicPartition(name, 0)], timeout=10)
+    (committed,) = second.committed([TopicPartition(name, 0)], timeout=PATIENCE)
     assert (committed.offset, committed.metadata) == (4, "half way")
     second.subscribe([name])
     assert [message.value() for message in take(second, 6)] == [b"4", b"5", b"6", b"7", b"8", b"9"]
@@ -158,7 +158,7 @@ def test_a_new_member_resumes_where_the_group_committed(bootstrap: str, name: st
 def test_a_partition_without_a_commit_says_so(bootstrap: str, name: str) -> None:
     create(bootstrap, name)
     consumer = consumer_of(bootstrap, name)
-    (committed,) = consumer.committed([TopicPartition(name, 0)], timeout=10)
+    (committed,) = consumer.committed([TopicPartition(name, 0)], timeout=PATIENCE)
     assert committed.offset == -1001  # OFFSET_INVALID: nothing committed
     consumer.close()
 
@@ -172,7 +172,7 @@ def test_offsets_are_committed_on_their_own(bootstrap: str, name: str) -> None:
     take(first, 3)
     first.close()  # commits
     second = consumer_of(bootstrap, name)
-    assert second.committed([TopicPartition(name, 0)], timeout=10)[0].offset == 3
+    assert second.committed([TopicPartition(name, 0)], timeout=PATIENCE)[0].offset == 3
     second.close()
 
 

@@ -55,7 +55,8 @@ def take(consumer: KafkaConsumer, count: int) -> list[Record]:
     taken: list[Record] = []
 
     def enough() -> bool:
-        for records in consumer.poll(timeout_ms=2000, max_records=count - len(taken)).values():
+        # One long poll, which does not end during a second join (see `consumer_of`).
+        for records in consumer.poll(timeout_ms=PATIENCE * 1000, max_records=count - len(taken)).values():
             taken.extend(records)
         return len(taken) == count
 

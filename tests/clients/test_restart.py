@@ -1,11 +1,11 @@
 """Clients that live on while the broker is stopped and started again: they find everything as they left it."""
 
 import os
-import socket
 from pathlib import Path
 
 import pytest
 
+from rafka.testing.ports import steady_port
 from tests.clients.conftest import broker
 from tests.clients.support import (
     PATIENCE,
@@ -24,15 +24,8 @@ pytestmark = pytest.mark.skipif(
 )
 
 
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
-
-
 def test_a_producer_and_a_group_go_on_where_they_were(tmp_path: Path, name: str) -> None:
-    port = free_port()
+    port = steady_port()
     with broker(tmp_path, port) as bootstrap:
         create(bootstrap, name, partitions=1, retention_ms=3_600_000)
         producer = producer_of(bootstrap, enable_idempotence=True)
