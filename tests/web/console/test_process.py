@@ -6,6 +6,7 @@ import socket
 import ssl
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import httpx2
@@ -36,11 +37,11 @@ def url_of(broker, name="console"):
 
 
 def children(broker):
-    return [
-        pid
-        for task in Path(f"/proc/{broker.process.pid}/task").iterdir()
-        for pid in (task / "children").read_text().split()
-    ]
+    found = []
+    for task in Path(f"/proc/{broker.process.pid}/task").iterdir():
+        with suppress(FileNotFoundError, ProcessLookupError):  # io_uring's threads end when they are idle
+            found += (task / "children").read_text().split()
+    return found
 
 
 def test_two_brokers_start_their_consoles_at_the_first_page_and_take_them_along(tmp_path, visit):
@@ -69,7 +70,14 @@ def test_without_the_extra_the_page_says_how_to_install_it(tmp_path, visit, monk
         page = visit(url_of(broker))
         assert (page.status, "pip install 'rafka[web]'" in page.text) == (503, True)
         (tmp_path / "jinja2.py").unlink()
-        until(lambda: page.go("/topics").status == 200, "the console starts once it is installed")
+
+        def has_started():
+            with suppress(
+                httpx2.TransportError
+            ):  # the broker waits only briefly for a request that it refuses
+                return page.go("/topics").status == 200
+
+        until(has_started, "the console starts once it is installed")
 
 
 def test_the_console_of_a_secure_broker_asks_for_a_login_and_uses_its_registry(tmp_path, visit, monkeypatch):
