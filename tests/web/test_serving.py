@@ -3,6 +3,7 @@
 import asyncio
 import socket
 import threading
+from contextlib import suppress
 
 import httpx2
 import pytest
@@ -64,7 +65,8 @@ def test_a_connection_without_a_whole_request_is_closed(monkeypatch):
     monkeypatch.setattr(serving, "IDLE_S", 0.2)
     with served(Starlette()) as http, socket.create_connection(("127.0.0.1", http.base_url.port)) as sock:
         sock.sendall(b"GET / HT")
-        assert sock.recv(1) == b""
+        with suppress(ConnectionResetError):  # the server has closed before it read the bytes
+            assert sock.recv(1) == b""
 
 
 def test_an_endless_response_ends_when_the_client_leaves_or_the_server_stops():
