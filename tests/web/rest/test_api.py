@@ -74,7 +74,7 @@ def http(broker, registry_url):
 @pytest.fixture
 def topic(broker, request):
     name = re.sub(r"\W", "", request.node.name)[:100]
-    broker.create_topic(name, 2)
+    broker.create_topic(name, 2, retention_ms=-1)  # some records have old timestamps
     return name
 
 
