@@ -153,6 +153,7 @@ def test_a_record_is_found_opened_and_copied_by_keyboard(person, console):
     tab.get_by_text("Formats, saved filters").click()
     person.press("Save filter")
     person.press("Theme")
+    assert "rafka-theme=dark" in tab.evaluate("document.cookie")  # a read waits until the cookie is stored
     person.open(console, "/topics/orders")
     assert tab.evaluate("getComputedStyle(document.body).colorScheme") == "dark"
     person.press("Load more", "link")
