@@ -8,9 +8,10 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from itertools import count
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
+from opentelemetry.proto.common.v1.common_pb2 import AnyValue
 
 from rafka.core.errors import RafkaError
 from rafka.core.node.node import Node
@@ -64,8 +65,10 @@ def test_only_valid_sampled_headers_count(codec):
 
 @settings(max_examples=60, deadline=None)
 @given(st.integers(0, 7), st.binary(max_size=40), st.integers(0, 120))
+@example(2, b"13", 120)
 def test_a_damaged_batch_has_no_traces(codec, damage, cut):
-    batch = batch_of(parent(1, "00"), codec=codec % 5)
+    """The header is invalid at both ends: damage to its flags alone would make it a sampled one."""
+    batch = batch_of(parent(0, "00"), codec=codec % 5)
     batch[22] = codec
     assert TraceSampler(1, 100, lambda: 0).parents(memoryview(batch[:cut] + damage)) == {}
 
@@ -97,6 +100,15 @@ def test_the_wait_for_a_follower_is_in_the_replicate_span(version):
     (batch,) = exported
     is_long = {one.name: one.end_ns - one.start_ns >= 300_000_000 for one in batch.steps}
     assert is_long == {"queue": False, "append": False, "sync": False, "replicate": True}
+
+
+def test_a_span_has_the_offset_of_its_batch():
+    world = World()
+    world.create("t")
+    exported = trace(world)
+    for request in (produce_at("t", 1), traced_produce()):
+        world.connect().ask(request, 8)
+    assert [one.attributes["messaging.kafka.offset"] for one in exported] == [1]
 
 
 def test_a_refusal_is_the_error_of_the_span_and_a_snapshot_has_no_tracer():
@@ -153,9 +165,10 @@ def test_spans_join_the_producer_the_consumer_and_the_log_output(collector, tmp_
         changed = rafka("broker", "loggers", "--set", "rafka.request=debug", "--bootstrap", broker.bootstrap)
         assert "DEBUG" in changed.stdout, changed.stderr
         producer = producer_of(broker.bootstrap)
-        send(producer, "t", [b"untraced"])
+        # It comes first, because a stall while another batch is searched would use up the sampler's time.
         send(producer, "t", [b"traced"], headers=[parent(9)])
-        assert read(broker.bootstrap, "t", 2)[1].headers() == [parent(9)]
+        send(producer, "t", [b"untraced"])
+        assert read(broker.bootstrap, "t", 2)[0].headers() == [parent(9)]
         until(lambda: len(collector.spans) == 4, "the spans arrive")
         assert broker.stop() == 0
     *steps, whole = collector.spans
@@ -171,7 +184,7 @@ def test_spans_join_the_producer_the_consumer_and_the_log_output(collector, tmp_
             <= whole.end_time_unix_nano
         )
     attributes = {one.key: one.value for one in whole.attributes}
-    assert attributes["messaging.kafka.offset"].int_value == 1
+    assert attributes["messaging.kafka.offset"] == AnyValue(int_value=0)
     lines = [json.loads(line) for line in broker.err.splitlines()]
     assert [
         one["api"] for one in lines if one.get("request") == attributes["rafka.request.id"].string_value
