@@ -18,10 +18,13 @@ from rafka.core.api import APIS
 from rafka.testing.ports import steady_ports
 from rafka.tls.authority import init_directory
 from tests.cli.command import in_process
-from tests.cli.process import ENVIRONMENT, PATIENCE_S, until
+from tests.cli.process import ENVIRONMENT, PATIENCE_S
+from tests.clients.support import until
 from tests.core.node.world import key_of
 
 CLUSTER_ID = "q1Sh-9_ISia_zwGINzRvyQ"
+ALERT_PATIENCE_S = 120
+"""A lost broker's alert takes half of PATIENCE_S at best, and each missed scrape restarts its observation."""
 
 
 class MonitoredNode:
@@ -139,7 +142,7 @@ class MonitoredDeployment:
 
     def wait(self, condition, what):
         """Like `until`, at a pace that leaves the processors to the nodes."""
-        return until(lambda: time.sleep(0.2) or condition(), what)
+        return until(lambda: time.sleep(0.2) or condition(), what, ALERT_PATIENCE_S)
 
     def _get(self, path, **parameters):
         url = f"http://{self.web}/api/v1/{path}?{urllib.parse.urlencode(parameters)}"
