@@ -10,8 +10,9 @@ from click.testing import CliRunner
 from confluent_kafka import KafkaException
 
 from rafka.cli.main import rafka as command
+from rafka.core.recording.format import RecordingError
 from tests.cli.members import Members
-from tests.cli.process import ENVIRONMENT, rafka, running
+from tests.cli.process import ENVIRONMENT, rafka, running, until
 from tests.clients.support import consumer_of, create, only, producer_of, send, take, unique
 from tests.recording.support import lives_in, replayed
 
@@ -33,8 +34,15 @@ def flight(tmp_path_factory):
         send(producer_of(broker.bootstrap), "orders", [b"after"] * 50, partition=0)
         assert len(take(consumer, 50)) == 50
         consumer.close()
+        until(lambda: has_written_start(root / "flight"), "the recorder's thread has written")
         broker.kill()
     return root
+
+
+def has_written_start(directory):
+    """Whether the files hold the first turns of the second life. A kill loses what is still buffered."""
+    with contextlib.suppress(RecordingError):
+        return replayed(lives_in(str(directory))[1], until_turn=30).events > 10
 
 
 def work(bootstrap):
