@@ -106,7 +106,7 @@ def acl() -> None:
 def add(
     *, prefix: bool, hosts: Words, deny: bool, tenant: str | None, bootstrap: str, as_json: bool, **words: Any
 ) -> None:
-    """Add ACLs, and show them. Those that exist already stay as they are.
+    """Add ACLs, and show them once the brokers have them. Those that exist already stay as they are.
 
     ACTION is produce, consume, all, or operations with commas between them: read, write, create, delete, alter,
     describe, describe-configs, alter-configs, cluster-action, idempotent-write, create-tokens, describe-tokens,

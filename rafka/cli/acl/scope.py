@@ -4,10 +4,15 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 from rafka.cli.network.admin import admin_of
+from rafka.cli.network.connection import BrokerConnection
+from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import explained_errors
 from rafka.cli.tenant.membership import chosen_tenant
 from rafka.client.blocking import Admin
+from rafka.core.api.describe_acls_request import DescribeAclsRequest
+from rafka.core.api.describe_acls_response import DescribeAclsResponse
 from rafka.core.security.acl.model import Acl, AclFilter
+from rafka.core.security.acl.wire import filter_fields
 from rafka.core.shape import value
 from rafka.core.tenant.image import Tenant
 from rafka.core.tenant.names import prefix_of_principal
@@ -17,6 +22,7 @@ from rafka.core.tenant.names import prefix_of_principal
 class AclScope:
     """Takes and returns ACLs as the tenant sees them. tenant: None for all that the client itself sees."""
 
+    bootstrap: str
     admin: Admin
     tenant: Tenant | None
 
@@ -26,8 +32,11 @@ class AclScope:
         return "" if self.tenant is None else self.tenant.prefix
 
     def create(self, acls: Sequence[Acl]) -> None:
-        """Add ACLs."""
-        self.admin.create_acls([one.stored_in(self.prefix) for one in acls])
+        """Add ACLs, and wait until the brokers have them: clients do not retry a denial."""
+        stored = [one.stored_in(self.prefix) for one in acls]
+        self.admin.create_acls(stored)
+        with ConnectionPool(self.bootstrap, []) as cluster:
+            cluster.await_brokers(lambda node: not any(_lacks(cluster.node(node), one) for one in stored))
 
     def describe(self, filters: Sequence[AclFilter]) -> list[Acl]:
         """Return the ACLs that match any filter."""
@@ -52,8 +61,14 @@ class AclScope:
         ]
 
 
+def _lacks(broker: BrokerConnection, acl: Acl) -> bool:
+    """Return whether a broker says that it lacks an ACL. The new ones may have taken the client's right to ask."""
+    response = broker.call(DescribeAclsRequest(**filter_fields(AclFilter(*acl))), DescribeAclsResponse)
+    return not (response.resources or response.error_code)
+
+
 @contextmanager
 def acl_scope(bootstrap: str, tenant: str | None, principal: str | None) -> Iterator[AclScope]:
     """Open the scope of `--tenant`, or that of a user. Raises RafkaError."""
     with explained_errors(), admin_of(bootstrap) as admin:
-        yield AclScope(admin, chosen_tenant(bootstrap, tenant, principal))
+        yield AclScope(bootstrap, admin, chosen_tenant(bootstrap, tenant, principal))

@@ -1,0 +1,29 @@
+"""`rafka acl add` against a broker that hears of the new ACL late."""
+
+import pytest
+
+from rafka.core.api.create_acls_response import AclCreationResult, CreateAclsResponse
+from rafka.core.api.describe_acls_response import DescribeAclsResource, DescribeAclsResponse
+from rafka.core.api.list_config_resources_response import ListConfigResourcesResponse
+from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseBroker
+from rafka.core.errors import ErrorCode
+from tests.cli.command import CommandLine
+
+KNOWN = DescribeAclsResponse(resources=[DescribeAclsResource()])
+REFUSED = DescribeAclsResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
+
+
+@pytest.mark.parametrize("last", [KNOWN, REFUSED])
+def test_adding_ends_when_the_broker_has_the_acl_or_no_longer_tells(scripted, last):
+    host, port = scripted.socket.getsockname()
+    descriptions = [DescribeAclsResponse(), last]
+    scripted.answers |= {
+        "MetadataRequest": MetadataResponse(
+            brokers=[MetadataResponseBroker(node_id=1, host=host, port=port)]
+        ),
+        "ListConfigResourcesRequest": ListConfigResourcesResponse(),
+        "CreateAclsRequest": CreateAclsResponse(results=[AclCreationResult()]),
+        "DescribeAclsRequest": lambda _: descriptions.pop(0),
+    }
+    CommandLine(scripted.bootstrap)("acl add --for app write orders")
+    assert descriptions == []
