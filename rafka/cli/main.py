@@ -6,6 +6,7 @@ To start quickly, a subcommand's module is imported only when it runs or help li
 
 import errno
 import gc
+import io
 import os
 import sys
 from typing import Any
@@ -190,6 +191,13 @@ def open_missing_streams() -> None:
             setattr(sys, name, os.fdopen(os.open(os.devnull, os.O_RDWR), mode))
 
 
+def write_output_whole() -> None:
+    """Put a buffer under an unbuffered standard output, which drops the rest of a write that Ctrl-Z interrupts."""
+    if isinstance(sys.stdout.buffer, io.RawIOBase):  # PYTHONUNBUFFERED, which many containers set
+        buffer = open(sys.stdout.fileno(), "wb", closefd=False)  # noqa: SIM115 – it lasts as long as the process
+        sys.stdout = io.TextIOWrapper(buffer, sys.stdout.encoding, sys.stdout.errors, line_buffering=True)
+
+
 def rerun_pure() -> int:
     """Run the same command without compiled modules, and return its exit code."""
     os.environ["RAFKA_PURE"] = "1"
@@ -204,6 +212,7 @@ def rerun_pure() -> int:
 def main() -> None:
     """Run the command line and leave the process with its exit code."""
     open_missing_streams()
+    write_output_whole()
     try:
         code = rafka.main(prog_name="rafka", standalone_mode=False)
     except PureBuildRequired:

@@ -1,4 +1,6 @@
 import json
+import os
+import signal
 import subprocess
 import sys
 import tomllib
@@ -9,6 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from rafka.cli.main import COMMANDS, VERSION, rafka
+from tests.cli.process import ENVIRONMENT, Background
 
 ROOT = Path(__file__).parents[2]
 
@@ -140,3 +143,16 @@ def test_completion_scripts_ask_rafka_itself(shell, mark):
     assert answer.exit_code == 0
     assert mark in answer.output
     assert "_RAFKA_COMPLETE" in answer.output
+
+
+def test_unbuffered_output_survives_ctrl_z(cli):
+    value = b"x" * 500_000
+    cli("topic create long")
+    cli(f"produce long {value.decode()}")
+    how = {"env": ENVIRONMENT | {"PYTHONUNBUFFERED": "1"}, "text": False, "bufsize": 0}
+    with Background(cli, "consume", "long", "--from-beginning", "--max", "1", **how) as consumer:
+        first = consumer.stdout.read(1)  # the rest exceeds the pipe, so the write has not ended
+        consumer.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, consumer.pid, os.WSTOPPED)
+        consumer.send_signal(signal.SIGCONT)
+        assert len(first + consumer.stdout.readall()) == len(value + b"\n")
