@@ -158,6 +158,13 @@ class _Server(uvicorn.Server):
         """Leave signals to `serve`, which has several servers."""
         yield
 
+    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
+        """Stop accepting one step early. uvicorn would never close a connection that is accepted but not yet made."""
+        for server in self.servers:
+            server.close()
+        await asyncio.sleep(0)
+        await super().shutdown(sockets)
+
 
 class _Connection(H11Protocol):
     """A connection that is closed if it never completes a request's head. uvicorn would keep it for ever."""

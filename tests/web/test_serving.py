@@ -5,6 +5,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 from contextlib import suppress
 
 import httpx2
@@ -93,6 +94,19 @@ def test_an_endless_response_ends_when_the_client_leaves_or_the_server_stops():
             lines = outliving.send(http.build_request("GET", "/"), stream=True).iter_lines()
             assert next(lines) == "one"
         assert list(lines) == []
+
+
+def test_a_connection_that_arrives_with_the_stop_is_closed(caplog):
+    async def main(sock):
+        site = serving.WebSite(Starlette(), serving.listen("127.0.0.1", 0))
+        async with serving.serving([site]):
+            await asyncio.sleep(0.05)
+            sock.connect(site.sock.getsockname())
+            time.sleep(0.1)  # noqa: ASYNC251 – the connection and uvicorn's next tick are then due together
+
+    with socket.socket() as sock:
+        asyncio.run(main(sock))
+        assert caplog.text == ""
 
 
 SHUTDOWN_WITH_A_SLOW_WATCHER = """
