@@ -2,7 +2,8 @@
 
 import re
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor, wait
+from concurrent.futures import Future, wait
+from threading import Thread
 from typing import TypeVar
 
 from duckdb import DuckDBPyConnection, DuckDBPyRelation
@@ -65,14 +66,22 @@ class QueryResult:
 
     def _run(self, work: Callable[[], T]) -> T:
         """Wait for work in another thread. A thread that computes a query hears no signal, not even Ctrl-C."""
-        with ThreadPoolExecutor(1) as pool:
-            running = pool.submit(work)
-            try:
-                return running.result()
-            finally:
-                while not running.done():
-                    self._database.interrupt()
-                    wait([running], 0.05)
+        running: Future[T] = Future()
+
+        def compute() -> None:
+            if running.set_running_or_notify_cancel():
+                try:
+                    running.set_result(work())
+                except BaseException as error:  # noqa: BLE001 – the waiting thread raises it
+                    running.set_exception(error)
+
+        try:
+            Thread(target=compute).start()  # Ctrl-C in an executor's `submit` would lose the future
+            return running.result()
+        finally:
+            while not running.cancel() and not running.done():
+                self._database.interrupt()
+                wait([running], 0.05)
 
     def _pages(self, spell: Callable[[str, str], str]) -> Iterator[Sequence[TextRow]]:
         columns = ", ".join(spell(f"#{at}", kind) for at, kind in enumerate(self._kinds, 1))

@@ -32,8 +32,8 @@ def spread(
     others = set(multiprocessing.active_children())
     pool = ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), prepare)
     left = iter(tasks)
-    running = {pool.submit(work, task) for task in islice(left, AHEAD * jobs)}
     try:
+        running = {pool.submit(work, task) for task in islice(left, AHEAD * jobs)}
         while running:
             done, running = wait(running, return_when=FIRST_COMPLETED)
             running |= {pool.submit(work, task) for task in islice(left, len(done))}
