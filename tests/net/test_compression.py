@@ -71,16 +71,18 @@ def test_one_byte_over_the_limit_is_refused(codec):
 
 
 MEASURE = """
-import pathlib, resource, sys
+import pathlib, sys
 from rafka.core.errors import CorruptRecord
 from rafka.net.compression import Compression
 codec, limit, bomb = int(sys.argv[1]), int(sys.argv[2]), pathlib.Path(sys.argv[3]).read_bytes()
 Compression().decompress(codec, Compression().compress(codec, b"the libraries are imported"), 100)
-before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+def peak():  # getrusage would report the peak of the parent, which is higher
+    return int(pathlib.Path("/proc/self/status").read_text().partition("VmHWM:")[2].split()[0])
+before = peak()
 try:
     Compression().decompress(codec, bomb, limit)
 except CorruptRecord:
-    print(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before)
+    print(peak() - before)
 """
 
 
