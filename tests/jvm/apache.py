@@ -70,11 +70,3 @@ def serves(address: str) -> bool:
         return bool(admin_of(address).list_topics(timeout=5).brokers)
     except (OSError, KafkaException):
         return False
-
-
-def free_ports(count: int) -> list[int]:
-    with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for one in sockets:
-            one.bind(("127.0.0.1", 0))
-        return [one.getsockname()[1] for one in sockets]

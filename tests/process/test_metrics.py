@@ -206,9 +206,8 @@ def test_many_producers_share_their_syncs(observed):
         clients = [stack.enter_context(broker.client()) for _ in range(64)]
         before = broker.numbers()
         for _ in range(10):
-            broker.process.send_signal(
-                signal.SIGSTOP
-            )  # or it might be done with each before the next is sent
+            # A running broker might be done with each request before the next is sent.
+            broker.process.send_signal(signal.SIGSTOP)
             for client in clients:
                 client.sendall(frame)
             broker.process.send_signal(signal.SIGCONT)

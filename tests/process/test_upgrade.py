@@ -11,9 +11,8 @@ from tests.process.cluster import Cluster, replica_counts
 
 def test_a_cluster_goes_on_without_the_files_that_it_was_started_from(tmp_path: Path) -> None:
     old = tmp_path / "old"
-    shutil.copytree(
-        ROOT / "rafka", old / "rafka", ignore=shutil.ignore_patterns("*.pyc.*")
-    )  # being written by others
+    unfinished = shutil.ignore_patterns("*.pyc.*")  # other processes rename these
+    shutil.copytree(ROOT / "rafka", old / "rafka", ignore=unfinished)
     words = ["cluster", "up", "--port", "0", "--data-dir", tmp_path / "cluster"]
     words += ["--set", "offsets.topic.num.partitions=6"]
     started = rafka(*words, env=ENVIRONMENT | {"PYTHONPATH": str(old)}, cwd=old)
