@@ -8,7 +8,7 @@ ARGS ?=
 # Tests start thousands of Python processes. Without bytecode, each would compile every file that was edited.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup run fast lint check test test-sim test-fast test-peers test-engines test-sdks test-python bench sim sim-nodes
+.PHONY: help setup run fast lint check test test-sim test-stalls test-fast test-peers test-engines test-sdks test-python bench sim sim-nodes
 help:
 	@echo "make run     make .venv with what running needs, and start a broker with its data in ./data"
 	@echo "             ARGS='--listen 0.0.0.0:9092' and the like are passed on to 'rafka run'"
@@ -20,6 +20,7 @@ help:
 	@echo "make check   lint, and the tests nearest to the files that differ from HEAD (or from SINCE=commit)"
 	@echo "make test    lint, types, import contracts, the tests that need only Python, and simulations"
 	@echo "make test-sim    the simulator's own tests, the planted bugs, and seeds of every workload"
+	@echo "make test-stalls the tests that use real processes and clocks, while these stall at random"
 	@echo "make test-fast   make fast, then tests and simulations on the compiled modules"
 	@echo "make test-peers  tests with Java, Go, Node.js, Rust, databases, kcat and Chromium, and installations by pip, uv and pipx"
 	@echo "make test-engines  the recipes for PyFlink and Spark, which download about a gigabyte"
@@ -69,7 +70,7 @@ lint: setup
 	$(BIN)/lint-imports
 
 NEEDS_PEERS := jvm or matrix or install or browser or prometheus or services or sdk or engines
-test test-sim check test-peers test-engines test-sdks test-python: export RAFKA_PURE := 1
+test test-sim test-stalls check test-peers test-engines test-sdks test-python: export RAFKA_PURE := 1
 # Pytest rewrites the tests' bytecode once, beside lint, and not in every worker.
 $(VENV)/.collected: $(VENV)/.ready
 	@$(BIN)/python -m pytest --collect-only -qqq >/dev/null || true
@@ -91,6 +92,11 @@ test-sim: setup
 		$(BIN)/rafka sim --seeds 101..112 --profile $$profile --time 2000 --jobs 2; \
 		$(BIN)/rafka sim --seeds 101..104 --nodes 3 --profile $$profile --time 2000 --jobs 2; done
 	$(BIN)/python -m tools.streams_seeds 1..40 --jobs 2
+
+# The test that is left out asserts which nodes are stopped by a signal.
+test-stalls: setup
+	$(BIN)/python -m tools.stalls $(BIN)/python -m pytest -q -rfE -n 6 --dist worksteal -m 'not (simulator or $(NEEDS_PEERS))' \
+		$(addprefix --ignore tests/,core net sim) -k 'not looked_at_hurt_and_stopped'
 
 test-fast: export RAFKA_PURE := 0
 test-fast: fast
