@@ -8,8 +8,9 @@ import socket
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterator, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager, suppress
+from functools import partial
 from ipaddress import ip_address
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import attrs
 import uvicorn
@@ -139,7 +140,7 @@ def _config(site: WebSite) -> uvicorn.Config:
     tls = site.tls
     return uvicorn.Config(
         OriginGuard(RequestBodyLimitMiddleware(site.app, site.body_bytes_max), site.hosts),
-        http=_Connection,
+        http=partial(_Connection, site.app.state.stopping),  # type: ignore[arg-type]  # it is only called
         ws="none",
         lifespan="off",
         log_config=None,
@@ -158,22 +159,21 @@ class _Server(uvicorn.Server):
         """Leave signals to `serve`, which has several servers."""
         yield
 
-    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
-        """Stop accepting one step early. uvicorn would never close a connection that is accepted but not yet made."""
-        for server in self.servers:
-            server.close()
-        await asyncio.sleep(0)
-        await super().shutdown(sockets)
-
 
 class _Connection(H11Protocol):
     """A connection that is closed if it never completes a request's head. uvicorn would keep it for ever."""
+
+    def __init__(self, stopping: asyncio.Future[None], **arguments: Any) -> None:
+        super().__init__(**arguments)
+        self._stopping = stopping
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as in uvicorn
         super().connection_made(transport)
         self._socket = transport.get_extra_info("socket")
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.timeout_keep_alive_task = self.loop.call_later(self.timeout_keep_alive, transport.close)
+        if self._stopping.done():  # uvicorn closes only the connections that were made before the stop
+            self.shutdown()
 
     def data_received(self, data: bytes) -> None:
         self.conn.receive_data(data)

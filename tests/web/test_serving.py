@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import ssl
 import subprocess
 import sys
 import threading
@@ -15,6 +16,7 @@ from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
 from rafka.core.errors import RafkaError
+from rafka.tls.authority import init_directory
 from rafka.web import serving
 from tests.web.support import served
 
@@ -106,7 +108,35 @@ def test_a_connection_that_arrives_with_the_stop_is_closed(caplog):
 
     with socket.socket() as sock:
         asyncio.run(main(sock))
+        with suppress(ConnectionResetError):
+            assert sock.recv(1) == b""
         assert caplog.text == ""
+
+
+def test_a_handshake_that_ends_after_the_stop_does_not_delay_it(tmp_path, caplog):
+    files, context = init_directory(str(tmp_path)), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(files.server)
+
+    async def shake_hands_late(sock, site):
+        while site.sock.fileno() >= 0:  # noqa: ASYNC110
+            await asyncio.sleep(0)
+        trusting = ssl.create_default_context(cafile=files.ca)
+        with suppress(OSError):
+            return await asyncio.to_thread(trusting.wrap_socket, sock, server_hostname="localhost")
+        return sock
+
+    async def main(sock):
+        site = serving.WebSite(Starlette(), serving.listen("127.0.0.1", 0), tls=context)
+        sock.connect(site.sock.getsockname())
+        async with serving.serving([site]):
+            await asyncio.sleep(0.05)
+            late = asyncio.create_task(shake_hands_late(sock, site))
+        with await late as secure, suppress(OSError):
+            assert await asyncio.to_thread(secure.recv, 1) == b""
+
+    with socket.socket() as sock:
+        asyncio.run(main(sock))
+    assert caplog.text == ""
 
 
 SHUTDOWN_WITH_A_SLOW_WATCHER = """
