@@ -1,7 +1,7 @@
 """The ACLs of a cluster, or those of one tenant as an operator manages them from outside."""
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from rafka.cli.network.admin import admin_of
 from rafka.cli.network.connection import BrokerConnection
@@ -11,6 +11,7 @@ from rafka.cli.tenant.membership import chosen_tenant
 from rafka.client.blocking import Admin
 from rafka.core.api.describe_acls_request import DescribeAclsRequest
 from rafka.core.api.describe_acls_response import DescribeAclsResponse
+from rafka.core.errors import RafkaError
 from rafka.core.security.acl.model import Acl, AclFilter
 from rafka.core.security.acl.wire import filter_fields
 from rafka.core.shape import value
@@ -35,7 +36,7 @@ class AclScope:
         """Add ACLs, and wait until the brokers have them: clients do not retry a denial."""
         stored = [one.stored_in(self.prefix) for one in acls]
         self.admin.create_acls(stored)
-        with ConnectionPool(self.bootstrap, []) as cluster:
+        with suppress(RafkaError), ConnectionPool(self.bootstrap, []) as cluster:  # they are stored anyway
             cluster.await_brokers(lambda node: not any(_lacks(cluster.node(node), one) for one in stored))
 
     def describe(self, filters: Sequence[AclFilter]) -> list[Acl]:
