@@ -77,6 +77,8 @@ class QueryResult:
 
         try:
             Thread(target=compute).start()  # Ctrl-C in an executor's `submit` would lose the future
+            while not wait([running], 0.5).done:
+                pass  # a signal that another thread receives is handled only when this one wakes
             return running.result()
         finally:
             while not running.cancel() and not running.done():

@@ -186,11 +186,15 @@ def test_a_filter_follows_new_records_and_waits_for_its_fields(cli, sql, monkeyp
 def test_ctrl_c_ends_an_endless_query(cli):
     # In a process of its own, which can be killed if it does not hear.
     script = """if True:
-        import os, signal, threading
-        from concurrent.futures import Future
+        import signal, threading
         from rafka.cli import main
-        ctrl_c, result = threading.Timer(0.1, os.kill, (os.getpid(), signal.SIGINT)), Future.result
-        Future.result = lambda query: (ctrl_c.start(), result(query))[1]
+        from rafka.sql import results
+        ctrl_c, wait = threading.Timer(0.1, signal.raise_signal, [signal.SIGINT]), results.wait  # in its own thread
+        def first_wait(*arguments):
+            results.wait = wait
+            ctrl_c.start()
+            return wait(*arguments)
+        results.wait = first_wait
         main.main()"""
     query = "SELECT sum(i % 7) FROM range(1000000000000000) t(i)"
     command = [sys.executable, "-c", script, "sql", query, "-b", cli.bootstrap]
