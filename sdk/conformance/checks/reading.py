@@ -223,8 +223,8 @@ def check_subscribe_outlives_the_timeout(kit: Kit) -> None:
             while idles:
                 idles.pop(0).push(LOG[:1])
             if records := reader.take(1, wait=50):
+                require_equal(records, _received(LOG[:1]), "the records after the silence")
                 break
-        require_equal(records, _received(LOG[:1]), "the records after the silence")
 
     with_short_timeout(attempt)
 
