@@ -218,10 +218,9 @@ class FlightRecorder:
         self._quiet_at = self._tell()
         if rare:
             self._track_effects(rare)
-        if not is_quiet or self._quiet_at >= self._limit:
+        flush_at = self._flush_at
+        if not is_quiet or self._quiet_at >= self._limit or (flush_at is not None and now.mono >= flush_at):
             self._after(now.mono)
-        elif self._flush_at is not None and now.mono >= self._flush_at:
-            self._flush()
         return effects
 
     def deadline(self) -> MonoNs | None:

@@ -4,6 +4,7 @@ import errno
 import os
 import pickle
 from struct import Struct
+from types import SimpleNamespace
 
 import pytest
 
@@ -244,6 +245,18 @@ def test_a_long_script_makes_a_long_segment_then_a_gap_and_afterwards_the_record
     header, _ = read_header(last.read_bytes())
     assert header.frozen
     assert 20 < header.turn <= 23
+
+
+def test_an_idle_broker_is_recorded_again_once_its_recording_is_encrypted(recorder, tmp_path_factory):
+    key = str(tmp_path_factory.mktemp("keys") / "key")
+    recorder.around(recorder.machine, SimpleNamespace(has_found=lambda: True, key=key))
+    turn(recorder, Terminated("SIGTERM"), mono=10)
+    turn(recorder, mono=recorder.deadline())
+    recorder.close()
+    (segment,) = recorder.path.parent.glob("*.flight")
+    header, _ = read_header(segment.read_bytes())
+    assert header.frozen
+    assert header.secrets
 
 
 class Forgetful(list):
