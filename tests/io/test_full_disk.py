@@ -66,7 +66,10 @@ class Client:
 
     def delete(self, name):
         request = DeleteTopicsRequest(topics=[DeleteTopicState(name=name)], topic_names=[name])
-        return ErrorCode(ask(self.port, request)[0].responses[0].error_code).name
+        code = ErrorCode(ask(self.port, request)[0].responses[0].error_code)
+        if code is ErrorCode.NONE:
+            self.made.remove(name)
+        return code.name
 
     def configure(self, topic, key, text):
         alteration = AlterableConfig(name=key, config_operation=0, value=text)
@@ -138,7 +141,9 @@ def test_records_offsets_and_metadata_are_refused_while_it_is_full_and_taken_aga
         with Broker(tmp_path, driver, data=ballast.directory / "data", prefix=ballast.prefix) as broker:
             sender, client = Sender(broker.address), Client(broker.port)
             client.begin()
-            assert client.create("empty") == client.create("doomed") == "NONE"
+            assert {client.create(name) for name in ("empty", *(f"doomed{n}" for n in range(2, 9)))} == {
+                "NONE"
+            }
             assert sender.send("orders", 20) == [""] * 20
             ballast.fill(broker)
             assert sender.send("orders", 1, 20 * KIB) == sender.send("empty") == ["KAFKA_STORAGE_ERROR"]
@@ -146,8 +151,12 @@ def test_records_offsets_and_metadata_are_refused_while_it_is_full_and_taken_aga
                 client.until_refused(client.commit) == "NOT_COORDINATOR"
             )  # as Kafka says it: look for another
             assert client.until_refused(lambda n: client.create(f"t{n}")) == "KAFKA_STORAGE_ERROR"
-            assert client.delete("doomed") == "KAFKA_STORAGE_ERROR"
-            assert client.configure("orders", "retention.ms", "-1") == "KAFKA_STORAGE_ERROR"
+            # The rest of the block was too small for a topic, but may take a few of these.
+            assert client.until_refused(lambda n: client.delete(f"doomed{n}")) == "KAFKA_STORAGE_ERROR"
+            assert (
+                client.until_refused(lambda n: client.configure("orders", "flush.ms", str(n)))
+                == "KAFKA_STORAGE_ERROR"
+            )
             held(broker, sender, client)
             ballast.empty(broker)
             until(lambda: sender.send("orders", 1, 20 * KIB) == [""], "records are taken again")
@@ -156,8 +165,7 @@ def test_records_offsets_and_metadata_are_refused_while_it_is_full_and_taken_aga
             until(lambda: client.create("after") == "NONE", "topics are made again")
             assert sender.send("after") == [""]
             assert client.configure("orders", "retention.ms", "-1") == "NONE"
-            assert client.delete("doomed") == "NONE"
-            client.made.remove("doomed")
+            assert client.delete("doomed8") == "NONE"
             held(broker, sender, client)
             assert "offline" not in broker.log_output
         if not ballast.prefix:  # a namespace of its own, and the disk in it, has ended with the broker

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from rafka.cli.cluster.processes import read
 from rafka.cli.network.connection import BrokerConnection
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -55,6 +56,13 @@ def command_of(source, *words):
     return done.stdout
 
 
+def start_nodes(source, directory, *words):
+    """Run `rafka cluster`, and wait until all nodes serve. The released command does not wait for a stalled one."""
+    command_of(source, "cluster", *words, "--data-dir", directory)
+    started = read(directory)
+    started.wait_until_ready(started.nodes)
+
+
 def first_of_ports(count):
     """Reserve consecutive ports. The released `--port 0` takes ephemeral ones, which others may get meanwhile."""
     while True:
@@ -81,13 +89,13 @@ def coordinator_levels(bootstrap):
 def test_a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load(released, tmp_path):
     directory = tmp_path / "cluster"
     settings = [word for pair in SETTINGS.items() for word in ("--set", "=".join(pair))]
-    command_of(released, "cluster", "up", "--port", first_of_ports(6), "--data-dir", directory, *settings)
+    start_nodes(released, directory, "up", "--port", first_of_ports(6), *settings)
     with Cluster(directory, {}) as cluster, Trial(cluster, tmp_path) as trial:
         expected = dict.fromkeys((1, 2, 3), released)
         transaction = ["produce", "made-in-step-0-1", "value", "--transactional-id", "t"]
         for step, source in enumerate((ROOT, released, ROOT)):
             for node in expected:
-                command_of(source, "cluster", "restart", node, "--data-dir", directory)
+                start_nodes(source, directory, "restart", node)
                 expected[node] = source
                 assert sources_of(cluster) == expected
                 cluster.create(f"made-in-step-{step}-{node}", 1)
