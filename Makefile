@@ -93,10 +93,10 @@ test-sim: setup
 		$(BIN)/rafka sim --seeds 101..104 --nodes 3 --profile $$profile --time 2000 --jobs 2; done
 	$(BIN)/python -m tools.streams_seeds 1..40 --jobs 2
 
-# One test is left out, because it asserts which nodes are stopped. Rarely, the end of a stall undoes a test's own SIGSTOP.
+# Two tests are left out, because they assert which nodes are stopped. Rarely, the end of a stall undoes a test's own SIGSTOP.
 test-stalls: setup
 	$(BIN)/python -m tools.stalls $(BIN)/python -m pytest -q -rfE -n 6 --dist worksteal -m 'not (simulator or $(NEEDS_PEERS))' \
-		$(addprefix --ignore tests/,core net sim) -k 'not looked_at_hurt_and_stopped'
+		$(addprefix --ignore tests/,core net sim) -k 'not (looked_at_hurt_and_stopped or followed_with_and_without_proc)'
 
 test-fast: export RAFKA_PURE := 0
 test-fast: fast

@@ -219,7 +219,6 @@ def test_topics_can_be_deleted_while_the_disk_is_full_and_that_makes_room(driver
             assert sender.send("orders", 1, 100 * KIB) == ["KAFKA_STORAGE_ERROR"]
             assert {client.delete(name) for name in reversed(doomed)} == {"NONE"}
             until(lambda: sender.send("orders", 1, 100 * KIB) == [""], "there is room")
-            client.made = ["orders"]
             del sender.acknowledged["doomed-0"]
             held(broker, sender, client)
             # Its index may wait for room; its records may not.
