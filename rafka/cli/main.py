@@ -193,7 +193,7 @@ def open_missing_streams() -> None:
 
 def write_output_whole() -> None:
     """Put a buffer under an unbuffered standard output, which drops the rest of a write that Ctrl-Z interrupts."""
-    if isinstance(sys.stdout.buffer, io.RawIOBase):  # PYTHONUNBUFFERED, which many containers set
+    if isinstance(getattr(sys.stdout, "buffer", None), io.RawIOBase):  # PYTHONUNBUFFERED
         buffer = open(sys.stdout.fileno(), "wb", closefd=False)  # noqa: SIM115 – it lasts as long as the process
         sys.stdout = io.TextIOWrapper(buffer, sys.stdout.encoding, sys.stdout.errors, line_buffering=True)
 
