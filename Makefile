@@ -8,7 +8,7 @@ ARGS ?=
 # Tests start thousands of Python processes. Without bytecode, each would compile every file that was edited.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup run fast lint check test test-sim test-stalls test-fast test-peers test-engines test-sdks test-python bench sim sim-nodes
+.PHONY: help setup run fast lint check test test-sim test-stalls test-fast test-peers test-engines test-long test-sdks test-python bench sim sim-nodes
 help:
 	@echo "make run     make .venv with what running needs, and start a broker with its data in ./data"
 	@echo "             ARGS='--listen 0.0.0.0:9092' and the like are passed on to 'rafka run'"
@@ -24,6 +24,7 @@ help:
 	@echo "make test-fast   make fast, then tests and simulations on the compiled modules"
 	@echo "make test-peers  tests with Java, Go, Node.js, Rust, databases, kcat and Chromium, and installations by pip, uv and pipx"
 	@echo "make test-engines  the recipes for PyFlink and Spark, which download about a gigabyte"
+	@echo "make test-long   the tests that take too long for CI"
 	@echo "make test-sdks   build, lint and test the SDKs in Rust, Java and JavaScript, and run the conformance kit on all"
 	@echo "make test-python PYTHON=python3.15   a broker, a simulation and the core's tests on another Python"
 
@@ -70,7 +71,9 @@ lint: setup
 	$(BIN)/lint-imports
 
 NEEDS_PEERS := jvm or matrix or install or browser or prometheus or services or sdk or engines
-test test-sim test-stalls check test-peers test-engines test-sdks test-python: export RAFKA_PURE := 1
+# Each of these has a target of its own.
+SEPARATE := long or $(NEEDS_PEERS)
+test test-sim test-stalls check test-peers test-engines test-long test-sdks test-python: export RAFKA_PURE := 1
 # Pytest rewrites the tests' bytecode once, beside lint, and not in every worker.
 $(VENV)/.collected: $(VENV)/.ready
 	@$(BIN)/python -m pytest --collect-only -qqq >/dev/null || true
@@ -79,13 +82,13 @@ $(VENV)/.collected: $(VENV)/.ready
 # Five workers keep two cores busy, because many tests wait for processes.
 test: setup
 	@$(MAKE) --no-print-directory -j2 lint $(VENV)/.collected
-	$(BIN)/python -m pytest -n 5 --dist worksteal -m 'not (simulator or $(NEEDS_PEERS))'
+	$(BIN)/python -m pytest -n 5 --dist worksteal -m 'not (simulator or $(SEPARATE))'
 	@$(MAKE) --no-print-directory sim SEEDS=150
 	$(BIN)/rafka sim --seeds 1..20 --nodes 3 --time 1000 --jobs 2
 
 WORKLOADS := transactions consumer-groups share streams pipeline authentication acls quotas tenants audit encryption native receipts
 test-sim: setup
-	$(BIN)/python -m pytest -n 2 --dist worksteal -m 'simulator and not ($(NEEDS_PEERS))'
+	$(BIN)/python -m pytest -n 2 --dist worksteal -m 'simulator and not ($(SEPARATE))'
 	$(BIN)/rafka sim --seeds 21..60 --nodes 3 --time 1000 --jobs 2
 	$(BIN)/rafka sim --seeds 1..4 --nodes 3 --profile protocol --time 1000 --jobs 2
 	set -e; for profile in $(WORKLOADS); do \
@@ -95,12 +98,12 @@ test-sim: setup
 
 # Two tests are left out, because they assert which nodes are stopped. Rarely, the end of a stall undoes a test's own SIGSTOP.
 test-stalls: setup
-	$(BIN)/python -m tools.stalls $(BIN)/python -m pytest -q -rfE -n 6 --dist worksteal -m 'not (simulator or $(NEEDS_PEERS))' \
+	$(BIN)/python -m tools.stalls $(BIN)/python -m pytest -q -rfE -n 6 --dist worksteal -m 'not (simulator or $(SEPARATE))' \
 		$(addprefix --ignore tests/,core net sim) -k 'not (looked_at_hurt_and_stopped or followed_with_and_without_proc)'
 
 test-fast: export RAFKA_PURE := 0
 test-fast: fast
-	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m 'not (pure or $(NEEDS_PEERS))' \
+	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m 'not (pure or $(SEPARATE))' \
 		tests/package/test_builds.py $(addprefix tests/core/,test_*.py log node record replication coordinator/transaction) tests/net tests/io tests/clients
 	@$(MAKE) --no-print-directory sim
 	@$(MAKE) --no-print-directory sim NODES=3 SEEDS=30
@@ -108,16 +111,19 @@ test-fast: fast
 SINCE ?= HEAD
 check: lint
 	@set -ef; tests=$$($(BIN)/python -m tools.affected_tests $(SINCE)); echo "$$tests"; \
-	$(BIN)/python -m pytest -q -n 2 --dist loadfile -m 'not ($(NEEDS_PEERS))' $$tests
+	$(BIN)/python -m pytest -q -n 2 --dist loadfile -m 'not ($(SEPARATE))' $$tests
 
 test-peers: setup
-	$(BIN)/python -m pytest -n 2 -m '($(NEEDS_PEERS)) and not (sdk or engines)'
+	$(BIN)/python -m pytest -n 2 -m '($(NEEDS_PEERS)) and not (sdk or engines or long)'
 
 test-engines: setup
-	$(BIN)/python -m pytest -m engines
+	$(BIN)/python -m pytest -m 'engines and not long'
+
+test-long: setup
+	$(BIN)/python -m pytest -m long
 
 test-sdks: setup
-	$(BIN)/python -m pytest -n 2 -m sdk tests/sdk
+	$(BIN)/python -m pytest -n 2 -m 'sdk and not long' tests/sdk
 
 # The other Python gets an environment of its own, and must simulate the same history as the one in .venv.
 OTHER = .peers/venv-$(shell $(PYTHON) -c 'import platform; print(platform.python_version())')
@@ -126,7 +132,7 @@ test-python: setup
 	$(PYTHON) -m venv $(OTHER)
 	$(OTHER)/bin/python -m pip install --quiet --editable '.[web,otel,test,streams,sql,postgres,mysql,http,s3,mqtt,redis,nats,rabbitmq]'
 	$(OTHER)/bin/python -m compileall -q rafka
-	REFERENCE_PYTHON=$(abspath $(BIN))/python $(OTHER)/bin/python -m pytest -q -n 2 -m 'not ($(NEEDS_PEERS))' \
+	REFERENCE_PYTHON=$(abspath $(BIN))/python $(OTHER)/bin/python -m pytest -q -n 2 -m 'not ($(SEPARATE))' \
 		tests/package/test_interpreter.py $(TESTS)
 
 # The load generator and the other broker are no part of this project: PEERS says where they are.
