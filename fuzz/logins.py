@@ -25,7 +25,8 @@ from rafka.core.events import Connected, Event, KeysFetched, Received
 from rafka.core.node.node import Node
 from rafka.core.security.sasl.credentials import credential_record, parse_add_scram
 from rafka.core.security.sasl.jaas import parse_jaas
-from rafka.core.security.sasl.jwt import JwtValidator, signature_keys
+from rafka.core.security.sasl.jwks import key_set
+from rafka.core.security.sasl.jwt import JwtValidator
 from rafka.core.security.sasl.login import LoginFailure
 from rafka.core.security.sasl.scram import SCRAM_MECHANISMS
 from rafka.core.security.sasl.settings import JwtSettings
@@ -167,9 +168,7 @@ def attack_parsers(rng: Random) -> None:
         text = damaged(rng, b'SCRAM-SHA-256=[name="a,b",salt=YQ==,saltedpassword="YQ==",iterations=4096]')
         parse_add_scram(text.decode(errors="surrogateescape"), RandomStream(0, "salt"))
     with suppress(ValueError):
-        signature_keys(
-            '{"keys": [' + odd_json(rng, issuer_key().as_dict(private=False), "use", "d").decode() + "]}"
-        )
+        key_set('{"keys": [' + odd_json(rng, issuer_key().as_dict(private=False), "use", "d").decode() + "]}")
     validator, now = JwtValidator(JwtSettings(ISSUER, (LISTENER,), "sub", 0)), Now(MonoNs(0), WallMs(0))
     validator.update(jwks(), now)
     token = jws.serialize_compact(dict(HEADER), odd_json(rng, CLAIMS), issuer_key(), algorithms=["Ed25519"])

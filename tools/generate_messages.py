@@ -55,6 +55,10 @@ OURS: dict[str, list[Json]] = {
         {"name": "ClockAheadMs", "type": "int64", "tag": 10_000},
         {"name": "ClocksAgree", "type": "bool", "tag": 10_001},
     ],
+    "DefaultPrincipalData": [
+        {"name": "Groups", "type": "[]string", "tag": 10_000},
+        {"name": "HasUnknownGroups", "type": "bool", "tag": 10_001},
+    ],
     "DescribeProducersRequest": [
         {"name": "HistoryOffset", "type": "int64", "tag": 10_000, "default": "-1"},
         {"name": "HistoryEpoch", "type": "int32", "tag": 10_001, "default": "-1"},

@@ -18,6 +18,9 @@ ANONYMOUS: Final = "User:ANONYMOUS"
 UNKNOWN_LISTENER: Final = "CLIENTS"
 """Stands for the name of a listener that the settings do not have."""
 
+UserGroups = tuple[str, ...] | None
+"""Principals such as `Group:finance`, from a bearer token. None: the login does not tell the user's groups."""
+
 
 @value
 class ClientListener:
@@ -46,6 +49,7 @@ class ClientIdentity:
     """The name and version of its library, from ApiVersions (KIP-511)."""
     by_token: bool = False
     """Whether it has logged in with a delegation token."""
+    groups: UserGroups = ()
 
     @property
     def is_forwarded(self) -> bool:
@@ -60,20 +64,54 @@ class ClientIdentity:
     def with_client_id(self, client_id: str | None) -> "ClientIdentity":
         """Return the identity for a request with another client id."""
         return ClientIdentity(
-            self.listener, self.host, self.principal, client_id, self.port, self.software, self.by_token
+            self.listener,
+            self.host,
+            self.principal,
+            client_id,
+            self.port,
+            self.software,
+            self.by_token,
+            self.groups,
         )
 
     def with_software(self, name: str, version: str) -> "ClientIdentity":
         """Return the identity after an ApiVersions request that names the client's library."""
         software = name[:_SOFTWARE_LENGTH_MAX], version[:_SOFTWARE_LENGTH_MAX]
         return ClientIdentity(
-            self.listener, self.host, self.principal, self.client_id, self.port, software, self.by_token
+            self.listener,
+            self.host,
+            self.principal,
+            self.client_id,
+            self.port,
+            software,
+            self.by_token,
+            self.groups,
         )
 
     def with_login(self, principal: str, *, by_token: bool) -> "ClientIdentity":
         """Return the identity after a SASL login."""
         return ClientIdentity(
-            self.listener, self.host, principal, self.client_id, self.port, self.software, by_token
+            self.listener,
+            self.host,
+            principal,
+            self.client_id,
+            self.port,
+            self.software,
+            by_token,
+            self.groups,
+        )
+
+    def with_groups(self, groups: UserGroups) -> "ClientIdentity":
+        """Return the identity after a login that has told the user's groups."""
+        return ClientIdentity(
+            self.listener,
+            self.host,
+            self.principal,
+            self.client_id,
+            self.port,
+            self.software,
+            self.by_token,
+            groups,
         )
 
 

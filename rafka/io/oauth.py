@@ -24,7 +24,8 @@ from rafka.core.errors import RafkaError
 from rafka.core.events import Event, KeysFetched, TokenFetched
 from rafka.core.machine import Machine
 from rafka.core.node.security.authentication import Authentication
-from rafka.core.security.sasl.jwt import JwtValidator, signature_keys
+from rafka.core.security.sasl.jwks import key_set
+from rafka.core.security.sasl.jwt import JwtValidator
 from rafka.core.security.sasl.settings import MechanismScope, peer_scopes
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
@@ -84,7 +85,7 @@ class JwksResource:
                         f"the document takes more than {DOCUMENT_BYTES_MAX} bytes or {TIMEOUT_S} s"
                     )
         document = content.decode(json.detect_encoding(content))
-        signature_keys(document)
+        key_set(document)
         return KeysFetched(self.scope.listener, document), int(
             self.scope.text(f"{OAUTH}jwks.endpoint.refresh.ms")
         )

@@ -64,6 +64,7 @@ class ConnectionLogin:
         self._count("authenticated" if self.subject is None else "reauthenticated")
         if self.subject is None:
             self.node.authenticated(self.conn, subject)
+        self.node.set_groups(self.conn, subject.groups)
         self.subject, self._exchange = subject, None
         lifetime_ms = self.listener.mechanisms[self.mechanism].reauth_ms
         if subject.expires_ms is not None:

@@ -8,13 +8,15 @@ from rafka.core.message.base import Message, Schema
 
 
 class DefaultPrincipalData(Message):
-    __slots__ = ("type", "name", "token_authenticated")
+    __slots__ = ("type", "name", "token_authenticated", "groups", "has_unknown_groups")
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
         ("type", "string", None, "0+", "", "", "", False),
         ("name", "string", None, "0+", "", "", "", False),
         ("token_authenticated", "bool", None, "0+", "", "", False, False),
+        ("groups", "[]string", None, "0+", "", "10000:0+", (), False),
+        ("has_unknown_groups", "bool", None, "0+", "", "10001:0+", False, False),
     )
 
     def __init__(
@@ -23,7 +25,11 @@ class DefaultPrincipalData(Message):
         type: str = "",
         name: str = "",
         token_authenticated: bool = False,
+        groups: list[str] | None = None,
+        has_unknown_groups: bool = False,
     ) -> None:
         self.type: str = type
         self.name: str = name
         self.token_authenticated: bool = token_authenticated
+        self.groups: list[str] = [] if groups is None else groups
+        self.has_unknown_groups: bool = has_unknown_groups

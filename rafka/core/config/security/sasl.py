@@ -145,6 +145,9 @@ SASL_ROWS: Final = (
     _oauth("allow.unverified.issuer", _BOOLEAN, "false", "Whether the expected issuer may be unset."),
     _oauth("allow.unverified.audience", _BOOLEAN, "false", "Whether the expected audience may be unset."),
     _oauth("sub.claim.name", _STRING, "sub", "The claim that holds the user's name."),
+    _oauth(
+        "groups.claim.name", _STRING, "groups", "The claim that lists the user's groups, or a path with dots."
+    ),
     _oauth("clock.skew.seconds", ConfigType.INT, "30", "The tolerance for the times in a token.", low=0),
     _oauth("token.endpoint.url", _STRING, None, "The source of this node's own token.", check=_url),
     _oauth("client.credentials.client.id", _STRING, None, "This node's id at the issuer."),

@@ -1,4 +1,8 @@
-"""The principal and the address that an Envelope carries. Source: Kafka's `DefaultKafkaPrincipalBuilder`."""
+"""The principal, its groups and the address that an Envelope carries. Source: Kafka's `DefaultKafkaPrincipalBuilder`.
+
+The groups are tagged fields, which other nodes skip. They are sent whatever this node knows of the others: its
+metadata may be behind, and the controller may already have a denial for one of them.
+"""
 
 from ipaddress import ip_address
 from typing import Final
@@ -15,10 +19,16 @@ _VERSION: Final = bytes(2)
 def envelope_from(client: ClientIdentity, request_data: bytes) -> EnvelopeRequest:
     """Wrap a client's encoded request. Raises: LocalProtocolError."""
     kind, _, name = client.principal.partition(":")
+    principal = DefaultPrincipalData(
+        type=kind,
+        name=name,
+        token_authenticated=client.by_token,
+        groups=list(client.groups or ()),
+        has_unknown_groups=client.groups is None,
+    )
     return EnvelopeRequest(
         request_data=request_data,
-        request_principal=_VERSION
-        + encode(DefaultPrincipalData(type=kind, name=name, token_authenticated=client.by_token), 0),
+        request_principal=_VERSION + encode(principal, 0),
         client_host_address=ip_address(client.host.partition("%")[0]).packed,
     )
 
@@ -40,4 +50,5 @@ def sender_of(envelope: EnvelopeRequest) -> ClientIdentity | ErrorCode:
         host,
         f"{principal.type}:{principal.name}",
         by_token=principal.token_authenticated,
+        groups=None if principal.has_unknown_groups else tuple(principal.groups),
     )

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from rafka.core.client_identity import ClientIdentity
+from rafka.core.client_identity import ClientIdentity, UserGroups
 from rafka.core.config.security.sasl import OAUTHBEARER, PLAIN
 from rafka.core.config.settings import Settings
 from rafka.core.events import KeysFetched, TokenFetched
@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
 NONCE_BYTES: Final = 18
 DERIVED_MAX: Final = 10_000
+KEYS_LOGGED_MAX: Final = 20
 FailureObserver = Callable[[ClientIdentity, str, str, Now], None]
 """Takes the client, mechanism and reason of a refused login."""
 
@@ -89,6 +90,12 @@ class Authentication:
         client = self.router.clients[conn]
         self.router.connected(conn, client.with_login(subject.principal, by_token=subject.by_token))
 
+    def set_groups(self, conn: ConnId, groups: UserGroups) -> None:
+        """Give a connection the groups of its latest login, which ends the rights that it has cached."""
+        client = self.router.clients[conn]
+        if client.groups != groups:
+            self.router.connected(conn, client.with_groups(groups))
+
     def set_alarm(self, conn: ConnId, alarm: Alarm, at: int) -> None:
         """Replace the alarm of a connection."""
         self.clear_alarm(conn)
@@ -103,7 +110,12 @@ class Authentication:
     def fetched(self, event: KeysFetched | TokenFetched, now: Now) -> None:
         """Take an issuer's keys, or this node's own bearer token."""
         if isinstance(event, KeysFetched):
-            self.validators[event.listener].update(event.document, now)
+            for key_id, reason in self.validators[event.listener].update(event.document, now)[
+                :KEYS_LOGGED_MAX
+            ]:
+                self.out.note(
+                    "warning", "issuer's key not used", listener=event.listener, kid=key_id, reason=reason
+                )
         else:
             self.logins[event.peer] = SaslCredentials(OAUTHBEARER, "", event.bearer)
 
@@ -141,7 +153,10 @@ class ScramDirectory:
         if has_expired(token, now.wall):
             raise LoginFailure(f"the delegation token of {token.owner} has expired")
         credential = self._derive(token_id, b64encode(token_hmac(key, token_id)).decode())
-        return credential, Subject(token.owner, by_token=True, expires_ms=token.expiration_timestamp)
+        # The token does not hold its owner's groups, and must be no way around their denials.
+        return credential, Subject(
+            token.owner, by_token=True, expires_ms=token.expiration_timestamp, groups=None
+        )
 
     def _derive(self, name: str, password: str) -> UserScramCredentialRecord:
         if (name, password) not in self._derived:

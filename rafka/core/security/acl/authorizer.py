@@ -6,21 +6,24 @@
     no ACL of any principal covers the resource          allow.everyone.if.no.acl.found
     otherwise                                            denied
 
+The ACLs of a user are also those of `User:*` and of its groups; if those are unknown, the denials of all groups count.
 Inside a tenant only its own ACLs count, and its administrators are like super users.
 
 Source: KIP-801, KIP-679; Kafka's `StandardAuthorizerData`, `Authorizer.authorizeByResourceType`, `AclEntry`.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from ipaddress import IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from typing import Final
 
+from rafka.core.client_identity import UserGroups
 from rafka.core.config.security.authorization import AuthorizationSettings, authorization_settings
 from rafka.core.security.acl.decision import DefaultRule
-from rafka.core.security.acl.index import AclIndex
+from rafka.core.security.acl.index import AclIndex, AclsByPrincipal
 from rafka.core.security.acl.model import (
     EVERY_USER,
+    USER_GROUP,
     WILDCARD,
     Acl,
     AclOperation,
@@ -56,7 +59,13 @@ class Authorizer:
     settings: AuthorizationSettings
 
     def decide(
-        self, principal: str, host: str, operation: AclOperation, kind: ResourceType, name: str
+        self,
+        principal: str,
+        host: str,
+        operation: AclOperation,
+        kind: ResourceType,
+        name: str,
+        groups: UserGroups = (),
     ) -> Ruling:
         """Decide an operation on one resource, whether or not it exists."""
         if tenant := prefix_of_principal(principal):
@@ -70,11 +79,11 @@ class Authorizer:
         index, allowing, is_covered = self.acls.of_tenant(tenant), None, False
         for by_principal in index.covering(kind, name):
             is_covered = True
-            for acls in filter(None, (by_principal.get(principal), by_principal.get(EVERY_USER))):
+            for acls, may_allow in _applying(by_principal, principal, groups):
                 acl = _deciding(index, acls, operation, host)
                 if acl is not None and acl.permission != AclPermission.ALLOW:
                     return False, acl
-                allowing = allowing or acl
+                allowing = allowing or (acl if may_allow else None)
         if allowing is not None:
             return True, allowing
         if self.settings.allows_everyone and not is_covered:
@@ -82,21 +91,32 @@ class Authorizer:
         return False, DefaultRule.NOT_ALLOWED
 
     def allows(
-        self, principal: str, host: str, operation: AclOperation, kind: ResourceType, name: str
+        self,
+        principal: str,
+        host: str,
+        operation: AclOperation,
+        kind: ResourceType,
+        name: str,
+        groups: UserGroups = (),
     ) -> bool:
         """Like `decide`, without the rule."""
-        return self.decide(principal, host, operation, kind, name)[0]
+        return self.decide(principal, host, operation, kind, name, groups)[0]
 
-    def allows_any(self, principal: str, host: str, operation: AclOperation, kind: ResourceType) -> bool:
+    def allows_any(
+        self, principal: str, host: str, operation: AclOperation, kind: ResourceType, groups: UserGroups = ()
+    ) -> bool:
         """Return whether the operation is allowed on any resource of a type."""
-        if self.allows(principal, host, operation, kind, _UNUSED_SUFFIX):
+        if self.allows(principal, host, operation, kind, _UNUSED_SUFFIX, groups):
             return True
         index = self.acls.of_tenant(prefix_of_principal(principal))
         acls = [
             acl
-            for owner in (visible_principal(principal), EVERY_USER)
-            for acl in index.by_principal.get(owner, {}).values()
-            if acl.resource_type == kind and governs(acl, operation) and host_matches(acl.host, host)
+            for owned, may_allow in _applying(index.by_principal, visible_principal(principal), groups)
+            for acl in owned.values()
+            if (may_allow or acl.permission != AclPermission.ALLOW)
+            and acl.resource_type == kind
+            and governs(acl, operation)
+            and host_matches(acl.host, host)
         ]
         denials = AclIndex(acl for acl in acls if acl.permission != AclPermission.ALLOW)
         names = (
@@ -105,6 +125,17 @@ class Authorizer:
             if acl.permission == AclPermission.ALLOW
         )
         return any(not any(denials.covering(kind, name)) for name in names)
+
+
+def _applying(
+    by_principal: AclsByPrincipal, principal: str, groups: UserGroups
+) -> Iterator[tuple[Mapping[Uuid, Acl], bool]]:
+    """Yield the ACLs of each principal that stands for a user, and whether those that allow count too."""
+    for owner in (principal, *(groups or ()), EVERY_USER):
+        if owner in by_principal:
+            yield by_principal[owner], True
+    if groups is None:
+        yield from ((acls, False) for owner, acls in by_principal.items() if owner.startswith(USER_GROUP))
 
 
 def _deciding(index: AclIndex, acls: Mapping[Uuid, Acl], operation: AclOperation, host: str) -> Acl | None:

@@ -10,6 +10,8 @@ from rafka.core.tenant.names import stored_principal, visible_principal
 
 WILDCARD: Final = "*"
 EVERY_USER: Final = "User:*"
+USER_GROUP: Final = "Group:"
+"""The start of a principal that stands for the users whose tokens name a group."""
 CLUSTER_NAME: Final = "kafka-cluster"
 """The name of the only resource of type CLUSTER."""
 

@@ -1,21 +1,25 @@
 """Validates bearer tokens against an issuer's public keys (RFC 7519, RFC 7517, KIP-768).
 
 `rafka.io.oauth` fetches the keys. Only asymmetric signatures count, and keys or addresses in a token's own header are
-never used. A token with an unknown key id waits for one fetch, so that a new key works from its first use.
+never used. A token of an unknown key waits for one fetch, so that a new key works from its first use.
 """
 
 import json
 import math
+import re
 import warnings
-from functools import lru_cache
+from collections.abc import Mapping
 from typing import Any, Final
 
 from joserfc import jwk, jws
-from joserfc.errors import JoseError, SecurityWarning
+from joserfc.errors import SecurityWarning
 
+from rafka.core.client_identity import UserGroups
+from rafka.core.security.sasl.jwks import MALFORMED, has_thumbprint, key_set
 from rafka.core.security.sasl.login import LoginDeferred, LoginFailure, Subject
 from rafka.core.security.sasl.settings import JwtSettings
 from rafka.core.shape import mutable
+from rafka.core.tenant.names import prefix_of
 from rafka.core.types import MonoNs, Now
 
 ALGORITHMS: Final = [
@@ -25,34 +29,16 @@ ALGORITHMS: Final = [
 ]
 FRESH_NS: Final = 1_000_000_000
 """Keys of this age are not fetched again for an unknown key id, which bounds the issuer's load."""
-KEYS_TRIED_MAX: Final = 4
-RSA_BITS_MIN: Final = 2048
+KEYS_TRIED_MAX: Final = 8
 SECONDS_MAX: Final = 1 << 40
-_MALFORMED: Final = (JoseError, ValueError, TypeError, LookupError, AttributeError, RecursionError)
-"""joserfc raises built-in errors for JSON of an unexpected shape."""
+GROUPS_MAX: Final = 500
+GROUP_CHARS_MAX: Final = 1024
+_KEY_TYPES: Final = {"RS": "RSA", "PS": "RSA", "ES": "EC", "Ed": "OKP"}
+_CONTROL: Final = re.compile("[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+"""The characters that end a line, turn its direction, or have no UTF-8."""
+_SURROGATE: Final = re.compile("[\ud800-\udfff]")
 _REGISTRY: Final = jws.JWSRegistry(algorithms=ALGORITHMS, strict_check_header=False)
 _REGISTRY.max_header_length = 16 << 10  # some issuers include their certificate chain
-
-
-@lru_cache(maxsize=16)
-def signature_keys(document: str) -> list[jwk.Key]:
-    """Return the usable keys of a JWKS document. Raises ValueError if it is none."""
-    try:
-        members = list(json.loads(document)["keys"])
-    except _MALFORMED:
-        raise ValueError("the document is not a JSON Web Key Set") from None
-    return [key for member in members if (key := _signature_key(member)) is not None]
-
-
-def _signature_key(member: Any) -> jwk.Key | None:
-    try:
-        if member["kty"] == "oct" or member.get("use", "sig") != "sig":
-            return None
-        with warnings.catch_warnings(action="ignore", category=SecurityWarning):
-            key = jwk.import_key(member)
-    except _MALFORMED:
-        return None
-    return None if isinstance(key, jwk.RSAKey) and key.public_key.key_size < RSA_BITS_MIN else key
 
 
 @mutable
@@ -67,32 +53,49 @@ class JwtValidator:
     fetched_at: MonoNs | None = None
     _document: str = '{"keys": []}'
 
-    def update(self, document: str, now: Now) -> None:
-        """Replace the keys with those of a valid JWKS document."""
+    def update(self, document: str, now: Now) -> list[tuple[str, str]]:
+        """Take the keys of a valid JWKS document. Return the unusable ones that the last did not have."""
+        known = set(key_set(self._document).unusable)
         self._document, self.fetched_at, self.wants_keys = document, now.mono, False
+        return [one for one in key_set(document).unusable if one not in known]
 
     def validate(self, token: str, now: Now) -> Subject:
         """Return the subject of a token. Raises LoginFailure or LoginDeferred."""
         try:
             signed = jws.extract_compact(token.encode(), registry=_REGISTRY)
-            header = signed.headers()
-            if header["alg"] not in ALGORITHMS:
+            if signed.headers()["alg"] not in ALGORITHMS:
                 raise LoginFailure("the token is unsigned, or its algorithm is not accepted")
-            if not any(_is_signed_by(signed, key) for key in self._keys(header.get("kid"), now)):
-                raise LoginFailure("the token's signature is wrong")
+            self._check_signature(signed, now)
             claims = {**json.loads(signed.payload)}
-        except _MALFORMED:
+        except MALFORMED:
             raise LoginFailure("the token is not a JWT") from None
         return self._subject(claims, now)
 
-    def _keys(self, key_id: object, now: Now) -> list[jwk.Key]:
-        keys = [key for key in signature_keys(self._document) if key_id in (None, key.kid)]
-        if keys:
-            return keys[:KEYS_TRIED_MAX]
-        if self.fetched_at is not None and now.mono - self.fetched_at < FRESH_NS:
-            raise LoginFailure("the issuer has no key with the token's key id")
-        self.wants_keys = True
-        raise LoginDeferred("the issuer's keys have not arrived")
+    def _check_signature(self, signed: jws.CompactSignature, now: Now) -> None:
+        header, known = signed.headers(), key_set(self._document)
+        key_id = header.get("kid")
+        named = [
+            key
+            for key in known.keys
+            if (has_thumbprint(key, header) if key_id is None else key.kid == key_id)
+        ]
+        candidates = named or (known.keys if key_id is None else [])
+        fitting = [key for key in candidates if key.key_type == _KEY_TYPES[header["alg"][:2]]]
+        if any(_is_signed_by(signed, key) for key in fitting[:KEYS_TRIED_MAX]):
+            return
+        if named:
+            raise LoginFailure("the token's signature is wrong")
+        if self.fetched_at is None or now.mono - self.fetched_at >= FRESH_NS:
+            self.wants_keys = True
+            raise LoginDeferred("the issuer's keys have not arrived")
+        if key_id is None:
+            raise LoginFailure(
+                f"the token has no key id, and none of the first {KEYS_TRIED_MAX} keys has signed it"
+            )
+        for name, reason in known.unusable:
+            if name == key_id:
+                raise LoginFailure(f"the key with the token's key id is unusable: {reason}")
+        raise LoginFailure("the issuer has no key for signatures with the token's key id")
 
     def _subject(self, claims: dict[str, object], now: Now) -> Subject:
         settings = self.settings
@@ -103,23 +106,46 @@ class JwtValidator:
         if settings.audiences and not any(one in audiences for one in settings.audiences):
             raise LoginFailure(f"the token's audience is {audience!r:.200}")
         name = claims.get(settings.subject_claim)
-        if not isinstance(name, str) or not name.strip() or not name.isprintable():
+        if not isinstance(name, str) or not name.strip():
             raise LoginFailure(f"the token has no name in its claim {settings.subject_claim}")
+        if _CONTROL.search(name):
+            raise LoginFailure(f"the token's claim {settings.subject_claim} has a control character")
         expires_ms, skew_ms = _time_ms(claims, "exp"), settings.skew_s * 1000
         if _time_ms(claims, "iat") > expires_ms or expires_ms + skew_ms <= now.wall:
             raise LoginFailure("the token has expired")
         if "nbf" in claims and _time_ms(claims, "nbf") - skew_ms > now.wall:
             raise LoginFailure("the token is not valid yet")
         return Subject(
-            f"User:{name}", expires_ms=expires_ms if expires_ms > now.wall else expires_ms + skew_ms
+            f"User:{name}",
+            expires_ms=expires_ms if expires_ms > now.wall else expires_ms + skew_ms,
+            groups=_groups(claims, settings.groups_claim),
         )
+
+
+def _groups(claims: Mapping[str, Any], claim: str) -> UserGroups:
+    """Read the claim of this name, or else at this path with dots. It is a list of names, or one name."""
+    path = [claim] if claim in claims else claim.split(".")
+    elsewhere = claims.get("_claim_names")  # OpenID Connect Core, section 5.6.2
+    if not claim or (isinstance(elsewhere, dict) and (claim in elsewhere or path[0] in elsewhere)):
+        return None
+    found: Any = claims
+    for step in path:
+        if not isinstance(found, dict):
+            return None
+        if (found := found.get(step)) is None:
+            return None if claim == "groups" and claims.get("hasgroups") else ()  # Entra ID's "too many"
+    names = found if isinstance(found, list) else [found]
+    if len(names) > GROUPS_MAX or not all(type(one) is str and len(one) <= GROUP_CHARS_MAX for one in names):
+        return None
+    # No ACL can name the others, and one with a tenant's prefix would pass for a group of that tenant.
+    return tuple(sorted({f"Group:{one}" for one in names if not (prefix_of(one) or _SURROGATE.search(one))}))
 
 
 def _is_signed_by(signed: jws.CompactSignature, key: jwk.Key) -> bool:
     try:
         with warnings.catch_warnings(action="ignore", category=SecurityWarning):  # about the name EdDSA
             return jws.validate_compact(signed, key, registry=_REGISTRY)
-    except _MALFORMED:
+    except MALFORMED:
         return False
 
 

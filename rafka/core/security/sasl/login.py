@@ -2,6 +2,7 @@
 
 from typing import Protocol
 
+from rafka.core.client_identity import UserGroups
 from rafka.core.shape import value
 from rafka.core.types import Now
 
@@ -13,6 +14,7 @@ class Subject:
     principal: str
     by_token: bool = False
     expires_ms: int | None = None
+    groups: UserGroups = ()
 
 
 class LoginFailure(Exception):

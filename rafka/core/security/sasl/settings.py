@@ -37,6 +37,7 @@ class JwtSettings:
     audiences: tuple[str, ...]
     subject_claim: str
     skew_s: int
+    groups_claim: str = "groups"
 
 
 @attrs.frozen
@@ -203,4 +204,5 @@ def _jwt(scope: MechanismScope) -> JwtSettings:
         entries(scope.text(f"{OAUTH}expected.audience")),
         scope.text(f"{OAUTH}sub.claim.name"),
         int(scope.text(f"{OAUTH}clock.skew.seconds")),
+        scope.text(f"{OAUTH}groups.claim.name"),
     )

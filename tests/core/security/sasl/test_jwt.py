@@ -6,7 +6,8 @@ from base64 import urlsafe_b64encode
 import pytest
 from joserfc import jwk, jwt
 
-from rafka.core.security.sasl.jwt import FRESH_NS, JwtValidator, signature_keys
+from rafka.core.security.sasl.jwks import key_set
+from rafka.core.security.sasl.jwt import FRESH_NS, GROUPS_MAX, JwtValidator
 from rafka.core.security.sasl.login import LoginDeferred, LoginFailure, Subject
 from rafka.core.security.sasl.server import OAuthBearerServer
 from rafka.core.security.sasl.settings import JwtSettings
@@ -78,7 +79,74 @@ def test_only_the_issuers_asymmetric_keys_count():
 
 def test_unusable_keys_do_not_spoil_the_others():
     members = [{"kty": "future"}, 7, KEY.as_dict() | {"use": "enc"}, KEY.as_dict()]
-    assert len(signature_keys(json.dumps({"keys": members}))) == 1
+    assert len(key_set(json.dumps({"keys": members})).keys) == 1
+
+
+def test_an_unusable_key_is_reported_once_and_named_when_a_token_needs_it():
+    validator, document = validator_of(), json.dumps({"keys": [KEY.as_dict() | {"x": "AA"}]})
+    ((key_id, reason),) = validator.update(document, NOW)
+    assert (key_id, reason[:15], validator.update(document, NOW)) == ("one", "it is malformed", [])
+    with pytest.raises(LoginFailure, match="unusable: it is malformed"):
+        validator.validate(token(), NOW)
+
+
+def test_a_key_may_be_spelled_loosely():
+    rsa, validator = jwk.RSAKey.generate_key(2048, {"kid": "7"}), validator_of()
+    member = rsa.as_dict(private=False)
+    standard = member["n"].replace("-", "+").replace("_", "/")
+    for changes in (
+        {"n": member["n"] + "=="},
+        {"n": f"{standard[:64]}\n{standard[64:]}=="},
+        {"kid": 7, "alg": None, "use": "", "x5c": None, "x5u": "keys", "key_ops": []},
+    ):
+        assert not validator.update(json.dumps({"keys": [member | changes]}), NOW)
+        assert validator.validate(token(rsa, "RS256"), NOW).principal == "User:alice"
+
+
+@pytest.mark.parametrize("name", ["x5t", "x5t#S256", None])
+def test_a_token_without_a_key_id_waits_for_a_fetch_too(name):
+    old = [jwk.ECKey.generate_key("P-256", {"x5t": f"old{at}"}) for at in range(12 if name else 5)]
+    new, later = jwk.ECKey.generate_key("P-256", {name: "new="} if name else {}), Now(FRESH_NS, NOW.wall)
+    signed, validator = (
+        jwt.encode({"alg": "ES256"} | ({name: "new"} if name else {}), CLAIMS, new),
+        validator_of(*old),
+    )
+    with pytest.raises(LoginDeferred):
+        validator.validate(signed, later)
+    validator.update(jwks(*old), later)
+    with pytest.raises(LoginFailure, match="no key id"):
+        validator.validate(signed, later)
+    validator.update(jwks(*old, new), later)
+    assert validator.validate(signed, later).principal == "User:alice"
+
+
+@pytest.mark.parametrize("name", ["山田\u3000太郎", "van\xa0Dam", "علی\u200cرضا"])
+def test_a_name_may_have_the_spaces_and_joiners_of_any_script(name):
+    assert validator_of(KEY).validate(token(email=name), NOW).principal == f"User:{name}"
+
+
+@pytest.mark.parametrize(
+    ("claim", "claims", "groups"),
+    [
+        ("groups", {}, ()),
+        ("groups", {"groups": ["b", "a, c", "b"]}, ("Group:a, c", "Group:b")),
+        ("groups", {"groups": "Domain Users"}, ("Group:Domain Users",)),
+        ("groups", {"groups": ["_tenant.acme.1.admins", "a"]}, ("Group:a",)),
+        ("realm_access.roles", {"realm_access": {"roles": ["a"]}}, ("Group:a",)),
+        ("realm_access.roles", {"realm_access": {}}, ()),
+        ("https://example.com/roles", {"https://example.com/roles": ["a"]}, ("Group:a",)),
+        ("realm_access.roles", {"realm_access": ["a"]}, None),
+        ("groups", {"groups": [{"name": "a"}]}, None),
+        ("groups", {"groups": list(map(str, range(GROUPS_MAX + 1)))}, None),
+        ("groups", {"_claim_names": {"groups": "src1"}}, None),
+        ("groups", {"hasgroups": True}, None),
+        ("", {"groups": ["a"]}, None),
+    ],
+)
+def test_groups_are_read_from_a_claim_or_are_unknown(claim, claims, groups):
+    validator = JwtValidator(JwtSettings("issuer", (), "email", 30, claim))
+    validator.update(jwks(KEY), NOW)
+    assert validator.validate(token(**claims), NOW).groups == groups
 
 
 def test_an_unknown_key_id_waits_for_one_fetch():

@@ -72,8 +72,8 @@ class ConsumerGroup:
 
     # Caches, which are not stored.
     patterns: dict[str, TopicPattern] = field(factory=dict)
-    subscribers: dict[str, tuple[str, str]] = field(factory=dict)
-    """With an authorizer: the principal and host of each member with a pattern, from its last heartbeat."""
+    subscribers: dict[str, tuple[str, str, tuple[str, ...] | None]] = field(factory=dict)
+    """With an authorizer: the principal, host and groups of each member with a pattern, from its last heartbeat."""
     authorized_at: int = -1
     """The last change of the ACLs that `resolved` reflects."""
     refreshed_at: int = -1

@@ -17,7 +17,7 @@ def note_subscriber(group: ConsumerGroup, member_id: str, client: ClientIdentity
     """Take the heartbeat of a member with a pattern, and have the patterns resolved if their rights may differ."""
     if not image.static.get(AUTHORIZER):
         return
-    identity = client.principal, client.host
+    identity = client.principal, client.host, client.groups
     if (group.subscribers.get(member_id), group.authorized_at) != (identity, image.acls.changed_at):
         group.subscribers = {key: one for key, one in group.subscribers.items() if key in group.members}
         group.subscribers[member_id] = identity
@@ -39,5 +39,8 @@ def visible_matches(group: ConsumerGroup, regex: str, matches: Iterable[str], im
     return sorted(
         name
         for name in matches
-        if all(authorizer.allows(*one, AclOperation.DESCRIBE, ResourceType.TOPIC, name) for one in identities)
+        if all(
+            authorizer.allows(principal, host, AclOperation.DESCRIBE, ResourceType.TOPIC, name, groups)
+            for principal, host, groups in identities
+        )
     )

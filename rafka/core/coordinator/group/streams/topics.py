@@ -63,7 +63,9 @@ def _not_creatable(names: list[str], client: ClientIdentity, image: Image) -> li
     authorizer = authorizer_of(image.acls, image.static)
     if authorizer is None:
         return []
-    may_create = partial(authorizer.allows, client.principal, client.host, AclOperation.CREATE)
+    may_create = partial(
+        authorizer.allows, client.principal, client.host, AclOperation.CREATE, groups=client.groups
+    )
     if may_create(ResourceType.CLUSTER, CLUSTER_NAME):
         return []
     return [name for name in names if not may_create(ResourceType.TOPIC, name)]

@@ -63,7 +63,7 @@ class AccessPolicy:
 
     def decide(self, client: ClientIdentity, api: str, right: AccessRight, name: str) -> AccessDecision:
         """Decide one check, without reporting it."""
-        is_allowed, rule = self.authorizer.decide(client.principal, client.host, *right, name)
+        is_allowed, rule = self.authorizer.decide(client.principal, client.host, *right, name, client.groups)
         if not self.is_loaded and rule is not DefaultRule.SUPER_USER:
             is_allowed, rule = False, DefaultRule.NOT_LOADED
         return AccessDecision(client, api, *right, name, is_allowed, rule)

@@ -24,7 +24,9 @@ def init_producer_id(access: RequestAccess, body: Any) -> Any:
     """Give an id without transactions to any client that may write to some topic (KIP-679)."""
     client = access.client
     if body.transactional_id is None:
-        if not access.policy.authorizer.allows_any(client.principal, client.host, *rights.WRITE_TOPIC):
+        if not access.policy.authorizer.allows_any(
+            client.principal, client.host, *rights.WRITE_TOPIC, client.groups
+        ):
             access.require(rights.IDEMPOTENT_WRITE)
     elif body.enable2_pc:
         access.require(rights.TWO_PHASE_COMMIT, body.transactional_id)
