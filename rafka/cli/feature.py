@@ -16,7 +16,7 @@ from rafka.core.api.update_features_request import FeatureUpdateKey, UpdateFeatu
 from rafka.core.api.update_features_response import UpdateFeaturesResponse
 from rafka.core.config.setting import nearest
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.features import ADVERTISED_FEATURES, COORDINATOR_LEVELS
+from rafka.core.metadata.features import ADVERTISED_FEATURES, COORDINATOR_LEVELS, RELEASE_FEATURE
 from rafka.core.metadata.update_features import UpgradeType
 
 _dry_run = click.option(
@@ -48,6 +48,7 @@ def list_(*, bootstrap: str, as_json: bool) -> None:
             "highest": one.max_version,
         }
         for one in sorted(described.supported_features, key=lambda one: one.name)
+        if one.name != RELEASE_FEATURE
     ]
     (show_json if as_json else show_rows)(rows)
 

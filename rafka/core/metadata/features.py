@@ -32,6 +32,9 @@ SHARE_FEATURE: Final = "share.version"
 STREAMS_FEATURE: Final = "streams.version"
 COORDINATOR_LEVELS: Final = {TRANSACTION_FEATURE: 2, GROUP_FEATURE: 1, SHARE_FEATURE: 2, STREAMS_FEATURE: 1}
 """The highest level of each coordinator feature."""
+RELEASE_FEATURE: Final = "rafka.release"
+RELEASE: Final = 200
+"""This release, as major * 10000 + minor * 100 + patch; see `capabilities.py`."""
 LEVEL_MIN: Final = 25
 """4.0-IV3: the first level that needs nothing older than Kafka 4."""
 LEVEL_MAX: Final = 33
@@ -48,9 +51,18 @@ SUPPORTED: Final[Mapping[str, Range]] = {
     ELR_FEATURE: (0, 1),
     **{name: (0, level) for name, level in COORDINATOR_LEVELS.items()},
 }
-ADVERTISED_FEATURES: Final[Mapping[str, Range]] = {**SUPPORTED, KRAFT_FEATURE: (0, 1)}
+ADVERTISED_FEATURES: Final[Mapping[str, Range]] = {
+    **SUPPORTED,
+    KRAFT_FEATURE: (0, 1),
+    RELEASE_FEATURE: (0, RELEASE),
+}
 """The ranges that a node reports. kraft.version is not in the image, but Apache Kafka's controllers admit
 only brokers and voters that support it."""
+
+
+def release_text(release: int) -> str:
+    """Return a level of RELEASE_FEATURE as a version, such as "0.2.0"."""
+    return f"{release // 10_000}.{release // 100 % 100}.{release % 100}"
 
 
 def level_of_quorum(voters: Collection[int]) -> int:

@@ -9,7 +9,7 @@ from rafka.core.api.create_topics_request import (
     CreateTopicsRequest,
 )
 from rafka.core.machine import Decision
-from rafka.core.metadata.features import ELR_FEATURE, SUPPORTED
+from rafka.core.metadata.features import ADVERTISED_FEATURES, ELR_FEATURE
 from rafka.core.stored.feature_level_record import FeatureLevelRecord
 from rafka.core.types import MonoNs, Now, Uuid, WallMs
 from tests.core.metadata.world import World
@@ -58,7 +58,7 @@ class Cluster(World):
         number = self.incarnations[node_id] if incarnation is None else incarnation
         features = [
             Feature(name=name, min_supported_version=low, max_supported_version=high)
-            for name, (low, high) in SUPPORTED.items()
+            for name, (low, high) in ADVERTISED_FEATURES.items()
         ]
         given = {
             "broker_id": node_id,

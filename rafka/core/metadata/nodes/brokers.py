@@ -25,6 +25,7 @@ from rafka.core.api.broker_registration_response import BrokerRegistrationRespon
 from rafka.core.api.unregister_broker_request import UnregisterBrokerRequest
 from rafka.core.api.unregister_broker_response import UnregisterBrokerResponse
 from rafka.core.errors import ErrorCode
+from rafka.core.metadata.capabilities import lacks_required
 from rafka.core.metadata.configs.encryption import ENCRYPTION_FEATURE, has_encrypted_topics
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
 from rafka.core.metadata.draft import Draft
@@ -97,6 +98,8 @@ def _refusal(request: BrokerRegistrationRequest, context: ControllerContext) -> 
     if any(unsupported_reason(level, "it", features.get(name)) for name, level in finalized.items()):
         return ErrorCode.UNSUPPORTED_VERSION
     if ENCRYPTION_FEATURE not in features and has_encrypted_topics(context.image):
+        return ErrorCode.UNSUPPORTED_VERSION
+    if lacks_required(features, context.image):
         return ErrorCode.UNSUPPORTED_VERSION
     return ErrorCode.NONE
 

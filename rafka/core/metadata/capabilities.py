@@ -1,0 +1,61 @@
+"""What Rafka adds to Kafka's metadata and requests, and whether all nodes of a cluster understand it.
+
+A node registers its release as the highest level of RELEASE_FEATURE, which is never finalized. Apache Kafka's nodes and
+those of Rafka 0.1.0 register none. The controller refuses to switch a capability on while a registered node, running
+or not, lacks it, and afterwards refuses a broker that would ignore it.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from rafka.core.errors import ErrorCode
+from rafka.core.metadata.decision import ControllerContext, Refusal
+from rafka.core.metadata.features import RELEASE_FEATURE, Range, release_text
+from rafka.core.metadata.image import Image
+from rafka.core.shape import value
+
+
+@value
+class Capability:
+    """subject: a plural, such as "ACLs for groups"; since: the first release that has it, as in `features.RELEASE`."""
+
+    subject: str
+    since: int
+    is_required: Callable[[Image], bool] | None = None
+    """Whether the metadata holds something that a broker must not ignore; None: it never does."""
+
+    def is_in(self, features: Mapping[str, Range]) -> bool:
+        """Whether a node that registered these features has it."""
+        return features.get(RELEASE_FEATURE, (0, 0))[1] >= self.since
+
+
+CAPABILITIES: Final[tuple[Capability, ...]] = ()
+
+
+def node_without(capability: Capability, image: Image) -> int | None:
+    """Return another registered node that lacks a capability, or None."""
+    for nodes in (image.brokers, image.controllers):
+        for node_id in nodes:
+            if node_id != image.node_id and not capability.is_in(nodes[node_id].features):
+                return node_id
+    return None
+
+
+def capability_refusal(capability: Capability, context: ControllerContext) -> Refusal | None:
+    """Return an error if a registered node lacks a capability."""
+    node_id = node_without(capability, context.image)
+    if node_id is None:
+        return None
+    return Refusal(
+        ErrorCode.UNSUPPORTED_VERSION,
+        f"Node {node_id} runs a version that ignores {capability.subject}: "
+        f"upgrade it to Rafka {release_text(capability.since)} or later, or unregister it.",
+    )
+
+
+def lacks_required(features: Mapping[str, Range], image: Image) -> bool:
+    """Whether a broker with these features would ignore something that the cluster relies on."""
+    return any(
+        one.is_required is not None and not one.is_in(features) and one.is_required(image)
+        for one in CAPABILITIES
+    )
