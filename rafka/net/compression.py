@@ -35,6 +35,8 @@ SNAPPY_RATIO_MAX = 22
 GZIP_LEVEL = 6
 LZ4_LEVEL = 1
 ZSTD_LEVEL = 3
+ZSTD_WINDOW_BYTES = 2 << 20
+"""That of the default level. The window of level 22, which a client can set, needs over 600 MiB of tables."""
 SMALL_LZ4_BYTES = 16 << 10
 LZ4_END_MARK = bytes(4)
 LIKELY_RATIO = 4
@@ -168,7 +170,10 @@ def _compressor(codec: int, size: int, level: int | None) -> _Compressor:
     if codec == GZIP:
         return zlib.compressobj(GZIP_LEVEL if level is None else level, wbits=GZIP_WINDOW)
     assert codec == ZSTD, codec
-    return zstandard.ZstdCompressor(level=ZSTD_LEVEL if level is None else level).compressobj(size)
+    parameters = zstandard.ZstdCompressionParameters.from_level(
+        ZSTD_LEVEL if level is None else level, source_size=min(size, ZSTD_WINDOW_BYTES)
+    )
+    return zstandard.ZstdCompressor(compression_params=parameters).compressobj(size)
 
 
 def _compress_lz4_pieces(pieces: Iterable[Buffer], level: int) -> Iterator[bytes]:

@@ -10,6 +10,7 @@ Sources: `SocketServerConfigs`, `ServerLogConfigs`, `CleanerConfig` and `GroupCo
 from rafka.core.config.coordinators import COORDINATOR_ROWS
 from rafka.core.config.cordoned import CORDONED
 from rafka.core.config.group_protocols import GROUP_PROTOCOL_SETTINGS
+from rafka.core.config.log import UNPACK_BYTES, UNPACK_LIMIT
 from rafka.core.config.observability import OBSERVABILITY_ROWS
 from rafka.core.config.quorum import ROWS, address_of
 from rafka.core.config.security.audit import AUDIT_ROWS
@@ -152,6 +153,15 @@ BROKER_SETTINGS: dict[str, Setting] = table(
     ),
     Setting(
         "socket.request.max.bytes", ConfigType.INT, "104857600", "The largest request that is read.", low=1
+    ),
+    Setting(
+        UNPACK_LIMIT,
+        ConfigType.INT,
+        str(UNPACK_BYTES),
+        "The largest record in a compressed batch that the broker reads, and the size to which compression.type may "
+        "grow a batch, whatever a topic's settings allow. Rafka's own.",
+        low=1 << 20,
+        high=256 << 20,
     ),
     Setting(
         "queued.max.request.bytes",

@@ -8,6 +8,10 @@ SEGMENT_BYTES_MIN = 1 << 20
 """The smallest valid segment.bytes. The simulator goes below it to roll often, without limiting batches."""
 DECOMPRESSED_BYTES_MAX = 2_147_483_639
 """The default of max.decompressed.message.bytes, which stands for no limit."""
+UNPACK_LIMIT = "batch.unpack.max.bytes"
+UNPACK_BYTES = 64 << 20
+"""The default of UNPACK_LIMIT."""
+INDEX_BYTES = 10 << 20
 
 
 @value
@@ -21,7 +25,7 @@ class LogConfig:
     """Rafka's `flush=fsync|os`: acknowledged means synced, or means written to the page cache."""
     segment_bytes: int = 1 << 30
     segment_ms: int = 7 * 24 * 3600 * 1000
-    segment_index_bytes: int = 10 << 20
+    segment_index_bytes: int = INDEX_BYTES
     index_interval_bytes: int = 4096
     retention_ms: int = 7 * 24 * 3600 * 1000
     retention_bytes: int = -1
@@ -56,3 +60,5 @@ class LogConfig:
     encryption_key_ids: tuple[str, ...] = ()
     """The first encrypts new batches. Empty: the log is plain."""
     receipts: bool = False
+    unpack_bytes_max: int = UNPACK_BYTES
+    """The broker's UNPACK_LIMIT. No client can change it, so bounds on memory follow it and no topic setting."""

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from functools import lru_cache
 
 from rafka.core.config.broker import BROKER_SETTINGS
-from rafka.core.config.log import LogConfig
+from rafka.core.config.log import INDEX_BYTES, UNPACK_BYTES, UNPACK_LIMIT, LogConfig
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.setting import Setting, entries
 from rafka.core.config.throttled import (
@@ -136,6 +136,8 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
     values = effective(own, layers)
     deletes, compacts = policies(values["cleanup.policy"])
     checks_keys, checks_values = (values[name] == "true" for name in SCHEMA_VALIDATION)
+    # A segment's indexes are loaded whole.
+    index_bytes_max = max(INDEX_BYTES, int(layers.static.get("log.index.size.max.bytes", 0)))
 
     def number(name: str) -> int:
         return int(values[name])
@@ -148,7 +150,7 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
         segment_bytes=number("segment.bytes"),
         segment_ms=number("segment.ms"),
         segment_jitter_ms=number("segment.jitter.ms"),
-        segment_index_bytes=number("segment.index.bytes"),
+        segment_index_bytes=min(number("segment.index.bytes"), index_bytes_max),
         index_interval_bytes=number("index.interval.bytes"),
         retention_ms=number("retention.ms"),
         retention_bytes=max(number("retention.bytes"), -1),
@@ -166,6 +168,7 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
         value_schema_validation=checks_values,
         encryption_key_ids=entries(values[KEY_IDS]),
         receipts=values[RECEIPTS] == "on",
+        unpack_bytes_max=int(layers.static.get(UNPACK_LIMIT, UNPACK_BYTES)),
         compression_type=values["compression.type"],
         compression_gzip_level=number("compression.gzip.level"),
         compression_lz4_level=number("compression.lz4.level"),

@@ -336,7 +336,8 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "segment.index.bytes",
         ConfigType.INT,
         "10485760",
-        "The largest size of an index; a full index rolls the segment.",
+        "The largest size of an index; a full index rolls the segment. Above 10 MiB it counts only up to the "
+        "log.index.size.max.bytes that the broker was started with.",
         low=4,
         synonyms=("log.index.size.max.bytes",),
     ),

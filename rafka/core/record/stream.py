@@ -164,8 +164,9 @@ def compressed(
     limit: int,
     level: int | None = None,
     topic: str = "",
+    why: str = "the batch is too large after compression",
 ) -> CpuSteps[bytes]:
-    """Compress the pieces that `source` returns. Raises TooLarge if the result exceeds `limit` bytes.
+    """Compress the pieces that `source` returns. Raises TooLarge with `why` if the result exceeds `limit` bytes.
 
     A large source is read twice, because a zstd frame states its size first and some clients depend on that.
     """
@@ -185,7 +186,7 @@ def compressed(
     for part in output:
         limit -= len(part)
         if limit < 0:
-            raise TooLarge(0, "the batch exceeds max.message.bytes in the topic's compression.type")
+            raise TooLarge(0, why)
         parts.append(part)
         yield min(size, PIECE_BYTES) * COMPRESSED_BYTE_NS
     return b"".join(parts)

@@ -15,7 +15,7 @@ KIP-467 (errors by record), KIP-937 (timestamp limits), KIP-390 (levels).
 
 from struct import Struct
 
-from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, INT64_MAX, LogConfig
+from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, INT64_MAX, UNPACK_LIMIT, LogConfig
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.record.batch import (
     CODEC_MASK,
@@ -35,7 +35,6 @@ from rafka.core.record.batch import (
 )
 from rafka.core.record.compression import CODEC_NAMES, GZIP, LZ4, NONE, ZSTD, Codecs, TooLarge
 from rafka.core.record.lz4 import first_frame
-from rafka.core.record.reader import UNPACKED_BYTES_MAX
 from rafka.core.record.stream import (
     Bounds,
     CpuSteps,
@@ -49,9 +48,8 @@ from rafka.core.record.varint import read_varint
 from rafka.core.shape import value
 from rafka.core.types import WallMs
 
-RECORD_BYTES_MAX = 64 << 20
-EXPANSION = 32
-"""The bounds on decompression are at least this multiple of max.message.bytes."""
+BATCH_TO_RECORD = 4
+"""A batch is read in pieces, so it may decompress to this multiple of the largest record."""
 RECORD_ERRORS_MAX = 10_000
 """A response names at most this many records of a batch."""
 LZ4_FAST_LEVEL = 9
@@ -140,8 +138,12 @@ def needs_records(header: Header, config: LogConfig, now: WallMs) -> bool:
 
 def bounds_of(config: LogConfig) -> Bounds:
     """Return the bounds on decompressing a batch that is produced to a topic."""
-    least = EXPANSION * config.max_message_bytes
-    return Bounds(max(UNPACKED_BYTES_MAX, least), max(RECORD_BYTES_MAX, least))
+    return Bounds(BATCH_TO_RECORD * config.unpack_bytes_max, config.unpack_bytes_max)
+
+
+def changes_codec(header: Header, config: LogConfig) -> bool:
+    """Return whether the topic's compression.type makes `check_records` build another batch."""
+    return _stored_codec(header, config) != header.codec
 
 
 def check_records(
@@ -161,8 +163,11 @@ def check_records(
         if rules.errors:
             return BatchRejection(rules.error_code, rules.errors[0][1], tuple(rules.errors))
         if target != codec:
-            limit, level = config.max_message_bytes - HEADER_BYTES, _level(target, config)
-            body = yield from compressed(stream.data, target, codecs, limit, level, topic)
+            limit = min(config.max_message_bytes, max(config.unpack_bytes_max, len(view)))
+            setting = "max.message.bytes" if limit == config.max_message_bytes else UNPACK_LIMIT
+            why = f"the batch exceeds {setting} in the topic's compression.type"
+            level = _level(target, config)
+            body = yield from compressed(stream.data, target, codecs, limit - HEADER_BYTES, level, topic, why)
             return _rewritten(batch, target, body, rules.max_timestamp)
     except TooLarge as error:
         return BatchRejection(ErrorCode.MESSAGE_TOO_LARGE, f"{error.reason}: send smaller batches")

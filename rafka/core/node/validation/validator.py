@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from rafka.core.api.produce_request import ProduceRequest
-from rafka.core.config.log import LogConfig
+from rafka.core.config.log import UNPACK_LIMIT, LogConfig
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.node.partitions import Partitions
@@ -19,6 +19,7 @@ from rafka.core.record.stream import CpuSteps
 from rafka.core.record.validate import (
     BatchRejection,
     bounds_of,
+    changes_codec,
     check_header,
     check_records,
     check_records_at_once,
@@ -36,6 +37,8 @@ IDS_FROM = 13
 ZSTD_FROM = 7
 SMALL_BYTES = 16 << 10
 """Up to this size a batch may be validated without steps."""
+_OUTGROWN = f"compression.type has grown the request's earlier batches by {UNPACK_LIMIT}: send this one again"
+"""Goes with an error that every producer retries."""
 
 Validated = tuple[Partition | None, Header | None, Batch | BatchRejection]
 """The partition whose settings were applied, the header as sent (None: unreadable), and the batch to store."""
@@ -57,6 +60,7 @@ class Validator:
         assert isinstance(request, ProduceRequest)
         by_id = event.api_version >= IDS_FROM
         may_sample = now.mono >= self.sampler.paused_until.get(event.conn, 0)
+        grown_bytes = 0  # the results stay in memory until the last one is ready
         for topic in request.topic_data:
             found = self.partitions.by_id(topic.topic_id) if by_id else self.partitions.by_name(topic.name)
             for data in topic.partition_data:
@@ -74,8 +78,12 @@ class Validator:
                     refused = _unsupported(header, request, event.api_version) if header.attributes else None
                     if refused := refused or check_header(header, config):
                         batch = refused
+                    elif grown_bytes >= config.unpack_bytes_max and changes_codec(header, config):
+                        batch = BatchRejection(ErrorCode.REQUEST_TIMED_OUT, _OUTGROWN)
                     elif needs_records(header, config, now.wall):
                         batch = yield from self._read(event.conn, partition, batch, now)
+                        if not isinstance(batch, BatchRejection):
+                            grown_bytes += max(0, len(batch[0]) - len(records))
                     elif may_sample and self._is_sample(event.conn, partition, header.count, now):
                         batch = yield from self._sample(event.conn, partition, batch, now)
                 results.append((partition, header, batch))
