@@ -46,13 +46,8 @@ _STRICT_FROM: Final = {
     API_KEYS["CreatePartitions"]: 3,
 }
 """The first versions that know THROTTLING_QUOTA_EXCEEDED."""
-_QUOTA_KEYS: Final = {
-    PRODUCE: PRODUCER_BYTE_RATE,
-    API_KEYS["Fetch"]: CONSUMER_BYTE_RATE,
-    API_KEYS["ShareFetch"]: CONSUMER_BYTE_RATE,
-    **dict.fromkeys(_STRICT_FROM, MUTATION_RATE),
-}
-"""The quota that applies to an API besides request time."""
+_QUOTA_KEYS: Final = {PRODUCE: PRODUCER_BYTE_RATE, **dict.fromkeys(_STRICT_FROM, MUTATION_RATE)}
+"""The quota that applies to an API besides request time. That of consumers applies wherever records are asked for."""
 
 
 @mutable
@@ -113,7 +108,9 @@ class QuotaStage:
         if client.is_forwarded or client.listener.is_controller:
             return request
         quotas = self._quotas_of(request.conn, client)
-        key = _QUOTA_KEYS.get(request.api_key, REQUEST_PERCENTAGE)
+        key = _QUOTA_KEYS.get(request.api_key) or (
+            CONSUMER_BYTE_RATE if cost.asks_for_records(request) else REQUEST_PERCENTAGE
+        )
         own, time = quotas.limits[key], quotas.limits[REQUEST_PERCENTAGE]
         if not (own or time) or self.peers.is_from_node(request, client):
             return request
@@ -128,17 +125,17 @@ class QuotaStage:
             size_bytes, time_s = cost.produce_cost(body)
             self.mutes.mute(request.conn, charge(own, size_bytes, now.mono), now)
         else:
-            time_s = cost.REQUEST_S + cost.ITEM_S * cost.item_count(body) if time else 0.0
+            time_s = cost.request_time(body) if time else 0.0
         self.mutes.mute(request.conn, charge(time, time_s, now.mono), now)
-        if key == CONSUMER_BYTE_RATE and own:
+        if key == CONSUMER_BYTE_RATE and own and hasattr(body, "max_bytes"):
             body.max_bytes = min(body.max_bytes, *map(_fetch_bytes_max, own))
         header = request.conn, request.api_key, request.api_version
-        self.stages.amend(request, _OpenRequest(self, client, *header).answered)
+        self.stages.amend(request, _OpenRequest(self, client, key, *header).answered)
         return request
 
     def answered(self, request: "_OpenRequest", response: Any, now: Now) -> object:
         """Charge a response, and return it with the throttle time."""
-        conn, key = request.conn, _QUOTA_KEYS.get(request.api_key)
+        conn, key = request.conn, request.key
         limits = self._quotas_of(conn, request.client).limits
         size_bytes = 0
         if key == CONSUMER_BYTE_RATE and (size_bytes := cost.fetched_bytes(response)):
@@ -202,6 +199,7 @@ class QuotaStage:
 class _OpenRequest:
     stage: QuotaStage
     client: ClientIdentity
+    key: str
     conn: ConnId
     api_key: int
     version: int

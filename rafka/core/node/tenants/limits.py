@@ -14,13 +14,12 @@ from rafka.core.node.security.stages import RequestStages
 from rafka.core.node.tenants.meter import TenantAccount, UsageMeter
 from rafka.core.node.tenants.refusals import TenantRefusals
 from rafka.core.plain_produce import PlainProduce
-from rafka.core.quota.cost import produce_cost
+from rafka.core.quota.cost import asks_for_records, produce_cost
 from rafka.core.shape import mutable
 from rafka.core.tenant.image import TENANT
 from rafka.core.tenant.usage import GROUPS, REQUESTS, STORAGE, usage_entries
 from rafka.core.types import ConnId, Now
 
-_FETCHES: Final = (API_KEYS["Fetch"], API_KEYS["ShareFetch"])
 _CREATE_GROUPS: Final = frozenset(
     API_KEYS[name]
     for name in (
@@ -60,7 +59,10 @@ class LimitStage:
                 self.refusals.refuse_at_limit(request, account, STORAGE, now)
                 return None
             account.produced(produce_cost(body)[0])
-        elif request.api_key in _FETCHES:
+            for topic in body.topic_data if account.limit(STORAGE) is not None else ():
+                for data in topic.partition_data:
+                    self.meter.count_segments(account, topic.name, topic.topic_id, data.index)
+        elif asks_for_records(request):
             self.stages.amend(request, account.fetched)
         elif request.api_key in _CREATE_GROUPS and not self._admits_group(account, body.group_id):
             self.refusals.refuse_at_limit(request, account, GROUPS, now)
@@ -77,6 +79,9 @@ class LimitStage:
         if account := self.meter.accounts.get(client.tenant):
             account.counted[REQUESTS] += 1
             account.produced(len(produce.records))
+            if account.limit(STORAGE) is not None:
+                head = produce.head
+                self.meter.count_segments(account, head.topic, head.topic_id, head.index)
 
     def disconnected(self, conn: ConnId) -> None:
         """Do nothing: the stage keeps no state of connections."""

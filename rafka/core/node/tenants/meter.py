@@ -2,11 +2,12 @@
 
 from collections import Counter
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Final
 
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Answered, PeerEvent
+from rafka.core.log.log import Log
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.quota.cost import fetched_bytes
@@ -14,7 +15,10 @@ from rafka.core.shape import field, mutable
 from rafka.core.tenant.image import Tenant
 from rafka.core.tenant.names import prefix_of
 from rafka.core.tenant.usage import FETCHED, GROUPS, PARTITIONS, PRODUCED, STORAGE, describe_request, usage_in
-from rafka.core.types import Now, Token
+from rafka.core.types import Now, Token, TopicIdPartition, Uuid
+
+SEGMENT_BYTES_LEAST: Final = 16 << 10
+"""The least that a closed segment counts as: it has four files, and each takes a block of the disk."""
 
 
 @mutable
@@ -27,6 +31,8 @@ class TenantAccount:
     held: Counter[str] = field(factory=Counter)
     """Its storage and groups at the last measurement, and those admitted since."""
     new_groups: set[str] = field(factory=set)
+    segments: dict[TopicIdPartition, int] = field(factory=dict)
+    """The number of segments that `held` includes, for each partition that was written since."""
     elsewhere: dict[int, Counter[str]] = field(factory=dict)
     """The last report of each other broker."""
     refused: Counter[str] = field(factory=Counter)
@@ -53,7 +59,7 @@ class TenantAccount:
         self.held[STORAGE] += size_bytes
 
     def fetched(self, response: Any, _now: Now) -> object:
-        """Count the batches in the response to a fetch, as its amendment."""
+        """Count the records in a response, as its amendment."""
         self.counted[FETCHED] += fetched_bytes(response)
         return response
 
@@ -81,7 +87,7 @@ class UsageMeter:
         for partition in self.coordinators.partitions:
             if partition.following is None and (usage := found.get(prefix_of(partition.topic))) is not None:
                 usage[PARTITIONS] += 1
-                usage[STORAGE] += partition.log.size_bytes
+                usage[STORAGE] += _stored_bytes(partition.log)
         for group_id in group_ids(self.coordinators):
             if (usage := found.get(prefix_of(group_id))) is not None:
                 usage[GROUPS] += 1
@@ -92,6 +98,16 @@ class UsageMeter:
         for prefix, usage in self.usage().items():
             self.accounts[prefix].held = usage
             self.accounts[prefix].new_groups.clear()
+            self.accounts[prefix].segments.clear()
+
+    def count_segments(self, account: TenantAccount, topic: str, topic_id: Uuid, index: int) -> None:
+        """Add a partition's new segments to the estimate of storage: a topic can start one with every batch."""
+        partitions = self.coordinators.partitions
+        partition = (partitions.by_name(topic) or partitions.by_id(topic_id) or {}).get(index)
+        if partition is not None:
+            place, count = (partition.topic_id, index), len(partition.log.segments)
+            account.held[STORAGE] += SEGMENT_BYTES_LEAST * max(0, count - account.segments.get(place, count))
+            account.segments[place] = count
 
     def ask_brokers(self) -> None:
         """Ask the other brokers for their usage. That of a fenced one has moved to the new leaders."""
@@ -125,6 +141,11 @@ class UsageMeter:
             self.coordinators.out.note(
                 "warning", "tenant limits leave out a broker", node=node, reason=reason
             )
+
+
+def _stored_bytes(log: Log) -> int:
+    closed = log.segments[:-1]
+    return log.size_bytes + sum(max(0, SEGMENT_BYTES_LEAST - one.size_bytes) for one in closed)
 
 
 def group_ids(coordinators: Coordinators) -> Iterator[str]:
