@@ -63,7 +63,7 @@ class ConnectionLogin:
         """Give the connection its identity, and return the session's lifetime in milliseconds; 0: unlimited."""
         self._count("authenticated" if self.subject is None else "reauthenticated")
         if self.subject is None:
-            self.node.authenticated(self.conn, subject)
+            self.node.authenticated(self.conn, subject, self.mechanism, now)
         self.node.set_groups(self.conn, subject.groups)
         self.subject, self._exchange = subject, None
         lifetime_ms = self.listener.mechanisms[self.mechanism].reauth_ms

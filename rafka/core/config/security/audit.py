@@ -16,7 +16,7 @@ AUDIT_ROWS: Final = (
         AUDIT_ENABLE,
         ConfigType.BOOLEAN,
         "false",
-        "Whether access decisions, failed logins and administration are recorded in the topic __rafka_audit.",
+        "Whether access decisions, logins and administration are recorded in the topic __rafka_audit.",
     ),
     Setting(
         AUDIT_RETENTION,

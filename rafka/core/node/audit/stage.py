@@ -1,4 +1,4 @@
-"""Turns access decisions, failed logins and administrative requests into audit entries, and takes those of other nodes.
+"""Turns access decisions, logins and administrative requests into audit entries, and takes those of other nodes.
 
 The node that a client asks records the request and its outcome. The node that authorizes it, which for a forwarded
 request is the controller, records the rule.
@@ -33,6 +33,7 @@ from rafka.core.security.acl.model import AclOperation, ResourceType
 from rafka.core.security.audit.entry import (
     ALLOWED,
     DENIED,
+    LOGIN,
     LOGIN_FAILED,
     REQUEST,
     START,
@@ -82,7 +83,7 @@ class AuditStage:
     peers: PeerRequests
     _limiters: dict[str, AuditLimiter] = field(
         factory=lambda: {
-            ALLOWED: AuditLimiter(10),
+            **{one: AuditLimiter(10) for one in (ALLOWED, LOGIN)},
             **{one: AuditLimiter(1) for one in (DENIED, LOGIN_FAILED, REQUEST)},
         }
     )
@@ -137,6 +138,11 @@ class AuditStage:
     def denied(self, client: ClientIdentity, api: str, reason: str, now: Now) -> None:
         """Record a denial that concerns no resource."""
         self._record(_entry(DENIED, client, api)._replace(rule=shortened(reason)), now)
+
+    def logged_in(self, client: ClientIdentity, mechanism: str, now: Now) -> None:
+        """Record that a connection has proven its principal, by SASL or by a certificate."""
+        entry = _entry(LOGIN, client, mechanism)
+        self._record(entry._replace(result="by a delegation token" if client.by_token else SUCCESS), now)
 
     def login_failed(self, client: ClientIdentity, mechanism: str, reason: str, now: Now) -> None:
         """Record a failed authentication."""

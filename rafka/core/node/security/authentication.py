@@ -33,6 +33,8 @@ if TYPE_CHECKING:
 NONCE_BYTES: Final = 18
 DERIVED_MAX: Final = 10_000
 KEYS_LOGGED_MAX: Final = 20
+LoginObserver = Callable[[ClientIdentity, str, Now], None]
+"""Takes the client and the mechanism of a connection's first login."""
 FailureObserver = Callable[[ClientIdentity, str, str, Now], None]
 """Takes the client, mechanism and reason of a refused login."""
 
@@ -51,6 +53,7 @@ class Authentication:
         self.listeners = sasl_listeners(settings)
         self.logins = peer_credentials(settings)
         self.outcomes: Counter[tuple[str, str, str]] = Counter()
+        self.login_observers: list[LoginObserver] = []
         self.failure_observers: list[FailureObserver] = []
         self.validators: dict[str, JwtValidator] = {}
         self._entropy = entropy
@@ -85,10 +88,12 @@ class Authentication:
         """Add the wall time to a session's monotonic time."""
         return self.router.stages.now.at(mono)
 
-    def authenticated(self, conn: ConnId, subject: Subject) -> None:
+    def authenticated(self, conn: ConnId, subject: Subject, mechanism: str, now: Now) -> None:
         """Give a connection the identity that its first login has proven."""
         client = self.router.clients[conn]
         self.router.connected(conn, client.with_login(subject.principal, by_token=subject.by_token))
+        for observer in self.login_observers:
+            observer(self.router.clients[conn], mechanism, now)
 
     def set_groups(self, conn: ConnId, groups: UserGroups) -> None:
         """Give a connection the groups of its latest login, which ends the rights that it has cached."""

@@ -7,6 +7,7 @@ Quotas and tenants add their stages when the metadata log first names one.
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from rafka.core.client_identity import ANONYMOUS
 from rafka.core.config.security.audit import is_audited
 from rafka.core.config.settings import Settings
 from rafka.core.events import KeysFetched, Requested, TokenFetched
@@ -60,6 +61,7 @@ class SecurityManager:
         stages = self._router.stages
         stage = AuditStage.install(stages, coordinators.brokers, coordinators.partitions, peers, entropy)
         if self.authentication is not None:
+            self.authentication.login_observers.append(stage.logged_in)
             self.authentication.failure_observers.append(stage.login_failed)
         return stage
 
@@ -79,9 +81,12 @@ class SecurityManager:
         return None if self.audit is None else self.audit.has_stopped
 
     def connected(self, conn: ConnId, now: Now) -> None:
-        """Count a new connection against the quotas."""
+        """Count a new connection against the quotas, and record the principal of its certificate."""
+        client = self._router.clients[conn]
+        if self.audit is not None and client.principal != ANONYMOUS:
+            self.audit.logged_in(client, "SSL", now)
         if self.quotas.stage is not None:
-            self.quotas.stage.connected(conn, self._router.clients[conn], now)
+            self.quotas.stage.connected(conn, client, now)
 
     def disconnected(self, conn: ConnId) -> None:
         """Forget the deadline of a connection's login."""

@@ -5,12 +5,13 @@ from typing import Final, NamedTuple
 
 ALLOWED: Final = "allowed"
 DENIED: Final = "denied"
+LOGIN: Final = "login"
 LOGIN_FAILED: Final = "login_failed"
 REQUEST: Final = "request"
 START: Final = "start"
 STOP: Final = "stop"
 LOST: Final = "lost"
-EVENTS: Final = (ALLOWED, DENIED, LOGIN_FAILED, REQUEST, START, STOP, LOST)
+EVENTS: Final = (ALLOWED, DENIED, LOGIN, LOGIN_FAILED, REQUEST, START, STOP, LOST)
 TEXT_MAX: Final = 300
 
 

@@ -9,6 +9,7 @@ import pytest
 from rafka.cli.acl.learning import least_rights
 from rafka.core.api.alter_configs_request import AlterConfigsRequest
 from rafka.core.api.alter_configs_request import AlterConfigsResource as WholeResource
+from rafka.core.api.create_delegation_token_request import CreateDelegationTokenRequest
 from rafka.core.api.create_partitions_request import CreatePartitionsRequest, CreatePartitionsTopic
 from rafka.core.api.delete_records_request import (
     DeleteRecordsPartition,
@@ -40,7 +41,7 @@ from rafka.core.security.audit.verifier import AuditVerifier
 from rafka.core.security.sasl.client import SaslCredentials
 from rafka.sim.protocol.requests import RequestBuilder
 from rafka.sim.random_streams import RandomStream
-from tests.core.node.authentication.world import SaslWorld, upsertion
+from tests.core.node.authentication.world import ALICE, BOB, SaslWorld, token_login, upsertion
 from tests.core.node.fleet import Fleet
 from tests.core.node.quota.test_client_quotas import creating
 from tests.core.node.requests.test_produce import batch, producing
@@ -119,7 +120,10 @@ def test_denials_are_counted_and_writes_are_recorded_once_an_hour():
             for _ in range(4):
                 client.ask(producing("t", batch(b"v")), 9)
         world.wait(HOUR_MS)
-    alice, eve = entries(world, principal="User:alice"), entries(world, principal="User:eve")
+    alice, eve = (
+        [one for one in entries(world, principal=user) if one.event != "login"]
+        for user in ("User:alice", "User:eve")
+    )
     assert [one[:10] for one in alice] == 2 * [
         ("allowed", "User:alice", "10.0.0.1", "", "test", "Produce", "Write", "Topic", "t", str(WRITE))
     ]
@@ -170,6 +174,26 @@ def test_failed_logins_are_recorded_and_secrets_are_not():
     assert len(entries(world, event="request")) == 4
     assert "carol" in str(entries(world))
     assert "planted" not in str(records(world))
+
+
+def test_each_login_is_recorded_with_its_mechanism():
+    world = SaslWorld(**SETTINGS, **ON, delegation_token_secret_key="key", connections_max_reauth_ms="9000")
+    alice = world.dial(ALICE)
+    world.dial(token_login(alice.ask(CreateDelegationTokenRequest())))
+    assert alice.log_in(ALICE).error_code == 0
+    for _ in range(3):
+        world.dial(BOB)
+    world.server.handle(Connected(99, "10.0.0.9:1", "127.0.0.1", 9092, principal="User:CN=carol"), world.now)
+    world.wait(61_000)
+    assert [
+        (one.principal, one.host, one.api, one.result, one.times) for one in entries(world, event="login")
+    ] == [
+        ("User:alice", "127.0.0.1", "PLAIN", "ok", 1),
+        ("User:alice", "127.0.0.1", "SCRAM-SHA-256", "by a delegation token", 1),
+        ("User:bob", "127.0.0.1", "PLAIN", "ok", 1),
+        ("User:CN=carol", "10.0.0.9", "SSL", "ok", 1),
+        ("User:bob", "127.0.0.1", "PLAIN", "ok", 2),
+    ]
 
 
 def test_a_super_user_cannot_write_trim_or_delete_it():
@@ -255,7 +279,7 @@ def test_the_chain_continues_after_a_stop_a_crash_and_a_snapshot():
     world.server = thaw(freeze(world.server, world.chance), world.chance)
     world.node = world.server.node
     world.run()
-    found = [f"{one.event}{one.times}" for one in entries(world) if one.event != "allowed"]
+    found = [f"{one.event}{one.times}" for one in entries(world) if one.event not in ("allowed", "login")]
     assert " ".join(found) == "start1 denied1 request1 denied2 stop1 start1 start1 denied1 request1"
     assert len(verified(world).gaps) == 1
 
