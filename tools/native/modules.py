@@ -8,6 +8,7 @@ MODULES = {
     "core/coordinator/transaction": "markers metadata requests service shard transitions",
     "core/history": "store",
     "core/log": "appender epochs log producers roll segment state traffic transactions writer",
+    "core/log/compaction": "removals",
     "core/log/read": "index_cache offsets search segment_reader tail time_scan",
     "core/message": "wire",
     "core/node": "broker_client log_events node partition_events partitions purgatory router",

@@ -102,6 +102,7 @@ def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now) -> Non
             log.has_copied_encrypted = True
         if log.config.receipts and (offset > end or not header.is_intact):
             log.mark_altered(max(log.altered_offset, offset if header.is_intact else header.last_offset + 1))
+        log.removals.appended(header, end)
         if offset > end:
             log.tail.truncate(0)
             segment.dense = None  # both assume that a batch begins at the offset after the previous one

@@ -14,6 +14,7 @@ from operator import attrgetter
 from rafka.core.config import LogConfig
 from rafka.core.errors import ErrorCode
 from rafka.core.events import DiskEvent
+from rafka.core.log.compaction.removals import Removals
 from rafka.core.log.epochs import Epochs
 from rafka.core.log.formats.chain import NO_PRODUCERS, seed
 from rafka.core.log.formats.producer_snapshot import TransactionSnapshot
@@ -204,6 +205,7 @@ class LogState:
         "deletions": "Files that wait for file.delete.delay.ms.",
         # ---- compaction, and the work that excludes it -----------------------------------------------
         "first_dirty_offset": "The offset at which the last compaction ended; -1: unknown.",
+        "removals": "How far tombstones and markers are gone.",
         "is_swapping": "Whether a compacted segment is replacing its sources on disk.",
         "is_truncating": "Whether a truncation is in progress.",
         "replays": "The number of scripts that are reading the whole log.",
@@ -270,6 +272,7 @@ class LogState:
         self.start_checkpoint = StartCheckpoint()
         self.deletions = FileDeletions()
         self.first_dirty_offset = -1
+        self.removals = Removals()
         self.is_swapping = False
         self.is_truncating = False
         self.replays = 0

@@ -142,6 +142,7 @@ class LogManager:
         if found is None:
             self._later(self.start_cleaning, self.cleaner_backoff_ms, now)
         else:
+            found.log.removals.expire_holds(now.mono)
             script = clean(found, self.map_bytes, self.codecs, now.wall)
             self._cleaning = found.log, run(script, self.out, bind(self._cleaned, found.log))
 

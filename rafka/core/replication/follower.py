@@ -18,6 +18,8 @@ for an operator to inspect.
     a batch that starts before the log's end       if the log is empty, RestartAt the batch's base offset and append
                                                    this response: a leader whose log starts inside that batch would
                                                    not serve a fetch at its base offset
+    OFFSET_OUT_OF_RANGE with a high watermark      the log is outdated, and is deleted and copied anew: compaction has
+                                                   removed tombstones or markers that it lacks (`removals.py`)
     invalid batches                                RejectResponse: no batch is appended
     valid batches, or none                         append; take the leader's high watermark, up to the durable offset
     OFFSET_OUT_OF_RANGE, leader starts later       RestartAt the leader's start; also if it starts exactly at this
@@ -82,6 +84,8 @@ class FollowerState:
     """The leader's log start offset, as last sent."""
     near_ns: MonoNs = LONG_AGO
     """When this replica was last in the ISR or at the leader's high watermark, so that commits may wait for it."""
+    is_outdated: bool = False
+    """Whether this log cannot be continued, because tombstones or markers that it needs may be gone."""
     refused: str | None = None
     """Why fetching has stopped; None: it has not."""
 
@@ -98,6 +102,7 @@ class FollowerState:
             and not log.is_truncating
             and not log.is_offline
             and self.refused is None
+            and not self.is_outdated
             and not (log.lacks_leaves and log.log_end_offset >= self.leaders_watermark)
         )
 
@@ -115,7 +120,14 @@ class FollowerState:
         """Append the whole batches of a response to a fetch at offset `asked`. The caller flushes the log."""
         if asked != self.log.log_end_offset or not self.is_ready:
             return None
+        if asked == self.log.log_start_offset < high_watermark and self._may_miss_marker():
+            return RestartAt(asked)
         return self._append(records, high_watermark, log_start_offset, now)
+
+    def _may_miss_marker(self) -> bool:
+        """Whether this empty log still has an open transaction. The leader takes it for a new log."""
+        known = self.log.transactions
+        return known is not None and bool(known.open) and self.log.config.cleanup_compact
 
     def received_rest(self, records: memoryview, end: int, now: Now) -> FollowerAction:
         """Append more of the same response, without waiting for the disk. end: of the batches before these."""

@@ -18,6 +18,7 @@ from rafka.core.client_identity import FORWARDED_CLIENT, ClientIdentity
 from rafka.core.config.broker import AUTO_UPGRADE
 from rafka.core.coordinator.shard import ShardDecision
 from rafka.core.counters import Histogram
+from rafka.core.log.compaction.removals import Removals
 from rafka.core.log.log import Log
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import FileDeletions, RecoveryPoints, StartCheckpoint
@@ -65,6 +66,7 @@ ADDED: AddedFields = {
         "is_awaited": False,
         "kept_write": None,
         "altered_offset": 0,
+        "removals": Removals(),
         "points": RecoveryPoints(),
         "start_checkpoint": StartCheckpoint(),
         "deletions": FileDeletions(),

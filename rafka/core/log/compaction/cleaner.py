@@ -26,7 +26,7 @@ from collections.abc import Iterable, Sequence
 from rafka.core.effects import Read, Unlink, Write
 from rafka.core.errors import CorruptRecord, RafkaError, StorageError
 from rafka.core.events import Loaded
-from rafka.core.log.compaction.record_filter import OffsetMap, compact, discard
+from rafka.core.log.compaction.record_filter import OffsetMap, compact, discard, is_past_horizon
 from rafka.core.log.compaction.swap import CLEANED, CleaningAborted, has_segments, swap
 from rafka.core.log.compaction.transaction_filter import TransactionFilter
 from rafka.core.log.directory import ensure
@@ -152,6 +152,8 @@ class _Cleaner:
     _generation: int = 0
     _before: int = 0
     _after: int = 0
+    _removal_offset: int = 0
+    """The end of the last batch that has lost a tombstone or marker in this cleaning."""
     _budget: CpuBudget = field(factory=CpuBudget)
     _transactions: TransactionFilter = field(init=False)
 
@@ -232,7 +234,8 @@ class _Cleaner:
         try:
             is_changed = yield from self._copy(group, end, new)
             if is_changed:
-                yield from swap(self.log, group, new, self.check)
+                yield from self._save_removal_offset(group)
+                yield from swap(self.log, group, new, self._permit_swap)
                 self._generation = self.log.generation
                 if self.log.transactions is not None:
                     self.log.producers.is_changed = (
@@ -249,6 +252,18 @@ class _Cleaner:
             ensure((yield Unlink(new.file)))
         self._before += sum(segment.size_bytes for segment in group)
         self._after += new.size_bytes
+
+    def _save_removal_offset(self, group: Sequence[Segment]) -> Script[None]:
+        log = self.log
+        if not log.removals.is_saved(self._removal_offset):
+            yield from log.removals.save(log.directory, self._removal_offset, log.attempt())
+            self.check(group)
+
+    def _permit_swap(self, group: Sequence[Segment]) -> None:
+        """Check the sources and raise the removal offset. The last call is in the turn that replaces them."""
+        self.check(group)
+        if self._removal_offset > group[0].base_offset:
+            self.log.removals.removed(self._removal_offset)
 
     def _copy(self, group: Sequence[Segment], end: int, new: Segment) -> Script[bool]:
         """Write the retained records, and return whether the copy differs from a single unchanged segment."""
@@ -300,13 +315,18 @@ class _Cleaner:
         keep = is_last or self.log.producers.needs(header, self.log.durable_offset)
         retention_ms = self.log.config.delete_retention_ms
         is_cleanable = header.is_transactional and header.last_offset < self.offsets.end_offset
+        codecs, now = self.codecs, self.wall_ms
+        is_due = is_past_horizon(header, now)
+        is_held = is_due and header.last_offset >= self.log.removals.held_offset
         if is_cleanable and self._transactions.is_obsolete(header):
-            return discard(batch, header, self.codecs, self.wall_ms, retention_ms, is_needed=keep)
-        return (
-            yield from compact(
-                batch, header, self.offsets, self.codecs, self.wall_ms, retention_ms, is_needed=keep
+            left = discard(batch, header, codecs, now, retention_ms, is_needed=keep, is_held=is_held)
+        else:
+            left = yield from compact(
+                batch, header, self.offsets, codecs, now, retention_ms, is_needed=keep, is_held=is_held
             )
-        )
+        if is_due and not is_held and (left is None or Header(left).count < header.count):
+            self._removal_offset = header.last_offset + 1
+        return left
 
     def _account(self, new: Segment, batch: Buffer, header: Header) -> None:
         new.add_stored(header, batch, self.log.config.index_interval_bytes)

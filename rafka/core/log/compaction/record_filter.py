@@ -9,6 +9,8 @@ oldest first, goes through `compact`, which drops
 The horizon is `delete.retention.ms` after the first cleaning that found a tombstone in the batch. It is kept in
 the batch itself: attribute bit 6 is set and base_timestamp is the horizon, so timestamp deltas count from there.
 
+`is_held` keeps a batch's tombstones, or its marker, past the horizon (`removals.py`).
+
 A batch that loses no record stays byte for byte, and so do control batches and batches with unreadable records. A
 batch that loses some keeps its base offset, last offset delta, producer, epoch and sequence. A batch that loses all
 is dropped, unless it is among its producer's last five: then its header stays with a count of 0. The last holds the
@@ -93,6 +95,7 @@ def compact(
     delete_retention_ms: int,
     *,
     is_needed: bool,
+    is_held: bool = False,
 ) -> CpuSteps[Buffer | None]:
     """Return the remainder of one checked batch: the batch itself, a smaller one, or None.
 
@@ -102,7 +105,7 @@ def compact(
         return batch
     stream = RecordStream(batch, header, codecs)
     attributes, base = header.attributes, header.base_timestamp
-    is_over = attributes & DELETE_HORIZON != 0 and now >= base
+    is_over = is_past_horizon(header, now) and not is_held
     count, newest, has_tombstone = 0, NO_TIMESTAMP, False
     try:
         for _, records, cost in stream:
@@ -140,12 +143,13 @@ def discard(
     delete_retention_ms: int,
     *,
     is_needed: bool,
+    is_held: bool = False,
 ) -> Buffer | None:
     """Return the remainder of an aborted batch, or of a marker whose transaction has no batch left."""
     if not header.is_control or not header.count:
         return _emptied(header) if is_needed else None
     if header.attributes & DELETE_HORIZON:
-        return batch if is_needed or now < header.base_timestamp else None
+        return batch if is_needed or is_held or not is_past_horizon(header, now) else None
     horizon = min(now + delete_retention_ms, INT64_MAX)
     stream = RecordStream(batch, header, codecs)
     body = b"".join(
@@ -153,6 +157,11 @@ def discard(
     )
     attributes = header.attributes & ~CODEC_MASK | DELETE_HORIZON
     return _sealed(header, attributes, horizon, header.max_timestamp, header.count, body)
+
+
+def is_past_horizon(header: Header, now: WallMs) -> bool:
+    """Return whether a batch's tombstones, or its marker, have been kept for delete.retention.ms."""
+    return header.attributes & DELETE_HORIZON != 0 and now >= header.base_timestamp
 
 
 def _kept(

@@ -5,6 +5,7 @@ a line, its fields separated by a space:
 
     log-start-offset-checkpoint    topic, partition, offset
     cleaner-offset-checkpoint      topic, partition, offset
+    removal-offset-checkpoint      topic, partition, offset
     leader-epoch-checkpoint        leader epoch, the first offset of that epoch
 
 The log start offset is Kafka's file for a whole data directory with the one entry of this log, kept in the
@@ -23,6 +24,7 @@ from rafka.core.types import NO_ANSWER, File
 
 LOG_START = "log-start-offset-checkpoint"
 CLEANED_UP_TO = "cleaner-offset-checkpoint"
+REMOVED_UP_TO = "removal-offset-checkpoint"
 EPOCHS = "leader-epoch-checkpoint"
 TEMPORARY = ".tmp"
 """The suffix of files that are being written. Recovery deletes them."""
@@ -85,7 +87,8 @@ def forget(directory: File) -> Script[None]:
     Recovery then reads all its batches.
     """
     entries = (yield from entries_of(directory)) or []
-    stale = [one.name for one in entries if one.name.endswith((CHAIN, LOG_START, CLEANED_UP_TO))]
+    suffixes = (CHAIN, LOG_START, CLEANED_UP_TO, REMOVED_UP_TO)
+    stale = [one.name for one in entries if one.name.endswith(suffixes)]
     for name in stale:
         ensure((yield Unlink(File(f"{directory}/{name}"))))
     if stale:

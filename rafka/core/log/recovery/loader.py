@@ -50,6 +50,7 @@ from rafka.core.log.formats.checkpoint import (
     CLEANED_UP_TO,
     EPOCHS,
     LOG_START,
+    REMOVED_UP_TO,
     TEMPORARY,
     epochs_in,
     log_start_in,
@@ -151,6 +152,7 @@ class _LogLoader:
         start = yield from self._offset_in(LOG_START, sizes)
         cleaned_up_to = yield from self._offset_in(CLEANED_UP_TO, sizes)
         log.first_dirty_offset = -1 if cleaned_up_to is None else cleaned_up_to
+        log.removals.load((yield from self._offset_in(REMOVED_UP_TO, sizes)), log.first_dirty_offset)
         bases = yield from self._bases(sizes, start)
         if not bases and start is None:
             return  # an empty directory is made and synced again: it may not be durable
@@ -168,6 +170,7 @@ class _LogLoader:
         log.mark_durable()
         log.start_checkpoint.offset = log.log_start_offset
         log.epochs.advance(log.log_start_offset)
+        yield from log.removals.truncate(log.directory, log.log_end_offset, log.attempt())
         log.mark_altered(NEVER if log.config.receipts else 0)
 
     def _free_name(self, entries: Sequence[Entry], known: Container[Uuid | None] | None) -> Script[None]:
@@ -345,6 +348,7 @@ class _LogLoader:
         if header.base_offset > log.log_end_offset:
             log.tail.truncate(0)  # compaction has left a gap: an offset in it is in the batch after
         log.tail.add(header.base_offset, position)
+        log.removals.appended(header, log.log_end_offset)
         log.epochs.begin(header.leader_epoch, header.base_offset)
         if header.base_offset >= self._known_offset:
             # Producer expiration counts from the append, and record timestamps may be far older than that.

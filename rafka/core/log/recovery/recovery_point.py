@@ -2,7 +2,7 @@
 
 Each of these files is a function of the batches, so none is required, and each is checked before use. Their order
 matters. A link (`formats/chain.py`) states that the batches before it are durable, so it is written after their Sync
-and after the files that it names: the producer snapshot, the leader epochs and the entries of both indexes.
+and after the files that recovery then trusts: the producer snapshot, the checkpoints and the entries of both indexes.
 
 A point is taken when a Sync is issued, because memory then matches the data that the Sync covers. It is saved when
 the Sync completes. A point is due at every roll, and after SAVE_BYTES, SAVE_NS or a new leader epoch. The files of a
@@ -191,6 +191,8 @@ def _save(log: LogState, point: RecoveryPoint, snapshot: bytes | None, *, durabl
         yield from _save_producers(log, point.end_offset, snapshot, durably=point.is_end or begins)
     if log.points.saved_epochs != log.epochs.entries and (durably or needs_epoch_file(log)):
         yield from _save_epochs(log, durably=durably)
+    if not log.removals.is_saved(removal_offset := min(log.removals.offset, point.end_offset)):
+        yield from log.removals.save(log.directory, removal_offset, log.attempt())
     yield from transaction_files.save_index(log, point)
     link = yield from _save_indexes(log, point)
     at = segment.links_saved

@@ -393,6 +393,11 @@ class ReplicaFetcher:
 
     def _take(self, wanted: _FetchEntry, data: PartitionData, now: Now) -> None:
         partition, following = wanted.partition, wanted.following
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and data.high_watermark >= 0:
+            following.is_outdated = True
+            self.followed[partition] = None
+            self.out.moved.append(partition.log)
+            return
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             self._list_offsets(_OffsetLookup(self, wanted), now)
             return

@@ -1,0 +1,120 @@
+"""How far compaction has removed tombstones and markers, and which followers can do without them.
+
+A follower that has a record, but not the tombstone or marker that ends it, would keep a deleted key or show an aborted
+transaction. So a follower whose log ends below its leader's *removal offset* must copy the log anew. It may continue
+only if the leader has seen it start from an empty log, or from the removal offset, and has removed no tombstone or
+marker ahead of it since. The cleaner keeps those for a follower that is making progress, so that its copy ends.
+Nothing is kept for a replica that is away.
+
+The offset is raised by the log's own cleaner, and by gaps in the batches of a leader, which may have had anything.
+Only committed records are compacted, so an in-sync replica is never below it. `removal-offset-checkpoint` is written
+before a swap or a recovery point, and recovery finds the gaps in the batches that it reads.
+"""
+
+from typing import Final
+
+from rafka.core.effects import SyncDir
+from rafka.core.log.formats.checkpoint import REMOVED_UP_TO, log_start_text, replace
+from rafka.core.record.batch import Header
+from rafka.core.script import Script
+from rafka.core.shape import field, mutable, value
+from rafka.core.types import File
+
+NOTHING_HELD: Final = 1 << 63
+
+
+@value
+class FollowerFetch:
+    """A fetch of a follower that is behind. is_empty: its log has no record."""
+
+    node_id: int
+    broker_epoch: int
+    leader_epoch: int
+    offset: int
+    is_empty: bool
+
+    def continues(self, earlier: "FollowerFetch") -> bool:
+        """Whether the same process has fetched both, with no other leader in between."""
+        is_same = self.broker_epoch == earlier.broker_epoch and self.leader_epoch - earlier.leader_epoch <= 1
+        return is_same and self.offset >= earlier.offset
+
+
+@mutable
+class Removals:
+    """The removal offset of one log: every tombstone and marker from `offset` on is there, or was superseded."""
+
+    offset: int = 0
+    _saved_offset: int = 0
+    _is_saving: bool = False
+    _followers: dict[int, FollowerFetch] = field(factory=dict)
+    """The last fetch of each follower that has missed nothing."""
+    _held_until: dict[int, int] = field(factory=dict)
+    """By node id: until when the cleaner keeps what the follower has yet to fetch."""
+
+    @property
+    def held_offset(self) -> int:
+        """The offset from which the cleaner keeps tombstones and markers."""
+        return min([self._followers[node_id].offset for node_id in self._held_until], default=NOTHING_HELD)
+
+    def admits(self, fetch: FollowerFetch, held_until_ns: int) -> bool:
+        """Record a fetch, and return whether the follower may continue its log."""
+        earlier = self._followers.get(fetch.node_id)
+        is_known = earlier is not None and fetch.continues(earlier)
+        if not (is_known or fetch.is_empty or fetch.offset >= self.offset):
+            return False
+        if fetch != earlier:
+            self._followers[fetch.node_id] = fetch
+            self._held_until[fetch.node_id] = held_until_ns
+        return True
+
+    def expire_holds(self, now_ns: int) -> None:
+        """Keep nothing more for the followers that have stopped."""
+        self._held_until = {node_id: until for node_id, until in self._held_until.items() if now_ns < until}
+
+    def removed(self, end_offset: int) -> None:
+        """Record that tombstones or markers before an offset are gone."""
+        self.offset = max(self.offset, end_offset)
+        for node_id in [one.node_id for one in self._followers.values() if one.offset < end_offset]:
+            del self._followers[node_id]
+            self._held_until.pop(node_id, None)
+
+    def appended(self, header: Header, log_end_offset: int) -> None:
+        """Take the next batch of a leader or of a file, which compaction may have thinned or moved up to."""
+        if header.count <= header.last_offset_delta:
+            self.removed(header.last_offset + 1)
+        elif header.base_offset > log_end_offset:
+            self.removed(header.base_offset)
+
+    def load(self, saved_offset: int | None, first_dirty_offset: int) -> None:
+        """Take the checkpoint. Without one, a cleaner may have removed anything that it has visited."""
+        self._saved_offset = saved_offset or 0
+        self.removed(first_dirty_offset if saved_offset is None else saved_offset)
+
+    def is_saved(self, offset: int) -> bool:
+        """Return whether a restart would find at least this offset."""
+        return offset <= self._saved_offset
+
+    def save(self, directory: File, offset: int, attempt: int) -> Script[None]:
+        """Raise the checkpoint to an offset, durably. Raises StorageError."""
+        while self._is_saving:  # two renames have no order
+            yield SyncDir(directory)
+        if not self.is_saved(offset):
+            yield from self._write(directory, offset, attempt)
+
+    def truncate(self, directory: File, end_offset: int, attempt: int) -> Script[None]:
+        """Lower the offset to the end of a log that loses committed records. Raises StorageError."""
+        self.offset = min(self.offset, end_offset)
+        while self._is_saving:
+            yield SyncDir(directory)
+        if self._saved_offset > end_offset:
+            yield from self._write(directory, end_offset, attempt)
+
+    def _write(self, directory: File, offset: int, attempt: int) -> Script[None]:
+        self._is_saving = True
+        try:
+            yield from replace(
+                File(f"{directory}/{REMOVED_UP_TO}"), log_start_text(directory, offset), attempt
+            )
+        finally:
+            self._is_saving = False
+        self._saved_offset = offset
