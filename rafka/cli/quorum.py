@@ -16,6 +16,7 @@ from rafka.cli.network.retry import START_S, RetryTimer, answer_ms, at_most, unt
 from rafka.cli.network.scripts import run
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import show_json, show_rows, uuid_text
+from rafka.client.errors import meaning
 from rafka.client.reports.quorum import (
     ELECTION_ERRORS,
     QuorumReplica,
@@ -82,7 +83,10 @@ def describe(*, bootstrap: str, as_json: bool) -> None:
 )
 @with_broker
 def add(*, nodes: tuple[int, ...], address: str | None, bootstrap: str, as_json: bool) -> None:
-    """Add running controllers to the quorum as voters."""
+    """Add running controllers to the quorum as voters.
+
+    The leader first asks each at its address. The command waits up to 30 seconds for one that is still starting.
+    """
     if address is not None and len(nodes) > 1:
         raise click.UsageError("--address needs exactly one node")
     with BrokerConnection(bootstrap) as wire:
@@ -124,19 +128,40 @@ def _rows(found: QuorumStatus) -> Iterator[dict[str, object]]:
 
 def add_voter(wire: BrokerConnection, node: int, address: str | None = None) -> None:
     """Add a controller as a voter. address: overrides its registered address. Raises RafkaError."""
-    found, observer = _await_observer(wire, node)
+    timer, asked = RetryTimer(at_most(TIMEOUT_S)), None
+    while True:  # the node may start meanwhile, with another directory and address than its predecessor
+        found = _status(wire)
+        voter = found.voter(node)
+        if voter is not None and voter.directory_id == asked:
+            return  # only the response was lost
+        observer = _candidate(found, node)
+        if observer is None:
+            why = (
+                f"node {node} does not follow the metadata: start it with process.roles=controller, in a directory "
+                "that `rafka format --no-initial-controllers` has prepared"
+            )
+        else:
+            asked = observer.directory_id
+            answer = wire.call(_addition(found, observer, address), AddRaftVoterResponse)
+            if answer.error_code not in ELECTION_ERRORS:
+                if answer.error_code != ErrorCode.DUPLICATE_VOTER:  # a retry by the broker
+                    check(answer.error_code, f"node {node}", answer.error_message)
+                return
+            why = f"node {node}: {answer.error_message or meaning(answer.error_code)}"
+        if not timer.wait(why):
+            raise RafkaError(why)
+
+
+def _addition(found: QuorumStatus, observer: QuorumReplica, address: str | None) -> AddRaftVoterRequest:
     listener, _, _ = found.listeners[found.leader_id]
-    host, port = _registered(found, node) if address is None else split_address(address)
-    request = AddRaftVoterRequest(
+    host, port = _registered(found, observer.node_id) if address is None else split_address(address)
+    return AddRaftVoterRequest(
         cluster_id=None,
         timeout_ms=answer_ms(),
-        voter_id=node,
+        voter_id=observer.node_id,
         voter_directory_id=observer.directory_id,
         listeners=[Listener(name=listener, host=host, port=port)],
     )
-    answer = until_ready(lambda: wire.call(request, AddRaftVoterResponse), _code, ELECTION_ERRORS, TIMEOUT_S)
-    if answer.error_code != ErrorCode.DUPLICATE_VOTER:  # a retry, by this command or the broker
-        check(answer.error_code, f"node {node}", answer.error_message)
 
 
 def remove_voter(wire: BrokerConnection, node: int) -> bool:
@@ -161,26 +186,19 @@ def remove_voter(wire: BrokerConnection, node: int) -> bool:
     return True
 
 
-def _await_observer(wire: BrokerConnection, node: int) -> tuple[QuorumStatus, QuorumReplica]:
-    """Return the quorum and one of its observers, waiting for a node that has just started."""
-    timer = RetryTimer(at_most(TIMEOUT_S))
-    while True:
-        found = _status(wire)
-        voter, observer = found.voter(node), found.observer(node)
-        if voter is not None and observer is not None:
-            raise RafkaError(
-                f"node {node} votes with the directory {uuid_text(voter.directory_id)}, and has another now: "
-                f"`rafka quorum remove {node}` first"
-            )
-        if voter is not None:
-            raise RafkaError(f"node {node} is already a voter")
-        if observer is not None:
-            return found, observer
-        if not timer.wait(f"node {node} does not follow the metadata yet"):
-            raise RafkaError(
-                f"node {node} does not follow the metadata: start it with process.roles=controller, in a directory "
-                "that `rafka format --no-initial-controllers` has prepared"
-            )
+def _candidate(found: QuorumStatus, node: int) -> QuorumReplica | None:
+    """Return the running observer with this id. Raises RafkaError if the id votes."""
+    voter, observer = found.voter(node), found.observer(node)
+    if observer is not None and observer.is_silent:
+        observer = None
+    if voter is not None and observer is not None:
+        raise RafkaError(
+            f"node {node} votes with the directory {uuid_text(voter.directory_id)}, and has another now: "
+            f"`rafka quorum remove {node}` first"
+        )
+    if voter is not None:
+        raise RafkaError(f"node {node} is already a voter")
+    return observer
 
 
 def _registered(found: QuorumStatus, node: int) -> tuple[str, int]:
@@ -209,5 +227,5 @@ def _show_voters(wire: BrokerConnection, *, as_json: bool) -> None:
         click.echo(f"voters: {', '.join(map(str, voters))}")
 
 
-def _code(answer: AddRaftVoterResponse | RemoveRaftVoterResponse) -> int:
+def _code(answer: RemoveRaftVoterResponse) -> int:
     return answer.error_code

@@ -193,12 +193,20 @@ KINDS: Mapping[str, Kind] = {
             ("topic", 0.1, 0.5, "a host is down while a topic is deleted and recreated"),
         ],
     ),
+    # Only for real brokers; see clients/voter_replacement.py and chaos/renumbering.py.
+    **_kinds(
+        "operator",
+        [
+            ("mistake", 0.2, 0.5, "the operator adds a voter with a wrong address, or repeats a step"),
+            ("renumber", 0.005, 0.02, "all hosts lose power, and return with other addresses"),
+        ],
+    ),
 }
-CLUSTER = ("part", "node")
+CLUSTER = ("part", "node", "operator")
 """The groups of kinds that need several hosts."""
 NAMED = ("node.unanswered", "node.deaf")
 """The kinds that no built-in profile enables, although it enables their group."""
-OF_BROKERS = ("late",)
+OF_BROKERS = ("late", "operator")
 """The groups of kinds that need real brokers: other machines have no replicas or topics."""
 EVERYWHERE = "crash.image"
 """The kind that selects crash enumeration."""

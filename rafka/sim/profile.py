@@ -211,6 +211,11 @@ PROFILES: Mapping[str, Profile] = {
             "compacts": False,
         },
     ),
+    "operator": Profile(
+        "operator",
+        _swarm(*ALL, "operator", without=FAILING + DAMAGING + LYING) | {"node.blank": HEAVY},
+        flush_os=0.0,
+    ),
     "exhaustive": Profile("exhaustive", {EVERYWHERE: HEAVY}, time_ms=300, flush_os=0.0),
 }
 

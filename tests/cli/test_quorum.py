@@ -146,3 +146,19 @@ def test_of_two_disks_with_one_number_the_living_one_is_meant(scripted, ask):
     )
     with quorum.BrokerConnection(scripted.bootstrap) as wire:
         assert quorum._status(wire).observer(2).directory_id == NEW
+
+
+def test_a_disk_that_has_stopped_fetching_is_not_proposed(scripted, ask):
+    scripted.answers["DescribeQuorumRequest"] = described([state(1, fetched=60_000)], [state(2)])
+    assert "node 2 does not follow the metadata" in ask("add", "2", "--address", "c2:9093").output
+    assert {type(one).__name__ for one in scripted.asked} == {"DescribeQuorumRequest"}
+
+
+def test_a_node_that_the_leader_cannot_reach_is_reported_in_its_words(scripted, ask):
+    scripted.answers["DescribeQuorumRequest"] = described([state(1)], [state(2)])
+    scripted.answers["AddRaftVoterRequest"] = AddRaftVoterResponse(
+        error_code=ErrorCode.REQUEST_TIMED_OUT, error_message="No controller answers at c2:9093"
+    )
+    refused = ask("add", "2", "--address", "c2:9093")
+    assert refused.exit_code == 1
+    assert "node 2: No controller answers at c2:9093" in refused.output

@@ -58,6 +58,7 @@ Profiles:
   pipeline         an exactly-once application
   receipts         hash trees under compaction, retention and moves
   native           clients of the native protocol beside Kafka's
+  operator         replaced disks, mistyped commands and new addresses
   FILE.toml        your own profile
 """
 OF_ONE = ("only", "history_file", "timeline", "out", "shrink", "curve")

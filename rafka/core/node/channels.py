@@ -48,6 +48,7 @@ class Channel:
 # Within the metadata quorum. Fetches wait at the leader, and must not delay an election.
 RAFT: Final = Channel("raft", CONTROLLER, ("Vote", "BeginQuorumEpoch", "EndQuorumEpoch", "UpdateRaftVoter"))
 RAFT_FETCH: Final = Channel("raft-fetch", CONTROLLER, ("Fetch", "FetchSnapshot"))
+VOTER_PROBE: Final = Channel("voter-probe", CONTROLLER, ("BeginQuorumEpoch",))
 
 # To the active controller. Heartbeats share their lane only with registrations.
 HEARTBEAT: Final = Channel("lifecycle", CONTROLLER, ("BrokerRegistration", "BrokerHeartbeat"), backoff_ms=100)

@@ -18,32 +18,31 @@ NONE = ErrorCode.NONE
 
 
 def add(raft: Replica, voter: Voter, ticket: int, now: int) -> None:
-    """Add a voter. The replica must have caught up, so that it does not stall commits.
-
-    Refused: NOT_LEADER_OR_FOLLOWER; REQUEST_TIMED_OUT (try again: a change is under way, the leader is new,
-    or the replica lags); DUPLICATE_VOTER (the id votes already, from this or another directory).
-    """
-    error = change_refusal(raft)
-    if error is NONE and voter.key.id in raft.voters.voters:
-        error = ErrorCode.DUPLICATE_VOTER
-    if error is NONE and not is_caught_up(raft, voter.key, now):
-        error = ErrorCode.REQUEST_TIMED_OUT
+    """Add a voter, or answer with the error of `add_refusal`."""
+    error = add_refusal(raft, voter.key, now)
     if error is not NONE:
         raft.answer(ticket, error)
         return
     change(raft, raft.voters.adding(voter), now, ticket)
 
 
-def remove(raft: Replica, key: ReplicaKey, ticket: int, now: int) -> None:
-    """Remove a voter. A leader that removes itself leads until that is committed.
+def add_refusal(raft: Replica, key: ReplicaKey, now: int) -> ErrorCode:
+    """Return NONE if a replica can be added. It must have caught up, so that it does not stall commits.
 
-    Refused: as `add`; VOTER_NOT_FOUND; INVALID_REQUEST for the last voter.
+    Errors: NOT_LEADER_OR_FOLLOWER; REQUEST_TIMED_OUT (try again: a change is under way, the leader is new,
+    or the replica lags); DUPLICATE_VOTER (the id votes already, from this or another directory).
     """
     error = change_refusal(raft)
-    if error is NONE and not raft.voters.has(key):
-        error = ErrorCode.VOTER_NOT_FOUND
-    if error is NONE and len(raft.voters) == 1:
-        error = ErrorCode.INVALID_REQUEST
+    if error is NONE and key.id in raft.voters.voters:
+        error = ErrorCode.DUPLICATE_VOTER
+    if error is NONE and not is_caught_up(raft, key, now):
+        error = ErrorCode.REQUEST_TIMED_OUT
+    return error
+
+
+def remove(raft: Replica, key: ReplicaKey, ticket: int, now: int) -> None:
+    """Remove a voter. A leader that removes itself leads until that is committed."""
+    error = remove_refusal(raft, key)
     if error is not NONE:
         raft.answer(ticket, error)
         return
@@ -51,6 +50,16 @@ def remove(raft: Replica, key: ReplicaKey, ticket: int, now: int) -> None:
     role = raft.role
     assert isinstance(role, Leader)
     leader.advance(raft, role, now)  # a smaller majority may already commit more
+
+
+def remove_refusal(raft: Replica, key: ReplicaKey) -> ErrorCode:
+    """Return NONE if a voter can be removed. Errors: of any change; VOTER_NOT_FOUND; INVALID_REQUEST for the last."""
+    error = change_refusal(raft)
+    if error is NONE and not raft.voters.has(key):
+        error = ErrorCode.VOTER_NOT_FOUND
+    if error is NONE and len(raft.voters) == 1:
+        error = ErrorCode.INVALID_REQUEST
+    return error
 
 
 def on_update_request(raft: Replica, message: UpdateVoterRequest, now: int) -> None:
@@ -92,13 +101,13 @@ def change_refusal(raft: Replica) -> ErrorCode:
 
 
 def is_caught_up(raft: Replica, key: ReplicaKey, now: int) -> bool:
-    """Whether an observer has reached the log end and has fetched recently."""
+    """Whether an observer has recently been at the log end."""
     role = raft.role
     assert isinstance(role, Leader)
     progress = role.observers.get(key)
     if progress is None or progress.caught_up_at == 0:
         return False
-    return now - progress.fetched_at < raft.settings.caught_up_ns
+    return now - progress.caught_up_at < raft.settings.caught_up_ns
 
 
 def change(

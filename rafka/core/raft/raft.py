@@ -94,7 +94,7 @@ class Raft(Replica):
             role = Voted(timeout)
         else:
             role = Unattached(timeout)
-        if isinstance(role, Unattached | Voted) and not self.is_voter:
+        if isinstance(role, Unattached | Voted) and not self.may_stand:
             role.deadline = now  # an observer must find the leader itself
         if isinstance(role, Unattached | Voted | Resigned) and self.is_alone:
             role.deadline = now
@@ -165,7 +165,7 @@ class Raft(Replica):
         elif isinstance(role, Resigned):
             leader.tick_resigned(self, role, now)
         elif now >= role.deadline and not self.is_installing:
-            if self.is_voter:
+            if self.may_stand:
                 election.become_prospective(self, now)
             else:
                 role.deadline = now + self.settings.request_timeout_ns
@@ -176,7 +176,7 @@ class Raft(Replica):
 
     def _leader_lost(self, role: Follower, now: int) -> None:
         """Handle a fetch timeout: a voter starts a pre-vote; an observer retries and also asks another node."""
-        if self.is_voter:
+        if self.may_stand:
             election.become_prospective(self, now)
             return
         role.deadline = now + self.settings.fetch_timeout_ns

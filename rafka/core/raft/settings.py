@@ -29,8 +29,8 @@ class RaftSettings:
     """The most batches in a fetch response."""
     snapshot_bytes_max: int = 1 << 20
     """The largest snapshot chunk."""
-    caught_up_ns: int = 3600 * 1000 * MS
-    """The longest time since the last fetch of a caught-up replica that is added as a voter."""
+    caught_up_ns: int = 3000 * MS
+    """The longest time since a replica that is added as a voter had the whole log."""
     observer_session_ns: int = 300 * 1000 * MS
     """The time without a fetch after which a leader drops an observer."""
     waiting_max: int = 10_000

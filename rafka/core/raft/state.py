@@ -74,6 +74,8 @@ class Replica:
     saving_token: int = 0
     is_installing: bool = False
     """Whether `saving` was fetched and will replace the log. Fetches and elections pause meanwhile."""
+    has_listener: bool = True
+    """Whether the others can fetch from this replica."""
     _held: deque[tuple[int, RaftMessage]] = field(factory=deque)
 
     def __attrs_post_init__(self) -> None:
@@ -100,6 +102,11 @@ class Replica:
     def is_voter(self) -> bool:
         """Whether this replica is in the latest voter set."""
         return self.log.voters.latest.has(self.key)
+
+    @property
+    def may_stand(self) -> bool:
+        """Whether this replica may start an election. Any other looks for the leader, as an observer does."""
+        return self.is_voter and self.has_listener
 
     @property
     def is_alone(self) -> bool:

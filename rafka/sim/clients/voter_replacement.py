@@ -1,54 +1,100 @@
 """An operator that restores the vote of nodes whose disks were replaced.
 
-A node with a new directory is a new replica and not a voter (KIP-853). The operator removes the old voter and adds
-the new one once it has caught up, as `rafka quorum remove` and `rafka quorum add` do. After an error or a timeout
-it describes the quorum and tries again.
+A node with a new directory is a new replica and not a voter (KIP-853). The operator removes the old voter, and adds
+the observer of that id which DescribeQuorum shows to have fetched last. It does not wait for the new process, so it
+often names the lost disk. After an error or a timeout it describes the quorum and tries again. With
+`operator.mistake` it also gives the address of another node or listener, and repeats a step.
+
+QV1: no AddRaftVoter succeeds for a directory that was lost, or an address that was wrong, when it was sent.
 """
 
 from collections.abc import Callable, Generator, Sequence
 
+from rafka.client.reports.quorum import quorum_request
 from rafka.core.api.add_raft_voter_request import AddRaftVoterRequest, Listener
-from rafka.core.api.describe_quorum_request import DescribeQuorumRequest, PartitionData, TopicData
-from rafka.core.api.describe_quorum_response import DescribeQuorumResponse
+from rafka.core.api.describe_quorum_response import DescribeQuorumResponse, PartitionData
 from rafka.core.api.remove_raft_voter_request import RemoveRaftVoterRequest
 from rafka.core.message import Message
-from rafka.core.node.quorum.config import METADATA_TOPIC
-from rafka.core.raft.voters import ReplicaKey, Voter
+from rafka.core.raft.voters import ReplicaKey, Voter, VoterEndpoint
+from rafka.core.shape import evolve
 from rafka.core.types import Uuid
 from rafka.sim.clients.scripted_client import Wait, WorkloadScript, WorkloadStep
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.faults import Source
+from rafka.sim.oracles.ledger import Violation
 
 PAUSE_MS = 100
 TIMEOUT_MS = 1000
 
 
 class VoterReplacer:
-    """One operator. joining: returns the replicas that have yet to become voters."""
+    """One operator. joining: returns the ids of the replaced nodes that have yet to become voters.
 
-    def __init__(self, shared: SharedState, joining: Callable[[], Sequence[Voter]]) -> None:
+    replicas: the directory and address that each node has now.
+    """
+
+    def __init__(
+        self,
+        shared: SharedState,
+        joining: Callable[[], Sequence[int]],
+        replicas: dict[int, Voter],
+        mistakes: Source | None,
+    ) -> None:
         self._shared = shared
         self._joining = joining
+        self._replicas = replicas
+        self._mistakes = mistakes
 
     def script(self) -> WorkloadScript:
         """Make each joining replica a voter, until the run is over."""
         while self._joining() or not self._shared.is_over:
             yield Wait(PAUSE_MS)
-            for voter in self._joining():
-                directories = yield from self._directories()
-                known = directories.get(voter.key.id)
-                if known is not None and known != voter.key.directory_id:
-                    yield from self._shared.ask(_removal(ReplicaKey(voter.key.id, known)))
-                elif directories and known is None:
-                    yield from self._shared.ask(_addition(voter))
+            for node_id in self._joining():
+                state = yield from self._describe()
+                if state is not None:
+                    yield from self._replace(node_id, state)
 
-    def _directories(self) -> Generator[WorkloadStep, list[Message], dict[int, Uuid]]:
-        """Return the voters' directory ids by node; empty if the request fails."""
-        asked = TopicData(topic_name=METADATA_TOPIC, partitions=[PartitionData(partition_index=0)])
-        answer = yield from self._shared.ask(DescribeQuorumRequest(topics=[asked]))
+    def _describe(self) -> Generator[WorkloadStep, list[Message], PartitionData | None]:
+        answer = yield from self._shared.ask(quorum_request())
         if not isinstance(answer, DescribeQuorumResponse) or answer.error_code:
-            return {}
+            return None
         (state,) = answer.topics[0].partitions
-        return {one.replica_id: one.replica_directory_id for one in state.current_voters}
+        return None if state.error_code else state
+
+    def _replace(self, node_id: int, state: PartitionData) -> WorkloadScript:
+        """Take the next step for one node."""
+        voter = next((one for one in state.current_voters if one.replica_id == node_id), None)
+        observers = [one for one in state.observers if one.replica_id == node_id]
+        newest = max(observers, key=lambda one: one.last_fetch_timestamp, default=None)
+        if voter is None and newest is not None:
+            yield from self._add(ReplicaKey(node_id, newest.replica_directory_id))
+        elif voter is not None and voter.replica_directory_id != self._replicas[node_id].key.directory_id:
+            removal = _removal(ReplicaKey(node_id, voter.replica_directory_id))
+            for _ in range(2 if self._mistake() else 1):
+                yield from self._shared.ask(removal)
+
+    def _add(self, key: ReplicaKey) -> WorkloadScript:
+        right = self._replicas[key.id]
+        named = Voter(key, (self._mistyped(right.endpoints[0], self._mistake()),))
+        for _ in range(2 if self._mistake() else 1):
+            answer = yield from self._shared.ask(_addition(named))
+            if answer is None:
+                return
+            if named != right and not answer.error_code:
+                what = "an address where it does not listen" if key == right.key else "a lost disk"
+                raise Violation("QV1", f"node {key.id} becomes a voter with {what}")
+            self._shared.ledger.count("wrong voters refused", named != right)
+
+    def _mistake(self) -> float:
+        return 0.0 if self._mistakes is None else self._mistakes.strikes()
+
+    def _mistyped(self, right: VoterEndpoint, strength: float) -> VoterEndpoint:
+        """Return the address as typed: correct, with the port of the clients, or that of another node."""
+        if not strength:
+            return right
+        if strength < 0.5:
+            return evolve(right, port=right.port - 1)
+        return next(one.endpoints[0] for one in self._replicas.values() if right not in one.endpoints)
 
 
 def _removal(voter: ReplicaKey) -> Message:

@@ -27,6 +27,7 @@ from rafka.net.compression import Compression
 from rafka.net.server import Limits
 from rafka.sim.authentication.settings import sasl_settings
 from rafka.sim.chaos.budget import minority
+from rafka.sim.chaos.renumbering import Renumbering
 from rafka.sim.chaos.stale_metadata import StaleMetadataFaults
 from rafka.sim.clients.library import FETCH_WAIT_MS, LibraryReader
 from rafka.sim.clients.voter_replacement import VoterReplacer
@@ -153,15 +154,14 @@ class ReplicatedRun(MultiHostRun):
         self._ends: dict[tuple[str, int], int] = {}
         """The offset up to which the log must become committed, by partition and leader epoch."""
         count = self.knobs.nodes
-        settings = [self._settings(number) for number in range(1, count + 1)]
+        settings = [self._settings(number, f"10.0.0.{number}") for number in range(1, count + 1)]
         self._replicas = {
             one.node_id: Voter(_key(one.node_id), controller_endpoints(one)) for one in settings
         }
         self._first_voters = VoterSet(self._replicas.values())
         return [self._boot(one) for one in settings]
 
-    def _settings(self, number: int) -> Settings:
-        address = f"10.0.0.{number}"
+    def _settings(self, number: int, address: str) -> Settings:
         replicas = self.knobs.replicas
         pairs = self.knobs.settings() | TIMES
         pairs |= {
@@ -211,13 +211,13 @@ class ReplicatedRun(MultiHostRun):
         return boot
 
     def _quorum_config(self, settings: Settings) -> QuorumConfig:
-        """Return the quorum configuration: the initial voters on its first disk, bootstrap servers on a new one."""
+        """Return the quorum configuration: the initial voters on its first disk, and the others' addresses."""
         key = self._replicas[settings.node_id].key
         known = quorum_config_of(settings, CLUSTER, key.id, Uuid(key.directory_id))
-        if self._first_voters.has(key):
-            return attrs.evolve(known, voters=self._first_voters)  # type: ignore[misc]  # a value is an attrs class
+        voters = self._first_voters if self._first_voters.has(key) else known.voters
         others = [endpoint for one in self._replicas.values() if one.key != key for endpoint in one.endpoints]
-        return attrs.evolve(known, bootstrap=tuple((one.host, one.port) for one in others))  # type: ignore[misc]
+        bootstrap = tuple((one.host, one.port) for one in others)
+        return attrs.evolve(known, voters=voters, bootstrap=bootstrap)  # type: ignore[misc]  # an attrs class
 
     def _build_world(self, boots: list[Boot], *, keep_trace: bool, only: Iterable[str] | None) -> World:
         """Allow corruption on one disk only: two disks could lose the same records."""
@@ -325,8 +325,17 @@ class ReplicatedRun(MultiHostRun):
         self.nemesis.budget.joining[host] = None
         self.monitor.replication.replaced(host.number)
 
-    def _joining(self) -> list[Voter]:
-        return [self._replicas[host.number] for host in self.nemesis.budget.joining]
+    def _renumbered(self) -> None:
+        """Write the hosts' new addresses into their settings."""
+        for host in self.world.hosts:
+            settings = self._settings(host.number, host.address)
+            self._replicas[host.number] = Voter(
+                self._replicas[host.number].key, controller_endpoints(settings)
+            )
+            host.boot = self._boot(settings)
+
+    def _joining(self) -> list[int]:
+        return [host.number for host in self.nemesis.budget.joining]
 
     def _update_joining(self, node: Node) -> None:
         """Count a host as healthy once its vote and its broker's new directory are both committed."""
@@ -342,7 +351,10 @@ class ReplicatedRun(MultiHostRun):
     # ---- phases --------------------------------------------------------------------------------------
 
     def _begin(self) -> None:
-        self.shared.bootstrap = ",".join(f"{host.address}:{PORT}" for host in self.world.hosts)
+        by_name = self.world.book.is_on("operator.renumber")
+        self.shared.bootstrap = ",".join(
+            f"{host.name if by_name else host.address}:{PORT}" for host in self.world.hosts
+        )
         self.shared.out_of_sync_ends = self.monitor.replication.out_of_sync_ends
         self.shared.has_former_leader = self.monitor.replication.has_former_leader
         self.shared.has_former_coordinator = self.monitor.has_former_coordinator
@@ -360,9 +372,10 @@ class ReplicatedRun(MultiHostRun):
             self.world.on_replace = self._replaced
             for faults in self.nemesis.host_faults:
                 faults.may_blank = self._may_blank
-            self.world.add_script(
-                "replacer", VoterReplacer(self.shared, self._joining).script(), timeout_ms=OPERATOR_TIMEOUT_MS
-            )
+            mistakes = self.world.book.source("operator.mistake", "operator")
+            operator = VoterReplacer(self.shared, self._joining, self._replicas, mistakes)
+            self.world.add_script("replacer", operator.script(), timeout_ms=OPERATOR_TIMEOUT_MS)
+        Renumbering(self.nemesis, self._renumbered).begin()
         super()._chaos()
 
     def _on_isr_expansion(self, number: int, joining: frozenset[int]) -> None:

@@ -200,6 +200,12 @@ class World:
             if host.process is None or not host.process.is_alive:
                 host.start()
 
+    def renumber(self, addresses: Sequence[str]) -> None:
+        """Give each host another address. Their names stay."""
+        for host, address in zip(self.hosts, addresses, strict=True):
+            host.address = address
+        self._places = {place: host for host in self.hosts for place in (host.name, host.address)}
+
     def crash(self, *, power: bool) -> None:
         """Crash the first host."""
         self.hosts[0].crash(power=power)

@@ -66,6 +66,11 @@ class Machine(Host):
         self.closed = {}
         self.begin(settings, identity, quorum_config_of(settings, "cluster", self.id, self.directory_id))
 
+    def ask(self, body, origin=None, port=CLIENTS):
+        if origin is not None and port == CONTROLLERS and "controller" not in self.roles:
+            return self.cluster.back.append((*origin, None))  # nobody listens
+        return super().ask(body, origin, port)
+
     def perform(self, effect):
         if isinstance(effect, Close):
             self.closed[effect.conn] = effect.reason

@@ -4,12 +4,18 @@ import attrs
 import pytest
 
 from rafka.core.metadata.nodes import brokers
+from rafka.core.node.quorum.addresses import PeerAddresses
+from rafka.core.node.quorum.voter_probe import VoterProbe
 from rafka.sim.profile import Profile, with_nodes
 from rafka.sim.run import run
 from tests.sim.seed_search import search
 
 BLANK = Profile("blank", {"node.blank": 2}, 1000, is_plain=True)
 ROUGH = attrs.evolve(BLANK, faults={"node.blank": 2, "net.reset": 1, "net.half-open": 1, "proc.kill": 1})
+HASTY = attrs.evolve(
+    BLANK, faults={"node.blank": 2, "operator.mistake": 2, "proc.slow-reboot": 2}, time_ms=1500
+)
+MOVING = attrs.evolve(BLANK, faults={"operator.renumber": 2}, time_ms=1500)
 
 
 def ran(seed, nodes, profile=BLANK):
@@ -46,3 +52,31 @@ def test_it_repeats_itself() -> None:
 def test_a_controller_that_takes_a_new_disk_for_the_old_one_is_found(monkeypatch) -> None:
     monkeypatch.setattr(brokers, "replace_incarnation", lambda *_, **__: None)
     assert search(range(1, 5), lambda seed: ran(seed, 3)[1].violation.startswith("IS"))
+
+
+def test_a_hasty_operator_adds_no_wrong_voter() -> None:
+    def is_refused(seed):
+        outcome = ran(seed, 3, HASTY)[1]
+        assert outcome.violation == ""
+        return outcome.checked.get("wrong voters refused")
+
+    assert search(range(2, 9), is_refused)
+
+
+def test_a_leader_that_adds_voters_without_asking_them_is_found(monkeypatch) -> None:
+    monkeypatch.setattr(VoterProbe, "send", lambda probe, _, now: probe._done({}, now))
+    assert search(range(2, 9), lambda seed: ran(seed, 3, HASTY)[1].violation.startswith("QV1"))
+
+
+def test_a_cluster_comes_up_at_new_addresses() -> None:
+    def has_moved(seed):
+        outcome = ran(seed, 3, MOVING)[1]
+        assert outcome.violation == ""
+        return outcome.fired.get("operator.renumber")
+
+    assert search(range(1, 9), has_moved)
+
+
+def test_voters_that_dial_only_their_stored_addresses_are_found(monkeypatch) -> None:
+    monkeypatch.setattr(PeerAddresses, "elsewhere", lambda *_, **__: [])
+    assert search(range(1, 9), lambda seed: ran(seed, 3, MOVING)[1].violation)

@@ -27,6 +27,7 @@ from rafka.core.metadata.image import Image
 from rafka.core.metadata.records import decode, encode_batch
 from rafka.core.node import channels
 from rafka.core.node.cluster.cluster_mismatch import ClusterMismatch
+from rafka.core.node.quorum.addresses import PeerAddresses
 from rafka.core.node.quorum.config import (
     DIRECTORY,
     METADATA_TOPIC,
@@ -63,9 +64,9 @@ class RaftManager:
         log = Log(DIRECTORY, out, LogConfig(), (METADATA_TOPIC_ID, 0))
         self.partition = Partition(METADATA_TOPIC, METADATA_TOPIC_ID, 0, log)
         bootstrap = tuple(-2 - place for place in range(len(config.bootstrap)))
-        self._addresses: dict[int, Address] = dict(zip(bootstrap, config.bootstrap, strict=True))
-        """The latest addresses learned from peers, which may be newer than the local voter set."""
         self.raft = Raft(config.key, config.raft, entropy, bootstrap)
+        self.raft.has_listener = bool(config.endpoints) or not self.has_peers
+        self.addresses = PeerAddresses(config)
         self.files = RaftStorage(
             out,
             log,
@@ -155,7 +156,11 @@ class RaftManager:
     def address(self) -> Address | None:
         """Return where the active controller listens for brokers; None: not known."""
         leader_id = self.raft.leader_id
-        return None if leader_id < 0 else self._address_of(leader_id)
+        return None if leader_id < 0 else self.address_of(leader_id)
+
+    def address_of(self, node_id: int) -> Address | None:
+        """Return where a replica listens; None: not known."""
+        return self.addresses.of(node_id, self.raft.voters)
 
     @property
     def epoch(self) -> int:
@@ -301,7 +306,7 @@ class RaftManager:
         self._requests[self._correlation] = event
         endpoints = getattr(body, "leader_endpoints", None)
         if endpoints:
-            self._addresses[found.sender] = (endpoints[0].host, endpoints[0].port)
+            self.addresses.learned[found.sender] = (endpoints[0].host, endpoints[0].port)
         if isinstance(found, messages.FetchRequest):
             self._fail_superseded(self._fetches.get(found.replica, 0))
             self._fetches[found.replica] = found.correlation
@@ -327,15 +332,20 @@ class RaftManager:
         from rafka.core.raft.wire import responses
 
         asked = self._asked.pop(event.token)
-        if not isinstance(event, Answered) and asked.to >= 0:
-            self._addresses.pop(asked.to, None)  # the peer may have moved: use the voter set again
-        if isinstance(event, Answered):
-            self._addresses |= responses.leader_in(event.body)
-            role = self.raft.role
-            before = role.snapshot_data if isinstance(role, Follower) else b""
-            response = responses.response_in(event.body, asked, before)
+        role = self.raft.role
+        before = role.snapshot_data if isinstance(role, Follower) else b""
+        response = responses.response_in(event.body, asked, before) if isinstance(event, Answered) else None
+        error = None if response is None else response.error
+        guesses = self.addresses.answered(event.token, asked.to, error, self.raft.voters)
+        if guesses is None:
+            return
+        for guess in guesses:
+            self._ask(asked, guess)
+        if response is not None:
+            assert isinstance(event, Answered)
+            self.addresses.learned |= responses.leader_in(event.body)
             if (why := self.mismatch.explanation(asked.to, response.error, self.leader_id)) is not None:
-                host, port = self._address_of(asked.to) or ("", 0)
+                host, port = self.address_of(asked.to) or ("", 0)
                 self.out.note("error", "quorum: refused", host=host, port=port, reason=why)
             self.mismatch.record(asked.to, response.error, self.raft)
             if isinstance(response, messages.FetchResponse) and response.error is ErrorCode.NONE:
@@ -354,10 +364,10 @@ class RaftManager:
         else:
             self._reply(message, now)
 
-    def _ask(self, message: messages.Request) -> None:
+    def _ask(self, message: messages.Request, guess: Address | None = None) -> None:
         from rafka.core.raft.wire import requests
 
-        address = self._address_of(message.to)
+        address = guess or self.address_of(message.to)
         if address is None:
             self.out.note("debug", "quorum: address unknown", node=message.to)
             return
@@ -365,7 +375,10 @@ class RaftManager:
         channel = channels.RAFT_FETCH if is_fetch else channels.RAFT
         timeout_ms = self.config.raft.request_timeout_ns // MS
         body = requests.request_body(message, self._local_replica())
-        self._asked[channel.send(self.out, self, address, body, timeout_ms)] = message
+        token = channel.send(self.out, self, address, body, timeout_ms)
+        self._asked[token] = message
+        if isinstance(message, messages.VoteRequest):
+            self.addresses.votes[token] = address, guess is not None
 
     def _reply(self, message: messages.Response, now: Now) -> None:
         from rafka.core.raft.wire import responses
@@ -375,7 +388,7 @@ class RaftManager:
         if event is None:
             return
         is_told = event.api_version >= responses.ENDPOINTS_FROM.get(event.api_key, 0)
-        at = self._address_of(message.leader_id) if is_told and message.leader_id >= 0 else None
+        at = self.address_of(message.leader_id) if is_told and message.leader_id >= 0 else None
         body = responses.response_body(message, at, self._bytes_of)
         self.out.effects.append(Reply(event.conn, event.correlation, body))
 
@@ -384,14 +397,6 @@ class RaftManager:
 
         known = self.config
         return LocalReplica(known.cluster_id, known.key, known.endpoints)
-
-    def _address_of(self, node_id: int) -> Address | None:
-        if node_id == self.config.key.id and self.config.endpoints:
-            return self.config.endpoints[0].host, self.config.endpoints[0].port
-        voter = self.raft.voters.voters.get(node_id)
-        if node_id not in self._addresses and voter is not None and voter.endpoints:
-            return voter.endpoints[0].host, voter.endpoints[0].port
-        return self._addresses.get(node_id)
 
     def _update_voter(self, now: Now) -> None:
         """Send UpdateRaftVoter if the voter set has other endpoints for this voter (KIP-853)."""

@@ -1,7 +1,7 @@
 """Handles DescribeQuorum, AddRaftVoter and RemoveRaftVoter.
 
 Only the leader serves them. Other controllers return NOT_LEADER_OR_FOLLOWER, and brokers forward them. A voter change
-is answered when it is committed, or rejected at once.
+begins with a probe (`voter_probe.py`), and is answered when it is committed.
 Source: KIP-595 and KIP-836 (DescribeQuorum), KIP-853 (AddRaftVoter, RemoveRaftVoter); Kafka's `AddVoterHandler`.
 """
 
@@ -24,10 +24,12 @@ from rafka.core.client_identity import ClientListener
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
+from rafka.core.machine import Address, bind
 from rafka.core.message import Message
 from rafka.core.node.quorum.raft_manager import MS, RaftManager
-from rafka.core.raft import description
-from rafka.core.raft.voters import ReplicaKey, Voter, VoterEndpoint
+from rafka.core.node.quorum.voter_probe import VoterProbe
+from rafka.core.raft import description, membership
+from rafka.core.raft.voters import ReplicaKey, Voter, VoterEndpoint, VoterSet
 from rafka.core.raft.wire.requests import only_partition
 from rafka.core.types import ZERO_UUID, Now, Uuid
 
@@ -35,11 +37,19 @@ MESSAGES: Final = {
     ErrorCode.NOT_CONTROLLER: "This node does not lead the quorum.",
     ErrorCode.NOT_LEADER_OR_FOLLOWER: "This node does not lead the quorum.",
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "Only partition 0 of __cluster_metadata has a quorum: ask for it alone.",
-    ErrorCode.REQUEST_TIMED_OUT: "Not now: another change is under way, the leader is new, or the replica lags behind.",
+    ErrorCode.REQUEST_TIMED_OUT: "Not now: another change is under way, the leader is new, or the replica lags "
+    "behind or has stopped.",
     ErrorCode.DUPLICATE_VOTER: "The id votes already.",
     ErrorCode.VOTER_NOT_FOUND: "No voter has this id and this directory.",
     ErrorCode.INVALID_REQUEST: "The last voter cannot be removed.",
     ErrorCode.INCONSISTENT_CLUSTER_ID: "The request is for another cluster.",
+}
+NO_CONTROLLER: Final = (
+    "No controller answers at {at}: start the node as a controller, or correct the address."
+)
+WRONG_ADDRESSEE: Final = {
+    ErrorCode.INVALID_VOTER_KEY: "The controller at {at} has another node id or directory.",
+    ErrorCode.INCONSISTENT_CLUSTER_ID: "The controller at {at} belongs to another cluster.",
 }
 
 
@@ -58,19 +68,8 @@ def operate(quorum: RaftManager, event: Requested, now: Now, listener: ClientLis
         change.lost(ErrorCode.INCONSISTENT_CLUSTER_ID, now)
     elif quorum.broken is not None or not quorum.is_open:
         change.lost(ErrorCode.NOT_CONTROLLER, now)
-    elif isinstance(body, RemoveRaftVoterRequest):
-        key = ReplicaKey(body.voter_id, body.voter_directory_id)
-        quorum.change_voters(lambda raft, ticket: raft.remove_voter(key, ticket, now.mono), change)
-    elif not body.listeners:
-        change.lost(ErrorCode.INVALID_REQUEST, now)
     else:
-        endpoints = tuple(VoterEndpoint(one.name, one.host, one.port) for one in body.listeners)
-        voter = Voter(ReplicaKey(body.voter_id, body.voter_directory_id), endpoints)
-        is_under_way = quorum.change_voters(
-            lambda raft, ticket: raft.add_voter(voter, ticket, now.mono), change
-        )
-        if is_under_way and not body.ack_when_committed:
-            change.committed(now)
+        change.begin(now)
 
 
 class _VoterChange:
@@ -81,22 +80,64 @@ class _VoterChange:
         self._event = event
         self._is_answered = False
 
+    def begin(self, now: Now) -> None:
+        """Probe the new voter, or enough of the remaining ones for a majority."""
+        quorum, raft, body = self._quorum, self._quorum.raft, self._event.body
+        assert isinstance(body, AddRaftVoterRequest | RemoveRaftVoterRequest)
+        key = ReplicaKey(body.voter_id, body.voter_directory_id)
+        if isinstance(body, RemoveRaftVoterRequest):
+            error = membership.remove_refusal(raft, key)
+        else:
+            error = (
+                membership.add_refusal(raft, key, now.mono) if body.listeners else ErrorCode.INVALID_REQUEST
+            )
+        probed = bind(self._probed, raft.voters)
+        if error is not ErrorCode.NONE:
+            self.lost(error, now)
+        elif isinstance(body, AddRaftVoterRequest):
+            VoterProbe(quorum, 1, probed).send({key: _endpoint_of(body)}, now)
+        else:
+            rest = raft.voters.removing(key)
+            others = {one: quorum.address_of(one.id) for one in rest.keys if one != raft.key}
+            VoterProbe(quorum, rest.majority - rest.has(raft.key), probed).send(others, now)
+
+    def _probed(self, voters: VoterSet, failed: dict[int, ErrorCode], now: Now) -> None:
+        quorum, body = self._quorum, self._event.body
+        assert isinstance(body, AddRaftVoterRequest | RemoveRaftVoterRequest)
+        key = ReplicaKey(body.voter_id, body.voter_directory_id)
+        if quorum.broken is not None:
+            self.lost(ErrorCode.NOT_CONTROLLER, now)
+        elif failed:
+            self._answer(ErrorCode.REQUEST_TIMED_OUT, _unproven(body, failed))
+        elif quorum.raft.voters != voters:
+            self.lost(ErrorCode.REQUEST_TIMED_OUT, now)
+        elif isinstance(body, RemoveRaftVoterRequest):
+            quorum.change_voters(lambda raft, ticket: raft.remove_voter(key, ticket, now.mono), self)
+        else:
+            voter = Voter(key, tuple(VoterEndpoint(one.name, one.host, one.port) for one in body.listeners))
+            is_under_way = quorum.change_voters(
+                lambda raft, ticket: raft.add_voter(voter, ticket, now.mono), self
+            )
+            if is_under_way and not body.ack_when_committed:
+                self.committed(now)
+
     def committed(self, now: Now) -> None:
         """Respond with success."""
-        self._answer(ErrorCode.NONE, now)
+        del now
+        self._answer(ErrorCode.NONE)
 
     def lost(self, code: ErrorCode, now: Now) -> None:
         """Respond with an error: the change was rejected, or its outcome is unknown."""
-        self._answer(code, now)
-
-    def _answer(self, code: ErrorCode, now: Now) -> None:
         del now
+        self._answer(code)
+
+    def _answer(self, code: ErrorCode, why: str = "") -> None:
         if self._is_answered:
             return
         self._is_answered = True
         is_add = isinstance(self._event.body, AddRaftVoterRequest)
         told = ErrorCode.NOT_LEADER_OR_FOLLOWER if code is ErrorCode.NOT_CONTROLLER else code
-        text = None if code is ErrorCode.NONE else MESSAGES.get(told, told.name)
+        text = None if code is ErrorCode.NONE else why or MESSAGES.get(told, told.name)
         if is_add and told is ErrorCode.INVALID_REQUEST:
             text = "A voter needs a listener that others can dial."
         body: Message = (
@@ -105,6 +146,20 @@ class _VoterChange:
             else RemoveRaftVoterResponse(error_code=told, error_message=text)
         )
         self._quorum.out.effects.append(Reply(self._event.conn, self._event.correlation, body))
+
+
+def _endpoint_of(body: AddRaftVoterRequest) -> Address:
+    """Return the address at which the others will dial a new voter."""
+    return body.listeners[0].host, body.listeners[0].port
+
+
+def _unproven(body: AddRaftVoterRequest | RemoveRaftVoterRequest, failed: dict[int, ErrorCode]) -> str:
+    """Explain a failed probe."""
+    if isinstance(body, RemoveRaftVoterRequest):
+        silent = ", ".join(map(str, sorted(failed)))
+        return f"Without it no majority of the voters answers: first start or remove those that are silent ({silent})."
+    host, port = _endpoint_of(body)
+    return WRONG_ADDRESSEE.get(failed[body.voter_id], NO_CONTROLLER).format(at=f"{host}:{port}")
 
 
 def described(

@@ -1,5 +1,7 @@
 """The quorum grows, shrinks and gets new disks while it works, as an operator asks for it through any broker (KIP-853)."""
 
+import pytest
+
 from rafka.core.api.add_raft_voter_request import AddRaftVoterRequest
 from rafka.core.api.add_raft_voter_request import Listener as Endpoint
 from rafka.core.api.remove_raft_voter_request import RemoveRaftVoterRequest
@@ -51,6 +53,18 @@ def works(fleet, name):
         fleet.until(lambda t=topic: all(t in one.image.topics for one in fleet.up()))
 
 
+def three():
+    fleet = Fleet(1, 2, 3)
+    fleet.found(1)
+    for number in (2, 3):
+        fleet.add(number)
+    fleet.serve()
+    for number in (2, 3):
+        changed(fleet, fleet.hosts[1], adds(fleet.hosts[number]))
+    fleet.wait(500)
+    return fleet
+
+
 def test_one_voter_becomes_three_five_and_three_again() -> None:
     fleet = Fleet(1)
     fleet.found(1)
@@ -82,13 +96,7 @@ def test_one_voter_becomes_three_five_and_three_again() -> None:
 
 
 def test_a_voter_whose_disk_was_lost_comes_back_as_another() -> None:
-    fleet = Fleet(1, 2, 3)
-    fleet.found(1)
-    for number in (2, 3):
-        fleet.add(number)
-    fleet.serve()
-    for number in (2, 3):
-        changed(fleet, fleet.hosts[1], adds(fleet.hosts[number]))
+    fleet = three()
     lost = fleet.hosts[3]
     topics = creating("everywhere", partitions=3)
     topics.topics[0].replication_factor = 3
@@ -144,3 +152,82 @@ def test_a_controller_that_runs_and_was_unregistered_registers_again() -> None:
     assert one.answer(UnregisterControllerRequest(controller_id=2)).error_code == 0
     fleet.wait(1_000)
     assert list(two.image.controllers) == list(one.image.controllers) == [1, 2]
+
+
+def refusal(through, request):
+    answer = through.answer(request)
+    assert answer.error_code == ErrorCode.REQUEST_TIMED_OUT
+    return answer.error_message
+
+
+def test_a_lost_disk_does_not_get_its_vote_back() -> None:
+    fleet = three()
+    leader, lost = fleet.hosts[1], fleet.hosts[3]
+    again = adds(lost)
+    fleet.down = {3}
+    changed(fleet, leader, removes(lost))
+    assert "No controller answers at host3:9093" in refusal(leader, again)
+    lost.format()
+    fleet.down = set()
+    lost.boot()
+    assert "has another node id or directory" in refusal(leader, again)
+    assert voters(leader) == [1, 2]
+
+
+def test_a_broker_becomes_no_voter_at_any_address() -> None:
+    fleet = Fleet(1)
+    leader, broker = fleet.found(1), fleet.add(2, "broker")
+    fleet.serve()
+    request = adds(broker)
+    assert "No controller answers" in refusal(leader, request)
+    request.listeners[0].host = "host1"
+    assert "has another node id" in refusal(leader, request)
+    assert voters(leader) == [1]
+
+
+def test_a_voter_that_is_only_a_broker_leaves_the_lead_to_others() -> None:
+    fleet = three()
+    fleet.hosts[1].roles = "broker"
+    for host in fleet.up():
+        host.boot()
+    fleet.apart = {1}
+    fleet.wait(5_000)
+    assert not any(name == "quorum: prospective" for name, _ in fleet.hosts[1].notes)
+    fleet.apart = set()
+    fleet.serve()
+
+
+def test_the_wrong_voter_is_not_removed_in_the_moment_after_another_has_failed() -> None:
+    fleet = three()
+    leader = fleet.hosts[1]
+    fleet.down = {2}
+    assert "silent (2)" in refusal(leader, removes(fleet.hosts[3]))
+    assert "silent (2)" in refusal(leader, removes(leader))
+    assert voters(leader) == [1, 2, 3]
+    changed(fleet, leader, removes(fleet.hosts[2]))
+
+
+@pytest.mark.parametrize(
+    ("names", "down"),
+    [
+        (["a", "b", "c"], set()),
+        (["host2", "host3", "host1"], set()),
+        (["host2", "host3", "c"], set()),
+        (["a", "b", "c"], {1}),
+    ],
+)
+def test_voters_that_all_move_at_once_find_each_other(names, down) -> None:
+    fleet = three()
+    fleet.add(4, "broker")
+    fleet.serve()
+    fleet.bootstrap, fleet.down = ",".join(f"{name}:{CONTROLLERS}" for name in names), down
+    for host, name in zip(fleet.hosts.values(), [*names, "d"], strict=True):
+        host.name = name
+    for host in fleet.up():
+        host.boot()
+    fleet.serve()
+    works(fleet, "moved")
+    moved = [host for host in fleet.up() if host.id < 4]
+    fleet.until(
+        lambda: all(fleet.active().node.quorum.raft.voters.voters[one.id] == one.voter for one in moved)
+    )

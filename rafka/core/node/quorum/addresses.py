@@ -1,0 +1,64 @@
+"""Where a replica dials the others: an address that it has learned, or else the one in the voter set.
+
+The voter set changes only through a leader, so after a move of most voters nobody could be elected to correct it. A
+request for a vote that fails therefore also goes to the bootstrap servers. It names the voter and its directory, and
+only that replica answers it without an error. Once there is a leader, UpdateRaftVoter stores the new addresses.
+"""
+
+from rafka.core.errors import ErrorCode
+from rafka.core.machine import Address
+from rafka.core.node.quorum.config import QuorumConfig
+from rafka.core.raft.voters import VoterSet
+from rafka.core.shape import field, mutable
+from rafka.core.types import Token
+
+
+@mutable(repr=False)
+class PeerAddresses:
+    """The addresses of one replica's peers, by node id. Bootstrap servers have the ids -2, -3 and so on."""
+
+    config: QuorumConfig
+    learned: dict[int, Address] = field(factory=dict)
+    """Addresses from peers' messages, which may be newer than the local voter set."""
+    votes: dict[Token, tuple[Address, bool]] = field(factory=dict)
+    """The address of each unanswered request for a vote, and whether it is a guess."""
+
+    def of(self, node_id: int, voters: VoterSet) -> Address | None:
+        """Return the address to dial; None: not known."""
+        config = self.config
+        if node_id == config.key.id and config.endpoints:
+            return config.endpoints[0].host, config.endpoints[0].port
+        if 0 <= -2 - node_id < len(config.bootstrap):
+            return config.bootstrap[-2 - node_id]
+        if node_id in self.learned:
+            return self.learned[node_id]
+        voter = voters.voters.get(node_id)
+        if voter is None or not voter.endpoints:
+            return None
+        return voter.endpoints[0].host, voter.endpoints[0].port
+
+    def answered(
+        self, token: Token, node_id: int, error: ErrorCode | None, voters: VoterSet
+    ) -> list[Address] | None:
+        """Learn from the result of a request. error: None if there was no response.
+
+        Return the further addresses to send it to; None: it was a wrong guess, and its result means nothing.
+        """
+        address, is_guess = self.votes.pop(token, (None, False))
+        if address is not None and is_guess:
+            if error is ErrorCode.NONE:
+                self.learned[node_id] = address
+            return [] if error in (ErrorCode.NONE, ErrorCode.FENCED_LEADER_EPOCH) else None
+        if error not in (None, ErrorCode.INVALID_VOTER_KEY, ErrorCode.INCONSISTENT_CLUSTER_ID):
+            return []
+        self.learned.pop(node_id, None)  # the peer may have moved: use the voter set again
+        return [] if address is None else self.elsewhere(address, voters, is_taken=error is not None)
+
+    def elsewhere(self, tried: Address, voters: VoterSet, *, is_taken: bool) -> list[Address]:
+        """Return the bootstrap servers that may be a voter which was not found at `tried`.
+
+        is_taken: another node has answered there, so the voters may have exchanged their addresses. Otherwise those of
+        the other voters are left out, and a voter that is only down causes no further request.
+        """
+        others = [] if is_taken else [self.of(one, voters) for one in voters.voters]
+        return [one for one in self.config.bootstrap if one != tried and one not in others]
