@@ -338,8 +338,8 @@ class FetchHandler:
         if refusal is None and partition.following is not None and not _may_read(fetch, partition):
             refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
         if refusal is not None:
-            if refusal is ErrorCode.OFFSET_OUT_OF_RANGE and _may_exist_elsewhere(partition, wanted, taken.at):
-                refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
+            if refusal is ErrorCode.OFFSET_OUT_OF_RANGE and wanted.fetch_offset > log.log_end_offset:
+                return _beyond_end(partition, wanted, taken.at)
             return refused_partition(wanted.partition, refusal)
         data = empty_partition(partition, wanted)
         if fetch.request.isolation_level == READ_COMMITTED:
@@ -574,11 +574,13 @@ def _refusal(partition: Partition, wanted: FetchPartition) -> ErrorCode | None:
     return ErrorCode.OFFSET_OUT_OF_RANGE if partition.following is None else ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
-def _may_exist_elsewhere(partition: Partition, wanted: FetchPartition, now: Now) -> bool:
-    """Whether an offset beyond this log may be valid at a new leader that this broker has not heard of."""
-    leading = partition.leading
-    is_beyond = wanted.fetch_offset > partition.log.log_end_offset
-    return is_beyond and leading is not None and leading.may_have_successor(now)
+def _beyond_end(partition: Partition, wanted: FetchPartition, now: Now) -> PartitionData:
+    """Answer a consumer that is ahead of the leader's log, which a successor that it has not heard of may explain."""
+    if partition.leading is not None and partition.leading.may_have_successor(now):
+        return refused_partition(wanted.partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    epoch = wanted.last_fetched_epoch
+    found = partition.diverging_epoch(epoch, wanted.fetch_offset) if epoch >= 0 else None
+    return with_diverging_epoch(empty_partition(partition, wanted), found or ErrorCode.OFFSET_OUT_OF_RANGE)
 
 
 def _may_read(fetch: DelayedFetch, partition: Partition) -> bool:

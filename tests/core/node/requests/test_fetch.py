@@ -300,6 +300,10 @@ def test_a_reader_whose_log_parts_from_ours_is_told_where():  # KIP-595
     assert (asked(3, 0).diverging_epoch.epoch, asked(3, 0).diverging_epoch.end_offset) == (0, 2)
     assert (asked(2, 3).diverging_epoch.epoch, asked(2, 3).diverging_epoch.end_offset) == (0, 2)
     assert asked(2, 6).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
+    for epoch, end in ((0, 2), (5, 3)):
+        row = asked(50, epoch)
+        assert (row.error_code, row.diverging_epoch.epoch, row.diverging_epoch.end_offset) == (0, epoch, end)
+    assert asked(50, 6).error_code == asked(50, -1).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
 
 
 def test_everything_is_still_there_after_a_restart():
