@@ -19,6 +19,7 @@ from rafka.core.api.incremental_alter_configs_request import (
 )
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
+from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, OTHER_INTERNAL
 from rafka.sim.clients.scripted_client import ScriptDisconnected, Wait, WorkloadScript, WorkloadStep
 from rafka.sim.clients.shared_state import SharedState, ask_for, learn
 from rafka.sim.random_streams import RandomStream
@@ -29,6 +30,8 @@ SET = 0
 SCRATCH = ("s0", "s1")
 """Topics that are only created and deleted, never read or written."""
 PARTITIONS_MAX = 5
+INTERNAL_PARTITIONS = 7
+"""More than an internal topic of a run has."""
 
 
 def topics_of(shared: SharedState) -> list[CreatableTopic]:
@@ -69,6 +72,7 @@ class ScriptedAdmin:
     def __init__(self, shared: SharedState, chance: RandomStream) -> None:
         self.shared = shared
         self.chance = chance
+        self._mistakes = chance.fork("mistakes")
 
     def script(self) -> WorkloadScript:
         """Send a request at random intervals until the run is over."""
@@ -100,9 +104,12 @@ class ScriptedAdmin:
         count = self.shared.topics[name].partitions + 1
         if count > PARTITIONS_MAX:
             return
-        topic = CreatePartitionsTopic(name=name, count=count, assignments=None)
-        granted = yield from self._call(CreatePartitionsRequest(topics=[topic], timeout_ms=TIMEOUT_MS))
-        if granted is not None and not granted.results[0].error_code:
+        counts = {name: count}
+        if self._mistakes.happens(0.5):  # as a tool that is applied to all topics does
+            counts |= dict.fromkeys((CONSUMER_OFFSETS, *OTHER_INTERNAL), INTERNAL_PARTITIONS)
+        topics = [CreatePartitionsTopic(name=key, count=one, assignments=None) for key, one in counts.items()]
+        granted = yield from self._call(CreatePartitionsRequest(topics=topics, timeout_ms=TIMEOUT_MS))
+        if granted is not None and any(one.name == name and not one.error_code for one in granted.results):
             self.shared.ledger.grown[name] = count
         try:
             (answer,) = yield ask_for([name])

@@ -9,6 +9,7 @@ from rafka.core.coordinator.group.shard import GroupShard
 from rafka.core.coordinator.shard import ShardDecision
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import OffsetWaiters
+from rafka.core.metadata.topics import admin
 from rafka.core.node.coordinators import loader
 from rafka.core.node.coordinators.runtime import CoordinatorRuntime, _Continuation, _Write
 from rafka.core.types import Now
@@ -308,3 +309,8 @@ def _waits_for_less(plant: Plant) -> None:
         waiters.wait(reached, waiter)
 
     plant.patch(OffsetWaiters, "wait_with_the_last", wait)
+
+
+@bug("G21", "here", "__consumer_offsets can get more partitions", "GR3", groups=2, has_admin=True)
+def _offsets_topic_grows(plant: Plant) -> None:
+    plant.replace_result(admin, "_refusal_of_growth", lambda *_: None)

@@ -31,9 +31,11 @@ from rafka.core.metadata.topics.creation import (
     refusal_of_fenced,
     refusal_of_replicas,
 )
-from rafka.core.metadata.topics.names import AUDIT_TOPIC, CLUSTER_METADATA
+from rafka.core.metadata.topics.names import AUDIT_TOPIC, CLUSTER_METADATA, is_internal
 from rafka.core.metadata.topics.placement import place
+from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.core.stored.remove_topic_record import RemoveTopicRecord
+from rafka.core.tenant.names import visible_name
 from rafka.core.types import ZERO_UUID, Uuid
 
 DUPLICATE = Refusal(ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
@@ -222,8 +224,8 @@ def _added(more: CreatePartitionsTopic, context: ControllerContext) -> list[Part
     topic = context.image.topic(more.name)
     if topic is None:
         return _unknown_topic()
-    if topic.name == AUDIT_TOPIC:
-        return ONE_PARTITION
+    if refusal := _refusal_of_growth(topic):
+        return refusal
     have = len(topic.partitions)
     if more.count <= have:
         return Refusal(ErrorCode.INVALID_PARTITIONS, _no_increase(more, have))
@@ -240,6 +242,22 @@ def _added(more: CreatePartitionsTopic, context: ControllerContext) -> list[Part
     if isinstance(placed, Refusal):
         return placed
     return reserve_partitions(more.name, additional, context) or new_partitions(have, placed, context)
+
+
+def _refusal_of_growth(topic: TopicImage) -> Refusal | None:
+    """Refuse more partitions for a topic whose readers rely on their number. Partitions cannot be removed again."""
+    if topic.name == AUDIT_TOPIC:
+        return ONE_PARTITION
+    if is_internal(topic.name):
+        return Refusal(
+            ErrorCode.POLICY_VIOLATION,
+            f"{topic.name} cannot get more partitions: their number decides where a coordinator finds its state.",
+        )
+    if visible_name(topic.name) == SCHEMAS_TOPIC and len(topic.partitions) == 1:
+        return Refusal(
+            ErrorCode.POLICY_VIOLATION, f"The schema registry needs {SCHEMAS_TOPIC} in one partition."
+        )
+    return None
 
 
 def _no_increase(more: CreatePartitionsTopic, have: int) -> str:

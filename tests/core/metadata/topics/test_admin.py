@@ -438,6 +438,17 @@ def test_partitions_that_cannot_be_added(wanted, code, message):
     assert len(world.image.topic("a").partitions) == 2
 
 
+@pytest.mark.parametrize(
+    "name", ["__consumer_offsets", "__transaction_state", "__share_group_state", "__rafka_audit", "_schemas"]
+)
+def test_a_topic_whose_readers_rely_on_its_partition_count_is_not_extended(name):
+    world = World()
+    create(world, topic(name), topic("a"))
+    refused, extended = extend(world, (name, 2, None), ("a", 2, None))
+    assert (refused[:2], extended) == ((name, ErrorCode.POLICY_VIOLATION), ("a", 0, None))
+    assert len(world.image.topic(name).partitions) == 1
+
+
 def test_a_topic_that_is_to_be_extended_twice_is_not():
     world = World()
     create(world, topic("a"), topic("b"))
