@@ -30,7 +30,7 @@ ProducerStateEntry = tuple[int, tuple[BatchMetadata, ...], int]
 
 @value
 class Duplicate:
-    """The batch is in the log already, at `base_offset`."""
+    """A batch with the same numbers is in the log already, at `base_offset`."""
 
     base_offset: int
 

@@ -1,7 +1,8 @@
 """A scripted transactional producer of either protocol version, which also sends requests of ended transactions.
 
 In version 2 it repeats every request until it has an answer, and repeats old ones inside later transactions. Version 1
-cannot survive that, so after a lost request the producer starts a new epoch.
+cannot survive that, so after a lost request the producer starts a new epoch. But like librdkafka it may also abort
+while a Produce is unanswered, and give that batch's sequence to the next one.
 """
 
 from typing import Any, Final
@@ -49,6 +50,7 @@ _FATAL: Final = (
     ErrorCode.INVALID_TXN_STATE,
     ErrorCode.TRANSACTION_ABORTABLE,
     ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+    ErrorCode.UNKNOWN_PRODUCER_ID,
 )
 
 
@@ -73,6 +75,8 @@ class ScriptedTransactor:
     _sequences: dict[tuple[str, int], int] = attrs.field(factory=dict)
     _late: list[Message] = attrs.field(factory=list)
     """Requests of ended transactions, as the network may deliver them."""
+    _delayed: dict[tuple[str, int], Message] = attrs.field(factory=dict)
+    """Abandoned batches that arrive just before the ones that have got their sequences."""
 
     def script(self) -> WorkloadScript:
         """Run transactions until the workload ends. The last one may stay open."""
@@ -116,8 +120,8 @@ class ScriptedTransactor:
         ]
         oracle.note(process, "invoke", "txn", sends)
         try:
-            yield from self._write(transaction, plan)
-            yield from self._end(transaction)
+            is_whole = yield from self._write(transaction, plan)
+            yield from self._end(transaction, is_whole=is_whole)
         except _EpochLost:
             oracle.note(process, "info" if transaction.may_commit else "fail", "txn")
             raise
@@ -126,7 +130,10 @@ class ScriptedTransactor:
             yield from self._send(self._late.pop())
         yield Wait(self.chance.one_of(0, 0, 0, 150) + self.shared.rest_ms)
 
-    def _write(self, transaction: SimulatedTransaction, plan: dict[str, tuple[str, int]]) -> WorkloadScript:
+    def _write(
+        self, transaction: SimulatedTransaction, plan: dict[str, tuple[str, int]]
+    ) -> WorkloadSubscript:
+        """Write the records and perhaps an offset. Return whether the transaction may be committed."""
         for content, partition in plan.items():
             if self.protocol == 1:
                 fields: dict[str, Any] = self._identity | {
@@ -135,7 +142,13 @@ class ScriptedTransactor:
                 yield from self._call(
                     AddPartitionsToTxnRequest(**{f"v3_and_below_{name}": one for name, one in fields.items()})
                 )
-            response = yield from self._call(self._produce(transaction, content, partition))
+            if partition in self._delayed:
+                yield from self._send(self._delayed.pop(partition))
+            request = self._produce(transaction, content, partition)
+            if self.protocol == 1 and self.chance.happens(0.15):
+                yield from self._abandon(request, partition)
+                return False
+            response = yield from self._call(request)
             self.oracle.records[content].offset = response.responses[0].partition_responses[0].base_offset
             self._sequences[partition] = self._sequences.get(partition, 0) + 1
             if self._late and self.chance.happens(0.5):
@@ -150,9 +163,18 @@ class ScriptedTransactor:
                 )
             yield from self._call(self._offset_commit(transaction))
             transaction.has_offset = True
+        return True
 
-    def _end(self, transaction: SimulatedTransaction) -> WorkloadScript:
-        transaction.may_commit = self.chance.happens(0.65)
+    def _abandon(self, request: Message, partition: tuple[str, int]) -> WorkloadScript:
+        """Give up on a batch, whose response is lost or whose request is still on its way."""
+        if self.chance.happens(0.5):
+            yield from self._send(request)
+        else:
+            self._delayed[partition] = request
+        self.shared.ledger.count("batches abandoned")
+
+    def _end(self, transaction: SimulatedTransaction, *, is_whole: bool) -> WorkloadScript:
+        transaction.may_commit = self.chance.happens(0.65) and is_whole
         was_fenced = self.oracle.is_fenced(self._id, self._epoch)
         request = EndTxnRequest(**self._identity, committed=transaction.may_commit)
         response = yield from self._call(request)

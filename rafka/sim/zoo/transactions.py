@@ -13,7 +13,9 @@ from rafka.core.log.compaction.transaction_filter import TransactionFilter
 from rafka.core.log.formats.txn_index import AbortIndex
 from rafka.core.log.recovery import transaction_files
 from rafka.core.log.transactions import LogTransactions
+from rafka.core.node.requests import produce
 from rafka.core.node.transactions.verifier import TransactionVerifier
+from rafka.core.node.validation import repeats
 from rafka.core.record.marker import ProducerIdAndEpoch
 from rafka.core.shape import evolve
 from rafka.sim.zoo.registry import Plant, family
@@ -213,3 +215,17 @@ def _offsets_at_once(plant: Plant) -> None:
 @bug("T49", "textbook", "a commit marker drops the pending offsets", "TX6")
 def _drops_offsets(plant: Plant) -> None:
     plant.replace_result(PendingOffsets, "end", lambda *_: [])
+
+
+# ---- repeats -----------------------------------------------------------------------------------------
+
+
+@bug("T50", "here", "a batch with the sequence of an aborted or a delayed one is taken for its retry", *_TORN)
+def _trusts_sequences(plant: Plant) -> None:
+    def same_records(original: Any, *arguments: Any) -> Any:
+        if not (yield from original(*arguments)):
+            plant.hit()
+        return True
+
+    plant.replace_result(produce, "reuses_sequence", lambda *_: False)
+    plant.patch(repeats, "same_records", same_records)

@@ -9,7 +9,8 @@ The request's timeout limits only the wait for other replicas, as in Kafka. A ba
 going to be stored, and a timeout would make the client send it twice.
 
 An idempotent producer's repeat of a batch that is already there is answered like the first time, once that batch is
-committed. A request with a transactional id first passes `node/transactions/writes.py`.
+committed and `validation/repeats.py` has compared the two. A request with a transactional id first passes
+`node/transactions/writes.py`.
 
 A `PlainProduce` comes this way only if the fast path (`produce_fast_path.py`) leaves it.
 Sources: KIP-98; Kafka's `ReplicaManager.appendRecords` and `LogValidator`.
@@ -30,7 +31,7 @@ from rafka.core.effects import Close, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.log.producers import Duplicate
-from rafka.core.machine import Outbox
+from rafka.core.machine import CommitWaiter, Outbox, bind
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import RECHECK_MS, Purgatory
@@ -39,9 +40,10 @@ from rafka.core.node.requests.produce_fast_path import ProduceFastPath
 from rafka.core.node.requests.produce_messages import accepted, produce_response, topic_results
 from rafka.core.node.validation.acceptance import accept
 from rafka.core.node.validation.backlog import Backlog
+from rafka.core.node.validation.repeats import NEEDS_NEW_EPOCH, PendingRepeat, RepeatChecker, reuses_sequence
 from rafka.core.node.validation.validator import IDS_FROM, Validated, Validator
 from rafka.core.plain_produce import PlainProduce
-from rafka.core.record.batch import LOG_APPEND_TIME
+from rafka.core.record.batch import LOG_APPEND_TIME, Batch
 from rafka.core.record.compression import Codecs
 from rafka.core.record.validate import BatchRejection
 from rafka.core.replication.partition import Partition
@@ -133,8 +135,10 @@ class ProduceHandler:
     """Opens the logs that a request is about to need. None unless some wait for their turn."""
     backlog: Backlog = field(init=False)
     fast_path: ProduceFastPath = field(init=False)
+    _checker: RepeatChecker = field(init=False)
 
     def __attrs_post_init__(self) -> None:
+        self._checker = RepeatChecker(self.out, self.partitions, self.codecs)
         self.backlog = Backlog(
             Validator(self.partitions, self.codecs, self.schema_check), self.out.alarms, self.resume
         )
@@ -296,15 +300,15 @@ class ProduceHandler:
         log, header = partition.log, batch[1]
         end = log.log_end_offset
         duplicate = log.producers.check(header) if header.producer_id >= 0 else None
+        if duplicate is not None and reuses_sequence(log, header, duplicate):
+            self._refuse(result, NEEDS_NEW_EPOCH, partition)
+            return
         if isinstance(duplicate, ErrorCode):
             self._refuse_sequence(part, duplicate, event, now)
             return
         if isinstance(duplicate, Duplicate):
             result.base_offset = duplicate.base_offset
-            if event.conn in self.repeats:
-                self.repeats[event.conn].add(event.correlation)
-            kept = log.durable_offset if request.acks == 1 else partition.high_watermark
-            is_committed = duplicate.base_offset + header.last_offset_delta < kept
+            self._await_original(part, batch, event, now)
         elif self.conditions and self.conditions.get((event.conn, event.correlation), end) != end:
             log.producers.refused(header, now.wall)
             self._fail(result, ErrorCode.OFFSET_OUT_OF_RANGE)
@@ -312,7 +316,6 @@ class ProduceHandler:
             return
         else:
             result.base_offset = self.partitions.append(partition, [batch], now)
-            is_committed = False
             self.partitions.history.appended(
                 log,
                 partition.leader_epoch,
@@ -322,12 +325,35 @@ class ProduceHandler:
                 request.acks,
                 now,
             )
+            request.expect(part)
+            partition.lines[request.acks].wait(log.log_end_offset, part)
         result.log_start_offset = log.log_start_offset
         if header.attributes & LOG_APPEND_TIME:
             result.log_append_time_ms = header.max_timestamp
-        if not is_committed:
-            request.expect(part)
-            partition.lines[request.acks].wait(log.log_end_offset, part)
+
+    def _await_original(self, part: PartitionAppend, batch: Batch, event: Requested, now: Now) -> None:
+        """Complete a repeat once the batch at its offset is committed, and has proved to be the same."""
+        partition, offset, acks = part.partition, part.result.base_offset, part.request.acks
+        waiter: CommitWaiter = part
+        if event.conn in self.repeats:  # a native session compares the records itself, with their times
+            self.repeats[event.conn].add(event.correlation)
+        elif acks:
+            on_verdict = bind(self._compared, part)
+            waiter = PendingRepeat(
+                self._checker, partition, partition.leader_epoch, batch, offset, on_verdict
+            )
+        kept = partition.log.durable_offset if acks == 1 else partition.high_watermark
+        if offset + batch[1].last_offset_delta >= kept:
+            part.request.expect(part)
+            partition.lines[acks].wait(partition.log.log_end_offset, waiter)
+        elif waiter is not part:
+            part.request.expect(part)
+            waiter.committed(now)
+
+    def _compared(self, part: PartitionAppend, rejection: BatchRejection | None, _now: Now) -> None:
+        if rejection is not None and self.purgatory.find(part.request.ticket) is not None:
+            self._refuse(part.result, rejection, part.partition)
+        self.committed(part)
 
     def _refuse_sequence(self, part: PartitionAppend, verdict: ErrorCode, event: Requested, now: Now) -> None:
         """Refuse a batch by its sequence number.
@@ -384,6 +410,7 @@ _WITH_LOG_START = (
     ErrorCode.INVALID_TIMESTAMP,
     ErrorCode.INVALID_PRODUCER_EPOCH,
     ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
+    ErrorCode.UNKNOWN_PRODUCER_ID,
     ErrorCode.NOT_ENOUGH_REPLICAS,
     ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND,
     ErrorCode.REQUEST_TIMED_OUT,

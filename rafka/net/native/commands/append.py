@@ -161,7 +161,7 @@ class AppendCommand(NativeCommand):
             raise Refused("UNAVAILABLE", "the first attempt cannot be read from the log: try again shortly")
         header, sent = Header(batch), dict(enumerate(self._records, first))
         is_stamped = header.attributes & LOG_APPEND_TIME
-        if header.count > RECORDS_MAX:
+        if header.count > RECORDS_MAX or header.is_transactional:
             raise _numbers_in_use(first)  # by a Kafka client
         try:
             rows = rows_of(batch, self.connection.node.produces.codecs, self._unpacked_bytes_max())

@@ -1,0 +1,130 @@
+"""Whether a batch that has the sequence numbers of a stored one is that batch again.
+
+Equal numbers do not prove it. After an abort librdkafka gives the numbers of an unanswered batch to the next one, in
+the same epoch, and two producers may have come to share an id. So a batch of an ended transaction is repeated by
+nothing, and any other is read back and compared. Both rules need only the log, so they hold on every leader.
+
+Timestamps and compression are not compared: a client may encode its retry anew, and a topic may replace both.
+"""
+
+from array import array
+from collections.abc import Callable
+from typing import Final
+
+from rafka.core.effects import Read
+from rafka.core.errors import CorruptRecord, ErrorCode
+from rafka.core.log.log import Log
+from rafka.core.log.producers import Duplicate
+from rafka.core.log.read.batch_scan import read_batch_at
+from rafka.core.log.read.cpu_budget import CpuBudget
+from rafka.core.machine import Outbox
+from rafka.core.node.partitions import Partitions
+from rafka.core.node.script_pool import ScriptPool
+from rafka.core.record.batch import HEADER_BYTES, Batch, Header
+from rafka.core.record.compression import Codecs
+from rafka.core.record.crc32c import summed
+from rafka.core.record.stream import Bounds, CpuSteps, RecordStream
+from rafka.core.record.validate import BatchRejection, bounds_of
+from rafka.core.replication.partition import Partition
+from rafka.core.script import Script, until
+from rafka.core.shape import mutable
+from rafka.core.types import Now
+
+READS_AT_ONCE: Final = 8
+_TAKEN: Final = "another batch of this producer id and epoch has these sequence numbers"
+NEEDS_NEW_EPOCH: Final = BatchRejection(ErrorCode.UNKNOWN_PRODUCER_ID, _TAKEN)
+"""Clients abort and take a new epoch after this code. OUT_OF_ORDER_SEQUENCE_NUMBER would be fatal in librdkafka."""
+_NOT_STORED: Final = BatchRejection(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, _TAKEN)
+_UNREADABLE: Final = BatchRejection(ErrorCode.KAFKA_STORAGE_ERROR, "the first attempt cannot be read")
+_DEPOSED: Final = BatchRejection(ErrorCode.NOT_LEADER_OR_FOLLOWER, "")
+
+
+def reuses_sequence(log: Log, header: Header, verdict: ErrorCode | Duplicate) -> bool:
+    """Whether a transactional batch begins like a stored one that it cannot repeat. verdict: of `Producers.check`."""
+    if not header.is_transactional:
+        return False
+    if isinstance(verdict, Duplicate):
+        first = None if log.transactions is None else log.transactions.open.get(header.producer_id)
+        return first is None or verdict.base_offset < first
+    stored = log.producers.batches_of(header.producer_id, header.producer_epoch)
+    return any(sequence == header.base_sequence for sequence, _, _ in stored)
+
+
+class RepeatChecker:
+    """Compares repeats with the log, a few at a time."""
+
+    def __init__(self, out: Outbox, partitions: Partitions, codecs: Codecs) -> None:
+        self._partitions = partitions
+        self._codecs = codecs
+        self._pool = ScriptPool(out, READS_AT_ONCE)
+
+    def start(self, repeat: "PendingRepeat") -> None:
+        """Read the committed batch that a repeat stands for, and pass on the verdict."""
+        self._pool.add(self._verdict(repeat), repeat.on_verdict)
+
+    def _verdict(self, repeat: "PendingRepeat") -> Script[BatchRejection | None]:
+        partition = repeat.partition
+
+        def is_deposed() -> bool:
+            is_gone = self._partitions.of_log(partition.log) is None
+            return is_gone or partition.following is not None or partition.leader_epoch != repeat.leader_epoch
+
+        verdict = yield from until(is_deposed, self._compare(partition.log, repeat.base_offset, repeat.sent))
+        return _DEPOSED if is_deposed() else verdict
+
+    def _compare(self, log: Log, base_offset: int, sent: Batch) -> Script[BatchRejection | None]:
+        stored = yield from read_batch_at(log, base_offset)
+        if isinstance(stored, ErrorCode):
+            return _UNREADABLE
+        if stored is None:  # it is deleted or compacted away, so only the numbers are left
+            return None
+        file = log.segment_of(base_offset).file
+
+        def pause() -> Script[None]:
+            yield Read(file, 0, 1)
+
+        steps = same_records((stored, Header(stored)), sent, self._codecs, bounds_of(log.config))
+        if (yield from CpuBudget().run(steps, pause)):
+            return None
+        return NEEDS_NEW_EPOCH if sent[1].is_transactional else _NOT_STORED
+
+
+@mutable(repr=False)
+class PendingRepeat:
+    """A batch that waits for the commit of the one whose numbers it has, at `base_offset`."""
+
+    checker: RepeatChecker
+    partition: Partition
+    leader_epoch: int
+    sent: Batch
+    base_offset: int
+    on_verdict: Callable[[BatchRejection | None, Now], None]
+
+    def committed(self, _now: Now, /) -> None:
+        """See `CommitWaiter`."""
+        self.checker.start(self)
+
+    def lost(self, code: ErrorCode, now: Now, /) -> None:
+        """See `CommitWaiter`."""
+        self.on_verdict(BatchRejection(code, ""), now)
+
+
+def same_records(stored: Batch, sent: Batch, codecs: Codecs, bounds: Bounds) -> CpuSteps[bool]:
+    """Return whether a batch has the keys, values and headers of all records that are left of a stored one."""
+    if stored[1].is_transactional != sent[1].is_transactional:
+        return False
+    if bytes(stored[0][HEADER_BYTES:]) == bytes(sent[0][HEADER_BYTES:]):
+        return True
+    checksums = array("I")  # of each sent record from its offset delta on, which follows the timestamp
+    try:
+        for data, records, cost in RecordStream(*sent, codecs, bounds):
+            checksums.extend(summed(data[start:end], 0) for _, start, end, *_ in records)
+            yield cost
+        for data, records, cost in RecordStream(*stored, codecs, bounds):
+            for _, start, end, _, delta, _, _ in records:
+                if not 0 <= delta < len(checksums) or checksums[delta] != summed(data[start:end], 0):
+                    return False
+            yield cost
+    except CorruptRecord:
+        return False
+    return True
