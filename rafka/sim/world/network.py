@@ -155,8 +155,9 @@ class SimConnection:
             if part is None:
                 self.end("a file to be sent is not there")
                 return
-            self._down.append(part)
-            self._unsent += part.end - part.position
+            if part.end > part.position:
+                self._down.append(part)
+                self._unsent += part.end - part.position
         self._transfer_soon()
 
     def fill(self, buffer: memoryview) -> None:

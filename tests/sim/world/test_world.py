@@ -261,3 +261,16 @@ def test_a_connection_is_read_again_after_a_fill_that_came_alone_in_its_turn(see
         assert events == [Filled(ConnId(1))]
         assert buffer == b"x" * 100
         events.clear()
+
+
+def test_an_empty_piece_is_not_transferred():
+    class Receiver(Somebody):
+        def received(self, wire, data):
+            assert data, "an empty delivery"
+            received.extend(data)
+
+    clock, received = StepClock(), bytearray()
+    network = Network(SimDisk(), clock, RandomStream(1, "net"), 1000, [].append, lambda *_: None, Trace())
+    network.accept(ConnId(1), Receiver()).push([b"", b"ab", b"", b"c", b""])
+    clock.run()
+    assert received == b"abc"
