@@ -61,7 +61,7 @@ spec:
             matchLabels: {app: rafka}
       containers:
         - name: rafka
-          image: registry.example/rafka:0.1.0
+          image: registry.example/rafka:0.2.0
           command:
             - sh
             - -ec

@@ -17,7 +17,7 @@ from rafka.cli.lazy import LazyGroup
 from rafka.compiled import FINDER, PureBuildRequired
 from rafka.core.errors import RafkaError
 
-VERSION = "0.1.0"
+VERSION = "0.2.0"
 
 INTERRUPTED = 130
 NO_READER = 141

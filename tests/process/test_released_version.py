@@ -1,4 +1,4 @@
-"""The released version beside this one: a rolling upgrade and a rollback under load, its data, and its commands."""
+"""The released versions beside this one: a rolling upgrade and a rollback under load, their data and commands."""
 
 import json
 import shlex
@@ -7,11 +7,13 @@ import socket
 import subprocess
 import sys
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
 
 import pytest
 
 from rafka.cli.cluster.processes import read
+from rafka.cli.main import VERSION
 from rafka.cli.network.connection import BrokerConnection
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -23,11 +25,12 @@ from rafka.net.kafka.client_session import ClientSession
 from rafka.testing.ports import reserve, steady_port
 from tests.cli.command import in_process
 from tests.cli.process import ENVIRONMENT, ROOT, rafka, running
+from tests.clients.support import until
 from tests.process.cluster import Cluster
 from tests.process.trial import QUIET, SETTINGS, Trial
 
 pytestmark = [QUIET, pytest.mark.timeout(400)]
-RELEASE = "d79be88"
+FIRST, SECOND = "d79be88", "cd8a2fb"
 SECURITY_CHANGES = (
     "tenant create a",
     "user create a --generate",
@@ -35,15 +38,21 @@ SECURITY_CHANGES = (
 )
 
 
-@pytest.fixture(scope="session")
-def released(tmp_path_factory):
-    """The directory of the released source."""
-    place = tmp_path_factory.mktemp("released")
-    archive = subprocess.run(["git", "archive", RELEASE, "rafka"], cwd=ROOT, capture_output=True, check=False)
-    assert archive.returncode == 0, f"this test needs commit {RELEASE}: git fetch --unshallow"
+@cache
+def source_of(release, base):
+    """Return the directory of a released source."""
+    place = base / f"released-{release}"
+    place.mkdir()
+    archive = subprocess.run(["git", "archive", release, "rafka"], cwd=ROOT, capture_output=True, check=False)
+    assert archive.returncode == 0, f"this test needs commit {release}: git fetch --unshallow"
     subprocess.run(["tar", "-x"], input=archive.stdout, cwd=place, check=True)
     subprocess.run([sys.executable, "-m", "compileall", "-q", place], check=True)
     return place
+
+
+@pytest.fixture(params=[FIRST, SECOND])
+def released(request, tmp_path_factory):
+    return source_of(request.param, tmp_path_factory.getbasetemp())
 
 
 def command_of(source, *words):
@@ -86,29 +95,82 @@ def coordinator_levels(bootstrap):
     }
 
 
+def cluster_of(source, directory):
+    settings = [word for pair in SETTINGS.items() for word in ("--set", "=".join(pair))]
+    start_nodes(source, directory, "up", "--port", first_of_ports(6), *settings)
+    return Cluster(directory, {})
+
+
+def roll(cluster, directory, *sources):
+    """Restart the nodes one by one with each source in turn, as the manual says. Yield the round and the node."""
+    expected = sources_of(cluster)
+    for step, source in enumerate(sources):
+        for node in expected:
+            start_nodes(source, directory, "restart", node)
+            expected[node] = source
+            assert sources_of(cluster) == expected
+            cluster.create(f"made-in-step-{step}-{node}", 1)
+            command_of(source, "health", "--wait", "40", "--bootstrap", cluster.bootstrap)
+            brokers = json.loads(
+                command_of(ROOT, "broker", "list", "--json", "--bootstrap", cluster.bootstrap)
+            )
+            assert {one["broker"]: one["version"] for one in brokers} == {
+                node: VERSION if source == ROOT else None for node, source in expected.items()
+            }
+            yield step, node
+
+
+@pytest.mark.parametrize("released", [SECOND], indirect=True)
+def test_a_cluster_with_transactions_and_security_is_upgraded_and_rolled_back_under_load(released, tmp_path):
+    directory = tmp_path / "cluster"
+    with cluster_of(released, directory) as cluster, Trial(cluster, tmp_path) as trial:
+        at, written = ["--bootstrap", cluster.bootstrap], []
+        cluster.create("ledger", 1)
+        for change in SECURITY_CHANGES:
+            command_of(released, *change.split(), *at)
+        for step, node in roll(cluster, directory, ROOT, released):
+            written.append(f"{step}-{node}")
+            command_of(ROOT, "produce", "ledger", written[-1], "--transactional-id", "t", *at)
+            trial.go_on()
+        consume = ["consume", "ledger", "--from-beginning", "--to-end", *at]
+        until(lambda: command_of(released, *consume).split() == written, "the last commit is visible")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("released", [FIRST], indirect=True)
+def test_the_way_back_from_share_groups_works_as_the_command_advises(released, tmp_path):
+    directory = tmp_path / "cluster"
+    with cluster_of(released, directory) as cluster:
+        at = ["--bootstrap", cluster.bootstrap]
+        start_nodes(ROOT, directory, "restart", "--all")
+        until(lambda: not in_process("feature", "upgrade", *at).returncode, "all nodes have registered again")
+        cluster.create("jobs", 1)
+        command_of(ROOT, "produce", "jobs", "job", *at)
+        command_of(ROOT, "group", "config", "workers", "--set", "share.auto.offset.reset=earliest", *at)
+        shared = command_of(ROOT, "consume", "jobs", "--share", "workers", "-n", 1, *at)
+        assert shared.split() == ["job"]
+        done = in_process("feature", "downgrade", *(f"{name}=0" for name in COORDINATOR_LEVELS), *at)
+        _, *advised = shlex.split(done.stderr.split("`")[1])
+        command_of(ROOT, *advised, *at)
+        assert len(list(roll(cluster, directory, released))) == 3
+        assert command_of(released, "consume", "jobs", "--from-beginning", "--to-end", *at).split() == ["job"]
+
+
+@pytest.mark.parametrize("released", [FIRST], indirect=True)
 def test_a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load(released, tmp_path):
     directory = tmp_path / "cluster"
-    settings = [word for pair in SETTINGS.items() for word in ("--set", "=".join(pair))]
-    start_nodes(released, directory, "up", "--port", first_of_ports(6), *settings)
-    with Cluster(directory, {}) as cluster, Trial(cluster, tmp_path) as trial:
-        expected = dict.fromkeys((1, 2, 3), released)
+    with cluster_of(released, directory) as cluster, Trial(cluster, tmp_path) as trial:
         transaction = ["produce", "made-in-step-0-1", "value", "--transactional-id", "t"]
-        for step, source in enumerate((ROOT, released, ROOT)):
-            for node in expected:
-                start_nodes(source, directory, "restart", node)
-                expected[node] = source
-                assert sources_of(cluster) == expected
-                cluster.create(f"made-in-step-{step}-{node}", 1)
-                command_of(source, "health", "--wait", "40", "--bootstrap", cluster.bootstrap)
-                trial.go_on()
-                if (step, node) == (0, 2):
-                    refused = in_process("feature", "upgrade", "--bootstrap", cluster.bootstrap)
-                    assert "3 does not support this feature" in refused.stderr
-                    refused = in_process(*transaction, "--bootstrap", cluster.addresses()[1])
-                    assert "rafka feature upgrade" in refused.stderr
-                    for change in SECURITY_CHANGES:
-                        refused = in_process(*change.split(), "--bootstrap", cluster.addresses()[1])
-                        assert "runs a version that ignores" in refused.stderr
+        for step, node in roll(cluster, directory, ROOT, released, ROOT):
+            trial.go_on()
+            if (step, node) == (0, 2):
+                refused = in_process("feature", "upgrade", "--bootstrap", cluster.bootstrap)
+                assert "3 does not support this feature" in refused.stderr
+                refused = in_process(*transaction, "--bootstrap", cluster.addresses()[1])
+                assert "rafka feature upgrade" in refused.stderr
+                for change in SECURITY_CHANGES:
+                    refused = in_process(*change.split(), "--bootstrap", cluster.addresses()[1])
+                    assert "runs a version that ignores" in refused.stderr
         assert coordinator_levels(cluster.bootstrap) == {}
         for change in SECURITY_CHANGES:  # they need no feature level
             command_of(ROOT, *change.split(), "--bootstrap", cluster.bootstrap)
@@ -175,6 +237,7 @@ def test_a_released_recording_replays_and_forks_from_its_start(released, tmp_pat
     assert new["fork"]["events"] > 0
 
 
+@pytest.mark.parametrize("released", [FIRST], indirect=True)
 def test_a_released_recording_replays_and_forks_from_a_snapshot(released, tmp_path):
     flight = record_produces(released, tmp_path, 60, 500_000)
     min(flight.glob("*.flight")).unlink()
@@ -189,6 +252,7 @@ def test_a_released_recording_replays_and_forks_from_a_snapshot(released, tmp_pa
     assert new["fork"]["events"] > 0
 
 
+@pytest.mark.parametrize("released", [FIRST], indirect=True)
 def test_a_released_snapshot_that_cannot_be_migrated_names_the_way_to_replay_it(released, tmp_path):
     patched = shutil.copytree(released, tmp_path / "patched")
     (patched / "rafka/core/patch.py").touch()  # changes the source hash

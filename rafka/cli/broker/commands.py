@@ -13,7 +13,7 @@ from rafka.cli.network.scripts import explain, run
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import Size, show_json, show_listing
 from rafka.client.errors import meaning
-from rafka.client.reports.brokers import describe_brokers
+from rafka.client.reports.brokers import broker_versions, describe_brokers
 from rafka.client.reports.usage import log_dirs
 from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResult
 from rafka.core.config.loggers import NOTE_LEVELS
@@ -39,16 +39,20 @@ def broker() -> None:
 @broker.command(name="list", short_help="List the brokers.", examples=["rafka broker list"])
 @with_broker
 def list_brokers(*, bootstrap: str, as_json: bool) -> None:
-    """List the brokers, including those that are down, with the replicas they hold and the partitions they lead."""
+    """List the brokers, including those that are down, with the replicas they hold and the partitions they lead.
+
+    `version` is empty for a broker that does not answer, and for Apache Kafka and Rafka 0.1.0, which report none.
+    """
     with ConnectionPool(bootstrap) as cluster:
         brokers = run(cluster, lambda _: describe_brokers(cluster.described))
+        versions = run(cluster, lambda _: broker_versions([one.node_id for one in brokers if one.is_up]))
     rows = []
     for one in brokers:
         address = None if one.address is None else join_address(*one.address)
-        rows.append(
-            [one.node_id, address, one.rack, "up" if one.is_up else "down", one.replicas, one.leaders]
-        )
-    show_listing(["broker", "address", "rack", "state", "replicas", "leaders"], rows, as_json=as_json)
+        state, version = "up" if one.is_up else "down", versions.get(one.node_id)
+        rows.append([one.node_id, address, one.rack, state, one.replicas, one.leaders, version])
+    columns = ["broker", "address", "rack", "state", "replicas", "leaders", "version"]
+    show_listing(columns, rows, as_json=as_json)
 
 
 @broker.command(

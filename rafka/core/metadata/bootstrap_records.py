@@ -28,6 +28,7 @@ from rafka.core.metadata.features import (
     ELR_FEATURE,
     LEVEL_MAX,
     METADATA_FEATURE,
+    RELEASE_FEATURE,
 )
 from rafka.core.metadata.image import BROKER, NO_LEADER, BrokerImage, Endpoint, Image, registered
 from rafka.core.metadata.records import METADATA_VERSION
@@ -128,7 +129,8 @@ def _registration(
         features=[
             BrokerFeature(name=name, min_supported_version=low, max_supported_version=high)
             for name, (low, high) in registered_features(settings).items()
-            if name not in COORDINATOR_LEVELS or name in image.features or _may_upgrade(settings)
+            if name != RELEASE_FEATURE  # only other nodes ask, and a node registers anew to join them
+            and (name not in COORDINATOR_LEVELS or name in image.features or _may_upgrade(settings))
         ],
         rack=settings.broker_rack,
         fenced=False,

@@ -13,23 +13,29 @@ from rafka.core.api.metadata_response import (
     MetadataResponseTopic,
 )
 from rafka.core.errors import ErrorCode
-from tests.cli.command import CommandLine
+from tests.cli.command import CommandLine, in_process
 
 
 def test_list_includes_brokers_that_are_down(scripted):
     partition = MetadataResponsePartition(leader_id=2, replica_nodes=[2, 3])
+    host, port = scripted.bootstrap.split(":")
     scripted.answers["MetadataRequest"] = MetadataResponse(
-        brokers=[MetadataResponseBroker(node_id=2, host="b", port=2, rack="east")],
+        brokers=[MetadataResponseBroker(node_id=2, host=host, port=int(port), rack="east")],
         topics=[MetadataResponseTopic(name="t", partitions=[partition])],
     )
     fenced = DescribeClusterBroker(broker_id=1, host="a", port=1, is_fenced=True)
     scripted.answers["DescribeClusterRequest"] = DescribeClusterResponse(brokers=[fenced])
     assert CommandLine(scripted.bootstrap).rows("broker list") == [
-        ["broker", "address", "rack", "state", "replicas", "leaders"],
-        ["1", "a:1", "-", "down", "0", "0"],
-        ["2", "b:2", "east", "up", "1", "1"],
-        ["3", "-", "-", "down", "1", "0"],
+        ["broker", "address", "rack", "state", "replicas", "leaders", "version"],
+        ["1", "a:1", "-", "down", "0", "0", "-"],
+        ["2", scripted.bootstrap, "east", "up", "1", "1", "-"],
+        ["3", "-", "-", "down", "1", "0", "-"],
     ]
+
+
+def test_list_shows_the_version_that_the_command_prints(cli):
+    (only,) = cli.json("broker list")
+    assert in_process("--version").stdout.split() == ["rafka", only["version"]]
 
 
 def test_an_override_of_one_broker_takes_precedence_over_that_of_all(cli):

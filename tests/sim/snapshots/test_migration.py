@@ -21,7 +21,7 @@ from rafka.sim.snapshots.converter import RENAMES, Converter, declared_fields, r
 from rafka.sim.snapshots.migration import ADDED, migrate
 from rafka.sim.snapshots.stand_ins import read_stand_ins
 from tests.cli.process import ENVIRONMENT, ROOT
-from tests.process.test_released_version import RELEASE, released  # noqa: F401
+from tests.process.test_released_version import FIRST, source_of
 from tests.sim.snapshots import stable_read
 
 ALTER_REASSIGNMENTS = 45
@@ -63,7 +63,12 @@ def run_released(source, *arguments):
 
 
 @pytest.fixture(scope="module")
-def segments(released, tmp_path_factory):  # noqa: F811
+def released(tmp_path_factory):
+    return source_of(FIRST, tmp_path_factory.getbasetemp())
+
+
+@pytest.fixture(scope="module")
+def segments(released, tmp_path_factory):
     """The segments that begin with a snapshot."""
     directory = tmp_path_factory.mktemp("recordings")
     run_released(released, HERE / "released_recorder.py", directory, *SCENARIOS)
@@ -124,8 +129,8 @@ def test_a_replay_continues_with_the_recorded_effects_but_for_deliberate_changes
     assert min(identical["alone"], identical["cluster"]) > 500
 
 
-def test_a_split_stable_read_behind_a_commit_is_answered(released):  # noqa: F811
-    helpers = subprocess.check_output(["git", "archive", RELEASE, "tests"], cwd=ROOT)
+def test_a_split_stable_read_behind_a_commit_is_answered(released):
+    helpers = subprocess.check_output(["git", "archive", FIRST, "tests"], cwd=ROOT)
     subprocess.run(["tar", "-x"], input=helpers, cwd=released, check=True)
     snapshot = run_released(released, stable_read.__file__)
     assert b"Postponed" in snapshot
@@ -142,7 +147,7 @@ def test_a_split_stable_read_behind_a_commit_is_answered(released):  # noqa: F81
     assert offsets == {"a": [7], "b": []}
 
 
-def test_the_tables_also_fit_the_classes_that_the_recordings_lack(released):  # noqa: F811
+def test_the_tables_also_fit_the_classes_that_the_recordings_lack(released):
     code = """
 import json, pkgutil, sys
 found = {name: pkgutil.resolve_name("rafka." + name) for name in sys.argv[1:]}
