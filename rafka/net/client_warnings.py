@@ -1,7 +1,8 @@
 """Rate-limits warnings about misbehaving clients.
 
 A client that speaks another protocol may reconnect ten times a second indefinitely. Each warning about an address is
-logged once a minute, and at most `LINES_MAX` different ones. The next period's first line counts the suppressed ones.
+logged once a minute, and by default at most `LINES_MAX` different ones. The next period's first line counts the
+suppressed ones.
 """
 
 from rafka.core.effects import Note
@@ -26,7 +27,9 @@ class ClientWarnings:
 
     _said: dict[str, _Period] = field(factory=dict)
 
-    def of(self, peer: str, name: str, now: MonoNs, **fields: object) -> list[Note]:
+    def of(
+        self, peer: str, name: str, now: MonoNs, lines_max: int = LINES_MAX, /, **fields: object
+    ) -> list[Note]:
         """Return the note to log about a peer, "host:port" or "host"; no note if it is suppressed."""
         address = peer.rpartition(":")[0] or peer
         said = self._said.get(address)
@@ -38,7 +41,7 @@ class ClientWarnings:
                 del self._said[next(iter(self._said))]
             said = self._said[address] = _Period(MonoNs(now + PERIOD_NS))
         line = f"{name} {fields}"
-        if line in said.lines or len(said.lines) >= LINES_MAX:
+        if line in said.lines or len(said.lines) >= lines_max:
             said.left_out += 1
             return []
         said.lines[line] = None

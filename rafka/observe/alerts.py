@@ -92,6 +92,11 @@ ALERTS: Final = (
         "The certificate of listener {{ $labels.listener }} of " + _NODE + " expires within 14 days.",
         "Replace the key store. The broker reloads it without a restart.",
     ),
+    AlertRule(
+        "RafkaRevocationListOverdue", "rafka_tls_revocation_list_expiry_days{JOB} < 0", "5m", "warning",
+        "A revocation list of listener {{ $labels.listener }} of " + _NODE + " is overdue.",
+        "Fetch the authority's current list. Until then the broker accepts certificates that were revoked since.",
+    ),
 )  # fmt: skip
 
 

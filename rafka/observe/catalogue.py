@@ -41,6 +41,12 @@ TLS_EXPIRY = Metric(
     "Days until the listener's certificate or one of its issuers expires; negative afterwards.",
     ("listener",),
 )
+TLS_LISTS_EXPIRY = Metric(
+    "rafka_tls_revocation_list_expiry_days",
+    GAUGE,
+    "Days until one of the listener's revocation lists is overdue; negative afterwards.",
+    ("listener",),
+)
 TLS_HANDSHAKES = Metric(
     "rafka_tls_handshakes_total",
     COUNTER,
@@ -50,7 +56,7 @@ TLS_HANDSHAKES = Metric(
 TLS_RELOAD_FAILURES = Metric(
     "rafka_tls_reload_failures_total",
     COUNTER,
-    "Changes of a key or trust store that were refused.",
+    "Changes of a key store, a trust store or revocation lists that were refused.",
     ("listener",),
 )
 RECEIVED = Metric("rafka_received_bytes_total", COUNTER, "Bytes received from clients.")

@@ -123,6 +123,10 @@ class Pages:
         for name, counters in listeners:
             if (expires_at := counters.expires_at) is not None:
                 page.sample((expires_at - now.wall / 1000) / 86_400, name)
+        page.begin(of.TLS_LISTS_EXPIRY)
+        for name, counters in listeners:
+            if (due_at := counters.lists_due_at) is not None:
+                page.sample((due_at - now.wall / 1000) / 86_400, name)
         page.begin(of.TLS_HANDSHAKES)
         for name, counters in listeners:
             page.sample(counters.handshakes, name, "completed")

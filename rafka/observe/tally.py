@@ -30,13 +30,17 @@ class RecentMaximum:
 
 
 class TlsCounters:
-    """Counters of one TLS listener. expires_at: of its certificate, in seconds since the epoch."""
+    """Counters of one TLS listener.
 
-    __slots__ = ("expires_at", "failed_handshakes", "failed_reloads", "handshakes")
+    expires_at: of its certificate; lists_due_at: of its revocation lists. Both in seconds since the epoch.
+    """
+
+    __slots__ = ("expires_at", "failed_handshakes", "failed_reloads", "handshakes", "lists_due_at")
 
     def __init__(self) -> None:
         self.handshakes = self.failed_handshakes = self.failed_reloads = 0
         self.expires_at: float | None = None
+        self.lists_due_at: float | None = None
 
 
 class Tally:

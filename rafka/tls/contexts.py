@@ -3,22 +3,25 @@
 Source: Kafka's `DefaultSslEngineFactory`.
 """
 
+import base64
 import os
 import re
 import ssl
 import tempfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
 from cryptography.hazmat.primitives.serialization import BestAvailableEncryption, Encoding, PrivateFormat
 
-from rafka.core.config.security.tls import TLS_ROWS, TLS_VERSIONS
+from rafka.core.config.security.tls import HOST_CHECK, TLS_ROWS, TLS_VERSIONS
 from rafka.core.config.setting import entries
 from rafka.core.errors import ConfigError
+from rafka.tls.asn1 import first_element
+from rafka.tls.certificates import Certificate
 from rafka.tls.failures import explain
-from rafka.tls.stores import KEYSTORE, KeyPair, Stores, key_pair_of, read_stores, trusted_of
+from rafka.tls.stores import KEYSTORE, KeyEntry, Stores, key_entry_of, read_stores, trusted_of
 
 _SUITES: Final = "ssl.cipher.suites"
 _DEFAULT_SUITES: Final = "ECDHE+AESGCM:ECDHE+CHACHA20"
@@ -31,7 +34,7 @@ def client_context(properties: Mapping[str, str], stores: Stores | None = None) 
     values = _canonical(properties)
     stores = stores or read_stores(values)
     context = _context(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), values, stores)
-    context.check_hostname = values["ssl.endpoint.identification.algorithm"].lower() == "https"
+    context.check_hostname = values[HOST_CHECK].lower() == "https"
     if stores.trust is None:
         context.load_default_certs()
     if values["ssl.protocol"].lower() == "tlsv1.2" and context.minimum_version == ssl.TLSVersion.TLSv1_2:
@@ -59,10 +62,14 @@ def server_context(properties: Mapping[str, str], stores: Stores | None = None) 
 
 def pinned_context(properties: Mapping[str, str]) -> ssl.SSLContext:
     """Return a client's context that accepts only the certificate of the listener with these properties."""
-    pair = key_pair_of(read_stores(properties), properties)
-    assert pair is not None, "a listener has a key"
-    own = pair.chain[0].public_bytes(Encoding.PEM).decode()
-    return client_context({"ssl.truststore.certificates": own, "ssl.endpoint.identification.algorithm": ""})
+    entry = key_entry_of(read_stores(properties), properties)
+    assert entry is not None, "a listener has a key"
+    return client_context(pinned(entry.chain[0]) | {HOST_CHECK: ""})
+
+
+def pinned(certificate: Certificate) -> dict[str, str]:
+    """Return the properties of a client that trusts one certificate."""
+    return {"ssl.truststore.certificates": pem_text([certificate.encoded])}
 
 
 def _canonical(properties: Mapping[str, str]) -> dict[str, str]:
@@ -79,10 +86,10 @@ def _context(context: ssl.SSLContext, values: Mapping[str, str], stores: Stores)
     _limit_versions_and_suites(context, values)
     if stores.trust is not None:
         try:
-            context.load_verify_locations(cadata=b"".join(trusted_of(stores.trust, values)))
+            _load_trusted(context, trusted_of(stores.trust, values))
         except (ssl.SSLError, ValueError):
             raise stores.trust.error("has a damaged certificate") from None
-    if (pair := key_pair_of(stores, values)) is not None:
+    if (pair := key_entry_of(stores, values)) is not None:
         assert stores.chain is not None
         try:
             _load_key_pair(context, pair)
@@ -122,17 +129,33 @@ def _openssl_name(context: ssl.SSLContext, suite: str) -> str:
     return name
 
 
-def _load_key_pair(context: ssl.SSLContext, pair: KeyPair) -> None:
+def _load_trusted(context: ssl.SSLContext, trusted: list[bytes]) -> None:
+    """Hand certificates to `ssl`. It reads the limits on their use only from a file."""
+    if all(first_element(one).encoded == one for one in trusted):
+        context.load_verify_locations(cadata=b"".join(trusted))
+        return
+    with temporary_file() as path:
+        path.write_text(pem_text(trusted, "TRUSTED CERTIFICATE"))
+        context.load_verify_locations(path)
+
+
+def pem_text(encoded: Iterable[bytes], label: str = "CERTIFICATE") -> str:
+    """Return DER data as PEM blocks."""
+    bodies = (re.sub("(.{1,64})", "\\1\n", base64.b64encode(one).decode()) for one in encoded)
+    return "".join(f"-----BEGIN {label}-----\n{body}-----END {label}-----\n" for body in bodies)
+
+
+def _load_key_pair(context: ssl.SSLContext, pair: KeyEntry) -> None:
     """Hand a key to `ssl`, which reads only files. The file is encrypted with a password that is used once."""
     password = os.urandom(32).hex().encode()
     key = pair.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, BestAvailableEncryption(password))
-    with _temporary_file() as path:
-        path.write_bytes(key + b"".join(one.public_bytes(Encoding.PEM) for one in pair.chain))
+    with temporary_file() as path:
+        path.write_bytes(key + pem_text(one.encoded for one in pair.chain).encode())
         context.load_cert_chain(path, password=password)
 
 
 @contextmanager
-def _temporary_file() -> Iterator[Path]:
+def temporary_file() -> Iterator[Path]:
     """Yield a path, in memory where possible: a container may have no writable directory."""
     descriptors = Path("/proc/self/fd")
     if hasattr(os, "memfd_create") and descriptors.is_dir():

@@ -1,4 +1,4 @@
-"""A certificate's subject as Java writes it, so that principals and their ACLs carry over from Kafka.
+"""A certificate's names as Java writes them, so that principals and their ACLs carry over from Kafka.
 
 Java follows RFC 2253: an attribute without a keyword, such as an e-mail address, is its OID and its DER value in hex.
 Source: `X500Principal.getName`.
@@ -7,34 +7,41 @@ Source: `X500Principal.getName`.
 import re
 from typing import Final
 
-from cryptography import x509
-
 from rafka.core.errors import RafkaError
+from rafka.tls.asn1 import Element
+from rafka.tls.certificates import read_certificate
 
-_KEYWORDS: Final = ("CN", "C", "L", "ST", "O", "OU", "STREET", "DC", "UID")
+_KEYWORDS: Final = {
+    "2.5.4.3": "CN",
+    "2.5.4.6": "C",
+    "2.5.4.7": "L",
+    "2.5.4.8": "ST",
+    "2.5.4.9": "STREET",
+    "2.5.4.10": "O",
+    "2.5.4.11": "OU",
+    "0.9.2342.19200300.100.1.1": "UID",
+    "0.9.2342.19200300.100.1.25": "DC",
+}
 
 
 def subject_of(certificate: bytes) -> str:
     """Return the subject of a certificate in DER. Raises: RafkaError."""
     try:
-        names = x509.load_der_x509_certificate(certificate).subject.rdns
-        return ",".join("+".join(map(_attribute, name)) for name in reversed(names))
-    except (ValueError, TypeError, KeyError, Warning, x509.InvalidVersion):
+        return name_text(read_certificate(certificate).subject)
+    except ValueError:
         raise RafkaError("the certificate is malformed") from None
 
 
-def _attribute(attribute: "x509.NameAttribute[str | bytes]") -> str:
-    keyword, text = attribute.rfc4514_attribute_name, attribute.value
-    if keyword not in _KEYWORDS or isinstance(text, bytes):
-        return f"{attribute.oid.dotted_string}=#{_encoded_value(attribute).hex()}"
+def name_text(name: Element) -> str:
+    """Return a distinguished name that `comparable` has read."""
+    return ",".join("+".join(map(_attribute, one.parts)) for one in reversed(name.parts))
+
+
+def _attribute(attribute: Element) -> str:
+    kind, content = attribute.parts
+    keyword, text = _KEYWORDS.get(kind.oid), content.text
+    if keyword is None or text is None:
+        return f"{keyword or kind.oid}=#{content.encoded.hex()}"
     text = re.sub(r'[,=+<>#;"\\]', r"\\\g<0>", text).replace("\0", r"\00")
     start, end = len(text) - len(text.lstrip(" \r")), len(text.rstrip(" \r"))
     return f"{keyword}=" + "".join(one if start <= at < end else f"\\{one}" for at, one in enumerate(text))
-
-
-def _encoded_value(attribute: "x509.NameAttribute[str | bytes]") -> bytes:
-    """Cut the value out of SEQUENCE { SET { SEQUENCE { OID, value } } }."""
-    data = x509.Name([attribute]).public_bytes()
-    for _ in range(3):
-        data = data[2 + max(0, data[1] - 0x80) :]  # a tag, and a length in the short or the long form
-    return data[2 + data[1] :]

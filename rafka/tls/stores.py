@@ -10,16 +10,27 @@ import shlex
 import stat
 import warnings
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
-from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key, pkcs12
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    load_der_public_key,
+    load_pem_private_key,
+    pkcs12,
+)
 
+from rafka.core.config.security.listeners import override_name
 from rafka.core.config.security.secret import HIDDEN
+from rafka.core.config.security.tls import TLS_ROWS
 from rafka.core.errors import ConfigError
+from rafka.tls.asn1 import first_element
+from rafka.tls.certificates import Certificate, read_certificate
+from rafka.tls.pkcs12 import entry_certificates, key_count
 
 STORE_BYTES_MAX: Final = 4 << 20
 KEYSTORE: Final = "ssl.keystore.location"
@@ -28,6 +39,10 @@ CHAIN_SOURCES: Final = (KEYSTORE, "ssl.keystore.certificate.chain", "ssl.certifi
 TRUST_SOURCES: Final = ("ssl.truststore.location", "ssl.truststore.certificates")
 _JAVA_MAGICS: Final = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")  # JKS, JCEKS
 _BAD_KEY: Final = "the private key is damaged or of an unsupported kind"
+_BAD_PKCS12: Final = "is a PKCS#12 file of a form that is not supported"
+_TRUST_PASSWORD: Final = "ssl.truststore.password"  # noqa: S105 – a name
+_RSA_PSS: Final = "1.2.840.113549.1.1.10"
+_CERTIFICATE_LABELS: Final = (b"CERTIFICATE", b"X509 CERTIFICATE", b"TRUSTED CERTIFICATE")
 _BOUNDARY: Final = re.compile(rb"-----(BEGIN|END) ([A-Z0-9 ]{1,40})-----")
 
 
@@ -46,8 +61,15 @@ class StoreContent(NamedTuple):
         return f"StoreContent({self.setting}={self.shown})"
 
 
-class KeyPair(NamedTuple):
+class KeyEntry(NamedTuple):
     """A private key and its certificate chain, which begins with the key's own certificate."""
+
+    key: PrivateKeyTypes
+    chain: list[Certificate]
+
+
+class KeyPair(NamedTuple):
+    """A key entry as `cryptography` takes it, for issuing certificates."""
 
     key: PrivateKeyTypes
     chain: list[x509.Certificate]
@@ -61,14 +83,25 @@ class Stores(NamedTuple):
     trust: StoreContent | None
 
 
+def listener_properties(settings: Mapping[str, str], listener: str) -> dict[str, str]:
+    """Return a listener's ssl.* settings. A store of its own replaces the general one, in whichever form."""
+    own = {
+        row.name: settings[key] for row in TLS_ROWS if (key := override_name(row.name, listener)) in settings
+    }
+    stores = (KEY_SOURCES, CHAIN_SOURCES, TRUST_SOURCES)
+    replaced = {name for sources in stores if own.keys() & sources for name in sources}
+    general = {row.name: settings.get(row.name, row.default) for row in TLS_ROWS if row.name not in replaced}
+    return {name: text for name, text in general.items() if text is not None} | own
+
+
 def read_stores(properties: Mapping[str, str]) -> Stores:
     """Read the files and texts that the ssl.* properties name."""
     names = [_source(properties, sources) for sources in (KEY_SOURCES, CHAIN_SOURCES, TRUST_SOURCES)]
-    contents = {name: _read(name, properties[name]) for name in dict.fromkeys(names) if name}
+    contents = {name: read_store(name, properties[name]) for name in dict.fromkeys(names) if name}
     return Stores(*map(contents.get, names))
 
 
-def key_pair_of(stores: Stores, properties: Mapping[str, str]) -> KeyPair | None:
+def key_entry_of(stores: Stores, properties: Mapping[str, str]) -> KeyEntry | None:
     """Return the key with its matching chain; None if the properties name neither."""
     if stores.key is None or stores.chain is None:
         if stores.key is not None:
@@ -78,7 +111,7 @@ def key_pair_of(stores: Stores, properties: Mapping[str, str]) -> KeyPair | None
         return None
     blocks = _pem_blocks(stores.key)
     if not blocks and stores.key.setting == KEYSTORE:
-        key, encoded = _pkcs12(stores.key, properties, "ssl.keystore.password")
+        key, encoded = _pkcs12_key(stores.key, properties)
     else:
         key = _pem_key(stores.key, blocks, properties.get("ssl.key.password"))
         encoded = _pem_certificates(stores.chain)
@@ -86,25 +119,48 @@ def key_pair_of(stores: Stores, properties: Mapping[str, str]) -> KeyPair | None
         hint = "for two separate PEM files, set ssl.key.location and ssl.certificate.location"
         raise stores.key.error("has no private key", hint)
     try:
-        chain = [x509.load_der_x509_certificate(one) for one in dict.fromkeys(encoded)]
-        own = next((one for one in chain if one.public_key() == key.public_key()), None)
-    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion):
+        chain = list(map(read_certificate, dict.fromkeys(encoded)))
+        own = next((one for one in chain if load_der_public_key(one.public_key) == key.public_key()), None)
+    except (ValueError, UnsupportedAlgorithm):
         raise stores.chain.error("has a damaged certificate") from None
     if own is None:
         raise stores.chain.error("has no certificate that matches the private key")
-    return KeyPair(key, [own, *(one for one in chain if one is not own)])
+    if first_element(own.public_key).parts[0].parts[0].oid == _RSA_PSS:
+        hint = "request a certificate for a new key: openssl genpkey -algorithm RSA"
+        raise stores.key.error("keys that are restricted to RSA-PSS are not supported", hint)
+    return KeyEntry(key, [own, *(one for one in chain if one is not own)])
+
+
+def key_pair_of(stores: Stores, properties: Mapping[str, str]) -> KeyPair | None:
+    """Return the `key_entry_of` stores that a development authority has written."""
+    entry = key_entry_of(stores, properties)
+    if entry is None or stores.chain is None:
+        return None
+    try:
+        return KeyPair(entry.key, [x509.load_der_x509_certificate(one.encoded) for one in entry.chain])
+    except (ValueError, x509.InvalidVersion):
+        raise stores.chain.error("has a damaged certificate") from None
 
 
 def trusted_of(store: StoreContent, properties: Mapping[str, str]) -> list[bytes]:
-    """Return the certificates of a trust store, in DER. They stay unparsed: old roots often break the rules."""
+    """Return the certificates of a trust store, in DER. OpenSSL's limits on its use may follow each."""
     if _pem_blocks(store):
         found = _pem_certificates(store)
     elif store.data[:2] == store.data[4:6] == b"\x30\x82":  # one certificate, as Windows exports it
         found = [store.data]
     else:
-        found = _pkcs12(store, properties, "ssl.truststore.password")[1]
+        found = _pkcs12_trusted(store, properties)
     if not found:
         raise store.error("has no certificate")
+    return found
+
+
+def authorities_of(stores: Stores, properties: Mapping[str, str]) -> list[Certificate]:
+    """Return the trusted certificates, without old roots that break the rules of the format."""
+    found = []
+    for encoded in () if stores.trust is None else trusted_of(stores.trust, properties):
+        with suppress(ValueError):
+            found.append(read_certificate(encoded))
     return found
 
 
@@ -121,7 +177,8 @@ def _shown(name: str, text: str) -> str:
     return text if name.endswith(".location") and "-----" not in text else HIDDEN
 
 
-def _read(name: str, text: str) -> StoreContent:
+def read_store(name: str, text: str) -> StoreContent:
+    """Read the file or the text that a setting gives."""
     shown = _shown(name, text)
     if not name.endswith(".location"):
         # Environment variables often carry line breaks as a backslash and a letter.
@@ -156,12 +213,26 @@ def _pem_blocks(store: StoreContent) -> list[tuple[bytes, bytes]]:
     return [(begin[2], store.data[begin.end() : end.start()]) for begin, end in pairs]
 
 
-def _pem_certificates(store: StoreContent) -> list[bytes]:
-    bodies = [body for label, body in _pem_blocks(store) if label == b"CERTIFICATE"]
+def pem_contents(store: StoreContent, labels: tuple[bytes, ...]) -> list[bytes]:
+    """Return the DER data of the PEM blocks that have one of the labels."""
+    bodies = [body for label, body in _pem_blocks(store) if label in labels]
     try:
         return [base64.b64decode(b"".join(body.split()), validate=True) for body in bodies]
     except ValueError:
-        raise store.error("has a damaged certificate") from None
+        raise store.error("has a damaged PEM block") from None
+
+
+def _pem_certificates(store: StoreContent) -> list[bytes]:
+    found = pem_contents(store, _CERTIFICATE_LABELS)
+    if not found and pem_contents(store, (b"PKCS7",)):
+        hint = f"convert it: openssl pkcs7 -print_certs -in {_file_of(store)}"
+        raise store.error("PKCS#7 is not supported", hint)
+    return found
+
+
+def _file_of(store: StoreContent) -> str:
+    """Return a store as a word of a command."""
+    return "FILE" if store.shown == HIDDEN else shlex.quote(store.shown)
 
 
 def _pem_key(
@@ -181,7 +252,10 @@ def _pem_key(
     text = b"-----BEGIN %b-----\n%b\n-----END %b-----\n" % (label, lines, label)
     try:
         return load_pem_private_key(text, password.encode() if password and is_encrypted else None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except (ValueError, TypeError, UnsupportedAlgorithm) as error:
+        if is_encrypted and re.search("unknown|unsupported", str(error), re.IGNORECASE):
+            hint = f"convert the key: openssl pkey -aes256 -in {_file_of(store)}"
+            raise store.error("the cipher or the kind of the private key is not supported", hint) from None
         why = "ssl.key.password does not decrypt the private key" if is_encrypted else _BAD_KEY
         raise store.error(why) from None
 
@@ -191,6 +265,36 @@ def _decoded_key(store: StoreContent, body: bytes) -> bytes:
         return base64.b64decode(body)
     except ValueError:
         raise store.error(_BAD_KEY) from None
+
+
+def _pkcs12_key(
+    store: StoreContent, properties: Mapping[str, str]
+) -> tuple[PrivateKeyTypes | None, list[bytes]]:
+    found = _pkcs12(store, properties, "ssl.keystore.password")
+    try:
+        count = key_count(store.data)
+    except ValueError:
+        raise store.error(_BAD_PKCS12) from None
+    if count > 1:
+        hint = f"copy one: keytool -importkeystore -srckeystore {_file_of(store)} -srcalias NAME -destkeystore NEW"
+        raise store.error("has more than one private key", hint)
+    return found
+
+
+def _pkcs12_trusted(store: StoreContent, properties: Mapping[str, str]) -> list[bytes]:
+    """Return what Java trusts: of a key entry only its own certificate, and not its chain."""
+    key, found = _pkcs12(store, properties, _TRUST_PASSWORD)
+    if key is None or len(found) == 1:
+        return found
+    try:
+        entries = entry_certificates(store.data, properties.get(_TRUST_PASSWORD, "").encode(errors="replace"))
+    except ValueError:
+        raise store.error(_BAD_PKCS12) from None
+    if entries is None:
+        why = "has a key, and under its old cipher the key's chain cannot be told from trusted entries"
+        hint = f"convert it with Java 17: keytool -importkeystore -srckeystore {_file_of(store)} -destkeystore NEW"
+        raise store.error(why, hint)
+    return entries
 
 
 def _pkcs12(

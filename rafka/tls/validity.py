@@ -1,47 +1,42 @@
-"""The period in which a key store's certificate can be verified."""
+"""The path from a key store's certificate to its authority, and the period in which it can be verified."""
 
-import contextlib
-import warnings
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from cryptography import x509
-
-from rafka.tls.stores import Stores, key_pair_of, trusted_of
+from rafka.tls.certificates import Certificate
+from rafka.tls.names import name_text
+from rafka.tls.stores import Stores, authorities_of, key_entry_of
 
 
 class Validity(NamedTuple):
-    """start, end: seconds since the epoch; subject: of the certificate that expires first."""
+    """path: the certificate and its issuers. end: seconds since the epoch, at which `subject` expires as the first.
 
-    start: float
+    outdated: issuers that had expired before the certificate began, such as old cross-certificates. A peer that
+    accepts the certificate has another path, so their dates do not count.
+    """
+
+    path: list[Certificate]
     end: float
     subject: str
+    outdated: list[Certificate]
 
 
 def validity_of(stores: Stores, properties: Mapping[str, str]) -> Validity | None:
     """Return the period of the certificate and of its issuers in both stores; None without a key store."""
-    pair = key_pair_of(stores, properties)
-    if pair is None:
+    entry = key_entry_of(stores, properties)
+    if entry is None:
         return None
-    assert stores.chain is not None
-    trusted = [] if stores.trust is None else trusted_of(stores.trust, properties)
-    try:
-        with warnings.catch_warnings(action="ignore"):  # about old roots
-            known = sorted([*pair.chain, *_readable(trusted)], key=lambda one: one.not_valid_after_utc)
-            by_subject = {one.subject: one for one in known}  # a renewed authority replaces its predecessor
-            path = [pair.chain[0]]
-            while path[-1].issuer != path[-1].subject and path[-1].issuer in by_subject:
-                path.append(by_subject.pop(path[-1].issuer))
-    except (ValueError, TypeError, KeyError):
-        raise stores.chain.error("has a certificate with a malformed name") from None
-    first = min(path, key=lambda one: one.not_valid_after_utc)
-    start, end = path[0].not_valid_before_utc, first.not_valid_after_utc
-    return Validity(start.timestamp(), end.timestamp(), first.subject.rfc4514_string())
+    path = path_of(entry.chain, authorities_of(stores, properties))
+    outdated = [one for one in path[1:] if one.end < path[0].start]
+    first = min((one for one in path if one not in outdated), key=lambda one: one.end)
+    return Validity(path, first.end, name_text(first.subject), outdated)
 
 
-def _readable(encoded: list[bytes]) -> Iterator[x509.Certificate]:
-    for one in encoded:
-        with contextlib.suppress(ValueError, TypeError, KeyError, x509.InvalidVersion):
-            certificate = x509.load_der_x509_certificate(one)
-            if certificate.subject:
-                yield certificate
+def path_of(chain: Sequence[Certificate], others: Iterable[Certificate]) -> list[Certificate]:
+    """Return the first certificate of a chain, and its issuers as far as the chain or the others have them."""
+    known = sorted([*chain, *others], key=lambda one: one.end)
+    by_name = {one.name: one for one in known}  # a renewed authority replaces its predecessor
+    path = [chain[0]]
+    while path[-1].issuer != path[-1].name and path[-1].issuer in by_name:
+        path.append(by_name.pop(path[-1].issuer))
+    return path

@@ -4,16 +4,18 @@ import shlex
 import ssl
 
 import pytest
+from cryptography.hazmat.primitives.serialization import BestAvailableEncryption, pkcs12
 
 from rafka.core.config.properties import write_properties
 from rafka.core.errors import ConfigError
 from rafka.tls.authority import init_directory, issue
 from rafka.tls.contexts import server_context
 from rafka.tls.names import subject_of
+from rafka.tls.stores import read_store, trusted_of
 from tests.cli.process import running
 from tests.core.config.test_listener_security import MAPPINGS
 from tests.jvm.support import FLAGS, HERE, MARKS, jars, run, tool
-from tests.tls.support import AUTHORITY, certificate_text
+from tests.tls.support import AUTHORITY, SERVER, certificate_text
 
 pytestmark = [*MARKS, pytest.mark.usefixtures("java")]
 SUBJECTS = [
@@ -46,6 +48,28 @@ def test_subjects_and_mapped_names_are_kafkas(tmp_path):
 def keytool(words, given=""):
     done = run(["keytool", *(f"-J{flag}" for flag in FLAGS), *shlex.split(words)], given=given)
     assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_a_store_with_keys_trusts_its_entries_and_not_their_chains(tmp_path):
+    path, locked = tmp_path / "node.p12", BestAvailableEncryption(b"changeit")
+    path.write_bytes(
+        pkcs12.serialize_key_and_certificates(b"n", SERVER.key, SERVER.chain[0], AUTHORITY.chain, locked)
+    )
+    (tmp_path / "ca.pem").write_text(certificate_text(AUTHORITY))
+
+    def trusted_after(words):
+        keytool(f"{words} -keystore {path} -storepass changeit")
+        store = read_store("ssl.truststore.location", str(path))
+        return sorted(map(subject_of, trusted_of(store, {"ssl.truststore.password": "changeit"})))
+
+    assert trusted_after("-genkeypair -keyalg EC -dname CN=second") == ["CN=second", "CN=server"]
+    assert trusted_after(f"-importcert -noprompt -alias root -file {tmp_path}/ca.pem") == [
+        AUTHORITY.chain[0].subject.rfc4514_string(),
+        "CN=second",
+        "CN=server",
+    ]
+    with pytest.raises(ConfigError, match=r"more than one private key .*-srcalias"):
+        server_context({"ssl.keystore.location": str(path), "ssl.keystore.password": "changeit"})
 
 
 def test_a_jks_file_converted_as_advised_serves_java_with_mutual_tls_in_both_versions(tmp_path):

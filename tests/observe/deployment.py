@@ -16,11 +16,13 @@ from contextlib import suppress
 from rafka.cli.network.connection import BrokerConnection
 from rafka.core.api import APIS
 from rafka.testing.ports import steady_ports
-from rafka.tls.authority import init_directory
+from rafka.tls.authority import init_directory, replace_file
+from rafka.tls.stores import KEYSTORE, key_pair_of, read_stores
 from tests.cli.command import in_process
 from tests.cli.process import ENVIRONMENT, PATIENCE_S
 from tests.clients.support import until
 from tests.core.node.world import key_of
+from tests.tls.support import revocation_list
 
 CLUSTER_ID = "q1Sh-9_ISia_zwGINzRvyQ"
 ALERT_PATIENCE_S = 120
@@ -77,9 +79,12 @@ class MonitoredDeployment:
         self.directory = directory
         self.web, self.sasl, plain, quorum, *metrics = (f"127.0.0.1:{port}" for port in steady_ports(6))
         self.tls = init_directory(directory / "tls")
+        self.write_list(due_days=7)
         single = self.tls.server_settings() | {
             "listeners": f"PLAINTEXT://{plain},SASL_SSL://{self.sasl}",
             "ssl.reload.interval.ms": 200,
+            "ssl.crl.location": self.tls.path / "crl.pem",
+            "listener.name.sasl_ssl.ssl.client.auth": "requested",
             "metrics.listen": metrics[0],
             "metrics.lag.interval.ms": 200,
             "offsets.topic.num.partitions": 1,
@@ -95,6 +100,10 @@ class MonitoredDeployment:
             stack.callback(node.kill)
             node.start()
         self._start_prometheus(dict(zip(("single", "cluster"), metrics, strict=True)), stack)
+
+    def write_list(self, due_days):
+        authority = key_pair_of(read_stores({KEYSTORE: str(self.tls.ca_key)}), {})
+        replace_file(self.tls.path / "crl.pem", revocation_list(authority, days=(-1, due_days)))
 
     def _member(self, node_id, quorum, own):
         settings = {

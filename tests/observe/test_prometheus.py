@@ -163,6 +163,13 @@ def short_certificate(site):
     replace_file(site.tls.server, before)
 
 
+@contextmanager
+def overdue_list(site):
+    site.write_list(due_days=-0.001)
+    yield
+    site.write_list(due_days=7)
+
+
 FAULTS = {
     "RafkaRecordsRefused": oversized_records,
     "RafkaLoginsFailing": wrong_password,
@@ -172,6 +179,7 @@ FAULTS = {
     "RafkaConnectionsRefused": connection_limit,
     "RafkaFileDescriptorsLow": leaked_connections,
     "RafkaCertificateExpiring": short_certificate,
+    "RafkaRevocationListOverdue": overdue_list,
     "RafkaNotReady": failing_writes,
     "RafkaDown": lambda site: killed(site.single),
     "RafkaUnderReplicated": lambda site: lost_replica(site, (2, 3)),

@@ -1,7 +1,9 @@
 """Stores in the forms that people have them, and the settings that limit a handshake."""
 
 import os
+import shutil
 import ssl
+import subprocess
 
 import pytest
 from cryptography.hazmat.primitives.serialization import (
@@ -13,9 +15,12 @@ from cryptography.hazmat.primitives.serialization import (
 
 from fuzz import stores
 from rafka.core.errors import ConfigError
-from rafka.tls.authority import as_pem, new_authority
-from rafka.tls.contexts import client_context, server_context
+from rafka.tls.asn1 import first_element
+from rafka.tls.authority import LOCAL_HOSTS, as_pem, issue, new_authority
+from rafka.tls.contexts import client_context, pem_text, server_context
 from rafka.tls.failures import explain
+from rafka.tls.names import subject_of
+from rafka.tls.pkcs12 import key_count
 from rafka.tls.stores import STORE_BYTES_MAX
 from tests.tls.support import ALICE, AUTHORITY, SERVER, certificate_text, handshake, inline, key_text
 
@@ -38,6 +43,7 @@ KEYSTORES = {
 TRUSTSTORES = {
     "bundle": certificate_text(new_authority(), AUTHORITY).encode(),
     "the server's own": CHAIN.encode(),
+    "OpenSSL's own form": certificate_text(AUTHORITY).replace(" CERT", " TRUSTED CERT").encode(),
     "DER": AUTHORITY.chain[0].public_bytes(Encoding.DER),
     "PKCS#12": pkcs12.serialize_key_and_certificates(None, None, None, AUTHORITY.chain, LOCKED),
 }
@@ -50,6 +56,9 @@ REFUSED = {
     "more than one private key": PEM + as_pem(ALICE),
     "no certificate that matches": (key_text(ALICE) + CHAIN).encode(),
     "ssl.key.password does not decrypt": KEYSTORES["encrypted"],
+    "cipher .* is not supported .*openssl pkey": KEYSTORES["traditional"].replace(
+        b"AES-256-CBC", b"ARIA-256-CBC"
+    ),
     "ssl.keystore.password is wrong": KEYSTORES["PKCS#12"],
     "larger than 4 MiB": bytes(STORE_BYTES_MAX + 1),
 }
@@ -78,6 +87,89 @@ def test_an_unusable_store_is_refused_with_the_cause(why, tmp_path):
     with pytest.raises(ConfigError, match=why) as error:
         server_context(stored(tmp_path, "keystore", REFUSED[why], "mistyped"))
     assert "mistyped" not in str(error.value)
+
+
+def test_of_a_key_entry_in_a_trust_store_only_its_own_certificate_is_trusted(tmp_path):
+    server = server_context(
+        stored(tmp_path, "truststore", KEYSTORES["PKCS#12"])
+        | stored(tmp_path, "keystore", KEYSTORES["PKCS#12"])
+        | {"ssl.client.auth": "required"}
+    )
+    handshake(client_context(inline(SERVER)), server)
+    with pytest.raises(ssl.SSLCertVerificationError):
+        handshake(client_context(inline(ALICE)), server)
+
+
+def test_a_trust_store_whose_entries_cannot_be_told_apart_is_refused(tmp_path):
+    old = PrivateFormat.PKCS12.encryption_builder().key_cert_algorithm(
+        pkcs12.PBES.PBESv1SHA1And3KeyTripleDESCBC
+    )
+    content = pkcs12.serialize_key_and_certificates(
+        b"a", SERVER.key, SERVER.chain[0], AUTHORITY.chain, old.build(PASSWORD.encode())
+    )
+    assert key_count(content) == 1
+    with pytest.raises(ConfigError, match=r"old cipher .*keytool -importkeystore"):
+        client_context(stored(tmp_path, "truststore", content))
+
+
+def test_a_certificate_that_openssl_marks_as_distrusted_is_not_trusted(tmp_path):
+    rejects_servers = bytes.fromhex("300c a00a 0608 2b06010505070301")
+    content = pem_text([TRUSTSTORES["DER"] + rejects_servers], "TRUSTED CERTIFICATE").encode()
+    with pytest.raises(ssl.SSLCertVerificationError, match="rejected"):
+        handshake(client_context(stored(tmp_path, "truststore", content)), server_context(inline(SERVER)))
+
+
+@pytest.mark.skipif(not shutil.which("openssl"), reason="needs openssl")
+def test_a_key_that_is_restricted_to_rsa_pss_is_refused_as_such(tmp_path):
+    words = [
+        "openssl",
+        "req",
+        "-x509",
+        "-newkey",
+        "rsa-pss",
+        "-nodes",
+        "-subj",
+        "/CN=a",
+        "-keyout",
+        "-",
+        "-out",
+        "-",
+    ]
+    content = subprocess.run(words, capture_output=True, check=True).stdout
+    with pytest.raises(ConfigError, match="RSA-PSS are not supported"):
+        server_context(stored(tmp_path, "keystore", content))
+
+
+@pytest.mark.parametrize(
+    ("string", "subject"),
+    [
+        (b"\x14\x06M\xfcller", "CN=Müller"),
+        (b"\x14\x06M\xc3\xbcler", "CN=Müler"),
+        (b"\x13\x06*.a_@b", "CN=*.a_@b"),
+        (b"\x16\x06M\xf6ller", "CN=Möller"),
+        (b"\x1b\x06a,b=cd", r"CN=a\,b\=cd"),
+        (b"\x1e\x06\0a\0\xfc\x4e\x2d", "CN=aü中"),
+        (b"\x0c\x06M\xfcller", "CN=#0c064dfc6c6c6572"),
+    ],
+)
+def test_names_of_older_authorities(string, subject):
+    made = issue(AUTHORITY, "CN=Muller").chain[0].public_bytes(Encoding.DER)
+    assert subject_of(made.replace(b"\x0c\x06Muller", string)) == subject
+
+
+def test_a_key_store_may_have_such_a_name():
+    pair = issue(AUTHORITY, "CN=Muller", LOCAL_HOSTS)
+    made = pem_text([pair.chain[0].public_bytes(Encoding.DER).replace(b"\x0c\x06Muller", b"\x13\x06*.test")])
+    server = server_context({"ssl.keystore.key": key_text(pair), "ssl.keystore.certificate.chain": made})
+    handshake(client_context({"ssl.truststore.certificates": made}), server)
+
+
+def test_indefinite_lengths_and_strings_in_pieces():
+    (string,) = first_element(bytes.fromhex("3080 2480 040161 04026263 0000 0000")).parts
+    assert string.octets == b"abc"
+    for wrong in (b"\x30\x80" * 1000, b"\x30\x80\x04\x00", b"\x04\x82\x01"):
+        with pytest.raises(ValueError, match=r"nested|unpack|cut off"):
+            first_element(wrong)
 
 
 def test_damaged_stores_subjects_and_rules_are_read_or_refused():

@@ -61,7 +61,7 @@ from rafka.core.config.security.tls import METRICS_PROTOCOL, tls_warnings
 from rafka.core.config.setting import Setting, SettingValue, entries, nearest
 from rafka.core.config.topic import NEVER
 from rafka.core.errors import ConfigError
-from rafka.core.shape import value
+from rafka.core.shape import evolve, value
 
 ERRORS_MAX = 30
 SECRETS = (
@@ -193,10 +193,6 @@ class Settings:
         listeners = _listeners("listeners", given)
         advertised = _listeners("advertised.listeners", given)
         _check_advertised(listeners, advertised)
-        in_use = (*(one.name for one in listeners), *controller_names(given))
-        warnings += tls_warnings(
-            given, {name: one for name, one in _protocol_map(given).items() if name in in_use}
-        )
         check_times(given, typed)
         _check_queued(given, typed)
         # A test checks that the types in the table match the types of the fields.
@@ -216,7 +212,9 @@ class Settings:
         _check_sasl(settings)
         of_nodes = [settings.membership.inter_broker, *settings.membership.controller_names]
         check_native_listeners(given, [one.name for one in listeners], of_nodes)
-        return settings
+        in_use = (*(one.name for one in listeners), *controller_names(given))
+        protocols = {name: settings.security_protocol(name) for name in in_use}
+        return evolve(settings, warnings=warnings + tls_warnings(given, protocols, *settings.tls_listeners()))
 
     def revealed(self) -> dict[str, str]:
         """Return `given` with the secrets in plain text."""

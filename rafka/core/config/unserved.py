@@ -78,8 +78,8 @@ _HARMLESS = {
     "the scope of a token grants nothing": """
     sasl.oauthbearer.scope.claim.name
     """,
-    "key stores are reloaded when their files change, whatever names the new certificate has": """
-    ssl.allow.dn.changes ssl.allow.san.changes
+    "key stores are reloaded when their files change, whatever subject the new certificate has": """
+    ssl.allow.dn.changes
     """,
     "one thread does this work here": """
     background.threads group.coordinator.background.threads group.coordinator.threads log.cleaner.threads

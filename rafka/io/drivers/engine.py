@@ -527,19 +527,22 @@ class Engine:
         from rafka.io.tls.handshakes import Handshakes
 
         self.tally.tls = {name: listener.counters for name, listener in tls.by_name.items()}
-        tls.watch(self._log_from_thread)
-        return Handshakes(
+        handshakes = Handshakes(
             tls,
             self.log_output,
+            self.connections,
             self.connections_max,
             waits=self._await_peer,
             completed=self._secured,
             failed=self._end,
         )
+        soon = self._from_thread
+        tls.watch(lambda note: soon(lambda: self.log_output(note)), lambda: soon(handshakes.lists_changed))
+        return handshakes
 
-    def _log_from_thread(self, note: Note) -> None:
+    def _from_thread(self, call: Callable[[], None]) -> None:
         with contextlib.suppress(RuntimeError):  # the driver has ended
-            self.poller.soon(lambda: self.log_output(note))
+            self.poller.soon(call)
 
     def _await_peer(self, conn: SocketConnection) -> None:
         assert conn.tls is not None

@@ -5,12 +5,16 @@ Limits, which apply before anything is known about a peer:
 - Memory: `stream.HANDSHAKE_BYTES_MAX` of input.
 - Number: at ssl.max.handshakes, the address with the most handshakes loses its oldest, so it cannot shut others out.
 - CPU: handshakes run in arrival order, and no further one starts after `TURN_NS` of a turn.
+
+A peer's chain is checked against the revocation lists at the end of its handshake, and again when they change.
 """
 
 import time
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Mapping
 from typing import Final
 
+from rafka.core.effects import Note
 from rafka.core.errors import RafkaError
 from rafka.core.events import Connected, Dialled
 from rafka.core.shape import value
@@ -26,6 +30,8 @@ from rafka.tls.failures import explain
 TURN_NS: Final = 1_000_000
 BACKLOG: Final = 64
 """With this many handshakes waiting for the CPU, new clients wait in the kernel's queue."""
+CAUSES_MAX: Final = 50
+"""The most causes of failure that are logged for one address in a minute."""
 
 
 @value
@@ -48,6 +54,7 @@ class Handshakes:
         self,
         listeners: TlsListeners,
         log_output: LogOutput,
+        connections: Mapping[int, SocketConnection],
         connections_max: int,
         *,
         waits: Callable[[SocketConnection], None],
@@ -56,6 +63,8 @@ class Handshakes:
     ) -> None:
         self._listeners = listeners
         self._log_output = log_output
+        self._connections = connections
+        self._have_lists_changed = False
         self._count_max = max(1, min(listeners.handshakes_max, connections_max // 2))
         self._waits, self._completed, self._failed = waits, completed, failed
         self._accepted: dict[ConnId, _Accepted] = {}
@@ -80,7 +89,7 @@ class Handshakes:
             most = max(self._by_address.values(), key=len)
             self._fail(next(iter(most.values())), f"{self._count_max} are unfinished (ssl.max.handshakes)")
         assert listener.contexts.server is not None
-        conn.begin_tls(TlsStream(conn.sock, listener.contexts.server))
+        conn.begin_tls(TlsStream(conn.sock, listener.contexts.server, listener.name))
         address, due = (
             event.peer.rpartition(":")[0],
             time.monotonic_ns() + self._listeners.timeout_ms * 1_000_000,
@@ -97,13 +106,19 @@ class Handshakes:
         if listener is not None:
             assert listener.contexts.client is not None
             try:
-                conn.begin_tls(TlsStream(conn.sock, listener.contexts.client, host.removesuffix(".")))
+                name = host.removesuffix(".")
+                conn.begin_tls(TlsStream(conn.sock, listener.contexts.client, listener.name, name))
             except (ValueError, TypeError, OSError):
                 self._failed(conn, "TLS cannot verify this host name")
 
     def ready(self, conn: SocketConnection) -> None:
         """Queue a handshake whose socket is ready."""
         self._ready[conn.id] = conn
+        self.due = 0
+
+    def lists_changed(self) -> None:
+        """Have the next tick end the connections of revoked certificates."""
+        self._have_lists_changed = True
         self.due = 0
 
     def forget(self, conn: SocketConnection) -> None:
@@ -117,6 +132,9 @@ class Handshakes:
 
     def tick(self, now: int) -> None:
         """Advance the handshakes that are ready, and end those that are overdue."""
+        if self._have_lists_changed:
+            self._have_lists_changed = False
+            self._end_revoked()
         until = time.monotonic_ns() + TURN_NS
         while self._ready:
             self._step(self._ready.pop(next(iter(self._ready))))
@@ -127,6 +145,19 @@ class Handshakes:
                 oldest.conn, f"it took more than {self._listeners.timeout_ms} ms (ssl.handshake.timeout.ms)"
             )
         self.due = 0 if self._ready else None if oldest is None else oldest.due
+
+    def _end_revoked(self) -> None:
+        ended: Counter[tuple[str, str]] = Counter()
+        for conn in list(self._connections.values()):
+            if conn.tls is not None and conn.tls.peer_chain:
+                name = conn.tls.listener
+                if why := self._listeners.by_name[name].refusal_of(conn.tls.peer_chain):
+                    ended[name, why] += 1
+                    self._failed(conn, f"TLS: {why}")
+        for (name, why), count in ended.items():
+            self._log_output(
+                Note("warning", "connections ended", {"listener": name, "count": count, "why": why})
+            )
 
     def _step(self, conn: SocketConnection) -> None:
         stream = conn.tls
@@ -150,11 +181,14 @@ class Handshakes:
                 self._completed(conn, event)
 
     def _event_of(self, conn: SocketConnection, stream: TlsStream) -> Connected | Dialled:
-        """Return the event of a complete handshake. Raises RafkaError if the certificate maps to no user."""
+        """Return the event of a complete handshake. Raises RafkaError if the certificate is revoked or is no user's."""
+        listener = self._listeners.by_name[stream.listener]
+        stream.peer_chain = listener.chain_of(stream.session)
+        if why := listener.refusal_of(stream.peer_chain):
+            raise RafkaError(why)
         if conn.id < 0:
             return Dialled(conn.id)
         plain = self._accepted[conn.id].event
-        listener = self._listeners.by_name[plain.listener]
         principal = listener.principal_of(stream.session.getpeercert(binary_form=True))
         listener.counters.handshakes += 1
         server_name = server_name_of(stream.session)
@@ -168,7 +202,7 @@ class Handshakes:
             name, now = accepted.event.listener, MonoNs(time.monotonic_ns())
             self._listeners.by_name[name].counters.failed_handshakes += 1
             for note in self._warnings.of(
-                accepted.event.peer, "TLS handshake failed", now, listener=name, reason=reason
+                accepted.event.peer, "TLS handshake failed", now, CAUSES_MAX, listener=name, reason=reason
             ):
                 self._log_output(note)
         self._failed(conn, f"TLS handshake failed: {reason}")

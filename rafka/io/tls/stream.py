@@ -12,6 +12,7 @@ from typing import Final
 
 from rafka.core.types import Buffer
 from rafka.tls.failures import explain
+from rafka.tls.revocation import CertificateId
 
 CHUNK_BYTES: Final = 64 << 10
 CHUNKS_A_RECEIVE: Final = 4
@@ -28,6 +29,7 @@ class TlsStream:
     """The TLS session of a socket. host: the dialled one; None on an accepted socket.
 
     has_more: the last receive may have left data, which the poller will not report.
+    peer_chain: known after the handshake, if the listener has revocation lists.
     """
 
     __slots__ = (
@@ -38,11 +40,17 @@ class TlsStream:
         "_sock",
         "_unsent",
         "has_more",
+        "listener",
+        "peer_chain",
         "session",
     )
 
-    def __init__(self, sock: socket.socket, context: ssl.SSLContext, host: str | None = None) -> None:
+    def __init__(
+        self, sock: socket.socket, context: ssl.SSLContext, listener: str, host: str | None = None
+    ) -> None:
         self._sock = sock
+        self.listener = listener
+        self.peer_chain: tuple[CertificateId, ...] = ()
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self.session = context.wrap_bio(self._incoming, self._outgoing, host is None, host)
         self.has_more = False

@@ -68,6 +68,35 @@ def test_client_authentication_without_effect_is_reported(listener, warning):
     )
 
 
+@pytest.mark.parametrize(
+    ("setting", "why"),
+    [
+        ("listener.name.metrics.ssl.client.auth=required", "the metrics are served without TLS"),
+        ("listener.name.plaintext.ssl.client.auth=required", "PLAINTEXT has the protocol PLAINTEXT"),
+        ("listener.name.sasl_ssl.ssl.client.auth=required", "this node has no listener SASL_SSL"),
+        ("metrics.security.protocol=SSL", "metrics.listen is not set"),
+        ("ssl.crl.location=crl.pem", "no client is asked for a certificate"),
+        ("listener.name.ssl.ssl.principal.mapping.rules=RULE:a/b/", "no certificate names a user"),
+    ],
+)
+def test_a_tls_setting_that_misses_its_listener_is_reported(setting, why):
+    name, _, text = setting.partition("=")
+    (warning,) = Settings.from_pairs({"listeners": "PLAINTEXT://h:1,SSL://h:2", name: text}).warnings
+    assert warning.startswith(f"{name} does nothing: ")
+    assert why in warning
+
+
+def test_tls_settings_that_have_an_effect_are_not_reported():
+    given = {
+        "listeners": "SSL://h:2",
+        "metrics.listen": "h:3",
+        "metrics.security.protocol": "SSL",
+        "listener.name.metrics.ssl.client.auth": "required",
+        "ssl.crl.location": "crl.pem",
+    }
+    assert Settings.from_pairs(given).warnings == ()
+
+
 def test_the_inter_broker_protocol_picks_its_listener_or_is_refused():
     assert (
         Settings.from_pairs(BASE | {"security.inter.broker.protocol": "SSL"}).membership.inter_broker == "SSL"

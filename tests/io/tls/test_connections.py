@@ -14,10 +14,10 @@ from rafka.core.effects import Close, Dial, Fill, Pause, Resume, Send
 from rafka.core.events import Connected, Dialled, Disconnected, Filled
 from rafka.core.types import FileSlice
 from rafka.io.tls.listeners import TlsListeners
-from rafka.tls.authority import LOCAL_HOSTS, issue, new_authority
+from rafka.tls.authority import LOCAL_HOSTS, issue, new_authority, replace_file
 from rafka.tls.contexts import client_context
 from tests.io.support import DRIVERS, KIB, MIB, REAL, Client, echo, pattern, play
-from tests.tls.support import ALICE, AUTHORITY, SERVER, inline
+from tests.tls.support import ALICE, AUTHORITY, SERVER, inline, revocation_list
 
 every_driver = pytest.mark.parametrize("driver", DRIVERS)
 NODE = {
@@ -231,6 +231,59 @@ def test_client_certificates(auth, pair, outcome, tmp_path):
         assert not events(s, Connected | Disconnected)
     else:
         assert [one.principal for one in events(s, Connected)] == [outcome]
+
+
+def test_each_cause_of_failure_is_logged_once(tmp_path):
+    def script(s):
+        port = yield from s.listen()
+        for number in [*range(7), 0]:
+            with contextlib.suppress(ssl.SSLError, ConnectionError):
+                yield from TlsClient(s, port, inline(issue(AUTHORITY, f"CN={number}"))).connect()
+
+    s = run(
+        REAL[-1],
+        script,
+        tmp_path,
+        {"ssl.client.auth": "required", "ssl.principal.mapping.rules": "RULE:x/y/"},
+    )
+    assert [reason[-1] for reason in failures(s)] == list("0123456")
+
+
+def with_list(directory):
+    (directory / "crl").write_bytes(revocation_list(AUTHORITY))
+    return {"ssl.crl.location": str(directory / "crl"), "ssl.reload.interval.ms": "10"}
+
+
+@every_driver
+def test_a_revoked_client_loses_its_connection_and_gets_no_other(driver, tmp_path):
+    def script(s):
+        port = yield from s.listen()
+        revoked = (yield from TlsClient(s, port, inline(ALICE)).connect()).conn
+        other = (yield from TlsClient(s, port, inline(SERVER)).connect()).conn
+        replace_file(tmp_path / "crl", revocation_list(AUTHORITY, ALICE))
+        yield from s.until(lambda: s.ends(revoked))
+        why = f"the certificate with serial {ALICE.chain[0].serial_number:X} is revoked"
+        assert (s.ends(revoked), s.ends(other)) == ([f"TLS: {why}"], [])
+        with contextlib.suppress(ssl.SSLError, ConnectionError):
+            yield from TlsClient(s, port, inline(ALICE)).connect()
+        assert (failures(s), len(events(s, Connected))) == ([why], 2)
+
+    run(driver, script, tmp_path, with_list(tmp_path) | {"ssl.client.auth": "required"})
+
+
+def test_a_node_leaves_a_revoked_server_and_sends_it_nothing_more(tmp_path):
+    def script(s):
+        port = yield from s.listen()
+        s.do(Dial(-1, "127.0.0.1", port, BROKER_PEER))
+        yield from s.until(lambda: events(s, Dialled))
+        replace_file(tmp_path / "crl", revocation_list(AUTHORITY, SERVER))
+        yield from s.until(lambda: s.ends(-1))
+        s.do(Dial(-2, "127.0.0.1", port, BROKER_PEER), Send(-2, [b"secret"]))
+        yield from s.until(lambda: s.ends(-2) and not s.connections)
+        assert all("is revoked" in s.ends(conn)[0] for conn in (-1, -2))
+        assert (events(s, Dialled), s.received(2)) == ([Dialled(-1)], b"")
+
+    run(REAL[-1], script, tmp_path, with_list(tmp_path))
 
 
 @every_driver

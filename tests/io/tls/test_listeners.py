@@ -8,10 +8,19 @@ import pytest
 
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError
-from rafka.io.tls.listeners import DAY_S, TlsListener
+from rafka.io.tls.listeners import TlsListener
+from rafka.io.tls.stores import DAY_S
 from rafka.tls.authority import AUTHORITY_DAYS, LOCAL_HOSTS, issue, new_authority
 from rafka.tls.contexts import client_context
-from tests.tls.support import AUTHORITY, SERVER, certificate_text, handshake, inline, key_text
+from tests.tls.support import (
+    AUTHORITY,
+    SERVER,
+    authority_under,
+    certificate_text,
+    handshake,
+    inline,
+    key_text,
+)
 
 NEWER = issue(AUTHORITY, "CN=newer", LOCAL_HOSTS)
 
@@ -32,18 +41,20 @@ def checked(listener, times=3, now=None):
     ]
 
 
-def write(directory, key, certificate):
-    for name, text in (("key", key_text(key)), ("certificate", certificate_text(certificate))):
+def write(directory, key, *chain):
+    for name, text in (("key", key_text(key)), ("certificate", certificate_text(*chain))):
         (directory / name).write_text(text)
         os.utime(directory / name, (0, 0))  # only the content tells
+
+
+def files_in(directory):
+    return {f"ssl.{name}.location": str(directory / name) for name in ("key", "certificate")}
 
 
 @pytest.fixture
 def listener(tmp_path):
     write(tmp_path, SERVER, SERVER)
-    return listener_of(
-        inline() | {f"ssl.{name}.location": str(tmp_path / name) for name in ("key", "certificate")}
-    )
+    return listener_of(inline() | files_in(tmp_path) | {"listeners": "SSL://localhost:1"})
 
 
 def test_only_a_matching_pair_that_has_stopped_changing_is_taken(listener, tmp_path):
@@ -62,6 +73,7 @@ def test_only_a_matching_pair_that_has_stopped_changing_is_taken(listener, tmp_p
     [
         (issue(AUTHORITY, "CN=old", LOCAL_HOSTS, days=-0.5), "has expired"),
         (issue(new_authority(), "CN=foreign", LOCAL_HOSTS), "cannot connect to each other"),
+        (issue(AUTHORITY, "CN=elsewhere", ["other.test", "127.0.0.1"]), "is not valid for localhost"),
         (None, "No such file"),
     ],
 )
@@ -70,6 +82,66 @@ def test_an_unusable_store_leaves_the_old_one_in_use(listener, tmp_path, pair, w
     (error,) = checked(listener)
     assert why in error
     assert served(listener) == "server"
+
+
+@pytest.mark.parametrize(
+    ("settings", "hosts"),
+    [
+        ({"listeners": "SSL://localhost:1"}, ["localhost"]),
+        ({"listeners": "SSL://localhost:1", "advertised.listeners": "SSL://127.0.0.1:1"}, ["127.0.0.1"]),
+        ({"listeners": "SSL://localhost:1", "ssl.allow.san.changes": "true"}, ["other.test"]),
+    ],
+)
+def test_a_renewal_may_drop_names_that_no_peer_is_told_and_they_are_logged(settings, hosts, tmp_path):
+    write(tmp_path, SERVER, SERVER)
+    listener = listener_of(inline() | files_in(tmp_path) | settings)
+    write(tmp_path, narrow := issue(AUTHORITY, "CN=narrow", hosts), narrow)
+    notes = [note for _ in range(2) for note in listener.reload(time.time())]
+    assert notes[0].name == "certificates reloaded"
+    assert notes[-1].fields["names"] == "; ".join(sorted(set(LOCAL_HOSTS) - set(hosts)))
+
+
+def test_a_start_with_a_certificate_for_another_host_is_reported():
+    listener = listener_of(inline(SERVER) | {"listeners": "SSL://kafka.test:1"})
+    assert [note.fields["host"] for note in listener.check(time.time())] == ["kafka.test"]
+
+
+def test_a_listener_for_clients_refuses_a_certificate_that_is_not_for_servers(tmp_path):
+    write(tmp_path, SERVER, SERVER)
+    listener = TlsListener(Settings.from_pairs(files_in(tmp_path)), "SSL", accepts=True, dials=False)
+    write(tmp_path, client := issue(AUTHORITY, "CN=client"), client)
+    assert "clients would reject it" in checked(listener)[0]
+
+
+def test_a_node_that_only_dials_refuses_a_certificate_that_its_peers_would(tmp_path):
+    write(tmp_path, SERVER, SERVER)
+    settings = Settings.from_pairs(inline() | files_in(tmp_path) | {"ssl.client.auth": "required"})
+    listener = TlsListener(settings, "SSL", accepts=False, dials=True)
+    write(tmp_path, foreign := issue(new_authority(), "CN=foreign"), foreign)
+    assert "other nodes would reject it" in checked(listener)[0]
+    write(tmp_path, client := issue(AUTHORITY, "CN=client"), client)
+    assert checked(listener) == ["certificates reloaded"]
+
+
+def test_an_expired_cross_certificate_blocks_no_renewal_and_sets_no_date(tmp_path):
+    name = AUTHORITY.chain[0].subject.rfc4514_string()
+    cross = authority_under(new_authority(), name, (-900, -10), AUTHORITY.key)
+    write(tmp_path, SERVER, SERVER, cross)
+    listener = TlsListener(Settings.from_pairs(files_in(tmp_path)), "SSL", accepts=True, dials=False)
+    write(tmp_path, NEWER, NEWER, cross)
+    notes = [note for _ in range(2) for note in listener.reload(time.time())]
+    assert (served(listener), notes[-1].fields["subject"]) == ("newer", name)
+    assert listener.counters.expires_at == NEWER.chain[0].not_valid_after_utc.timestamp()
+
+
+def test_an_expired_issuer_that_peers_need_is_refused_by_name(tmp_path):
+    write(tmp_path, SERVER, SERVER)
+    listener = TlsListener(
+        Settings.from_pairs(inline() | files_in(tmp_path)), "SSL", accepts=True, dials=False
+    )
+    old = authority_under(AUTHORITY, "CN=issuing", (-900, -10))
+    write(tmp_path, pair := issue(old, "CN=a", LOCAL_HOSTS), pair, old)
+    assert "its issuer CN=issuing has expired" in checked(listener)[0]
 
 
 def test_a_certificate_from_the_future_is_taken_when_its_time_comes(listener, tmp_path):

@@ -3,17 +3,28 @@
 Sources: `SslConfigs` and `BrokerSecurityConfigs` of Kafka 4.4; KIP-651 (PEM).
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
-from rafka.core.config.security.listeners import PLAINTEXT, override_name
-from rafka.core.config.setting import Check, ConfigType, Setting, entries
+from rafka.core.config.security.listeners import (
+    METRICS_LISTENER,
+    PLAINTEXT,
+    TLS_PROTOCOLS,
+    override_name,
+    override_of,
+)
+from rafka.core.config.setting import Check, ConfigType, Setting, entries, table
 
 TLS_VERSIONS: Final = ("TLSv1.2", "TLSv1.3")
 METRICS_PROTOCOL: Final = "metrics.security.protocol"
 HANDSHAKE_TIMEOUT: Final = "ssl.handshake.timeout.ms"
 HANDSHAKES_MAX: Final = "ssl.max.handshakes"
 RELOAD_INTERVAL: Final = "ssl.reload.interval.ms"
+CLIENT_AUTH: Final = "ssl.client.auth"
+MAPPING_RULES: Final = "ssl.principal.mapping.rules"
+HOST_CHECK: Final = "ssl.endpoint.identification.algorithm"
+CRL_LOCATION: Final = "ssl.crl.location"
+ALLOW_NAME_CHANGES: Final = "ssl.allow.san.changes"
 
 
 def _one_of(*choices: str) -> Check:
@@ -86,7 +97,7 @@ TLS_CLIENT_ROWS: Final = (
         per_listener=True,
     ),
     _row(
-        "ssl.endpoint.identification.algorithm",
+        HOST_CHECK,
         "https",
         "https: a server's certificate must name the dialled host; empty: it need not.",
         _one_of("https", "none", ""),
@@ -97,16 +108,24 @@ TLS_CLIENT_ROWS: Final = (
 TLS_ROWS: Final = (
     *TLS_CLIENT_ROWS,
     _row(
-        "ssl.client.auth",
+        CLIENT_AUTH,
         "none",
         "Whether a client's certificate is required, requested or none. A SASL_SSL listener needs its own value.",
         _one_of("required", "requested", "none"),
     ),
     _row(
-        "ssl.principal.mapping.rules",
+        MAPPING_RULES,
         "DEFAULT",
         "The rules that turn a certificate's subject into a user name.",
         _rules,
+    ),
+    _row(CRL_LOCATION, None, "A PEM or DER file of certificate revocation lists, as in librdkafka."),
+    Setting(
+        ALLOW_NAME_CHANGES,
+        ConfigType.BOOLEAN,
+        "false",
+        "Whether a renewed certificate may lack a host name of the node that the old one has.",
+        per_listener=True,
     ),
     Setting(
         HANDSHAKE_TIMEOUT, ConfigType.INT, "10000", "The time limit of a TLS handshake. Rafka's own.", low=1
@@ -131,14 +150,78 @@ TLS_ROWS: Final = (
 )
 
 
-def tls_warnings(given: Mapping[str, str], protocols: Mapping[str, str]) -> tuple[str, ...]:
-    """Return a sentence for each TLS setting that does less than it seems to. protocols: of the listeners in use."""
-    if given.get(METRICS_PROTOCOL) != "SSL" and not any(one.endswith("SSL") for one in protocols.values()):
-        unused = [key for key in given if ".ssl." in f".{key}"]
-        return tuple(f"{key} does nothing: no listener has the protocol SSL or SASL_SSL" for key in unused)
-    if given.get("ssl.client.auth", "none").lower() == "none":
-        return ()
-    own = [override_name("ssl.client.auth", name) for name, one in protocols.items() if one == "SASL_SSL"]
-    return tuple(
-        f"ssl.client.auth does not apply to SASL_SSL listeners: set {key}" for key in own if key not in given
-    )
+_BY_NAME: Final = table(*TLS_ROWS)
+
+
+def tls_warnings(
+    given: Mapping[str, str],
+    protocols: Mapping[str, str],
+    accepted: Collection[str],
+    dialled: Collection[str],
+) -> tuple[str, ...]:
+    """Return a sentence for each TLS setting that does less than it seems to.
+
+    protocols: of this node's listeners and of those that it may dial. accepted, dialled: those with TLS in use.
+    """
+    uses = _TlsUses(given, protocols, accepted, dialled)
+    reasons = {key: uses.why_unused(key) for key in given if ".ssl." in f".{key}" or key == METRICS_PROTOCOL}
+    return (*(f"{key} does nothing: {why}" for key, why in reasons.items() if why), *uses.sasl_exceptions())
+
+
+class _TlsUses:
+    """What a node does with TLS on each listener."""
+
+    def __init__(
+        self,
+        given: Mapping[str, str],
+        protocols: Mapping[str, str],
+        accepted: Collection[str],
+        dialled: Collection[str],
+    ) -> None:
+        self._given, self._protocols, self._accepted, self._dialled = given, protocols, accepted, dialled
+
+    def why_unused(self, key: str) -> str:
+        """Return why a setting has no effect, or ""."""
+        if key == METRICS_PROTOCOL:
+            is_idle = self._given[key] != PLAINTEXT and METRICS_LISTENER not in self._accepted
+            return "metrics.listen is not set" if is_idle else ""
+        override = override_of(key, _BY_NAME)
+        in_use = [*self._accepted, *self._dialled]
+        if override is None:
+            if not in_use:
+                return "no listener has the protocol SSL or SASL_SSL"
+            return self._why_idle(
+                key, key, [one for one in in_use if override_name(key, one) not in self._given]
+            )
+        name = override.listener if override.listener == METRICS_LISTENER else override.listener.upper()
+        if name in in_use:
+            return self._why_idle(key, override.setting.name, [name])
+        if name == METRICS_LISTENER:
+            return f"the metrics are served without TLS; set metrics.listen and {METRICS_PROTOCOL}=SSL"
+        if name in self._protocols and self._protocols[name] not in TLS_PROTOCOLS:
+            return f"the listener {name} has the protocol {self._protocols[name]}, without TLS"
+        return f"this node has no listener {name}"
+
+    def sasl_exceptions(self) -> Iterator[str]:
+        """Yield a sentence for each SASL_SSL listener that ignores the general ssl.client.auth."""
+        for name in self._accepted if self._given.get(CLIENT_AUTH, "none").lower() != "none" else ():
+            if self._has_sasl(name) and (key := override_name(CLIENT_AUTH, name)) not in self._given:
+                yield f"{CLIENT_AUTH} does not apply to SASL_SSL listeners: set {key}"
+
+    def _why_idle(self, key: str, setting: str, listeners: Collection[str]) -> str:
+        """Return why a setting about peers' certificates has no effect on any of its listeners, or ""."""
+        asking = [one for one in listeners if one in self._accepted and self._asks(one)]
+        if setting == CRL_LOCATION and not asking and not any(one in self._dialled for one in listeners):
+            return f"no client is asked for a certificate; set {CLIENT_AUTH}"
+        if setting == MAPPING_RULES and self._given[key] != "DEFAULT" and all(map(self._has_sasl, asking)):
+            return f"no certificate names a user; that takes the protocol SSL and {CLIENT_AUTH}"
+        if key == CLIENT_AUTH and self._given[key].lower() != "none" and not self._accepted:
+            return "none of this node's own listeners has TLS"
+        return ""
+
+    def _asks(self, listener: str) -> bool:
+        general = "none" if self._has_sasl(listener) else self._given.get(CLIENT_AUTH, "none")
+        return self._given.get(override_name(CLIENT_AUTH, listener), general).lower() != "none"
+
+    def _has_sasl(self, listener: str) -> bool:
+        return self._protocols.get(listener) == "SASL_SSL"

@@ -1,0 +1,269 @@
+"""The stores of one listener, of a node or of a web server, and their reloading.
+
+A thread compares the content of the files, so a slow volume or a slow key derivation does not block the event loop.
+New content is used once two checks in a row have seen it, and only if all of it is valid: the key matches the
+certificate, the certificate is in date, and peers that accept the old one would accept it. Otherwise the old contexts
+stay. Open connections keep the context of their handshake.
+
+Revocation lists are reloaded apart from the other stores, so that a mistake in one does not hold up the other.
+Sources: Kafka's `SslFactory`; KIP-226.
+"""
+
+import ssl
+import threading
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final, NamedTuple
+
+from rafka.core.config.security.tls import ALLOW_NAME_CHANGES, CLIENT_AUTH, CRL_LOCATION, HOST_CHECK
+from rafka.core.effects import Note
+from rafka.core.errors import ConfigError
+from rafka.io.log_output import LogOutput
+from rafka.io.tls.server_name import keep_server_names
+from rafka.observe.tally import TlsCounters
+from rafka.tls.certificates import Certificate, hosts_in
+from rafka.tls.contexts import client_context, server_context
+from rafka.tls.failures import explain
+from rafka.tls.names import name_text
+from rafka.tls.revocation import CertificateId, RevocationLists, id_of, peer_chain_of
+from rafka.tls.stores import StoreContent, Stores, authorities_of, read_store, read_stores
+from rafka.tls.trials import EXPIRED, CertificateTrial, failure_between, verify_code_of
+from rafka.tls.validity import Validity, validity_of
+
+DAY_S: Final = 86_400
+WARNING_DAYS: Final = 30
+SHOWN_MAX: Final = 5
+"""The most names in one line of the log."""
+
+
+class ListenerContexts(NamedTuple):
+    """The result of one reading of the stores. validity: None without a certificate."""
+
+    stores: Stores
+    server: ssl.SSLContext | None
+    client: ssl.SSLContext | None
+    validity: Validity | None
+    trusted: list[Certificate]
+
+    @property
+    def path(self) -> list[Certificate]:
+        """The listener's own certificate and its issuers."""
+        return [] if self.validity is None else self.validity.path
+
+
+class ListenerStores:
+    """properties: the ssl.* settings. hosts: the names under which peers dial it. Raises ConfigError."""
+
+    def __init__(
+        self, name: str, properties: dict[str, str], hosts: Sequence[str], *, accepts: bool, dials: bool
+    ) -> None:
+        self.name = name
+        self.counters = TlsCounters()
+        self.lists: RevocationLists | None = None
+        self._properties, self._hosts = properties, hosts
+        self._accepts, self._dials = accepts, dials
+        self._asks = properties.get(CLIENT_AUTH, "none").lower() != "none"
+        self._seen: Stores | None = None
+        self._seen_lists: StoreContent | None = None
+        self._errors: dict[str, str] = {}
+        self._warn_at = self._warn_of_lists_at = 0.0
+        self._use(self._contexts_of(read_stores(properties)))
+        self._findings = list(self._doubts_about_certificate())
+        """What the start has found, for the first check to log."""
+        if properties.get(CRL_LOCATION) and (dials or self._asks):
+            self._use_lists(self._lists_of(read_store(CRL_LOCATION, properties[CRL_LOCATION])))
+            self._findings += self._doubts_about_lists()
+
+    def chain_of(self, session: ssl.SSLObject) -> tuple[CertificateId, ...]:
+        """Return what `refusal_of` needs of a complete handshake. Raises RafkaError."""
+        return () if self.lists is None else peer_chain_of(session)
+
+    def refusal_of(self, chain: Iterable[CertificateId]) -> str:
+        """Return why the revocation lists exclude a peer, or ""."""
+        return "" if self.lists is None else self.lists.refusal_of(chain)
+
+    def check(self, now: float) -> Iterator[Note]:
+        """Do all that is periodic, and yield the lines to log. now: seconds since the epoch."""
+        findings, self._findings = self._findings, []
+        yield from findings
+        yield from self.reload(now)
+        yield from self.check_expiry(now)
+
+    def reload(self, now: float) -> Iterator[Note]:
+        """Look at the files once."""
+        for failure, step in (
+            ("certificates not reloaded", self._reload_stores(now)),
+            ("revocation lists not reloaded", self._reload_lists()),
+        ):
+            try:
+                yield from step
+                self._errors.pop(failure, None)
+            except ConfigError as error:
+                if str(error) != self._errors.get(failure):
+                    self._errors[failure] = str(error)
+                    self.counters.failed_reloads += 1
+                    yield self._note("error", failure, why=str(error))
+
+    def check_expiry(self, now: float) -> Iterator[Note]:
+        """Yield a line once a day: from `WARNING_DAYS` before the certificate expires, and while a list is overdue."""
+        validity = self.contexts.validity
+        if validity is not None and now >= max(self._warn_at, validity.end - WARNING_DAYS * DAY_S):
+            fields = {"subject": validity.subject, "days": int((validity.end - now) / DAY_S)}
+            if now < validity.end:
+                self._warn_at = min(now + DAY_S, validity.end)
+                yield self._note("warning", "certificate expires soon", **fields)
+            else:
+                self._warn_at = now + DAY_S
+                yield self._note("error", "certificate has expired", **fields)
+        if self.lists is not None and now >= max(self._warn_of_lists_at, (first := self.lists.first_due).due):
+            self._warn_of_lists_at = now + DAY_S
+            why = f"it still applies, but later revocations are unknown: renew {self.lists.store.shown}"
+            yield self._note("error", "revocation list is overdue", authority=first.authority, why=why)
+
+    # ---- key and trust stores -----------------------------------------------------------------------
+
+    def _reload_stores(self, now: float) -> Iterator[Note]:
+        stores, before, old = read_stores(self._properties), self._seen, self.contexts
+        self._seen = stores
+        if stores == old.stores or stores != before:  # its writer may not have finished
+            return
+        new = self._contexts_of(stores, valid_at=now)
+        if stores.chain is not None and new.path != old.path and (why := self._loss(old, new)):
+            raise stores.chain.error(why)
+        self._use(new)
+        yield self._note("info", "certificates reloaded")
+        yield from self._doubts_about_certificate()
+        if self._accepts and (lost := sorted(hosts_in(old.path[0]) - hosts_in(new.path[0]))):
+            yield self._note("warning", "certificate has lost names", names=_some(lost))
+
+    def _use(self, contexts: ListenerContexts) -> None:
+        self.contexts = contexts
+        self.counters.expires_at = None if contexts.validity is None else contexts.validity.end
+        self._warn_at = 0.0
+
+    def _contexts_of(self, stores: Stores, valid_at: float | None = None) -> ListenerContexts:
+        server = server_context(self._properties, stores) if self._accepts else None
+        client = client_context(self._properties, stores) if self._dials else None
+        validity = validity_of(stores, self._properties)
+        if server is not None:
+            keep_server_names(server)
+        if validity is not None and stores.chain is not None:
+            own = validity.path[0]
+            if valid_at is not None and own != self.contexts.path[0] and not own.start <= valid_at < own.end:
+                state = "has expired" if valid_at >= own.end else "is not valid yet"
+                raise stores.chain.error(f"the certificate {name_text(own.subject)} {state}")
+            if server is not None and client is not None and (failure := failure_between(client, server)):
+                why = f"nodes with these settings cannot connect to each other on {self.name}: {explain(failure)}"
+                raise stores.chain.error(why)
+        return ListenerContexts(stores, server, client, validity, authorities_of(stores, self._properties))
+
+    def _loss(self, old: ListenerContexts, new: ListenerContexts) -> str:
+        """Return why a peer that accepts the old certificate would reject the new one, or ""."""
+        if why := self.refusal_of(map(id_of, new.path)):
+            return why
+        if not self._accepts:
+            failure = self._as_client(new) if self._asks and not self._as_client(old) else None
+            return f"other nodes would reject it on {self.name}: {explain(failure)}" if failure else ""
+        before, after = self._trial(old), self._trial(new)
+        if (failure := after.by_itself()) and not before.by_itself():
+            return f"clients would reject it: {explain(failure)}"
+        if verify_code_of(after.by_trust_store()) == EXPIRED and not before.by_trust_store():
+            return f"its issuer {name_text(min(new.path, key=lambda one: one.end).subject)} has expired"
+        needed = (
+            self._hosts if self._checks_host and self._properties.get(ALLOW_NAME_CHANGES) != "true" else ()
+        )
+        lost = [host for host in needed if before.names(host) and not after.names(host)]
+        return f"is not valid for {_some(lost)}, as the old certificate is" if lost else ""
+
+    def _as_client(self, contexts: ListenerContexts) -> ssl.SSLError | None:
+        """Return why a listener with the same settings would reject the certificate from a client."""
+        client = client_context(self._properties, contexts.stores)
+        client.check_hostname, client.verify_mode = (
+            False,
+            ssl.CERT_NONE,
+        )  # the listener has another certificate
+        if contexts.stores.trust is None:
+            return None
+        return failure_between(client, server_context(self._properties, contexts.stores))
+
+    def _trial(self, contexts: ListenerContexts) -> CertificateTrial:
+        return CertificateTrial(self._properties, contexts.stores, contexts.path[0])
+
+    @property
+    def _checks_host(self) -> bool:
+        return self._properties.get(HOST_CHECK, "https").lower() == "https"
+
+    def _doubts_about_certificate(self) -> Iterator[Note]:
+        for one in () if self.contexts.validity is None else self.contexts.validity.outdated:
+            why = "peers that need it reject the chain; others do without it"
+            yield self._note(
+                "warning", "chain has an expired issuer", subject=name_text(one.subject), why=why
+            )
+        if self._accepts and self._dials and self._checks_host and self._hosts:
+            trial = self._trial(self.contexts)
+            if missing := [host for host in self._hosts if not trial.names(host)]:
+                why = "other nodes cannot connect to this one under that name"
+                yield self._note("warning", "certificate lacks a host", host=_some(missing), why=why)
+
+    # ---- revocation lists ---------------------------------------------------------------------------
+
+    def _reload_lists(self) -> Iterator[Note]:
+        if self.lists is None:
+            return
+        store, before = read_store(CRL_LOCATION, self._properties[CRL_LOCATION]), self._seen_lists
+        self._seen_lists = store
+        if store == self.lists.store or store != before:
+            return
+        lists = self._lists_of(store)
+        lists.check_succeeds(self.lists)
+        self._use_lists(lists)
+        yield self._note("info", "revocation lists reloaded", revoked=lists.count)
+        yield from self._doubts_about_lists()
+
+    def _lists_of(self, store: StoreContent) -> RevocationLists:
+        return RevocationLists(store, [*self.contexts.trusted, *self.contexts.path[1:]])
+
+    def _use_lists(self, lists: RevocationLists) -> None:
+        self.lists = lists
+        self.counters.lists_due_at = lists.first_due.due
+        self._warn_of_lists_at = 0.0
+
+    def _doubts_about_lists(self) -> Iterator[Note]:
+        assert self.lists is not None
+        if unknown := [one.authority for one in self.lists.lists if not one.is_verified]:
+            why = "its authority is in neither store; it applies without a check of its signature"
+            yield self._note("warning", "revocation list not verified", authority=_some(unknown), why=why)
+        if bare := [name_text(one.subject) for one in self.lists.without_list(self.contexts.trusted)]:
+            why = "all its certificates are accepted"
+            yield self._note("warning", "authority has no revocation list", authority=_some(bare), why=why)
+        if why := self.refusal_of(map(id_of, self.contexts.path)):
+            yield self._note("error", "own certificate is revoked", why=why)
+
+    def _note(self, level: str, name: str, **fields: object) -> Note:
+        return Note(level, name, {"listener": self.name, **fields})
+
+
+def watch(
+    listeners: Iterable[ListenerStores],
+    interval_s: float,
+    stopped: threading.Event,
+    log_output: LogOutput,
+    lists_changed: Callable[[], object],
+) -> None:
+    """Start the thread that checks the stores. Both functions are called on that thread."""
+
+    def run() -> None:
+        while not stopped.is_set():
+            for listener in listeners:
+                lists = listener.lists
+                for note in listener.check(time.time()):
+                    log_output(note)
+                if listener.lists is not lists:
+                    lists_changed()
+            stopped.wait(interval_s)
+
+    threading.Thread(target=run, name="rafka-tls-reload", daemon=True).start()
+
+
+def _some(names: Sequence[str]) -> str:
+    return "; ".join(names[:SHOWN_MAX]) + (f" and {len(names) - SHOWN_MAX} more" * (len(names) > SHOWN_MAX))

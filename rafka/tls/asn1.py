@@ -1,0 +1,97 @@
+"""Cuts ASN.1 data into its elements, for the fields that `cryptography` refuses or does not show.
+
+It reads DER, and the indefinite lengths of BER that some PKCS#12 files have. Malformed data raises ValueError.
+Source: ITU-T X.690, section 8.
+"""
+
+from contextlib import suppress
+from typing import Final, NamedTuple
+
+INTEGER: Final = 0x02
+SEQUENCE: Final = 0x30
+_CONSTRUCTED: Final = 0x20
+_INDEFINITE: Final = 0x80
+_DEPTH_MAX: Final = 30
+_ENCODINGS: Final = {
+    0x0C: ("utf-8",),
+    # Numeric, Printable, Teletex, IA5, Visible and General: authorities put any bytes into them.
+    **dict.fromkeys((0x12, 0x13, 0x14, 0x16, 0x1A, 0x1B), ("utf-8", "latin-1")),
+    0x1C: ("utf-32-be",),
+    0x1E: ("utf-16-be",),
+}
+"""By the tag of a string type. No byte is replaced, since two subjects could then become one user."""
+
+
+class Element(NamedTuple):
+    """One value. encoded: the content with its tag and length."""
+
+    tag: int
+    content: bytes
+    encoded: bytes
+
+    @property
+    def parts(self) -> "list[Element]":
+        """The elements of a sequence, a set or an explicit tag."""
+        return elements(self.content)
+
+    @property
+    def octets(self) -> bytes:
+        """The bytes of a string, which BER may split into pieces."""
+        return b"".join(one.content for one in self.parts) if self.tag & _CONSTRUCTED else self.content
+
+    @property
+    def text(self) -> str | None:
+        """The characters of a string; None for another type, or for bytes that its type cannot have."""
+        for encoding in _ENCODINGS.get(self.tag, ()):
+            with suppress(UnicodeDecodeError):
+                return self.content.decode(encoding)
+        return None
+
+    @property
+    def number(self) -> int:
+        """The value of an integer."""
+        return int.from_bytes(self.content, signed=True)
+
+    @property
+    def oid(self) -> str:
+        """The value of an object identifier, in dotted form."""
+        arcs, arc = [], 0
+        for byte in self.content:
+            arc = arc << 7 | byte & 0x7F
+            if byte < 0x80:
+                arcs.append(arc)
+                arc = 0
+        joined, *rest = arcs
+        first = min(joined // 40, 2)
+        return ".".join(map(str, (first, joined - 40 * first, *rest)))
+
+
+def first_element(data: bytes) -> Element:
+    """Return the element at the start of the data."""
+    return _element_at(data, 0, 0)
+
+
+def elements(data: bytes) -> list[Element]:
+    """Return the elements that follow each other in the data."""
+    found, at = [], 0
+    while at < len(data):
+        found.append(_element_at(data, at, 0))
+        at += len(found[-1].encoded)
+    return found
+
+
+def _element_at(data: bytes, at: int, depth: int) -> Element:
+    tag, size = data[at : at + 2]
+    start = end = at + 2
+    if size == _INDEFINITE:
+        if depth == _DEPTH_MAX:
+            raise ValueError("the elements are nested too deeply")
+        while data[end : end + 2] != b"\0\0":
+            end += len(_element_at(data, end, depth + 1).encoded)
+        return Element(tag, data[start:end], data[at : end + 2])
+    if size > _INDEFINITE:
+        start += size - _INDEFINITE
+        size = int.from_bytes(data[at + 2 : start])
+    if start + size > len(data):
+        raise ValueError("an element is cut off")
+    return Element(tag, data[start : start + size], data[at : start + size])

@@ -1,0 +1,72 @@
+"""The fields of a certificate that Rafka looks at. Verifying is left to OpenSSL.
+
+`cryptography` refuses names that older authorities issue and that OpenSSL and Java accept, such as Latin-1 in a
+TeletexString or a star in a PrintableString.
+Source: RFC 5280, section 4.1.
+"""
+
+from contextlib import suppress
+from datetime import datetime
+from ipaddress import ip_address
+from typing import Final, NamedTuple
+
+from rafka.tls.asn1 import INTEGER, Element, first_element
+
+_UTC_TIME: Final = 0x17
+_EXTENSIONS: Final = 0xA3
+_DNS_NAME: Final = 0x82
+_IP_ADDRESS: Final = 0x87
+_ALTERNATIVE_NAMES: Final = "2.5.29.17"
+
+
+class Certificate(NamedTuple):
+    """encoded, public_key: in DER. issuer, name: `comparable`, the latter of the subject. Times: epoch seconds."""
+
+    encoded: bytes
+    serial: int
+    issuer: str
+    name: str
+    subject: Element
+    start: float
+    end: float
+    public_key: bytes
+
+
+def read_certificate(data: bytes) -> Certificate:
+    """Read the certificate at the start of DER data. Raises ValueError."""
+    whole = first_element(data)
+    signed, _, _ = whole.parts
+    fields = signed.parts
+    if fields and fields[0].tag != INTEGER:  # the version is optional
+        del fields[0]
+    serial, _, issuer, period, subject, key, *_ = fields
+    start, end = map(_seconds, period.parts)
+    names = comparable(issuer), comparable(subject), subject
+    return Certificate(whole.encoded, serial.number, *names, start, end, key.encoded)
+
+
+def hosts_in(certificate: Certificate) -> set[str]:
+    """Return the host names and addresses of a certificate's subjectAltName, as far as it can be read."""
+    hosts = set()
+    with suppress(ValueError):
+        signed = first_element(first_element(certificate.encoded).content)
+        lists = [first_element(one.content) for one in signed.parts if one.tag == _EXTENSIONS]
+        for kind, *_, content in (one.parts for extensions in lists for one in extensions.parts):
+            names = first_element(content.content).parts if kind.oid == _ALTERNATIVE_NAMES else []
+            hosts |= {one.content.decode("latin-1").lower() for one in names if one.tag == _DNS_NAME}
+            hosts |= {str(ip_address(one.content)) for one in names if one.tag == _IP_ADDRESS}
+    return hosts
+
+
+def comparable(name: Element) -> str:
+    """Return a text that is equal for two spellings of a name (RFC 5280, section 7.1). Raises ValueError."""
+    attributes = [one.parts for names in name.parts for one in names.parts]
+    texts = [(kind.oid, content.text or content.encoded.hex()) for kind, content in attributes]
+    return repr([(kind, text.casefold().split()) for kind, text in texts])
+
+
+def _seconds(time: Element) -> float:
+    digits = time.content.decode("ascii")
+    if time.tag == _UTC_TIME:
+        digits = ("19" if digits >= "50" else "20") + digits
+    return datetime.fromisoformat(f"{digits[:8]}T{digits[8:]}").timestamp()

@@ -1,0 +1,63 @@
+"""Handshakes in memory, which show what peers would make of a certificate before any of them meets it."""
+
+import contextlib
+import ssl
+from typing import Final
+
+from rafka.core.config.security.tls import CLIENT_AUTH
+from rafka.tls.certificates import Certificate
+from rafka.tls.contexts import client_context, pinned, server_context
+from rafka.tls.stores import Stores
+
+EXPIRED: Final = 10
+"""X509_V_ERR_CERT_HAS_EXPIRED."""
+_OTHER_HOST: Final = (62, 64)
+"""X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH."""
+
+
+def failure_between(client: ssl.SSLContext, server: ssl.SSLContext, host: str = "") -> ssl.SSLError | None:
+    """Return why a handshake fails. Without a host no name is checked."""
+    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    checks_host, client.check_hostname = client.check_hostname, client.check_hostname and bool(host)
+    try:
+        ends = client.wrap_bio(down, up, server_hostname=host or None), server.wrap_bio(up, down, True)
+        for end in ends * 3:  # no version takes more round trips
+            with contextlib.suppress(ssl.SSLWantReadError):
+                end.do_handshake()
+    except ssl.SSLError as error:
+        return error
+    finally:
+        client.check_hostname = checks_host
+    return None
+
+
+def verify_code_of(failure: ssl.SSLError | None) -> int:
+    """Return the X509_V_ERR code of a failure; 0 if it has none."""
+    return failure.verify_code if isinstance(failure, ssl.SSLCertVerificationError) else 0
+
+
+class CertificateTrial:
+    """A key store, served to clients that have no certificate. own: its certificate. Raises ConfigError."""
+
+    def __init__(self, properties: dict[str, str], stores: Stores, own: Certificate) -> None:
+        passwords = {name: text for name, text in properties.items() if name.endswith(".password")}
+        self._passwords, self._trust = passwords, Stores(None, None, stores.trust)
+        self._server = server_context(passwords | {CLIENT_AUTH: "none"}, stores._replace(trust=None))
+        self._pinned = client_context(pinned(own))
+
+    def by_itself(self) -> ssl.SSLError | None:
+        """Return why even a client that trusts the very certificate rejects it, such as for its purpose."""
+        failure = failure_between(self._pinned, self._server)
+        return None if verify_code_of(failure) == EXPIRED else failure  # also of issuers that no peer needs
+
+    def by_trust_store(self) -> ssl.SSLError | None:
+        """Return why a client with the same trust store rejects it, or with the system's if there is none."""
+        return failure_between(client_context(self._passwords, self._trust), self._server)
+
+    def names(self, host: str) -> bool:
+        """Whether it is valid for a host."""
+        try:
+            failure = failure_between(self._pinned, self._server, host.removesuffix("."))
+        except (ValueError, TypeError):  # no name that TLS can carry
+            return False
+        return verify_code_of(failure) not in _OTHER_HOST

@@ -1,0 +1,169 @@
+"""Whom a listener's revocation lists exclude, and what it does about a list that is wrong."""
+
+import contextlib
+import ssl
+import time
+
+import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from rafka.core.config.settings import Settings
+from rafka.core.errors import ConfigError
+from rafka.io.tls.listeners import TlsListener
+from rafka.io.tls.stores import DAY_S
+from rafka.tls.authority import LOCAL_HOSTS, as_pem, issue, new_authority
+from rafka.tls.contexts import client_context
+from tests.tls.support import (
+    ALICE,
+    AUTHORITY,
+    SERVER,
+    authority_under,
+    certificate_text,
+    inline,
+    revocation_list,
+)
+
+BOB = issue(AUTHORITY, "CN=bob")
+ISSUING = authority_under(AUTHORITY, "CN=issuing")
+CAROL = issue(ISSUING, "CN=carol")
+STRANGER = new_authority()
+IMPOSTOR = authority_under(STRANGER, AUTHORITY.chain[0].subject.rfc4514_string())
+WITHOUT_ALICE = revocation_list(AUTHORITY, ALICE)
+WRONG = {
+    "is empty": b"",
+    "no complete revocation list": b"<html>Not Found</html>",
+    "no complete revocation list in PEM or DER": revocation_list(AUTHORITY, encoding=Encoding.DER)[:-9],
+    "incomplete PEM block": WITHOUT_ALICE[:-40],
+    "or is something else": AUTHORITY.chain[0].public_bytes(Encoding.DER),
+    "no authority of the trust store": revocation_list(STRANGER),
+    "lacks its signature": revocation_list(IMPOSTOR),
+    "delta lists": revocation_list(AUTHORITY, extension=x509.DeltaCRLIndicator(1)),
+}
+
+
+def listener_with(directory, content, *trusted):
+    (directory / "crl").write_bytes(content)
+    (directory / "node").write_bytes(as_pem(SERVER))
+    settings = {
+        "ssl.keystore.location": str(directory / "node"),
+        "ssl.truststore.certificates": certificate_text(AUTHORITY, *trusted),
+        "ssl.client.auth": "required",
+        "ssl.crl.location": str(directory / "crl"),
+    }
+    return TlsListener(Settings.from_pairs(settings), "SSL", accepts=True, dials=False)
+
+
+def connected(client, listener, session=None):
+    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = (
+        client.wrap_bio(down, up, False, "localhost", session),
+        listener.contexts.server.wrap_bio(up, down, True),
+    )
+    for end in ends * 3:
+        with contextlib.suppress(ssl.SSLWantReadError):
+            end.do_handshake()
+    return ends
+
+
+def client_of(pair, *issuers):
+    chain = {"ssl.keystore.certificate.chain": certificate_text(pair, *issuers), "ssl.protocol": "TLSv1.2"}
+    return client_context(inline(pair) | chain)
+
+
+def admitted(listener):
+    clients = {"alice": client_of(ALICE), "bob": client_of(BOB), "carol": client_of(CAROL, ISSUING)}
+    chains = {name: listener.chain_of(connected(one, listener)[1]) for name, one in clients.items()}
+    return " ".join(name for name, chain in chains.items() if not listener.refusal_of(chain))
+
+
+def logged(listener, now=None):
+    return {note.name: note.fields for _ in range(3) for note in listener.check(now or time.time())}
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        WITHOUT_ALICE,
+        b"\xef\xbb\xbfIssuer: a comment\r\n" + WITHOUT_ALICE.replace(b"\n", b"\r\n"),
+        WITHOUT_ALICE.decode().encode("utf-16"),
+        revocation_list(AUTHORITY, ALICE, encoding=Encoding.DER),
+        b"".join(revocation_list(AUTHORITY, *some, encoding=Encoding.DER) for some in ([], [ALICE])),
+    ],
+    ids=["PEM", "BOM and CRLF", "UTF-16", "DER", "two in DER"],
+)
+def test_forms_of_a_list(content, tmp_path):
+    listener = listener_with(tmp_path, content)
+    assert (admitted(listener), logged(listener)) == ("bob carol", {})
+
+
+@pytest.mark.parametrize("trusted", [(), (ISSUING,)])
+def test_a_revoked_authority_takes_its_certificates_along_also_in_a_resumed_session(trusted, tmp_path):
+    listener = listener_with(tmp_path, revocation_list(AUTHORITY, ISSUING), *trusted)
+    assert admitted(listener) == "alice bob"
+    client = client_of(CAROL) if trusted else client_of(CAROL, ISSUING)
+    first = connected(client, listener)
+    _, resumed = connected(client, listener, first[0].session)
+    assert resumed.session_reused
+    assert "is revoked" in listener.refusal_of(listener.chain_of(resumed))
+
+
+@pytest.mark.parametrize("why", WRONG)
+def test_a_wrong_list_stops_the_start_and_does_not_replace_a_good_one(why, tmp_path):
+    with pytest.raises(ConfigError, match=rf"^ssl\.crl\.location=.*{why}"):
+        listener_with(tmp_path, WRONG[why])
+    listener = listener_with(tmp_path, WITHOUT_ALICE)
+    (tmp_path / "crl").write_bytes(WRONG[why])
+    assert why in logged(listener)["revocation lists not reloaded"]["why"]
+    assert (admitted(listener), listener.counters.failed_reloads) == ("bob carol", 1)
+
+
+@pytest.mark.parametrize(
+    ("content", "why"),
+    [
+        (revocation_list(AUTHORITY, days=(-5, 7)), "an older list"),
+        (revocation_list(ISSUING), "no longer has"),
+    ],
+    ids=["older", "missing"],
+)
+def test_a_revocation_is_undone_only_by_a_newer_list(content, why, tmp_path):
+    listener = listener_with(tmp_path, WITHOUT_ALICE, ISSUING)
+    (tmp_path / "crl").write_bytes(content)
+    assert why in logged(listener)["revocation lists not reloaded"]["why"]
+    assert admitted(listener) == "bob carol"
+    (tmp_path / "crl").write_bytes(revocation_list(AUTHORITY, BOB))
+    assert logged(listener)["revocation lists reloaded"]["revoked"] == 1
+    assert admitted(listener) == "alice carol"
+
+
+def test_an_overdue_list_still_applies_and_is_reported_daily(tmp_path):
+    listener = listener_with(tmp_path, revocation_list(AUTHORITY, ALICE, days=(-9, -2)))
+    assert admitted(listener) == "bob carol"
+    assert listener.counters.lists_due_at < time.time()
+    days = [list(logged(listener, time.time() + days * DAY_S)) for days in (0, 0.5, 1.1)]
+    assert days == [["revocation list is overdue"], [], ["revocation list is overdue"]]
+
+
+def test_an_authority_without_a_list_and_a_list_without_an_authority_are_reported(tmp_path):
+    listener = listener_with(tmp_path, WITHOUT_ALICE + revocation_list(ISSUING, CAROL), STRANGER)
+    assert {name: fields["authority"] for name, fields in logged(listener).items()} == {
+        "revocation list not verified": "CN=issuing",
+        "authority has no revocation list": STRANGER.chain[0].subject.rfc4514_string(),
+    }
+    assert admitted(listener) == "bob"
+
+
+def test_a_damaged_key_store_does_not_hold_up_a_revocation(tmp_path):
+    listener = listener_with(tmp_path, revocation_list(AUTHORITY))
+    (tmp_path / "node").unlink()
+    (tmp_path / "crl").write_bytes(revocation_list(AUTHORITY, BOB))
+    assert "certificates not reloaded" in logged(listener)
+    assert admitted(listener) == "alice carol"
+
+
+def test_a_node_reports_its_own_revocation_and_takes_no_revoked_certificate(tmp_path):
+    other = issue(AUTHORITY, "CN=other", LOCAL_HOSTS)
+    listener = listener_with(tmp_path, revocation_list(AUTHORITY, SERVER, other))
+    assert list(logged(listener)) == ["own certificate is revoked"]
+    (tmp_path / "node").write_bytes(as_pem(other))
+    assert "is revoked" in logged(listener)["certificates not reloaded"]["why"]
