@@ -27,7 +27,7 @@ from collections.abc import Iterator
 from operator import itemgetter
 from struct import Struct
 
-from rafka.core.config.log import INT64_MAX
+from rafka.core.config.log import INT64_MAX, UNPACK_BYTES
 from rafka.core.errors import CorruptRecord
 from rafka.core.record.batch import (
     CODEC_MASK,
@@ -129,7 +129,10 @@ def compact(
             kept = _kept(records, header, offsets, is_over=is_over)
             yield b"".join([_retimed(data, one, shift) if shift else data[one[0] : one[2]] for one in kept])
 
-    body = yield from compressed(remaining, header.codec, codecs, INT64_MAX)
+    # The producer may have compressed far better, and new timestamps can nearly triple tiny records.
+    limit = max(UNPACK_BYTES, 3 * len(batch))
+    why = f"the rest of the batch at offset {header.base_offset} takes more than {limit} bytes"
+    body = yield from compressed(remaining, header.codec, codecs, limit, why=why)
     if header.is_log_append_time or newest > max(header.max_timestamp, now):
         newest = header.max_timestamp  # a future timestamp that was never validated must not stop retention
     return _sealed(header, attributes, base, newest, count, body)
