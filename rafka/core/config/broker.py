@@ -22,6 +22,7 @@ from rafka.core.config.security.quotas import QUOTA_ROWS
 from rafka.core.config.security.sasl import SASL_ROWS
 from rafka.core.config.security.tenants import TENANT_ROWS
 from rafka.core.config.security.tls import TLS_ROWS
+from rafka.core.config.security.topic_bounds import BOUND_ROWS
 from rafka.core.config.setting import INT32_MAX, ConfigType, Setting, entries, table
 from rafka.core.config.throttled import (
     FOLLOWER_RATE,
@@ -450,6 +451,7 @@ BROKER_SETTINGS: dict[str, Setting] = table(
     *ROWS,
     *TLS_ROWS,
     *TENANT_ROWS,
+    *BOUND_ROWS,
     *NATIVE_ROWS,
     *ENCRYPTION_ROWS,
     *SASL_ROWS,

@@ -10,7 +10,6 @@ from typing import Final
 
 from rafka.core.config.security.encryption import (
     ALLOW_MISSING,
-    DEFAULT_KEY,
     ENCRYPTION_KEY,
     KEY_FILE,
     KEY_IDS,
@@ -24,6 +23,7 @@ from rafka.core.config.settings import Settings
 from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
 from rafka.core.message import Message
+from rafka.core.metadata.configs.protections import default_key, protection_features
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.features import ADVERTISED_FEATURES, Range
 from rafka.core.metadata.image import TOPIC, Image
@@ -47,10 +47,11 @@ def keyring_of(settings: Settings) -> Keyring:
 
 def registered_features(settings: Settings) -> Mapping[str, Range]:
     """Return the features of a node's registration."""
+    features = {**ADVERTISED_FEATURES, **protection_features(settings)}
     if not uses_encryption(settings.given):
-        return ADVERTISED_FEATURES
+        return features
     keys = (_KEY_FEATURE + key_id for key_id in keyring_of(settings).ids.values())
-    return {**ADVERTISED_FEATURES, **dict.fromkeys((ENCRYPTION_FEATURE, *keys), (0, 1))}
+    return features | dict.fromkeys((ENCRYPTION_FEATURE, *keys), (0, 1))
 
 
 def has_encrypted_topics(image: Image) -> bool:
@@ -123,7 +124,7 @@ def _key_of_topic(topic: str, asked: str, context: ControllerContext) -> str | R
     image = context.image
     if topic in INTERNAL_TOPICS:
         return _invalid("An internal topic cannot be encrypted.") if asked else ""
-    default = "" if topic in image.topics else context.settings.given.get(DEFAULT_KEY, "")
+    default = "" if topic in image.topics else default_key(image, context.settings)
     before = image.own_config(topic).get(ENCRYPTION_KEY, "")
     if prefix := prefix_of(topic):  # a tenant must not use, or learn of, the keys of others
         name = image.tenant_configs.get(tenant_name(prefix), {}).get(ENCRYPTION_KEY) or before or default

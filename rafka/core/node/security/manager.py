@@ -18,6 +18,7 @@ from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.router import Router
+from rafka.core.node.security.protection_monitor import ProtectionMonitor
 from rafka.core.node.security.stages import StageOrder
 from rafka.core.node.tenants.publisher import TenantPublisher
 from rafka.core.types import ConnId, Now
@@ -48,6 +49,7 @@ class SecurityManager:
             self.authorization = _authorization(settings, router, control, produces, fetches)
         self.tenants = TenantPublisher(control, router, coordinators)
         self.quotas = QuotaPublisher(router.stages, control, resume)
+        self.protections = ProtectionMonitor(control.out, control.image, settings)
         self.authentication = (
             _authentication(settings, router, control, entropy) if settings.uses_sasl else None
         )
@@ -104,7 +106,8 @@ class SecurityManager:
             self.authorization.metadata_changed(now)
 
     def publish(self, now: Now) -> None:
-        """Apply the image's quotas and tenants."""
+        """Apply the image's quotas and tenants, and compare the settings of its nodes."""
+        self.protections.publish()
         self.quotas.publish(now)
         self.tenants.publish(now)
 

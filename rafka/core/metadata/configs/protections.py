@@ -1,0 +1,136 @@
+"""Compares the security settings that protect a cluster only if all nodes of a role have the same value.
+
+A node registers each one that differs from its default as a feature `rafka.setting.NAME=VALUE`, which is never
+finalized. None of them is a secret. Nodes that do not register them are left out of the comparison.
+"""
+
+from collections.abc import Collection, Iterator, Mapping
+from hashlib import sha256
+from typing import Final
+
+from rafka.core.config.broker import BROKER_SETTINGS
+from rafka.core.config.quorum import BROKER, CONTROLLER
+from rafka.core.config.security.audit import AUDIT_ENABLE, AUDIT_RETENTION
+from rafka.core.config.security.authorization import ALLOW_EVERYONE, AUTHORIZER, SUPER_USERS
+from rafka.core.config.security.encryption import DEFAULT_KEY
+from rafka.core.config.security.listeners import PLAINTEXT, TLS_PROTOCOLS
+from rafka.core.config.security.tenants import TENANT_LISTENERS
+from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
+from rafka.core.config.setting import entries
+from rafka.core.config.settings import Settings
+from rafka.core.grouping import grouped
+from rafka.core.metadata.capabilities import Capability
+from rafka.core.metadata.features import Range
+from rafka.core.metadata.image import BrokerImage, ControllerImage, Image
+from rafka.core.shape import value
+
+SETTING_COMPARISON: Final = Capability("the settings of other nodes", 200)
+_FEATURE: Final = "rafka.setting."
+_NODE: Final = "node"
+_NEEDED_ON: Final = {
+    **dict.fromkeys((AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE, AUDIT_ENABLE, *BOUND_SETTINGS), _NODE),
+    **dict.fromkeys((DEFAULT_KEY, AUDIT_RETENTION, "delete.topic.enable"), CONTROLLER),
+    **dict.fromkeys((TENANT_LISTENERS, "auto.create.topics.enable", "connections.max.reauth.ms"), BROKER),
+}
+"""The role that obeys each setting. The protocol of a listener is needed on the nodes that have the listener."""
+_LISTENER: Final = "listener "
+_LENGTH_MAX: Final = 100
+
+
+@value
+class ProtectionGap:
+    """A setting that the nodes which need it do not share. values: of those nodes, and of any other that sets it."""
+
+    setting: str
+    values: str
+    remedy: str
+
+
+@value
+class _NodeProtections:
+    """roles: with `_NODE`, and with `_LISTENER` and the name of each of its listeners."""
+
+    roles: Collection[str]
+    values: Mapping[str, str]
+
+
+def protection_features(settings: Settings) -> dict[str, Range]:
+    """Return the features that a node in a cluster registers for its settings."""
+    values = _own(settings).values if settings.membership.is_clustered else {}
+    return {f"{_FEATURE}{name}={text}": (0, 1) for name, text in values.items()}
+
+
+def protection_gaps(image: Image, settings: Settings) -> Iterator[ProtectionGap]:
+    """Compare the settings of this node and of the other registered ones."""
+    nodes = {**dict(_registered(image)), image.node_id: _own(settings)}
+    for name in sorted({name for node in nodes.values() for name in node.values}):
+        role = name if name.startswith(_LISTENER) else _NEEDED_ON.get(name)
+        values = grouped(
+            (node.values.get(name, _default(name)), str(node_id))
+            for node_id, node in sorted(nodes.items())
+            if role in node.roles or name in node.values
+        )
+        if role is not None and len(values) > 1:
+            listed = "; ".join(f"{text or 'unset'} on node {', '.join(ids)}" for text, ids in values.items())
+            whom = "node that has it" if role == name else role
+            yield ProtectionGap(name, listed, f"give every {whom} the same value, and restart it")
+
+
+def has_unguarded_controller(image: Image) -> bool:
+    """Whether a controller is known to run without the authorizer."""
+    return any(
+        SETTING_COMPARISON.is_in(one.features) and AUTHORIZER not in _values_in(one.features)
+        for one in image.controllers.values()
+    )
+
+
+def default_key(image: Image, settings: Settings) -> str:
+    """Return the encryption key of new topics: this node's default, or else that of a running broker."""
+    running = (
+        one for _, one in sorted(image.brokers.items()) if not one.fenced and one.node_id != image.node_id
+    )
+    names = (_values_in(one.features).get(DEFAULT_KEY) for one in running)
+    return settings.given.get(DEFAULT_KEY) or next(filter(None, names), "")
+
+
+def _default(name: str) -> str:
+    if name.startswith(_LISTENER):
+        return PLAINTEXT
+    return (BROKER_SETTINGS[name].default or "") if name in BROKER_SETTINGS else ""
+
+
+def _own(settings: Settings) -> _NodeProtections:
+    texts = {name: ",".join(sorted(entries(settings.given.get(name, _default(name))))) for name in _NEEDED_ON}
+    texts[SUPER_USERS] = ";".join(sorted(settings.authorization.super_users))
+    for listener in settings.listeners:
+        asks = listener.protocol in TLS_PROTOCOLS and settings.of_listener(listener.name, "ssl.client.auth")
+        suffix = f" with ssl.client.auth={asks}" if asks and asks != "none" else ""
+        texts[_LISTENER + listener.name] = listener.protocol + suffix
+    roles = (_NODE, *settings.membership.roles, *(_LISTENER + one.name for one in settings.listeners))
+    return _NodeProtections(
+        roles, {name: _short(text) for name, text in texts.items() if text != _default(name)}
+    )
+
+
+def _short(text: str) -> str:
+    if len(text) <= _LENGTH_MAX:
+        return text
+    return f"{text[: _LENGTH_MAX // 2]}… (hash {sha256(text.encode()).hexdigest()[:16]})"
+
+
+def _registered(image: Image) -> Iterator[tuple[int, _NodeProtections]]:
+    for node_id in {**image.brokers, **image.controllers}:
+        both: dict[str, BrokerImage | ControllerImage | None] = {
+            CONTROLLER: image.controllers.get(node_id),
+            BROKER: image.brokers.get(node_id),
+        }
+        known = {role: one for role, one in both.items() if one and SETTING_COMPARISON.is_in(one.features)}
+        if known:
+            listeners = [_LISTENER + end.name for one in known.values() for end in one.endpoints]
+            values = _values_in(next(iter(known.values())).features)
+            yield node_id, _NodeProtections((_NODE, *known, *listeners), values)
+
+
+def _values_in(features: Mapping[str, Range]) -> dict[str, str]:
+    pairs = (one.removeprefix(_FEATURE).partition("=") for one in features if one.startswith(_FEATURE))
+    return {name: text for name, _, text in pairs}
