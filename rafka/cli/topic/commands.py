@@ -24,7 +24,11 @@ KEYS_MOVE = (
 
 @click.group(
     cls=LazyGroup,
-    elsewhere={"config": "rafka.cli.topic.config:config", "trim": "rafka.cli.topic.trim:trim"},
+    elsewhere={
+        "bounds": "rafka.cli.topic.bounds:bounds",
+        "config": "rafka.cli.topic.config:config",
+        "trim": "rafka.cli.topic.trim:trim",
+    },
     short_help="Create, inspect, configure, trim and delete topics.",
     examples=["rafka topic create orders --partitions 3", "rafka topic list", "rafka topic describe orders"],
 )

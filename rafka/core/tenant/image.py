@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
+from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.setting import entries
 from rafka.core.shape import field, mutable, value
 from rafka.core.tenant.names import prefix_for, prefix_of, tenant_id
@@ -32,6 +33,8 @@ class Tenant:
     limits: Mapping[str, int]
     quotas: Mapping[str, float]
     encryption_key: str | None = None
+    topic_bounds: Mapping[str, str] = field(factory=dict)
+    """The text of topic.ceilings and topic.floors, if they are set."""
 
 
 @mutable
@@ -79,6 +82,7 @@ def parse_tenant(name: str, own: Mapping[str, str]) -> Tenant:
         {key: int(own[key]) for key in _LIMITS if key in own},
         {key: float(own[key]) for key in _QUOTAS if key in own},
         own.get(ENCRYPTION_KEY),
+        {key: own[key] for key in BOUND_SETTINGS if key in own},
     )
 
 

@@ -3,10 +3,16 @@
 from typing import Final
 
 from rafka.core.api.consumer_group_heartbeat_request import ConsumerGroupHeartbeatRequest
-from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
+from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
+from rafka.core.api.incremental_alter_configs_request import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+)
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_transactions_request import ListTransactionsRequest
@@ -20,12 +26,13 @@ from rafka.core.api.offset_commit_request import (
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest, OffsetFetchRequestGroup
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.message import Message
+from rafka.core.metadata.image import TOPIC as TOPIC_RESOURCE
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.types import Uuid
 from rafka.sim.clients.scripted_client import DropConnection, ScriptDisconnected, Wait, WorkloadScript
 from rafka.sim.clients.shared_state import SharedState
 from rafka.sim.random_streams import RandomStream
-from rafka.sim.tenants.oracle import TenantOracle, signature
+from rafka.sim.tenants.oracle import CEILING, FLOOR, TenantOracle, signature
 
 TOPIC: Final = "orders"
 GROUP: Final = "billing"
@@ -102,4 +109,26 @@ def _next_request(tenant: str, own: Uuid, oracle: TenantOracle, chance: RandomSt
         InitProducerIdRequest(transactional_id=private, transaction_timeout_ms=1000),
         ListGroupsRequest(),
         ListTransactionsRequest(),
+        _change_near_bounds(chance.one_of(TOPIC, private), chance),
+        DescribeConfigsRequest(
+            resources=[
+                DescribeConfigsResource(
+                    resource_type=TOPIC_RESOURCE,
+                    resource_name=name,
+                    configuration_keys=[CEILING[0], FLOOR[0]],
+                )
+                for name in (TOPIC, private)
+            ]
+        ),
     )
+
+
+def _change_near_bounds(topic: str, chance: RandomStream) -> Message:
+    """Return a request that gives a topic a value at a bound, next to it, or the default."""
+    name, limit = chance.one_of(CEILING, FLOOR)
+    text = str(limit + chance.one_of(-1, 0, 1))
+    created = creation(topic)
+    created.topics[0].configs = [CreatableTopicConfig(name=name, value=text)]
+    step = AlterableConfig(name=name, config_operation=chance.below(2), value=text)
+    altered = AlterConfigsResource(resource_type=TOPIC_RESOURCE, resource_name=topic, configs=[step])
+    return chance.one_of(created, IncrementalAlterConfigsRequest(resources=[altered]))

@@ -4,6 +4,7 @@
     TN2  a tenant has no record or offset of an earlier tenant with its name
     TN3  a tenant never has more partitions than its limit
     TN4  no topic, group, transactional id or file of a deleted tenant remains
+    TN5  no topic has a setting beyond its tenant's ceiling or floor
 
 Clients put their tenant's name and id into everything that they write.
 """
@@ -12,6 +13,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.message import Message
 from rafka.core.tenant.names import MARK, owner_of_topic_id
@@ -20,6 +22,9 @@ from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.tenants.listeners import PORTS
 
 PARTITIONS_MAX: Final = 4
+CEILING: Final = ("max.message.bytes", 100_000)
+"""It is below the default."""
+FLOOR: Final = ("delete.retention.ms", 1000)
 
 
 def contents(part: object) -> Iterator[bytes]:
@@ -56,6 +61,8 @@ class TenantOracle:
                 raise Violation(
                     "TN1", f"{tenant} found {secret!r} in its topics or in a {type(response).__name__}"
                 )
+        if isinstance(response, DescribeConfigsResponse):
+            self._check_bounds(tenant, response)
         if not listing.topics:
             return
         self.owners.update((topic.topic_id, tenant) for topic in listing.topics)
@@ -66,3 +73,10 @@ class TenantOracle:
         self._ledger.count("TN3")
         if (count := sum(len(topic.partitions) for topic in listing.topics)) > PARTITIONS_MAX:
             raise Violation("TN3", f"{tenant} has {count} partitions, and a limit of {PARTITIONS_MAX}")
+
+    def _check_bounds(self, tenant: str, response: DescribeConfigsResponse) -> None:
+        for result in response.results:
+            if values := {one.name: int(one.value or 0) for one in result.configs}:
+                self._ledger.count("TN5")
+                if values[CEILING[0]] > CEILING[1] or values[FLOOR[0]] < FLOOR[1]:
+                    raise Violation("TN5", f"the topic {result.resource_name} of {tenant} has {values}")

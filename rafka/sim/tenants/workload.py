@@ -23,11 +23,18 @@ from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.tenants.client import tenant_script
 from rafka.sim.tenants.listeners import PORTS, TenantNetwork, tenant_change
-from rafka.sim.tenants.oracle import PARTITIONS_MAX, TenantOracle, contents
+from rafka.sim.tenants.oracle import CEILING, FLOOR, PARTITIONS_MAX, TenantOracle, contents
 from rafka.sim.world.world import World
 
 REMOVAL_S: Final = 30
-_SETTINGS: Final = {"id": "new", "max.partitions": PARTITIONS_MAX, "max.groups": 4, "max.storage.bytes": 2000}
+_SETTINGS: Final = {
+    "id": "new",
+    "max.partitions": PARTITIONS_MAX,
+    "max.groups": 4,
+    "max.storage.bytes": 2000,
+    "topic.ceilings": f"{CEILING[0]}:{CEILING[1]}",
+    "topic.floors": f"{FLOOR[0]}:{FLOOR[1]}",
+}
 
 
 class TenantWorkload:

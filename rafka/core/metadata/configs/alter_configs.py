@@ -32,6 +32,7 @@ from rafka.core.config.cordoned import CORDONED, wrong_with_cordon
 from rafka.core.config.group import GROUP_SETTINGS, group_text
 from rafka.core.config.inert import STORED_SETTINGS
 from rafka.core.config.resolve import Layers, effective, topic_value
+from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.setting import ConfigType, Setting, entries
 from rafka.core.config.settings import check_flush, setting_of
 from rafka.core.config.topic import TOPIC_SETTINGS, check_together
@@ -43,6 +44,7 @@ from rafka.core.metadata.configs.describe_configs import node_id_in, refusal_of_
 from rafka.core.metadata.configs.group_configs import group_checked
 from rafka.core.metadata.configs.receipts import accept_proposal, forgotten_starts
 from rafka.core.metadata.configs.subscription_configs import subscription_checked
+from rafka.core.metadata.configs.topic_bounds import refusal_of_bounds
 from rafka.core.metadata.configs.topic_configs import checked, refused
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import BROKER, CLIENT_METRICS, GROUP, RECEIPT_FACTS, TOPIC, Image
@@ -349,6 +351,8 @@ def _broker_checked(
         return _bad(
             f"Cannot update these configs at default cluster level, broker id must be specified: {what}"
         )
+    if resource[1] and (shared := [name for name in BOUND_SETTINGS if name in wanted]):
+        return _bad(f"{shared[0]} applies to the whole cluster: set it for all brokers, without a broker id")
     is_other = bool(resource[1]) and int(resource[1]) != context.node_id
     layers = context.image.layers()
     if is_other:  # another broker's static settings are unknown
@@ -368,7 +372,7 @@ def _broker_checked(
             _check_cordon(layer.get(CORDONED, ""), context)
     except ConfigError as error:
         return _bad(refused(error).message or "")
-    return layer
+    return refusal_of_bounds(layers.merged(), after.merged(), context) or layer
 
 
 def _explained(name: str) -> str:

@@ -10,6 +10,7 @@ from rafka.core.config.topic import RECEIPTS, SCHEMA_VALIDATION, TOPIC_SETTINGS,
 from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.metadata.configs.encryption import with_encryption
 from rafka.core.metadata.configs.receipts import refusal_of_receipts
+from rafka.core.metadata.configs.topic_bounds import bounded_configs
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.security_support import security_refusal
 
@@ -17,6 +18,7 @@ from rafka.core.metadata.security_support import security_refusal
 def checked(topic: str, given: Mapping[str, str], context: ControllerContext) -> dict[str, str] | Refusal:
     """Validate a topic's overrides and return their canonical values."""
     own = parsed(given, TOPIC_SETTINGS, "topic")
+    own = own if isinstance(own, Refusal) else bounded_configs(topic, own, context.image)
     if isinstance(own, Refusal):
         return own
     try:

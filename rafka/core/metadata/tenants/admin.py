@@ -9,6 +9,7 @@ from rafka.core.config.setting import ConfigType, Setting
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.configs.encryption import tenant_key_records
+from rafka.core.metadata.configs.topic_bounds import refusal_of_bounds
 from rafka.core.metadata.configs.topic_configs import parsed
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.image import Image
@@ -51,7 +52,7 @@ def alter_tenant(name: str, wanted: Mapping[str, str], context: ControllerContex
         return after
     if TTL in after:
         after["expires.at.ms"] = str(context.wall_ms + int(after.pop(TTL)))
-    return _change_settings(name, before, after, context)
+    return refusal_of_bounds(before, after, context) or _change_settings(name, before, after, context)
 
 
 def _change_settings(

@@ -8,6 +8,7 @@ from typing import Final
 
 from rafka.core.client_identity import ANONYMOUS
 from rafka.core.config.security.encryption import ENCRYPTION_KEY, wrong_with_key_name
+from rafka.core.config.security.topic_bounds import BOUND_ROWS
 from rafka.core.config.setting import ConfigType, Setting, entries, table
 from rafka.core.message.wire import STRING_LENGTH_MAX
 from rafka.core.tenant.names import prefix_of_principal
@@ -61,5 +62,6 @@ TENANT_SETTINGS: Final = table(
     _number("consumer_byte_rate", "The bytes per second that its clients fetch from one broker.", low=1),
     _rate("request_percentage", "Its share of one broker's time."),
     _rate("controller_mutation_rate", "The partitions that it creates or deletes per second."),
+    *BOUND_ROWS,
 )
 TTL_SETTING: Final = _number(TTL, "The time until the tenant is deleted.", low=1, high=TIME_MS_MAX // 2)

@@ -12,9 +12,11 @@ from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsReq
 from rafka.core.api.create_topics_response import CreatableTopicResult, CreateTopicsResponse
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.delete_topics_response import DeletableTopicResult, DeleteTopicsResponse
+from rafka.core.config.security.topic_bounds import PARTITIONS
 from rafka.core.errors import ErrorCode
 from rafka.core.grouping import repeated
 from rafka.core.message import Message
+from rafka.core.metadata.configs.topic_bounds import refusal_of_count
 from rafka.core.metadata.configs.topic_configs import created_configs
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import PartitionImage, TopicImage
@@ -241,7 +243,10 @@ def _added(more: CreatePartitionsTopic, context: ControllerContext) -> list[Part
     )
     if isinstance(placed, Refusal):
         return placed
-    return reserve_partitions(more.name, additional, context) or new_partitions(have, placed, context)
+    refusal = refusal_of_count(more.name, PARTITIONS, more.count, context.image)
+    return (
+        refusal or reserve_partitions(more.name, additional, context) or new_partitions(have, placed, context)
+    )
 
 
 def _refusal_of_growth(topic: TopicImage) -> Refusal | None:

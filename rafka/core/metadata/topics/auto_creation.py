@@ -12,7 +12,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.features import SHARE_FEATURE, TRANSACTION_FEATURE
 from rafka.core.metadata.image import Image
-from rafka.core.metadata.topics.creation import TopicPlan, plan_topic
+from rafka.core.metadata.topics.creation import TopicPlan, default_count, default_factor, plan_topic
 from rafka.core.metadata.topics.names import (
     AUDIT_TOPIC,
     CLUSTER_METADATA,
@@ -76,8 +76,8 @@ def absent(name: str) -> Refusal:
 def _plain(name: str, context: ControllerContext) -> CreatableTopic:
     return CreatableTopic(
         name=name,
-        num_partitions=context.settings.num_partitions,
-        replication_factor=context.settings.default_replication_factor,
+        num_partitions=default_count(name, context),
+        replication_factor=default_factor(name, context),
     )
 
 

@@ -9,9 +9,11 @@ order of the checks and the error messages.
 from collections.abc import Mapping, Sequence
 
 from rafka.core.api.create_topics_request import CreatableReplicaAssignment, CreatableTopic
+from rafka.core.config.security.topic_bounds import PARTITIONS, REPLICAS
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
+from rafka.core.metadata.configs.topic_bounds import bounded_default, refusal_of_count
 from rafka.core.metadata.configs.topic_configs import checked
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.image import TOPIC, Image, PartitionImage, TopicImage
@@ -68,7 +70,11 @@ def plan_topic(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan 
     placed = _manual(wanted, context.image) if wanted.assignments else _automatic(wanted, context)
     if isinstance(placed, Refusal):
         return placed
-    if refusal := reserve_partitions(wanted.name, len(placed), context):
+    if refusal := (
+        refusal_of_count(wanted.name, PARTITIONS, len(placed), context.image)
+        or refusal_of_count(wanted.name, REPLICAS, len(placed[0]), context.image)
+        or reserve_partitions(wanted.name, len(placed), context)
+    ):
         return refusal
     partitions = new_partitions(0, placed, context)
     return TopicPlan(TopicImage(wanted.name, _new_topic_id(wanted.name, context), partitions), configs)
@@ -194,7 +200,7 @@ def _automatic(wanted: CreatableTopic, context: ControllerContext) -> list[Repli
         return Refusal(
             ErrorCode.INVALID_PARTITIONS, "Number of partitions was set to an invalid non-positive value."
         )
-    factor = context.settings.default_replication_factor if factor == USE_DEFAULT else factor
+    factor = default_factor(wanted.name, context) if factor == USE_DEFAULT else factor
     placed = place(partition_count(wanted, context), factor, context.image, context.entropy)
     if isinstance(placed, Refusal):
         return Refusal(placed.code, f"Unable to replicate the partition {factor} time(s): {placed.message}")
@@ -205,7 +211,19 @@ def partition_count(wanted: CreatableTopic, context: ControllerContext) -> int:
     """Return how many partitions a topic of a request would have."""
     if wanted.assignments:
         return len(wanted.assignments)
-    return context.settings.num_partitions if wanted.num_partitions == USE_DEFAULT else wanted.num_partitions
+    return (
+        default_count(wanted.name, context) if wanted.num_partitions == USE_DEFAULT else wanted.num_partitions
+    )
+
+
+def default_count(name: str, context: ControllerContext) -> int:
+    """Return the number of partitions of a topic whose client names none."""
+    return bounded_default(name, PARTITIONS, context.settings.num_partitions, context.image)
+
+
+def default_factor(name: str, context: ControllerContext) -> int:
+    """Return the replication factor of a topic whose client names none."""
+    return bounded_default(name, REPLICAS, context.settings.default_replication_factor, context.image)
 
 
 def _manual(wanted: CreatableTopic, image: Image) -> list[ReplicaIds] | Refusal:

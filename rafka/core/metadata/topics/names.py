@@ -19,6 +19,9 @@ AUDIT_TOPIC: Final = "__rafka_audit"
 OTHER_INTERNAL: Final = (TRANSACTION_STATE, SHARE_GROUP_STATE)
 """The internal topics of the coordinators that depend on a feature. Not every broker can host them."""
 INTERNAL_TOPICS: Final = frozenset((CONSUMER_OFFSETS, AUDIT_TOPIC, *OTHER_INTERNAL))
+USAGE_TOPIC: Final = "__tenant_usage"
+BROKERS_TOPICS: Final = INTERNAL_TOPICS | {USAGE_TOPIC}
+"""The topics that brokers create for their own records."""
 LENGTH_MAX: Final = 249
 _LEGAL: Final = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-")
 

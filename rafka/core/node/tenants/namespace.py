@@ -15,12 +15,14 @@ from rafka.core.api.list_transactions_request import ListTransactionsRequest
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.security.authorization import ALLOW_EVERYONE, AUTHORIZER, SUPER_USERS
 from rafka.core.config.security.tenants import BY_SERVER_NAME
+from rafka.core.config.security.topic_bounds import BOUND_SETTINGS, bounds_text
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.coordinator.transaction.admin import merge_listings
 from rafka.core.coordinator.transaction.requests import is_from_broker
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.message.base import replaced
+from rafka.core.metadata.configs.topic_bounds import topic_bounds
 from rafka.core.metadata.image import BROKER, GROUP, TOPIC, Image
 from rafka.core.node.security.stages import RequestStages
 from rafka.core.node.tenants.refusals import TenantRefusals
@@ -40,7 +42,7 @@ _SHOWN_SETTINGS: Final = (
     *(name for setting in TOPIC_SETTINGS.values() for name in setting.synonyms),
     *("group.", "offset", "transaction", "node.id", "num.partitions", "default.replication.factor"),
     *("auto.create.topics.enable", "delete.topic.enable", "fetch.max.bytes", "socket.request.max.bytes"),
-    *(AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE),
+    *(AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE, *BOUND_SETTINGS),
 )
 """The beginnings of the broker settings that clients depend on. Others, such as the listeners, may name tenants."""
 
@@ -133,14 +135,16 @@ class _TenantExchange:
         return body
 
     def _own_settings(self, result: DescribeConfigsResult) -> DescribeConfigsResult:
-        """Hide most of a broker's settings, and show the tenant's admins in place of the super users."""
+        """Hide most of a broker's settings, and show the tenant's admins and bounds in place of the cluster's."""
         if result.resource_type != BROKER:
             return result
         tenant = self.image.tenants.find(self.translation.prefix)
-        admins = ";".join(tenant.admins) if tenant else ""
+        bounds = topic_bounds(self.translation.prefix, self.image)
+        own = {name: bounds_text(bounds, name) for name in BOUND_SETTINGS}
+        own[SUPER_USERS] = ";".join(tenant.admins) if tenant else ""
         configs = [
-            replaced(one, value=admins, synonyms=[])
-            if one.name == SUPER_USERS
+            replaced(one, value=own[one.name], synonyms=[], read_only=True)
+            if one.name in own
             else replaced(one, read_only=True)
             for one in result.configs
             if one.name.startswith(_SHOWN_SETTINGS)

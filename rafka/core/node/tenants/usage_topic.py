@@ -12,6 +12,7 @@ from typing import Final
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.events import Answered, PeerEvent
+from rafka.core.metadata.topics.names import USAGE_TOPIC
 from rafka.core.node.audit.summary import SUCCESS, outcomes
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.tenants.meter import UsageMeter
@@ -21,7 +22,6 @@ from rafka.core.tenant.names import tenant_id, tenant_name
 from rafka.core.tenant.usage import LIMITED, TOTALS
 from rafka.core.types import Now
 
-USAGE_TOPIC: Final = "__tenant_usage"
 BATCH_RECORDS_MAX: Final = 1_000
 UNSENT_MAX: Final = 20_000
 _WARNING_AFTER: Final = 30

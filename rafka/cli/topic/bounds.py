@@ -1,0 +1,98 @@
+"""`rafka topic bounds`: the ceilings and floors on topics, and the topics that are outside of them."""
+
+from collections.abc import Iterator, Mapping
+
+import click
+
+from rafka.cli.broker import configs
+from rafka.cli.command import Command
+from rafka.cli.network.errors import check
+from rafka.cli.network.pool import ConnectionPool
+from rafka.cli.network.scripts import perform
+from rafka.cli.options import with_broker
+from rafka.cli.terminal.output import show_json, show_table
+from rafka.client.reports.tenants import tenant_settings
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse
+from rafka.core.config.security.topic_bounds import (
+    BOUND_SETTINGS,
+    PARTITIONS,
+    REPLICAS,
+    TopicBound,
+    bounds_in,
+    overridden,
+)
+from rafka.core.errors import ErrorCode
+from rafka.core.metadata.topics.names import BROKERS_TOPICS
+from rafka.core.tenant.names import prefix_of
+
+_BOUND_COLUMNS = ["setting", "bound", "limit", "from"]
+_TOPIC_COLUMNS = ["topic", "value", *_BOUND_COLUMNS]
+
+
+@click.command(
+    cls=Command,
+    short_help="Show the bounds on topic settings, and topics outside them.",
+    examples=["rafka topic bounds"],
+)
+@with_broker
+def bounds(*, bootstrap: str, as_json: bool) -> None:
+    """Show topic.ceilings and topic.floors of the cluster and its tenants, and each topic that is outside of one.
+
+    A topic that is older than a bound keeps its value until it is changed.
+    """
+    with ConnectionPool(bootstrap) as cluster:
+        node = min(cluster.nodes)
+        broker = configs.ConfigTarget(configs.BROKER, str(node))
+        settings = configs.describe(cluster.node(node), broker, list(BOUND_SETTINGS))
+        shared = bounds_in({one.name: one.value or "" for one in settings})
+        tenants = perform(cluster, lambda _: tenant_settings(None)) if _sees_tenants(cluster) else []
+        own = {one.prefix: bounds_in(one.topic_bounds, one.name) for one in tenants}
+        listed = [_row(one) for some in (shared, *own.values()) for one in some]
+        outside = [
+            [topic, values[one.name], *_row(one)]
+            for topic, values in (_topic_values(cluster, [row[0] for row in listed]) if listed else ())
+            for one in overridden(shared, own.get(prefix_of(topic), []))
+            if one.name in values and not one.admits(values[one.name])
+        ]
+    if as_json:
+        show_json(
+            {
+                "bounds": [dict(zip(_BOUND_COLUMNS, row, strict=True)) for row in listed],
+                "outside": [dict(zip(_TOPIC_COLUMNS, row, strict=True)) for row in outside],
+            }
+        )
+    elif not listed:
+        click.echo(f"no bounds: set {' or '.join(BOUND_SETTINGS)}")
+    else:
+        show_table(_BOUND_COLUMNS, listed)
+        click.echo()
+        if outside:
+            show_table(_TOPIC_COLUMNS, outside)
+        else:
+            click.echo("all topics are within their bounds")
+
+
+def _sees_tenants(cluster: ConnectionPool) -> bool:
+    return any(prefix_of(one.name or "") for one in cluster.described.topics)
+
+
+def _row(bound: TopicBound) -> list[str]:
+    return [bound.name, "ceiling" if bound.is_ceiling else "floor", bound.limit, bound.source]
+
+
+def _topic_values(cluster: ConnectionPool, names: list[str]) -> Iterator[tuple[str, Mapping[str, str]]]:
+    """Yield each topic with its numbers of partitions and replicas, and some of its settings. Raises RafkaError."""
+    topics = {one.name or "": one.partitions for one in cluster.described.topics if one.partitions}
+    resources = [
+        DescribeConfigsResource(resource_type=configs.TOPIC, resource_name=name, configuration_keys=names)
+        for name in sorted(topics.keys() - BROKERS_TOPICS)
+    ]
+    for result in cluster.any.call(
+        DescribeConfigsRequest(resources=resources), DescribeConfigsResponse
+    ).results:
+        if result.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:  # deleted since it was listed
+            check(result.error_code, result.resource_name, result.error_message)
+            partitions = topics[result.resource_name]
+            counts = {PARTITIONS: str(len(partitions)), REPLICAS: str(len(partitions[0].replica_nodes))}
+            yield result.resource_name, counts | {one.name: one.value for one in result.configs if one.value}
