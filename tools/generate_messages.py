@@ -59,6 +59,7 @@ OURS: dict[str, list[Json]] = {
         {"name": "Groups", "type": "[]string", "tag": 10_000},
         {"name": "HasUnknownGroups", "type": "bool", "tag": 10_001},
     ],
+    "DescribeLogDirsPartition": [{"name": "Refusal", "type": "string", "tag": 10_000, "versions": "2+"}],
     "DescribeProducersRequest": [
         {"name": "HistoryOffset", "type": "int64", "tag": 10_000, "default": "-1"},
         {"name": "HistoryEpoch", "type": "int32", "tag": 10_001, "default": "-1"},
@@ -77,7 +78,7 @@ OURS: dict[str, list[Json]] = {
         {"name": "Proof", "type": "bytes", "tag": 10_003},
     ],
 }
-"""Rafka's own fields, under tags that Kafka is unlikely to reach; Kafka's nodes skip them (KIP-482)."""
+"""Rafka's own fields of messages and structs, under tags that Kafka is unlikely to reach. It skips them (KIP-482)."""
 
 
 def snake(name: str) -> str:
@@ -300,13 +301,21 @@ def read_structs(name: str, raw: Json) -> list[Struct]:
     return list(ordered.values())
 
 
+def add_ours(name: str, fields: list[Json]) -> None:
+    """Append Rafka's own fields to those of a message or struct, and of the structs in it."""
+    for one in fields:
+        if "fields" in one:
+            add_ours(one["type"].removeprefix("[]"), one["fields"])
+    fields += [{**ours, "taggedVersions": ours.get("versions", "0+")} for ours in OURS.get(name, [])]
+
+
 def read_definition(source: str) -> Definition | None:
     """Read one definition; None when no version of it is valid any more."""
     raw = json.loads(COMMENT.sub("", source))
     versions = Versions.parse(raw["validVersions"])
     if versions.last < versions.first:
         return None
-    raw["fields"] += [{**ours, "taggedVersions": "0+"} for ours in OURS.get(raw["name"], [])]
+    add_ours(raw["name"], raw["fields"])
     return Definition(
         name=raw["name"],
         kind=raw["type"],

@@ -14,6 +14,7 @@ from rafka.cli.network.scripts import run
 from rafka.cli.options import with_bootstrap, with_json
 from rafka.cli.terminal.output import show_json
 from rafka.client.reports.health import ClusterHealth, cluster_health
+from rafka.client.reports.probes.service import ServiceFaults
 from rafka.client.reports.problems import notices, problems, summary
 from rafka.client.reports.replication import BELOW_MIN, LEADERLESS, UNDER_REPLICATED
 
@@ -39,10 +40,10 @@ ANSWER_S = 10.0
 @with_json
 @click.pass_context
 def health(ctx: click.Context, *, wait_s: float, bootstrap: str, as_json: bool) -> None:
-    """Check the controllers, the brokers and the replicas of every partition.
+    """Check the controllers, brokers, disks and transactions, and that every partition is replicated and served.
 
     A healthy cluster prints one line and exits with 0. Otherwise each problem is printed with a remedy, and the exit
-    code is 1.
+    code is 1. Nothing is written. What the user lacks the rights to check is named, and is no problem.
     """
     timer = RetryTimer(wait_s)
     while True:
@@ -90,6 +91,29 @@ def as_data(found: ClusterHealth, troubles: list[str]) -> dict[str, object]:
         ],
         "receipts": [attrs.asdict(one) for one in found.receipts],  # type: ignore[arg-type]  # an attrs class
         "moving": [{"topic": topic, "partition": index} for topic, index in found.reassigning],
+        **_faults(found.faults),
+        "unchecked": dict(found.unchecked),
+    }
+
+
+def _faults(faults: ServiceFaults) -> dict[str, object]:
+    return {
+        "full_disks": [attrs.asdict(one) for one in faults.full_disks],  # type: ignore[arg-type]
+        "unserved": [attrs.asdict(one) for one in faults.unserved],  # type: ignore[arg-type]
+        "stuck_transactions": [
+            {
+                "transactional_id": one.transactional_id,
+                "state": one.state,
+                "coordinator": one.coordinator,
+                "partitions": list(map(str, one.partitions)),
+            }
+            for one in faults.stuck
+        ],
+        "hanging_transactions": [
+            {**one.place._asdict(), "producer_id": one.producer_id, "start_offset": one.start_offset}
+            for one in faults.hanging
+        ],
+        "loading_coordinators": list(faults.loading),
     }
 
 

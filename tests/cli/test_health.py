@@ -6,12 +6,14 @@ import pytest
 from click.testing import CliRunner
 
 from rafka.cli.main import rafka
+from rafka.client.reports.problems import DOWN_REMEDY
 from rafka.core.api.describe_cluster_response import DescribeClusterBroker, DescribeClusterResponse
 from rafka.core.api.describe_configs_response import (
     DescribeConfigsResourceResult,
     DescribeConfigsResponse,
     DescribeConfigsResult,
 )
+from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResponse, DescribeLogDirsResult
 from rafka.core.api.describe_producers_response import DescribeProducersResponse
 from rafka.core.api.describe_quorum_response import DescribeQuorumResponse
 from rafka.core.api.describe_topic_partitions_response import (
@@ -20,11 +22,17 @@ from rafka.core.api.describe_topic_partitions_response import (
     DescribeTopicPartitionsResponsePartition,
     DescribeTopicPartitionsResponseTopic,
 )
+from rafka.core.api.list_offsets_response import (
+    ListOffsetsPartitionResponse,
+    ListOffsetsResponse,
+    ListOffsetsTopicResponse,
+)
 from rafka.core.api.list_partition_reassignments_response import (
     ListPartitionReassignmentsResponse,
     OngoingPartitionReassignment,
     OngoingTopicReassignment,
 )
+from rafka.core.api.list_transactions_response import ListTransactionsResponse
 from rafka.core.api.metadata_response import (
     MetadataResponse,
     MetadataResponseBroker,
@@ -48,6 +56,8 @@ class Cluster:
         self.partitions = [("orders", 0, 1, [1, 2, 3]), ("orders", 1, 2, [2, 3, 1])]
         self.offline = {}
         self.eligible = {}
+        self.refused = {}
+        self.directory = DescribeLogDirsResult(log_dir="/data", total_bytes=1 << 30, usable_bytes=1 << 29)
         scripted.answers |= {
             "MetadataRequest": lambda _: self.metadata(),
             "DescribeClusterRequest": DescribeClusterResponse(
@@ -58,7 +68,25 @@ class Cluster:
             "DescribeProducersRequest": DescribeProducersResponse(),
             "DescribeConfigsRequest": self.settings,
             "DescribeTopicPartitionsRequest": self.elr,
+            "DescribeLogDirsRequest": lambda _: DescribeLogDirsResponse(results=[self.directory]),
+            "ListOffsetsRequest": self.ends,
+            "ListTransactionsRequest": ListTransactionsResponse(),
         }
+
+    def ends(self, request):
+        def end(name, index):
+            code = self.refused.get((name, index), 0)
+            return ListOffsetsPartitionResponse(partition_index=index, error_code=code, offset=0)
+
+        return ListOffsetsResponse(
+            topics=[
+                ListOffsetsTopicResponse(
+                    name=topic.name,
+                    partitions=[end(topic.name, one.partition_index) for one in topic.partitions],
+                )
+                for topic in request.topics
+            ]
+        )
 
     def metadata(self):
         brokers = []
@@ -121,7 +149,10 @@ def cluster(scripted):
 
 def test_one_line_and_few_requests_if_all_is_well(cluster):
     assert cluster.ask(code=0) == "healthy: 3 brokers, 3 voters, 1 topic, 2 partitions\n"
-    assert len(cluster.scripted.asked) == 4 + len(cluster.addresses)
+    assert len(cluster.scripted.asked) == (few := 4 + 3 * len(cluster.addresses) + 2 * 2)
+    cluster.partitions += [(f"t{n}", index, 1 + index, [1, 2, 3]) for n in range(500) for index in (0, 1)]
+    cluster.ask(code=0)
+    assert len(cluster.scripted.asked) == 2 * few
     told = json.loads(cluster.ask("--json", code=0))
     assert told["healthy"] is True
     assert told["problems"] == []
@@ -134,8 +165,12 @@ def test_a_broker_that_is_down_and_what_comes_of_it(cluster):
     cluster.partitions += [("b", 0, 1, [1]), ("c", 0, -1, []), ("d", 0, 1, [1, 2, 3])]
     cluster.eligible = {("b", 0): [2], ("c", 0): [3]}
     assert cluster.ask(code=1).splitlines() == [
-        "broker 3 is down, or still starting: start stopped brokers, or `rafka unregister` lost ones",
-        "1 partition has no leader, so produce and fetch requests fail (c-0): start broker 3",
+        f"broker 3 is down, or still starting: {DOWN_REMEDY}",
+        (
+            "1 partition has no leader, so produce and fetch requests fail (c-0): start broker 3 on the old disk; "
+            "if that is lost, start no empty one before unclean.leader.election.enable=true has elected another "
+            "replica, which may lose records"
+        ),
         "1 partition has fewer replicas in sync than min.insync.replicas, so acks=all is refused (b-0): start broker 3",
         "5 partitions have replicas that are not in sync (a-0, a-1, a-2 and 2 more): start broker 3",
     ]

@@ -24,6 +24,8 @@ MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"]
 PASSWORD = 'p@ss "w=o,r;d'
 PACKAGE = "org.apache.kafka.common.security"
 LISTENERS = {"PLAINTEXT": "PLAINTEXT", "LOGIN": "SASL_SSL", "BRIEF": "SASL_SSL", "MUTUAL": "SSL"}
+ALONE = {f"transaction.state.log.{name}": "1" for name in ("num.partitions", "replication.factor", "min.isr")}
+"""What a single node of Apache Kafka needs for transactions."""
 BRIEF_MS = 3000
 """The lifetime of a session on the listener BRIEF."""
 
@@ -161,7 +163,7 @@ def running_site(kind, directory):
         if kind == "rafka":
             broker = testing.broker(settings=site.broker_settings(LISTENERS))
         else:
-            settings = write_properties(site.broker_settings(LISTENERS | {"CONTROLLER": "PLAINTEXT"}))
+            settings = write_properties(site.broker_settings(LISTENERS | {"CONTROLLER": "PLAINTEXT"}) | ALONE)
             broker = kafka(directory, (site.ports[0], site.ports[-1]), settings, [site.java_option])
         with broker:
             site.run("user create alice --password-file -", input=PASSWORD)

@@ -1,10 +1,11 @@
 """`rafka cluster restart --all`: a rolling restart, during which clients keep working.
 
 The next node is stopped only when every node reports all brokers up and all replicas in sync, since a restarted node
-may have stale metadata. The quorum leader comes last, so that there is only one election.
+may have stale metadata, and when the leaders serve all that was served before. The quorum leader comes last, so that
+there is only one election.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
 import click
@@ -13,8 +14,11 @@ from rafka.cli.cluster.processes import HOST, RUNNING, LocalCluster, NodeProcess
 from rafka.cli.network.admin import admin_of
 from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.retry import RetryTimer
+from rafka.cli.network.scripts import run
 from rafka.client.network.topology import metadata_request
+from rafka.client.offsets import TopicPartition
 from rafka.client.reports.durability import min_in_sync
+from rafka.client.reports.probes.leaders import UnservedByPartition, unserved_partitions
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import RafkaError
 
@@ -36,6 +40,7 @@ def restart_all(found: LocalCluster) -> Iterator[NodeProcess]:
     yield from missing
     wait_in_sync(found)
     warn(found)
+    refused = _unserved(found).keys()  # the restart may be their remedy
     while running:
         node = _next(found, running)
         running.remove(node)
@@ -44,13 +49,13 @@ def restart_all(found: LocalCluster) -> Iterator[NodeProcess]:
         found.start(node)
         found.wait_until_ready([node])
         yield node
-        wait_in_sync(found)
+        wait_in_sync(found, refused)
 
 
-def wait_in_sync(found: LocalCluster) -> None:
-    """Wait until all replicas are in sync. Raises RafkaError after a timeout."""
+def wait_in_sync(found: LocalCluster, may_be_unserved: Collection[TopicPartition] | None = None) -> None:
+    """Wait until all replicas are in sync, and only these partitions (None: any) are unserved. Raises RafkaError."""
     timer = RetryTimer(IN_SYNC_S)
-    while why := _first_problem(found):
+    while why := _first_problem(found) or _first_unserved(found, may_be_unserved):
         if not timer.wait(why):
             raise RafkaError(f"{why}, after {IN_SYNC_S:.0f} s: see the log output in {found.directory}")
 
@@ -100,6 +105,26 @@ def _first_problem(found: LocalCluster) -> str | None:
         if behind:
             return f"{len(behind)} partition(s) not in sync yet, such as {behind[0]}"
     return None
+
+
+def _first_unserved(found: LocalCluster, excepted: Collection[TopicPartition] | None) -> str | None:
+    if excepted is None:
+        return None
+    try:
+        refused = _unserved(found)
+    except RafkaError as error:
+        return str(error)
+    lines = (
+        f"node {one.leader} refuses {place} with {one.reason}"
+        for place, one in refused.items()
+        if place not in excepted
+    )
+    return next(lines, None)
+
+
+def _unserved(found: LocalCluster) -> UnservedByPartition:
+    with BrokerConnection(found.bootstrap) as wire:
+        return run(wire, unserved_partitions)
 
 
 def _described(node: NodeProcess) -> MetadataResponse:

@@ -50,6 +50,9 @@ def run(source: BrokerConnection | ConnectionPool, script: Callable[[Topology], 
                     if step.failures == 1:
                         timer = RetryTimer(at_most(limit_ms / 1000), asked_s)
                     reply = None if timer.wait(meaning(error.raw_code)) else error
+                case Sleep(ms=int(ms), error=None):
+                    time.sleep(ms / 1000)
+                    reply = None
                 case _:
                     raise AssertionError(f"only a client machine can run {step}")
 

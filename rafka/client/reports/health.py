@@ -1,27 +1,30 @@
 """The health of a cluster, from a few requests of Kafka's protocol, however many partitions it has.
 
-Each broker is contacted too. The metadata lists a stalled broker until its session expires, and one with a wrong
-advertised address forever.
+The metadata is only the controller's view. It lists a stalled broker until its session expires, one with a wrong
+advertised address forever, and a leader whether or not it serves. So each broker is asked too (`probes`).
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from rafka.client.errors import ClientError, NotAuthorized, Unsupported, is_retriable
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.brokers import describe_brokers
+from rafka.client.reports.probes.prober import BrokerProber
+from rafka.client.reports.probes.service import ServiceFaults, service_faults
 from rafka.client.reports.quorum import QuorumStatus, describe_quorum
 from rafka.client.reports.receipts import ReceiptIncident, receipt_incidents
 from rafka.client.reports.replication import UnhealthyPartition, reassignments, unhealthy_partitions
-from rafka.client.script import PROBE_MS, RequestStep, Steps
+from rafka.client.script import Steps
 from rafka.core.api.api_versions_request import ApiVersionsRequest
+from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.metadata_response import (
     MetadataResponse,
     MetadataResponseTopic,
 )
-from rafka.core.shape import value
+from rafka.core.shape import field, value
 
 CONTROLLER_MS = 5_000
 """The longest wait for an active controller. An election takes less."""
@@ -33,7 +36,8 @@ class ClusterHealth:
 
     down: brokers that are registered or hold replicas, but do not run; unreachable: running brokers that do not answer,
     with their addresses; offline_replicas: those on failed disks of running brokers, by broker id; receipts: the
-    incidents of hash trees.
+    incidents of hash trees; faults: what the leaders and coordinators say; unchecked: the reason for each thing that
+    could not be checked, which leaves the cluster healthy.
     """
 
     cluster_id: str
@@ -48,15 +52,17 @@ class ClusterHealth:
     offline_replicas: dict[int, list[TopicPartition]]
     reassigning: list[TopicPartition]
     receipts: Sequence[ReceiptIncident] = ()
+    faults: ServiceFaults = field(factory=ServiceFaults)
+    unchecked: Mapping[str, str] = field(factory=dict)
 
     @property
     def is_healthy(self) -> bool:
-        """Whether all controllers, brokers and replicas are available. A reassignment is not a problem."""
+        """Whether all nodes and replicas are available, and partitions take and give records, also while they move."""
         if not self.has_controller or (self.quorum is not None and (self.quorum.silent or self.quorum.late)):
             return False
         if not all(one.is_past for one in self.receipts):
             return False
-        return not (self.down or self.unreachable or self.offline_replicas or self.unhealthy)
+        return not (self.down or self.unreachable or self.offline_replicas or self.unhealthy or self.faults)
 
 
 def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
@@ -66,10 +72,16 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
     has_controller, quorum = yield from _quorum(metadata)
     adding = (yield from reassignments()) if has_controller else {}
     brokers = yield from describe_brokers(metadata)
-    unreachable = yield from _unreachable(metadata)
-    unhealthy = yield from unhealthy_partitions(metadata.topics, adding)
-    incidents, silent = yield from receipt_incidents(sorted(up - unreachable.keys()), metadata.topics)
-    unreachable |= {one.node_id: (one.host, one.port) for one in metadata.brokers if one.node_id in silent}
+    prober = BrokerProber(topology)
+    request = ApiVersionsRequest(client_software_name="rafka", client_software_version="unknown")
+    yield from prober.ask(dict.fromkeys(up, request), ApiVersionsResponse)
+    unhealthy = yield from _unhealthy(prober, metadata, adding)
+    incidents, silent = yield from receipt_incidents(prober.brokers, metadata.topics)
+    prober.silent.update(silent)
+    faults = yield from service_faults(prober, metadata.topics)
+    unreachable = {
+        one.node_id: (one.host, one.port) for one in metadata.brokers if one.node_id in prober.silent
+    }
     return ClusterHealth(
         cluster_id=metadata.cluster_id or "",
         has_controller=has_controller,
@@ -83,6 +95,8 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         offline_replicas=_offline_replicas(metadata.topics, up),
         reassigning=sorted(adding),
         receipts=incidents,
+        faults=faults,
+        unchecked=prober.unchecked,
     )
 
 
@@ -98,16 +112,14 @@ def _quorum(metadata: MetadataResponse) -> Steps[tuple[bool, QuorumStatus | None
         return False, None
 
 
-def _unreachable(metadata: MetadataResponse) -> Steps[dict[int, tuple[str, int]]]:
-    brokers = sorted(metadata.brokers, key=lambda one: one.node_id)
-    request = ApiVersionsRequest(client_software_name="rafka", client_software_version="unknown")
-    steps = [RequestStep(request, one.node_id, timeout_ms=PROBE_MS) for one in brokers]
-    replies = (yield steps) if steps else []
-    return {
-        one.node_id: (one.host, one.port)
-        for one, reply in zip(brokers, replies, strict=True)
-        if isinstance(reply, ClientError)
-    }
+def _unhealthy(
+    prober: BrokerProber, metadata: MetadataResponse, adding: Mapping[TopicPartition, tuple[int, ...]]
+) -> Steps[list[UnhealthyPartition]]:
+    try:
+        return (yield from unhealthy_partitions(metadata.topics, adding))
+    except NotAuthorized:
+        prober.unchecked["the minimum of in-sync replicas"] = "this user lacks DescribeConfigs on a topic"
+        return (yield from unhealthy_partitions(metadata.topics, adding, reads_settings=False))
 
 
 def _offline_replicas(

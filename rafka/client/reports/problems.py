@@ -6,10 +6,18 @@ from rafka.client.reports.health import ClusterHealth
 from rafka.client.reports.quorum import tolerance_text
 from rafka.client.reports.receipts import ReceiptIncident
 from rafka.client.reports.replication import BELOW_MIN, LEADERLESS, UNDER_REPLICATED, UnhealthyPartition
+from rafka.client.reports.transactions import TRANSACTION_LOG
+from rafka.core.grouping import grouped
+from rafka.core.replication.refusals import NO_KEY, NO_SPACE
 from rafka.formats.address import join_address
 
 SHOWN = 3
 """The number of names shown of a longer list."""
+DOWN_REMEDY = (
+    "start stopped brokers on their own disks; format a new disk only with `--no-initial-controllers`, never with the "
+    "cluster's first command; `rafka unregister` brokers that are gone and hold no replicas"
+)
+"""The first command gives an empty disk the old one's identity, and the cluster would count on its records."""
 
 
 def summary(found: ClusterHealth) -> str:
@@ -33,7 +41,7 @@ def problems(found: ClusterHealth) -> Iterator[str]:
         yield f"{_nodes('voter', late)} behind with the metadata: wait before you stop another"
     if found.down:
         what = f"{_nodes('broker', found.down)} down, or still starting"
-        yield f"{what}: start stopped brokers, or `rafka unregister` lost ones"
+        yield f"{what}: {DOWN_REMEDY}"
     if found.unreachable:
         addresses = _some(join_address(*address) for address in found.unreachable.values())
         does = "does" if len(found.unreachable) == 1 else "do"
@@ -41,6 +49,7 @@ def problems(found: ClusterHealth) -> Iterator[str]:
             f"{_names('broker', found.unreachable)} {does} not answer at {addresses}, where clients "
             "are sent: check the process, the network and advertised.listeners"
         )
+    yield from _disk_lines(found)
     for node, names in found.offline_replicas.items():
         what = f"{_count(len(names), 'replica')} ({_some(names)})"
         yield f"broker {node} cannot use the disk of {what}: see its log output"
@@ -49,12 +58,64 @@ def problems(found: ClusterHealth) -> Iterator[str]:
             have = "has" if len(unhealthy) == 1 else "have"
             places = _some(f"{one.topic}-{one.partition}" for one in unhealthy)
             yield f"{_count(len(unhealthy), 'partition')} {have} {what} ({places}): {remedy(unhealthy, found)}"
+    yield from _unserved_lines(found)
+    yield from _transaction_lines(found)
     yield from _receipt_lines([one for one in found.receipts if not one.is_past])
 
 
 def notices(found: ClusterHealth) -> Iterator[str]:
-    """Yield a line for each past event that leaves the cluster healthy, but that its users must hear of."""
-    return _receipt_lines([one for one in found.receipts if one.is_past])
+    """Yield a line for each past event that leaves the cluster healthy, and for each thing that was not checked."""
+    yield from _receipt_lines([one for one in found.receipts if one.is_past])
+    for what, why in found.unchecked.items():
+        yield f"{what} not checked: {why}"
+
+
+def _disk_lines(found: ClusterHealth) -> Iterator[str]:
+    for one in found.faults.full_disks:
+        what = f"the disk of broker {one.broker} is full ({one.usable_bytes // 1024} KiB free in {one.directory})"
+        yield f"{what}: {SPACE_REMEDY}"
+
+
+def _unserved_lines(found: ClusterHealth) -> Iterator[str]:
+    for reason, some in grouped((one.reason, one) for one in found.faults.unserved).items():
+        what, remedy = REFUSALS.get(reason, (f"reads and writes with {reason}", UNSERVED_REMEDY))
+        leaders = sorted({one.leader for one in some})
+        places = _some(f"{one.topic}-{one.partition}" for one in some)
+        yield (
+            f"{_names('broker', leaders)} {'refuses' if len(leaders) == 1 else 'refuse'} {what} in "
+            f"{_count(len(some), 'partition')} ({places}): {remedy}"
+        )
+
+
+def _transaction_lines(found: ClusterHealth) -> Iterator[str]:
+    faults = found.faults
+    if faults.loading:
+        what = f"{_nodes('broker', faults.loading)} still loading transactions, so their producers wait"
+        yield f"{what}: wait, or see the log output if it lasts"
+    if faults.stuck:
+        names = _some(f"{one.transactional_id!r} in {one.state}" for one in faults.stuck)
+        what = f"{_count(len(faults.stuck), 'transaction')} cannot end ({names})"
+        yield f"{what}, so read_committed consumers wait: {_unstick(found)}"
+    if faults.hanging:
+        places = _some(f"{one.place} from offset {one.start_offset}" for one in faults.hanging)
+        what = f"{_count(len(faults.hanging), 'transaction')} without a coordinator ({places})"
+        stop = "stops" if len(faults.hanging) == 1 else "stop"
+        yield f"{what} {stop} read_committed consumers for good: run `rafka txn abort --hanging --execute`"
+
+
+def _unstick(found: ClusterHealth) -> str:
+    """Return the remedy for stuck transactions. They are decided, so only their markers are missing."""
+    faults = found.faults
+    places = {place for one in faults.stuck for place in one.partitions}
+    refusing = {(one.topic, one.partition) for one in faults.unserved}
+    refusing |= {(one.topic, one.partition) for one in found.unhealthy if one.problem != UNDER_REPLICATED}
+    if blocked := sorted(place for place in places if place in refusing):
+        return f"restore {_some(blocked)}, and the markers follow"
+    coordinators = _names("broker", sorted({one.coordinator for one in faults.stuck}))
+    return (
+        f"{_some([*sorted(places), TRANSACTION_LOG])} must take records; "
+        f"mend what is named above, or see the log output of {coordinators}"
+    )
 
 
 def _receipt_lines(incidents: Sequence[ReceiptIncident]) -> Iterator[str]:
@@ -72,7 +133,10 @@ def _lead(unhealthy: Sequence[UnhealthyPartition], found: ClusterHealth) -> str:
     """Return the remedy that gives these partitions a leader with all records."""
     fit = {node for one in unhealthy for node in one.eligible or one.in_sync or one.replicas}
     if away := fit.intersection([*found.down, *found.unreachable]):
-        return f"start {_names('broker', sorted(away))}"
+        return (
+            f"start {_names('broker', sorted(away))} on the old disk; if that is lost, start no empty one before "
+            "unclean.leader.election.enable=true has elected another replica, which may lose records"
+        )
     return "no replica is known to be complete; unclean.leader.election.enable=true elects one, and may lose records"
 
 
@@ -89,6 +153,21 @@ TROUBLES: dict[str, tuple[str, Callable[[Sequence[UnhealthyPartition], ClusterHe
     BELOW_MIN: ("fewer replicas in sync than min.insync.replicas, so acks=all is refused", _catch_up),
     UNDER_REPLICATED: ("replicas that are not in sync", _catch_up),
 }
+SPACE_REMEDY = (
+    "enlarge the volume, or find large topics with `rafka broker disks --topics` and "
+    "free space with `rafka topic delete` or `rafka topic trim`"
+)
+UNSERVED_REMEDY = (
+    "see the log output; a node that was rolled back to a version without transactions must be upgraded again"
+)
+_FAILED = "see the log output for the file and the error, mend the disk, and restart the broker"
+REFUSALS = {
+    NO_SPACE: ("writes for lack of space or inodes", SPACE_REMEDY),
+    NO_KEY: ("records for lack of an encryption key", "restart with the key that the log output names"),
+    "KAFKA_STORAGE_ERROR": ("reads and writes after a disk error", _FAILED),
+    "OFFSET_NOT_AVAILABLE": ("to tell the end offset", "a new leader waits for its followers, so start them"),
+}
+"""What is refused, and the remedy, by the reason of an `UnservedPartition`."""
 RECEIPT_TEXTS = {
     "differs": (
         "a replica's hash tree differs from its leader's ({}): one of the two has altered records; "

@@ -47,9 +47,15 @@ class UnhealthyPartition:
 
 
 def unhealthy_partitions(
-    topics: Sequence[MetadataResponseTopic], adding: Mapping[TopicPartition, Collection[int]]
+    topics: Sequence[MetadataResponseTopic],
+    adding: Mapping[TopicPartition, Collection[int]],
+    *,
+    reads_settings: bool = True,
 ) -> Steps[list[UnhealthyPartition]]:
-    """Return the partitions that lack a leader or an in-sync replica. adding: the result of `reassignments`."""
+    """Return the partitions that lack a leader or an in-sync replica. adding: the result of `reassignments`.
+
+    reads_settings: False for a user without DescribeConfigs; min.insync.replicas is then taken to be 1.
+    """
     suspects = []
     for topic in topics:
         for one in sorted(topic.partitions, key=lambda one: one.partition_index):
@@ -58,7 +64,7 @@ def unhealthy_partitions(
             if one.leader_id < 0 or len(one.isr_nodes) < len(replicas):
                 suspects.append((place, one, replicas))
     names = sorted({place.topic for place, _, _ in suspects})
-    configured = yield from min_in_sync(names)
+    configured = yield from min_in_sync(names if reads_settings else [])
     eligible = yield from _eligible_leaders(names)
     found = []
     for place, one, replicas in suspects:

@@ -37,6 +37,8 @@ from rafka.core.shape import value
 
 TRANSACTION_LOG = "__transaction_state"
 ENDING = ("PrepareCommit", "PrepareAbort", "PrepareEpochFence")
+ANY_ID = "*"
+"""The name that only a wildcard ACL matches."""
 IDS_PER_REQUEST = 1_000
 FETCH_BYTES = 1 << 20
 
@@ -90,9 +92,7 @@ def list_transactions(
         request = ListTransactionsRequest(producer_id_filters=list(producer_ids))
         answer = yield from call(request, ListTransactionsResponse, node=node)
         check(answer.error_code, f"the transactions of node {node}")
-        names = [one.transactional_id for one in answer.transaction_states]
-        for start in range(0, len(names), IDS_PER_REQUEST):
-            found |= yield from _describe(node, names[start : start + IDS_PER_REQUEST])
+        found |= yield from describe_on(node, [one.transactional_id for one in answer.transaction_states])
     if (yield from _coordinators(topology)) != before:
         raise Unanswered("a transaction coordinator has moved")
     return [found[name] for name in sorted(found)]
@@ -114,6 +114,26 @@ def describe_transaction(topology: Topology, transactional_id: str) -> Steps[Tra
     if not found:
         raise BrokerError(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, transactional_id)
     return found[transactional_id]
+
+
+def describe_on(node: int, names: list[str]) -> Steps[dict[str, TransactionDescription]]:
+    """Describe those of these ids that a coordinator has."""
+    found: dict[str, TransactionDescription] = {}
+    for start in range(0, len(names), IDS_PER_REQUEST):
+        found |= yield from _describe(node, names[start : start + IDS_PER_REQUEST])
+    return found
+
+
+def require_all_ids(node: int) -> Steps[None]:
+    """Raise NotAuthorized without Describe on every transactional id. A listing silently leaves out the others."""
+    request = DescribeTransactionsRequest(transactional_ids=[ANY_ID])
+    for one in (yield from call(request, DescribeTransactionsResponse, node=node)).transaction_states:
+        if one.error_code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
+            raise BrokerError(
+                one.error_code,
+                ANY_ID,
+                "telling a hanging transaction from a live one needs Describe on all ids",
+            )
 
 
 def _describe(node: int, names: list[str]) -> Steps[dict[str, TransactionDescription]]:
@@ -215,11 +235,12 @@ def hanging_transactions(topology: Topology, topics: Iterable[str] | None) -> St
     """Return the hanging transactions in these topics; None: in all."""
     places = yield from _partitions(topology, topics)
     producers = yield from describe_producers(topology, places)
-    return (yield from _hanging(topology, [one for one in producers if one.start_offset is not None]))
+    return (yield from hanging_among(topology, producers))
 
 
-def _hanging(topology: Topology, suspects: list[ActiveProducer]) -> Steps[list[ActiveProducer]]:
+def hanging_among(topology: Topology, producers: list[ActiveProducer]) -> Steps[list[ActiveProducer]]:
     """Keep the open transactions that no coordinator has, and that are still open after the coordinators were asked."""
+    suspects = [one for one in producers if one.start_offset is not None]
     if not suspects:
         return []
     known = yield from list_transactions(topology, sorted({one.producer_id for one in suspects}))
@@ -231,7 +252,10 @@ def _hanging(topology: Topology, suspects: list[ActiveProducer]) -> Steps[list[A
         if one.producer_id not in ending and (one.producer_id, one.place) not in covered
     }
     again = yield from describe_producers(topology, sorted({place for place, _, _ in orphans}))
-    return [one for one in again if (one.place, one.producer_id, one.start_offset) in orphans]
+    found = [one for one in again if (one.place, one.producer_id, one.start_offset) in orphans]
+    if {one.producer_id for one in found} - {one.producer_id for one in known}:
+        yield from require_all_ids(_leader(topology, found[0].place))
+    return found
 
 
 def abort_hanging_transaction(topology: Topology, producer: ActiveProducer) -> Steps[None]:
@@ -245,7 +269,7 @@ def abort_hanging_transaction(topology: Topology, producer: ActiveProducer) -> S
     ]
     if not same:
         return
-    if not (yield from _hanging(topology, same)):
+    if not (yield from hanging_among(topology, same)):
         raise ClientError(
             f"{place}: the transaction at {producer.start_offset} does not hang; abort it by its id"
         )

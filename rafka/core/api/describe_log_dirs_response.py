@@ -8,7 +8,7 @@ from rafka.core.message.base import Message, Schema
 
 
 class DescribeLogDirsPartition(Message):
-    __slots__ = ("partition_index", "partition_size", "offset_lag", "is_future_key")
+    __slots__ = ("partition_index", "partition_size", "offset_lag", "is_future_key", "refusal")
     VERSIONS = range(1, 6)
     FLEXIBLE_FROM = 2
     SCHEMA: ClassVar[Schema] = (
@@ -16,6 +16,7 @@ class DescribeLogDirsPartition(Message):
         ("partition_size", "int64", None, "0+", "", "", 0, False),
         ("offset_lag", "int64", None, "0+", "", "", 0, False),
         ("is_future_key", "bool", None, "0+", "", "", False, False),
+        ("refusal", "string", None, "2+", "", "10000:2+", "", False),
     )
 
     def __init__(
@@ -25,11 +26,13 @@ class DescribeLogDirsPartition(Message):
         partition_size: int = 0,
         offset_lag: int = 0,
         is_future_key: bool = False,
+        refusal: str = "",
     ) -> None:
         self.partition_index: int = partition_index
         self.partition_size: int = partition_size
         self.offset_lag: int = offset_lag
         self.is_future_key: bool = is_future_key
+        self.refusal: str = refusal
 
 
 class DescribeLogDirsTopic(Message):

@@ -58,6 +58,7 @@ from rafka.core.node.requests.leader_hints import LeaderHints
 from rafka.core.node.requests.time_lookups import TimeLookups, TimestampLookupResult
 from rafka.core.record.compression import Codecs
 from rafka.core.replication.partition import Partition
+from rafka.core.replication.refusals import refusal_of
 from rafka.core.script import Script, run, run_inline
 from rafka.core.shape import field, mutable
 from rafka.core.types import File, Now, Ticket
@@ -302,7 +303,6 @@ class PartitionQueries:
 
     def _on_log_dirs(self, event: Requested, now: Now) -> None:
         """Answer DescribeLogDirs: the one directory and its replicas."""
-        del now
         request = event.body
         assert isinstance(request, DescribeLogDirsRequest)
         asked: dict[tuple[str, int], None] | None = None
@@ -312,7 +312,7 @@ class PartitionQueries:
         for partition in self.partitions:
             if asked is None or (partition.topic, partition.index) in asked:
                 topic = topics.setdefault(partition.topic, DescribeLogDirsTopic(name=partition.topic))
-                topic.partitions.append(_size(partition))
+                topic.partitions.append(_described(partition, now))
         result = DescribeLogDirsResult(
             log_dir=self.image.data_dir,
             topics=list(topics.values()),
@@ -416,12 +416,15 @@ class PartitionQueries:
         self.out.effects.append(Reply(event.conn, event.correlation, body))
 
 
-def _size(partition: Partition) -> DescribeLogDirsPartition:
-    """Return a replica's size, and its lag behind the leader's high watermark."""
+def _described(partition: Partition, now: Now) -> DescribeLogDirsPartition:
+    """Return a replica's size, its lag behind the leader's high watermark, and why it refuses appends."""
     log, following = partition.log, partition.following
     lag = 0 if following is None else max(0, following.leaders_watermark - log.log_end_offset)
     return DescribeLogDirsPartition(
-        partition_index=partition.index, partition_size=log.size_bytes, offset_lag=lag
+        partition_index=partition.index,
+        partition_size=log.size_bytes,
+        offset_lag=lag,
+        refusal=refusal_of(log, now),
     )
 
 

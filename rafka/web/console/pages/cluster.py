@@ -11,7 +11,7 @@ from rafka.client.errors import NotAuthorized
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.brokers import describe_brokers
 from rafka.client.reports.health import ClusterHealth, cluster_health
-from rafka.client.reports.problems import problems
+from rafka.client.reports.problems import notices, problems
 from rafka.client.reports.usage import log_dirs, topic_usage
 from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResult
 from rafka.web.console.page import PageRequest
@@ -46,6 +46,7 @@ async def overview(page: PageRequest) -> Response:
         cluster_id=metadata.cluster_id,
         health=health,
         problems=list(problems(health)) if health else [],
+        notices=list(notices(health)) if health else [],
         brokers=brokers,
         silent=silent,
         disks={node: _disk_use(some) for node, some in directories.items() if some},

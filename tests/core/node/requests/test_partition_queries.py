@@ -297,6 +297,29 @@ def test_a_topic_may_be_asked_for_in_several_parts():
     assert [(t.name, [p.partition_index for p in t.partitions]) for t in result.topics] == [("t", [0, 2])]
 
 
+def test_a_log_that_found_no_space_says_so_until_a_write_succeeds_or_for_a_while():
+    topic = Topic()
+
+    def refusal_after(error):
+        if error:
+            topic.world.disk.fail("write", error)
+        topic.writer.ask(producing(topic.id, bytes(build_batch([b"v"], timestamp=1))))
+        return refusal()
+
+    def refusal():
+        return (
+            topic.reader.ask(DescribeLogDirsRequest(topics=None)).results[0].topics[0].partitions[0].refusal
+        )
+
+    assert refusal_after(errno.EDQUOT) == "no space"
+    topic.world.wait(2_000)
+    assert refusal() == "no space"
+    assert refusal_after(None) == ""
+    assert refusal_after(errno.ENOSPC) == "no space"
+    topic.world.wait(12_000)
+    assert refusal() == ""
+
+
 def test_a_volume_that_cannot_be_measured_is_unknown():
     topic = Topic()
     topic.world.disk.fail("measure", 5)

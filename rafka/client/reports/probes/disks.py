@@ -1,0 +1,80 @@
+"""Whether the brokers can store records, found out without writing any.
+
+Every broker tells its free space (KIP-827). Rafka's also say which of their logs refuse appends, which covers what free
+space does not show: a quota, a lack of inodes, a missing key.
+"""
+
+from collections.abc import Iterator, Mapping
+
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.offsets import TopicPartition
+from rafka.client.reports.probes.prober import BrokerProber
+from rafka.client.script import Steps
+from rafka.core.api.describe_log_dirs_request import DescribeLogDirsRequest
+from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResponse, DescribeLogDirsResult
+from rafka.core.errors import ErrorCode
+from rafka.core.shape import value
+
+FULL_BYTES = 2 << 20
+"""With less, a batch of the default largest size may not fit. A tiny volume is full with less than a tenth free."""
+
+DirectoriesByBroker = Mapping[int, list[DescribeLogDirsResult]]
+
+
+@value
+class FullDisk:
+    """A log directory on a volume without room."""
+
+    broker: int
+    directory: str
+    usable_bytes: int
+    total_bytes: int
+
+
+def describe_directories(prober: BrokerProber, listed: set[str]) -> Steps[DirectoriesByBroker]:
+    """Return the log directories of the brokers, each with all its replicas. listed: the topics in the metadata."""
+    asked = prober.brokers
+    request = DescribeLogDirsRequest(topics=None)
+    responses = yield from prober.ask(dict.fromkeys(asked, request), DescribeLogDirsResponse)
+    found = {node: response.results for node, response in responses.items()}
+    if any(response.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED for response in responses.values()):
+        prober.unchecked["disks"] = "this user lacks Describe on the cluster"
+    elif not all(any(map(_is_told, found.get(node, ()))) for node in asked if node not in prober.silent):
+        prober.unchecked["free space"] = "a tenant is not told it, and Apache Kafka tells it from 3.3 on"
+    yield from _note_hidden_topics(prober, found, listed)
+    return found
+
+
+def full_disks(directories: DirectoriesByBroker) -> list[FullDisk]:
+    """Return the directories without room."""
+    return [
+        FullDisk(node, one.log_dir, one.usable_bytes, one.total_bytes)
+        for node, some in directories.items()
+        for one in some
+        if not one.error_code and 0 <= one.usable_bytes < min(FULL_BYTES, one.total_bytes // 10)
+    ]
+
+
+def refused_appends(directories: DirectoriesByBroker) -> Iterator[tuple[TopicPartition, int, str]]:
+    """Yield each replica that refuses appends, with its broker and the reason."""
+    for node, some in directories.items():
+        for topic in (topic for directory in some for topic in directory.topics):
+            for one in topic.partitions:
+                if one.refusal:
+                    yield TopicPartition(topic.name, one.partition_index), node, one.refusal
+
+
+def _is_told(directory: DescribeLogDirsResult) -> bool:
+    """Whether the free space is known, or the directory has failed, which the metadata shows."""
+    return bool(directory.error_code) or directory.usable_bytes >= 0
+
+
+def _note_hidden_topics(
+    prober: BrokerProber, directories: DirectoriesByBroker, listed: set[str]
+) -> Steps[None]:
+    """Note topics that have replicas but are not in the metadata, unless they are only new or being deleted."""
+    names = {topic.name for some in directories.values() for one in some for topic in one.topics}
+    if hidden := sorted(names - listed):
+        (first,) = (yield from fetch_metadata(hidden[:1])).topics
+        if first.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            prober.unchecked["some topics"] = f"this user lacks Describe on {len(hidden)} of them"

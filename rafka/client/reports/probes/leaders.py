@@ -1,0 +1,71 @@
+"""Whether the leaders serve their partitions: each is asked for the ends of all its logs, as a consumer would ask."""
+
+from collections.abc import Iterable
+
+from rafka.client.errors import known
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import LATEST, TopicPartition, offsets_request
+from rafka.client.reports.probes.prober import BrokerProber
+from rafka.client.script import Steps
+from rafka.core.api.list_offsets_response import ListOffsetsResponse
+from rafka.core.api.metadata_response import MetadataResponseTopic
+from rafka.core.grouping import grouped
+from rafka.core.shape import value
+
+READ_UNCOMMITTED, READ_COMMITTED = 0, 1
+
+
+@value
+class UnservedPartition:
+    """A partition that its leader refuses. reason: an error code's name, or the broker's word for refusing appends."""
+
+    topic: str
+    partition: int
+    leader: int
+    reason: str
+
+
+UnservedByPartition = dict[TopicPartition, UnservedPartition]
+
+
+def partitions_of(topics: Iterable[MetadataResponseTopic]) -> list[TopicPartition]:
+    """Return all partitions of these topics."""
+    return [
+        TopicPartition(topic.name or "", one.partition_index) for topic in topics for one in topic.partitions
+    ]
+
+
+def log_ends(
+    prober: BrokerProber, places: Iterable[TopicPartition], isolation: int = READ_UNCOMMITTED
+) -> Steps[tuple[dict[TopicPartition, int], UnservedByPartition]]:
+    """Return the end offsets, and the refusals. A partition without a leader that answers is in neither."""
+    led = grouped((prober.topology.leader(*place), place) for place in places)
+    requests = {node: offsets_request(dict.fromkeys(some, LATEST), isolation) for node, some in led.items()}
+    ends: dict[TopicPartition, int] = {}
+    refused: UnservedByPartition = {}
+    for node, response in (yield from prober.ask(requests, ListOffsetsResponse)).items():
+        for topic in response.topics:
+            for one in topic.partitions:
+                place = TopicPartition(topic.name, one.partition_index)
+                if one.error_code:
+                    refused[place] = UnservedPartition(*place, node, known(one.error_code).name)
+                else:
+                    ends[place] = one.offset
+    return ends, refused
+
+
+def unserved_partitions(topology: Topology) -> Steps[UnservedByPartition]:
+    """Return the partitions that their leaders refuse at this moment."""
+    metadata = yield from fetch_metadata(None, topology)
+    _, refused = yield from log_ends(BrokerProber(topology), partitions_of(metadata.topics))
+    return refused
+
+
+def still_unserved(prober: BrokerProber, earlier: UnservedByPartition) -> Steps[UnservedByPartition]:
+    """Ask again with fresh metadata, which clears a partition whose leader has changed or whose topic is deleted."""
+    if not earlier:
+        return {}
+    yield from fetch_metadata(sorted({place.topic for place in earlier}), prober.topology)
+    _, refused = yield from log_ends(prober, earlier)
+    return refused

@@ -1,0 +1,166 @@
+"""What `rafka health` learns from leaders and coordinators: of scripted brokers, and of real ones in trouble."""
+
+import errno
+import itertools
+import json
+from contextlib import suppress
+
+import pytest
+
+from rafka import testing
+from rafka.client import Closed, Producer
+from rafka.client.reports.probes import service
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse, DescribeConfigsResult
+from rafka.core.api.describe_log_dirs_response import DescribeLogDirsPartition, DescribeLogDirsTopic
+from rafka.core.api.describe_transactions_response import DescribeTransactionsResponse, TopicData
+from rafka.core.api.describe_transactions_response import TransactionState as Described
+from rafka.core.api.list_transactions_response import ListTransactionsResponse, TransactionState
+from rafka.core.errors import ErrorCode
+from tests.cli.command import CommandLine
+from tests.cli.conftest import scripted, settings_folder  # noqa: F401 – fixtures
+from tests.cli.test_health import Cluster
+from tests.clients.support import until
+from tests.io.brokers import Broker
+
+
+@pytest.fixture
+def cluster(scripted, monkeypatch):  # noqa: F811
+    monkeypatch.setattr(service, "PAUSES_MS", (1, 1))
+    return Cluster(scripted)
+
+
+def prepare(cluster, epochs, name="billing"):
+    """Let every coordinator have a prepared transaction, of the next of these epochs each time."""
+
+    def described(_):
+        one = Described(
+            transactional_id=name,
+            transaction_state="PrepareAbort",
+            producer_epoch=next(epochs),
+            topics=[TopicData(topic="orders", partitions=[0, 1])],
+        )
+        return DescribeTransactionsResponse(transaction_states=[one])
+
+    listed = ListTransactionsResponse(transaction_states=[TransactionState(transactional_id=name)])
+    cluster.scripted.answers |= {"ListTransactionsRequest": listed, "DescribeTransactionsRequest": described}
+
+
+@pytest.mark.parametrize(
+    ("total", "usable", "code"),
+    [(1 << 40, 1 << 20, 1), (1 << 40, 1 << 22, 0), (1 << 22, 1 << 20, 0), (1 << 22, 0, 1)],
+)
+def test_a_disk_is_full_if_a_large_batch_may_not_fit(cluster, total, usable, code):
+    cluster.directory.total_bytes, cluster.directory.usable_bytes = total, usable
+    told = json.loads(cluster.ask("--json", code=code))
+    disk = {"directory": "/data", "usable_bytes": usable, "total_bytes": total}
+    assert told["full_disks"] == [disk | {"broker": node} for node in (1, 2, 3)] * code
+    assert all("is full" in line and "rafka topic trim" in line for line in told["problems"])
+
+
+def test_a_leader_that_keeps_refusing_is_named(cluster):
+    cluster.refused = {("orders", 1): ErrorCode.NOT_LEADER_OR_FOLLOWER}
+    told = json.loads(cluster.ask("--json", code=1))
+    assert told["unserved"] == [
+        {"topic": "orders", "partition": 1, "leader": 2, "reason": "NOT_LEADER_OR_FOLLOWER"}
+    ]
+    assert told["problems"][0].startswith(
+        "broker 2 refuses reads and writes with NOT_LEADER_OR_FOLLOWER in 1 "
+    )
+
+
+def test_a_leader_that_refuses_for_a_moment_is_healthy(cluster):
+    cluster.refused = {("orders", 1): ErrorCode.OFFSET_NOT_AVAILABLE}
+
+    def once(request):
+        answer = cluster.ends(request)
+        if any(one.error_code for one in answer.topics[0].partitions):
+            cluster.refused = {}
+        return answer
+
+    cluster.scripted.answers["ListOffsetsRequest"] = once
+    cluster.ask(code=0)
+
+
+@pytest.mark.parametrize(("reason", "words"), [("no space", "lack of space"), ("no key", "encryption key")])
+def test_a_refusal_of_appends_counts_on_the_leader(cluster, reason, words):
+    replica = DescribeLogDirsPartition(partition_index=0, refusal=reason)
+    cluster.directory.topics = [DescribeLogDirsTopic(name="orders", partitions=[replica])]
+    (line,) = cluster.ask(code=1).splitlines()
+    assert line.startswith("broker 1 refuses ")
+    assert words in line
+
+
+def test_a_transaction_that_stays_prepared_is_named_with_its_partition(cluster):
+    prepare(cluster, itertools.repeat(7), "bill\ning")
+    cluster.refused = {("orders", 1): ErrorCode.KAFKA_STORAGE_ERROR}
+    assert cluster.ask(code=1).splitlines()[-1] == (
+        r"1 transaction cannot end ('bill\ning' in PrepareAbort), so read_committed consumers wait: "
+        "restore orders-1, and the markers follow"
+    )
+
+
+def test_an_id_that_is_prepared_at_every_look_with_a_new_transaction_is_healthy(cluster):
+    prepare(cluster, itertools.count())
+    cluster.ask(code=0)
+
+
+def test_a_coordinator_that_keeps_loading_is_named(cluster):
+    loading = ListTransactionsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+    cluster.scripted.answers["ListTransactionsRequest"] = loading
+    assert json.loads(cluster.ask("--json", code=1))["loading_coordinators"] == [1, 2, 3]
+
+
+def test_a_broker_that_falls_silent_is_not_asked_again(cluster):
+    cluster.scripted.answers["DescribeLogDirsRequest"] = None
+    assert json.loads(cluster.ask("--json", code=1))["brokers"]["not_answering"] == [1, 2, 3]
+    assert "ListOffsetsRequest" not in {type(one).__name__ for one in cluster.scripted.asked}
+
+
+def test_what_a_broker_does_not_tell_is_named_and_no_problem(cluster):
+    cluster.scripted.lacking = {ListTransactionsResponse.API_KEY}
+    cluster.directory.total_bytes = cluster.directory.usable_bytes = -1
+    assert cluster.ask(code=0).splitlines()[1].startswith("free space not checked: ")
+
+
+def test_replicas_are_judged_without_the_right_to_read_settings(cluster):
+    cluster.partitions, cluster.eligible = [("a", 0, 1, [1])], {("a", 0): []}
+    denied = DescribeConfigsResult(error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED, resource_name="a")
+    cluster.scripted.answers["DescribeConfigsRequest"] = DescribeConfigsResponse(results=[denied])
+    problem, notice = cluster.ask(code=1).splitlines()
+    assert "not in sync (a-0)" in problem
+    assert notice.endswith("not checked: this user lacks DescribeConfigs on a topic")
+
+
+def test_an_open_transaction_is_healthy_and_a_hanging_one_is_mended_as_advised():
+    with testing.broker() as broker:
+        cli = CommandLine(broker.bootstrap)
+        with (
+            Producer(broker.bootstrap, transactional_id="gone") as producer,
+            suppress(Closed),
+            producer.transaction(),
+        ):
+            producer.send("t", b"stray")
+            producer._driver.stop()
+        assert len(cli("health").stdout.splitlines()) == 1
+        cli("topic delete __transaction_state --force")
+        told = json.loads(cli("health --json", 1).stdout)
+        assert [(one["topic"], one["start_offset"]) for one in told["hanging_transactions"]] == [("t", 0)]
+        cli(told["problems"][0].split("`")[1].removeprefix("rafka "))
+        cli("health")
+
+
+def test_a_quota_that_refuses_a_marker_is_named_with_the_transaction_until_there_is_room(tmp_path):
+    with Broker(tmp_path, "auto") as broker:
+        cli = CommandLine(broker.address)
+        options = {"transactional_id": "gone", "transaction_timeout_ms": 600_000}
+        with Producer(broker.address, **options) as producer, suppress(Closed), producer.transaction():
+            producer.send("t", b"stray")
+            producer._driver.stop()
+        broker.break_disk(f"write {errno.EDQUOT} /t-0/")
+        cli("txn abort gone --retry-for 1", 1)
+        until(lambda: cli.json("txn describe gone")["state"] == "PrepareAbort", "the abort is decided")
+        refused, stuck = cli("health", 1).stdout.splitlines()
+        assert refused.startswith("broker 1 refuses writes for lack of space or inodes in 1 partition (t-0)")
+        assert stuck.endswith("restore t-0, and the markers follow")
+        broker.mend_disk()
+        cli("health --wait 30")
