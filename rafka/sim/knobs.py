@@ -208,6 +208,8 @@ class Knobs:
     """Whether every listener is sent every API in every version, with valid and invalid input; never drawn."""
     is_beyond: bool = False
     """Whether more than a minority of hosts can be faulty at once; never drawn."""
+    fills_disks: bool = False
+    """Whether a producer fills every disk after the faults, and an operator frees them; never drawn."""
 
     def settings(self) -> dict[str, str]:
         """Return the broker's settings."""
@@ -234,7 +236,7 @@ class Knobs:
             "offsets.retention.minutes": str(self.offsets_retention_minutes),
             "offsets.retention.check.interval.ms": str(self.offsets_check_ms),
             **(_SHARE_SETTINGS | _PIPELINE_SETTINGS if self.copiers or self.native_clients else {}),
-            **(_TRANSACTION_SETTINGS if self.transactors or self.provers else {}),
+            **(_TRANSACTION_SETTINGS if self.transactors or self.provers or self.fills_disks else {}),
             **(_CONSUMER_SETTINGS if self.group_consumers or self.tenant_clients else {}),
             **(_STREAMS_SETTINGS if self.stream_threads else {}),
             **(sasl_settings("PLAINTEXT://127.0.0.1:9092", "127.0.0.1") if self.logins else {}),

@@ -17,7 +17,7 @@ from binascii import Error, a2b_base64
 from collections.abc import Iterable
 from errno import ENOENT
 
-from rafka.core.effects import List, MakeDir, Read, Rename, Sync, SyncDir, Unlink, Write
+from rafka.core.effects import List, MakeDir, Measure, Read, Rename, Sync, SyncDir, Unlink, Write
 from rafka.core.errors import StorageError
 from rafka.core.events import DiskEvent, Entry, Failed, Listed, Loaded
 from rafka.core.script import Script
@@ -46,6 +46,11 @@ def entries_of(directory: File) -> Script[list[Entry] | None]:
     ensure(listed)
     assert isinstance(listed, Listed)
     return listed.entries
+
+
+def measure_volume() -> Script[DiskEvent]:
+    """Measure the volume of the data directory. A Failed result leaves its size unknown."""
+    return (yield Measure(ROOT))
 
 
 def content(file: File, size_bytes: int) -> Script[bytes]:

@@ -1,12 +1,13 @@
 """Retention: which segments are deleted by size and by time.
 
-Whole segments are deleted, oldest first, and none that reaches past the last stable offset:
+Whole segments are deleted, oldest first, and none that reaches past the high watermark:
 
 - by size, while the remaining segments hold at least retention.bytes;
 - then by time, while the segment's largest timestamp is older than retention.ms. A future timestamp keeps its
   segment and all later ones until it has expired. Kafka does the same; retention.bytes still applies.
 
-Both rules need `delete` in cleanup.policy; an empty policy keeps everything.
+Both rules need `delete` in cleanup.policy; an empty policy keeps everything. An open transaction holds nothing back:
+its end takes a write, for which a full disk has no space.
 Source: Kafka's `UnifiedLog.deleteOldSegments`.
 """
 
@@ -32,14 +33,19 @@ def retain(log: LogState, high_watermark: int, now: Now) -> Script[int]:
     if count <= 0 or log.is_offline or log.is_truncating:
         return 0
     size_bytes = sum(segment.size_bytes for segment in log.segments[:count])
-    end = log.end_of(log.segments[count - 1])
-    if end <= log.log_start_offset:
+    start, end = log.log_start_offset, log.end_of(log.segments[count - 1])
+    if end <= start:
         return 0  # a crash left only an empty segment, which is the active one
     if count == len(log.segments):
         assert not log.queue, "below the high watermark everything is written"
         log.active = None
     refused = yield from log_start.delete_before(log, end, now)
-    return size_bytes if refused is None else 0
+    if refused is not None:
+        return 0
+    open_at = {} if log.transactions is None else log.transactions.open
+    if producers := [producer_id for producer_id, first in open_at.items() if start <= first < end]:
+        log.out.note("warning", "retention reached open transactions", log=log.directory, producers=producers)
+    return size_bytes
 
 
 def expired(

@@ -424,6 +424,11 @@ class LogState:
         """Refuse appends as on a full disk, or accept them again; for example until a leader epoch is recorded."""
         self.retry_at = NEVER if is_held else 0
 
+    def end_pause(self) -> None:
+        """Accept appends again at once after a full disk, for a batch that may use the reserve."""
+        if self.retry_at != NEVER:
+            self.retry_at = 0
+
     def release_to(self, hashed_offset: int, kept_offset: int) -> None:
         """Record how far the hash tree lets retention and compaction go."""
         self.hashed_offset, self.kept_offset = hashed_offset, kept_offset

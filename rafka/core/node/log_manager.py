@@ -102,7 +102,7 @@ class LogManager:
         if self.partitions.of_log(log) is None:
             return cost_ns
         log.expire_producers(now.wall - self.producer_id_expiration_ms)
-        watermark = min(partition.last_stable_offset, log.removable_offset)
+        watermark = min(partition.high_watermark, log.removable_offset)
         if log.is_all_deleted or expired(log.segments, watermark, log.log_end_offset, log.config, now.wall):
             self._pool.add(log.retain(watermark, now))
         return cost_ns

@@ -165,12 +165,12 @@ class Disk:
         if effect.token:
             self.answers.append(Written(effect.file, effect.token))
 
-    def _write_from_reserve(self, effect: Write) -> bool:
+    def _write_from_reserve(self, effect: Write, opened: OpenFile | None = None) -> bool:
         """Retry a write on a full disk while the reserve can release space; return whether it succeeded."""
-        headroom, size_bytes = self._headroom, sum(map(len, effect.buffers))
-        while headroom.release(effect.file, size_bytes) or headroom.release_inode(effect.file):
+        headroom = self._headroom
+        while headroom.release(effect) or headroom.release_inode(effect.file):
             try:
-                write_all(self.files.created(effect.file).fd, effect.position, effect.buffers)
+                write_all((opened or self.files.created(effect.file)).fd, effect.position, effect.buffers)
             except OSError as error:
                 if error.errno not in DISK_FULL:
                     break
@@ -260,8 +260,9 @@ class Disk:
         try:
             write_all(opened.fd, effect.position, effect.buffers)
         except OSError as error:
-            self.fail(effect.file, effect.token, "write", error)
-            return
+            if not (error.errno in DISK_FULL and self._write_from_reserve(effect, opened)):
+                self.fail(effect.file, effect.token, "write", error)
+                return
         self.answer(Written(effect.file, effect.token))
 
     # ---- names ----------------------------------------------------------------------------------

@@ -1,8 +1,7 @@
 """The file `.reserve`: disk space that is set aside for the small writes that make room on a full disk.
 
-A start writes an election and metadata records; retention and DeleteRecords write a checkpoint before they remove
-anything. When such a write finds the disk full, the file shrinks and the write is repeated. The file grows back before
-producers get space again. Records of topics never draw on it, and the metadata log takes at most half per start.
+When such a write finds the disk full, the file shrinks and the write is repeated. The file grows back before producers
+get space again. `core/reserve.py` decides which writes may have how much; each start divides what is left anew.
 """
 
 import contextlib
@@ -10,15 +9,12 @@ import os
 from collections.abc import Iterator
 from typing import Final
 
+from rafka.core.effects import Write
 from rafka.core.log.formats.checkpoint import TEMPORARY
 from rafka.core.log.formats.index import INDEX, TIME_INDEX
-from rafka.io.storage.metadata_reserve import is_metadata_segment
+from rafka.core.reserve import BLOCK_BYTES, BYTES_MAX, Reserve, is_metadata_segment, reserve_bytes
 
 FILE: Final = ".reserve"
-BLOCK_BYTES: Final = 4 << 10
-BYTES_MIN: Final = 128 << 10
-BYTES_MAX: Final = 2 << 20
-"""Between these bounds the reserve is a 1024th of the volume."""
 START_BYTES: Final = 32 << 10
 """Enough for a start and some deletions."""
 
@@ -30,27 +26,21 @@ class Headroom:
         self._root = root
         self._path = f"{root}/{FILE}"
         self._wanted = _wanted_bytes(root) if os.path.exists(self._path) else 0
-        self._size = _size_of(self._path)
-        self._metadata_floor = self._size // 2
+        self._reserve = Reserve(_size_of(self._path))
 
     @property
     def is_short(self) -> bool:
         """Whether the reserve has given up space that it has not got back."""
-        return self._size < self._wanted
+        return self._reserve.size_bytes < self._wanted
 
-    def release(self, file: str, size_bytes: int) -> bool:
-        """Free space for a failed write, if its file may use the reserve; return whether to retry."""
-        is_metadata = is_metadata_segment(file)
-        left = self._size - (size_bytes // BLOCK_BYTES + 1) * BLOCK_BYTES
-        if not (is_metadata or file.endswith(TEMPORARY)) or left < (
-            self._metadata_floor if is_metadata else 0
-        ):
+    def release(self, write: Write) -> bool:
+        """Free space for a failed write, if it may use the reserve; return whether to retry."""
+        if not self._reserve.take(write):
             return False
         try:
-            os.truncate(self._path, left)
+            os.truncate(self._path, self._reserve.size_bytes)
         except OSError:
             return False
-        self._size = left
         return True
 
     def release_inode(self, file: str) -> bool:
@@ -61,14 +51,13 @@ class Headroom:
             os.unlink(self._path)
         except OSError:
             return False
-        self._size = 0
+        self._reserve.resize(0)
         return True
 
     def refill(self) -> None:
         """Grow the reserve back, as far as there is space."""
         if self.is_short:
-            self._size = _grow(self._path, self._wanted)
-            self._metadata_floor = max(self._metadata_floor, self._size // 2)
+            self._reserve.resize(_grow(self._path, self._wanted))
 
 
 def set_aside(root: str) -> None:
@@ -124,5 +113,4 @@ def _wanted_bytes(root: str) -> int:
     if not hasattr(os, "statvfs"):  # Windows
         return BYTES_MAX
     volume = os.statvfs(root)
-    blocks = volume.f_blocks * volume.f_frsize // 1024 // BLOCK_BYTES
-    return max(BYTES_MIN, min(blocks * BLOCK_BYTES, BYTES_MAX))
+    return reserve_bytes(volume.f_blocks * volume.f_frsize)

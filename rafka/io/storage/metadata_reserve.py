@@ -7,18 +7,13 @@ length unchanged. If that is unsupported or the disk is already full, it is retr
 import sys
 from typing import Final
 
-from rafka.core.metadata.topics.names import CLUSTER_METADATA
+from rafka.core.reserve import is_metadata_segment
 
 RESERVED_BYTES: Final = 64 << 10
 """Enough for several hundred deletions. At least half is always allocated."""
 RETRY_BYTES: Final = 4 << 10
 NEVER: Final = 1 << 62
 _KEEP_SIZE: Final = 1
-
-
-def is_metadata_segment(name: str) -> bool:
-    """Whether a path below the data directory names a segment of the metadata log."""
-    return name.startswith(f"{CLUSTER_METADATA}-") and name.endswith(".log")
 
 
 def first_room_at(name: str) -> int:

@@ -30,6 +30,7 @@ from rafka.sim.encryption.workload import EncryptionWorkload
 from rafka.sim.knobs import SOON_MINUTES, Knobs, as_dict
 from rafka.sim.native.listener import with_native_listeners
 from rafka.sim.native.workload import NativeWorkload
+from rafka.sim.oracles.compacted_replicas import compare_compacted
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.oracles.memory_audit import audit_start
 from rafka.sim.outcome import Outcome
@@ -40,6 +41,7 @@ from rafka.sim.quotas.workload import QuotaWorkload
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.receipts.workload import ReceiptWorkload
 from rafka.sim.share.workload import ShareWorkload
+from rafka.sim.space.workload import SpaceWorkload
 from rafka.sim.streams.workload import StreamsWorkload
 from rafka.sim.tenants.listeners import with_tenant_listeners
 from rafka.sim.tenants.workload import TenantWorkload
@@ -70,6 +72,7 @@ OptionalWorkload = (
     | EncryptionWorkload
     | ReceiptWorkload
     | ShareWorkload
+    | SpaceWorkload
     | StreamsWorkload
     | TenantWorkload
     | TransactionWorkload
@@ -143,6 +146,7 @@ class Run:
             (knobs.copiers, PipelineWorkload, "pipeline"),
             (knobs.transactors, TransactionWorkload, "transactions"),
             (knobs.provers, ReceiptWorkload, "receipts"),
+            (knobs.fills_disks, SpaceWorkload, "space"),
         ]
         return [kind(self.world, self.shared, self.chance.fork(name)) for knob, kind, name in kinds if knob]
 
@@ -197,6 +201,8 @@ class Run:
             if probers:
                 self._probe(probers)
             self._verify()
+            if self.knobs.nodes > 1:
+                compare_compacted(self.world.hosts, self.ledger, self.shared.codecs)
         except Violation as broken:
             violation = str(broken)
         except Stuck as stuck:

@@ -25,6 +25,7 @@ from rafka.core.effects import (
 )
 from rafka.core.events import DiskEvent, Done, Entry, Failed, Listed, Loaded, Measured, Synced, Written
 from rafka.core.record.hashing import hash_batches
+from rafka.sim.world.volume import Volume, blocks_bytes
 
 SECTOR_BYTES = 512
 PAGE_BYTES = 4096
@@ -96,6 +97,8 @@ class SimDisk:
         self._changed: dict[str, dict[str, None]] = {}
         """Names by directory whose last change SyncDir has not made durable."""
         self.failures: dict[tuple[str, int], int] = {}
+        self.volume: Volume | None = None
+        """The limit of its space, if it has one."""
         self._counts: dict[str, int] = {}
         self._performers: dict[type, Callable[..., DiskEvent]] = {
             Write: self._write,
@@ -114,6 +117,10 @@ class SimDisk:
     def fail(self, op: str, error: int, after: int = 0) -> None:
         """Make the operation `op` ("write", "sync", ...) fail once, after `after` more calls."""
         self.failures[op, self._counts.get(op, -1) + 1 + after] = error
+
+    def limit(self, free_bytes: int) -> None:
+        """Leave only this much space. From now on it follows from what is written and deleted."""
+        self.volume = Volume(self._used_bytes(), free_bytes)
 
     def perform(self, effect: DiskEffect) -> DiskEvent:
         """Perform one effect and answer it."""
@@ -260,6 +267,9 @@ class SimDisk:
     def _measure(self, effect: Measure) -> DiskEvent:
         if effect.file not in self.files:
             raise FileNotFoundError(errno.ENOENT, "not there")
+        if self.volume is not None:
+            free_bytes = self.volume.free_bytes(self._used_bytes())
+            return Measured(effect.file, effect.token, self.volume.total_bytes, free_bytes)
         used = sum(len(inode.data) for inode in self.files.values() if inode is not None)
         return Measured(effect.file, effect.token, VOLUME_BYTES, VOLUME_BYTES - used)
 
@@ -276,6 +286,10 @@ class SimDisk:
             inode = Inode()
             self._put(effect.file, inode)
         buffers = effect.buffers
+        if self.volume is not None and not self.volume.admits(effect, len(inode.data), self._used_bytes()):
+            fitting = max(0, blocks_bytes(len(inode.data)) - effect.position)
+            inode.apply(effect.position, b"".join(buffers)[:fitting])
+            raise OSError(errno.ENOSPC, "no space left")
         inode.apply(effect.position, bytes(buffers[0]) if len(buffers) == 1 else b"".join(buffers))
         return Written(effect.file, effect.token)
 
@@ -322,6 +336,9 @@ class SimDisk:
             is_dir=inode is None,
             modified_ms=0 if inode is None else inode.modified_ms,
         )
+
+    def _used_bytes(self) -> int:
+        return sum(blocks_bytes(len(inode.data)) for inode in self.files.values() if inode is not None)
 
     def _need_dir(self, name: str) -> None:
         if self.files.get(name, self) is not None:

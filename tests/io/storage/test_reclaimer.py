@@ -8,6 +8,7 @@ import pytest
 
 from rafka.core.effects import Rename, Unlink, Write
 from rafka.core.events import Done, Failed
+from rafka.core.reserve import BYTES_MIN
 from rafka.core.types import File, Token
 from rafka.io.storage import headroom
 from rafka.io.storage.disk import Disk
@@ -112,7 +113,7 @@ def test_a_short_reserve_gets_the_space_before_the_next_effect(tmp_path, monkeyp
     loop = Loop(tmp_path, monkeypatch)
     loop.perform(Unlink(A, Token(1)))
     assert (loop.answers, loop.disk.pending) == ([Done(A, 1)], 0)
-    assert (tmp_path / headroom.FILE).stat().st_size >= headroom.BYTES_MIN
+    assert (tmp_path / headroom.FILE).stat().st_size >= BYTES_MIN
 
 
 def test_without_a_thread_the_storage_is_freed_on_the_loop(loop, monkeypatch):

@@ -9,6 +9,9 @@ last ISR member stays online, so that it can at least be read. A log that has fa
 it must be reopened (`manager.py`), and may lead only in a new epoch, because followers may have records that it had
 not synced. It leads again as soon as it has recovered.
 
+While the volume has no free space, a replica returns without a successful write only once. Otherwise, with all disks
+full, leaders would take turns for ever, and their metadata would use up the space for a deletion (`core/reserve.py`).
+
 The assignment is in the image, so a restart or a lost response does no harm. But a disk that rejects records may
 reject metadata too, and the image is then stale until it recovers.
 
@@ -23,6 +26,8 @@ from rafka.core.api.assign_replicas_to_dirs_request import (
     PartitionData,
     TopicData,
 )
+from rafka.core.events import DiskEvent, Measured
+from rafka.core.log.directory import measure_volume
 from rafka.core.machine import Outbox
 from rafka.core.message import Message
 from rafka.core.metadata.image import Image, PartitionImage
@@ -31,6 +36,7 @@ from rafka.core.node import channels
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.reporter import ControllerLocator, ControllerReporter
 from rafka.core.replication.partition import Partition
+from rafka.core.script import run
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now, Uuid
 
@@ -38,6 +44,7 @@ REPEAT_NS: Final = 3_000_000_000
 """The interval at which an assignment is repeated until the image shows it."""
 PROBE_NS: Final = 10_000_000_000
 """A log without a failed write for this long is put online again; its next write tests it."""
+FULL_BELOW_BYTES: Final = 16 << 10
 
 
 @mutable
@@ -63,6 +70,9 @@ class OfflineReplicas:
     directory: Uuid
     broker_epoch: int = -1
     _replicas: dict[tuple[Uuid, int], _OfflineReplica] = field(factory=dict)
+    _probed: dict[tuple[Uuid, int], None] = field(factory=dict)
+    """The replicas that were put online without a successful write, since the volume last had free space."""
+    _is_measuring: bool = False
     reporter: ControllerReporter = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -103,6 +113,14 @@ class OfflineReplicas:
         self.reporter.report(now)
         if self._replicas:
             self.reporter.back_off(now)
+        if self._probed and not self._is_measuring:
+            self._is_measuring = True
+            run(measure_volume(), self.out, self._measured)
+
+    def _measured(self, event: DiskEvent, _now: Now) -> None:
+        self._is_measuring = False
+        if not isinstance(event, Measured) or event.usable_bytes >= FULL_BELOW_BYTES:
+            self._probed.clear()
 
     def is_pending(self) -> bool:
         """Whether replicas are tracked and the broker is registered."""
@@ -145,12 +163,15 @@ class OfflineReplicas:
         if partition is None:
             return None  # the replica is being reopened
         log, is_lost = partition.log, image.directory_of(me) == LOST
-        is_refusing = log.failed is not None and now.mono < replica.refused_at + PROBE_NS
+        is_due = now.mono >= replica.refused_at + PROBE_NS and (topic_id, index) not in self._probed
+        is_refusing = log.failed is not None and not is_due
         if log.is_offline or log.is_damaged or is_refusing:
             may_stay = image.isr == (me,) and not log.is_offline
             return None if is_lost or may_stay else LOST
         if is_lost or replica.told == LOST:
             return self.directory
+        if log.failed is not None:
+            self._probed[topic_id, index] = None
         del self._replicas[topic_id, index]
         return None
 

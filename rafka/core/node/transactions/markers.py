@@ -128,6 +128,7 @@ class MarkerHandler:
             TRANSACTION_STATE, self.coordinators.image
         ):
             return ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT  # an older follower would stop at the marker
+        partition.log.end_pause()
         refusal = partition.append_refusal(acks=-1, now=now) or self.coordinators.marker_refusal(partition)
         return refusal or _fencing_error(partition.log, asked)
 

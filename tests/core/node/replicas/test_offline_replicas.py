@@ -256,3 +256,28 @@ def test_a_log_that_is_to_be_opened_again_is_removed_if_its_replica_has_moved():
     sick.broker.perform = perform
     go_on()
     assert files(cluster[3]) == []
+
+
+def test_replicas_stop_taking_turns_while_all_disks_are_full():
+    cluster = Cluster()
+    topic = cluster.topic("t", [1, 2, 3])
+    assert Producer(cluster, 1).ask(topic, b"a") == (ErrorCode.NONE, 0)
+    for broker in cluster.up():
+        Sick(cluster, broker.node_id)
+        broker.disk.limit(0)
+
+    def keep_trying(seconds):
+        for _ in range(seconds):
+            told = Producer(cluster, cluster.image().leader).ask(topic, bytes(5_000))
+            cluster.wait(1_000, step=500)
+        return told[0]
+
+    keep_trying(30)
+    metadata_end = len(cluster.controlled.log)
+    assert keep_trying(25) == ErrorCode.KAFKA_STORAGE_ERROR
+    assert len(cluster.controlled.log) == metadata_end
+    for broker in cluster.up():
+        broker.disk.volume = None
+    cluster.wait(PROBE_NS // MS + 3_000)
+    assert sorted(cluster.image().isr) == [1, 2, 3], "they return although nobody writes"
+    assert keep_trying(1) == ErrorCode.NONE

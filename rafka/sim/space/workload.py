@@ -1,0 +1,199 @@
+"""Fills every disk once the other faults have ended, and then follows the manual to get space back.
+
+    SP1   retention, a trim or a deletion frees a topic's space on every full disk, and records are taken again
+    SP2   a single broker with a full disk ends a transaction
+
+Space comes back only when files are deleted. Meanwhile a transaction is open, the topic may have receipts, and the
+power of all hosts may fail.
+"""
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from rafka.core.api.delete_records_request import (
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsTopic,
+)
+from rafka.core.api.delete_topics_request import DeleteTopicsRequest
+from rafka.core.api.end_txn_request import EndTxnRequest
+from rafka.core.api.incremental_alter_configs_request import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+)
+from rafka.core.api.init_producer_id_request import InitProducerIdRequest
+from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.log.segment import SUFFIX
+from rafka.core.message import Message
+from rafka.core.metadata.image import TOPIC
+from rafka.core.node.cluster.forwarder import error_codes
+from rafka.core.record.builder import Record, build_batch
+from rafka.sim.clients.broker_route import BrokerRoute, RoutedClients
+from rafka.sim.clients.scripted_client import MS, SimClient, Wait, WorkloadScript, WorkloadSubscript
+from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.oracles.ledger import Violation
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.world.host import Host
+from rafka.sim.world.world import World
+
+BULK, SPARE = "space-bulk", "space-spare"
+_TRANSACTIONAL_ID: Final = "space"
+_PATIENCE_MS: Final = 60_000
+_RETRY_MS: Final = 300
+_REFUSALS: Final = 5
+"""The refusals in a row after which the disks count as full for records of a size. They outlast a log's pause."""
+_RECORD_BYTES: Final = 9_000
+
+
+class SpaceWorkload:
+    """The producer that fills the disks of a run, and the operator who frees them."""
+
+    def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
+        self._world = world
+        self._shared = shared
+        self._clients = RoutedClients(world, chance)
+
+    def set_up(self) -> None:
+        """Start the client that creates the topics."""
+        self._clients.start("space-set-up", self._set_up, timeout_ms=0)
+
+    def factories(self) -> dict[str, Callable[[], SimClient]]:
+        """Return no clients: no oracle could tell a full disk's refusals from a broker's mistakes."""
+        return {}
+
+    def drain(self) -> None:
+        """Start the client that fills the disks and frees them."""
+        self._clients.start("space-operator", self._fill_and_free, timeout_ms=3_000)
+
+    def _set_up(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        configs = {
+            "retention.ms": "-1",
+            "retention.bytes": "-1",
+            "file.delete.delay.ms": "100",
+            "receipts": chance.one_of("off", "on"),
+        }
+        pairs = [CreatableTopicConfig(name=key, value=text) for key, text in configs.items()]
+        topics = [
+            CreatableTopic(name=name, num_partitions=1, replication_factor=-1, configs=pairs)
+            for name in (BULK, SPARE)
+        ]
+        while not (yield from route.to_leader(SPARE, 0)):
+            yield from route.ask(CreateTopicsRequest(topics=topics, timeout_ms=1000))
+        while not (yield from route.to_coordinator(_TRANSACTIONAL_ID, 1)):
+            yield Wait(_RETRY_MS)
+
+    def _fill_and_free(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        world, ledger = self._world, self._shared.ledger
+        abort = yield from self._open_transaction(route)
+        for _ in range(8):  # more than anything else can have taken of the reserve
+            yield from self._insist(route, BULK, _produce(BULK, _RECORD_BYTES), 12, "LV")
+        for host in world.hosts:
+            host.disk.limit(chance.one_of(1, 4, 8) * _RECORD_BYTES)
+        yield from self._fill(route, acks=chance.one_of(-1, 1))
+        if chance.happens(0.5):
+            world.at(world.time_ns + 1, _fail_power, world.hosts)
+            yield Wait(_RETRY_MS)
+        if len(world.hosts) == 1 and chance.happens(0.5):
+            yield from self._insist(route, None, abort, 5, "SP2")
+            yield from self._await_stable(route)
+            ledger.count("SP2")
+        yield from self._free(route, chance.one_of("retention.ms", "retention.bytes", "trim", "delete"))
+        yield from self._insist(route, SPARE, _produce(SPARE, _RECORD_BYTES), 12, "SP1")
+        ledger.count("SP1")
+        for host in world.hosts:
+            host.disk.volume = None
+
+    def _open_transaction(self, route: BrokerRoute) -> WorkloadSubscript:
+        """Write a record in a transaction that outlasts the run, and return the request that would abort it."""
+        request = InitProducerIdRequest(transactional_id=_TRANSACTIONAL_ID, transaction_timeout_ms=900_000)
+        granted = yield from self._insist(route, None, request, 5, "LV")
+        producer = {"producer_id": granted.producer_id, "producer_epoch": granted.producer_epoch}
+        produce = _produce(BULK, 1, transactional=True, base_sequence=0, **producer)
+        produce.transactional_id = _TRANSACTIONAL_ID
+        yield from self._insist(route, BULK, produce, 12, "LV")
+        return EndTxnRequest(transactional_id=_TRANSACTIONAL_ID, committed=False, **producer)
+
+    def _fill(self, route: BrokerRoute, acks: int) -> WorkloadScript:
+        """Write ever smaller records, until not even a marker fits."""
+        for size_bytes in (_RECORD_BYTES, 600, 1):
+            refusals = 0
+            while refusals < _REFUSALS:
+                response = yield from _send(route, BULK, _produce(BULK, size_bytes, acks), 12)
+                refusals = 0 if response else refusals + 1
+                yield Wait(_RETRY_MS if refusals else 0)
+
+    def _free(self, route: BrokerRoute, remedy: str) -> WorkloadScript:
+        """Apply a remedy until no disk has the topic's records. A trim is repeated as more of them are committed."""
+        until = self._world.time_ns + _PATIENCE_MS * MS
+        request, version = _remedy(remedy)
+        is_applied = False
+        while kept := [host.name for host in self._world.hosts if _bulk_bytes(host) >= _RECORD_BYTES]:
+            if self._world.time_ns > until:
+                outcome = "frees nothing on" if is_applied else "is refused, and the records stay on"
+                raise Violation("SP1", f"on full disks, {remedy} {outcome} {', '.join(kept)}")
+            if remedy == "trim" or not is_applied:
+                is_applied = bool((yield from _send(route, BULK, request, version)))
+            yield Wait(_RETRY_MS)
+
+    def _await_stable(self, route: BrokerRoute) -> WorkloadScript:
+        latest = [ListOffsetsTopic(name=BULK, partitions=[ListOffsetsPartition(timestamp=-1)])]
+        for _ in range(_PATIENCE_MS // _RETRY_MS):
+            request = ListOffsetsRequest(replica_id=-1, isolation_level=1, topics=latest)
+            response = yield from self._insist(route, BULK, request, 6, "SP2")
+            if response.topics[0].partitions[0].offset > 0:
+                return
+            yield Wait(_RETRY_MS)
+        raise Violation("SP2", "on a full disk, an aborted transaction gets no marker")
+
+    def _insist(
+        self, route: BrokerRoute, topic: str | None, request: Message, version: int, invariant: str
+    ) -> WorkloadSubscript:
+        """Repeat a request until it succeeds, and return the response."""
+        until = self._world.time_ns + _PATIENCE_MS * MS
+        while not (response := (yield from _send(route, topic, request, version))):
+            if self._world.time_ns > until:
+                raise Violation(invariant, f"{type(request).__name__} is refused for {_PATIENCE_MS} ms")
+            yield Wait(_RETRY_MS)
+        return response
+
+
+def _send(route: BrokerRoute, topic: str | None, request: Message, version: int) -> WorkloadSubscript:
+    """Ask a topic's leader, or the transaction coordinator; return the response if it has no error."""
+    found = route.to_coordinator(_TRANSACTIONAL_ID, 1) if topic is None else route.to_leader(topic, 0)
+    response = (yield from found) and (yield from route.ask(request, version))
+    return response if response and not any(error_codes(response)) else None
+
+
+def _produce(topic: str, size_bytes: int, acks: int = -1, **producer: Any) -> ProduceRequest:
+    batch = build_batch([Record(None, bytes(size_bytes))], timestamp=1, **producer)
+    data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=0, records=batch)])
+    return ProduceRequest(acks=acks, timeout_ms=1000, topic_data=[data])
+
+
+def _remedy(name: str) -> tuple[Message, int]:
+    """Return the request of a remedy, and its version."""
+    if name == "delete":
+        return DeleteTopicsRequest(topic_names=[BULK], timeout_ms=1000), 5
+    if name == "trim":
+        topic = DeleteRecordsTopic(name=BULK, partitions=[DeleteRecordsPartition(offset=-1)])
+        return DeleteRecordsRequest(topics=[topic], timeout_ms=1000), 2
+    configs = [AlterableConfig(name=name, config_operation=0, value="0")]
+    resource = AlterConfigsResource(resource_type=TOPIC, resource_name=BULK, configs=configs)
+    return IncrementalAlterConfigsRequest(resources=[resource]), 1
+
+
+def _bulk_bytes(host: Host) -> int:
+    files = host.disk.files.items()
+    return sum(
+        len(one.data) for name, one in files if one and name.startswith(BULK) and name.endswith(SUFFIX)
+    )
+
+
+def _fail_power(hosts: list[Host]) -> None:
+    for host in hosts:
+        host.crash(power=True)
+    for host in hosts:
+        host.start()
