@@ -287,6 +287,11 @@ AUDIT_EVENTS = Metric(
     ("type",),
 )
 AUDIT_QUEUE = Metric("rafka_audit_queued_entries", GAUGE, "Audit entries that are not committed yet.")
+SETTING_DIFFERENCES = Metric(
+    "rafka_security_setting_differences",
+    GAUGE,
+    "Security settings that the nodes which need them do not share.",
+)
 
 RECEIPT_DOCUMENTS = Metric(
     "rafka_receipt_documents_total", COUNTER, "Heads, receipts and other documents given."

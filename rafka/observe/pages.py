@@ -112,6 +112,7 @@ class Pages:
         put_tenants(page, self._node)
         put_quotas(page, self._node)
         put_audit(page, self._node)
+        page.one(of.SETTING_DIFFERENCES, len(self._node.security.protections.gaps))
         put_receipts(page, self._node)
         for metric, number in process:
             page.one(metric, number)

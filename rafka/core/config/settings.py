@@ -58,6 +58,7 @@ from rafka.core.config.security.sasl import (
 from rafka.core.config.security.secret import HIDDEN, Secret
 from rafka.core.config.security.tenants import BY_SERVER_NAME, BY_USER, TENANT_LISTENERS, tenant_listeners
 from rafka.core.config.security.tls import METRICS_PROTOCOL, tls_warnings
+from rafka.core.config.security.topic_bounds import check_bounds
 from rafka.core.config.setting import Setting, SettingValue, entries, nearest
 from rafka.core.config.topic import NEVER
 from rafka.core.errors import ConfigError
@@ -181,6 +182,7 @@ class Settings:
         given |= dict.fromkeys(secrets, HIDDEN)
         check_flush(given)
         check_audit(given)
+        check_bounds(given)
         warnings += check_group_protocols(given) + authorization_warnings(given)
         if is_clustered(given):
             if (

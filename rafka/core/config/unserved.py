@@ -39,8 +39,11 @@ _REFUSED = {
     "this broker loads no classes": """
     principal.builder.class=org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder
     sasl.client.callback.handler.class= sasl.login.class= sasl.oauthbearer.jwt.retriever.class=
-    alter.config.policy.class.name= client.quota.callback.class= config.providers=
-    create.topic.policy.class.name= group.streams.topology.description.plugin.class=
+    client.quota.callback.class= config.providers=
+    group.streams.topology.description.plugin.class=
+    """,
+    "this broker loads no classes; topic.ceilings and topic.floors bound the settings of topics": """
+    alter.config.policy.class.name= create.topic.policy.class.name=
     """,
     "this broker has one limit of connections for all addresses": """
     max.connections.per.ip.overrides=

@@ -159,6 +159,8 @@ def test_a_bound_that_cannot_work_is_refused(world, text, reason):
 
 def test_bounds_are_consistent_shared_by_all_brokers_and_known_to_all_nodes(world):
     client, crossed = world.connect(), {"topic.floors": "partitions:4", "topic.ceilings": "partitions:3"}
+    with pytest.raises(ConfigError, match="above its ceiling of 3"):
+        Settings.from_pairs(crossed)
     assert "above its ceiling of 3" in alter(client, "", BROKER, topic_floors="partitions:4")
     assert "above its ceiling of 3" in world.change("alpha", crossed).error_message
     assert "applies to the whole cluster" in alter(client, "1", BROKER, topic_floors="partitions:2")
