@@ -65,6 +65,7 @@ class ConnectionLogin:
         if self.subject is None:
             self.node.authenticated(self.conn, subject, self.mechanism, now)
         self.node.set_groups(self.conn, subject.groups)
+        self.node.sessions.opened(self.conn, subject.principal, subject.credential)
         self.subject, self._exchange = subject, None
         lifetime_ms = self.listener.mechanisms[self.mechanism].reauth_ms
         if subject.expires_ms is not None:

@@ -88,7 +88,7 @@ def with_password(command: F) -> F:
 
 @click.group(
     cls=LazyGroup,
-    elsewhere={"token": "rafka.cli.user.tokens:token"},
+    elsewhere={"revoke": "rafka.cli.user.revoke:revoke", "token": "rafka.cli.user.tokens:token"},
     short_help="Manage users and delegation tokens.",
     examples=["rafka user create alice", "rafka user list", "rafka user token create"],
 )
@@ -133,7 +133,7 @@ def create(name: str, **options: Unpack[PasswordOptions]) -> None:
 @with_mechanisms("all that the user has")
 @with_broker
 def password(name: str, **options: Unpack[PasswordOptions]) -> None:
-    """Change the password of the user NAME. Open connections last until they must log in again."""
+    """Change the password of the user NAME. Open connections last until `rafka user revoke`."""
     with ConnectionPool(options["bootstrap"], []) as cluster:
         known = _existing(cluster, name)
         wanted = {one: known.get(one, ITERATIONS_MIN) for one in options["mechanisms"] or known}
@@ -155,7 +155,7 @@ def list_users(*, bootstrap: str, as_json: bool) -> None:
 @with_mechanisms("all")
 @with_broker
 def delete(*, names: tuple[str, ...], mechanisms: tuple[str, ...], bootstrap: str, as_json: bool) -> None:
-    """Delete the credentials of users. Their ACLs, delegation tokens and open connections remain."""
+    """Delete the credentials of users, with their delegation tokens and open connections. Their ACLs remain."""
     own = credentials.current()
     with ConnectionPool(bootstrap, []) as cluster:
         found = {name: set(_existing(cluster, name)) for name in names}

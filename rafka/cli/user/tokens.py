@@ -139,7 +139,7 @@ def renew(*, token_id: str, period: int | None, bootstrap: str, as_json: bool) -
 @click.argument("token_id", metavar="ID")
 @with_broker
 def expire(*, token_id: str, bootstrap: str, as_json: bool) -> None:
-    """End the token ID. Its open connections last until they must log in again."""
+    """End the token ID and its open connections."""
     with ConnectionPool(bootstrap, []) as cluster:
         request = ExpireDelegationTokenRequest(hmac=_hmac_of(cluster, token_id), expiry_time_period_ms=-1)
         _check(cluster.persist(lambda: cluster.any.call(request, ExpireDelegationTokenResponse)).error_code)

@@ -13,7 +13,7 @@ from rafka.core.config.security.listeners import PLAINTEXT, PROTOCOLS, TLS_PROTO
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.errors import ConfigError
 from rafka.core.machine import Entropy
-from rafka.core.security.sasl.client import SaslCredentials, SaslLogin
+from rafka.core.security.sasl.client import RevocationGuard, SaslCredentials, SaslLogin
 from rafka.core.security.sasl.scram import SCRAM_MECHANISMS
 from rafka.core.types import MonoNs
 
@@ -33,13 +33,16 @@ _EXTENSION: Final = re.compile(r"\s*(?!auth=)([A-Za-z]+)=([ -~]+)")
 class ClientSecurity:
     """Properties of Java's or librdkafka's client; those of a later source win. Raises ConfigError.
 
-    mechanism: "" without SASL. properties: the text settings, by the names in `properties.py`.
+    mechanism: "" without SASL. properties: the text settings, by the names in `properties.py`. guard: if set, logins
+    fail once the user has been revoked.
     """
 
     def __init__(self, *sources: "Mapping[str, object] | ClientSecurity") -> None:
         self._given: dict[str, object] = {}
         for source in sources:
             self._override(source._given if isinstance(source, ClientSecurity) else names.translate(source))  # noqa: SLF001
+        guards = [one.guard for one in sources if isinstance(one, ClientSecurity) and one.guard is not None]
+        self.guard: RevocationGuard | None = guards[-1] if guards else None
         texts = dict(self._given)
         self.ssl_context = texts.pop(names.CONTEXT, None)
         self.token_callback: Callable[[], object] | None = None
@@ -66,7 +69,7 @@ class ClientSecurity:
 
     def login(self, token: str, entropy: Entropy, now: MonoNs) -> SaslLogin:
         """Begin a login. token: the bearer token, if the mechanism needs one."""
-        return SaslLogin(self.credentials(token), entropy, now)
+        return SaslLogin(self.credentials(token), entropy, now, self.guard)
 
     def credentials(self, token: str) -> SaslCredentials:
         """Return the input of a login. token: the bearer token, if the mechanism needs one."""

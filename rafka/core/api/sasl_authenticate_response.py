@@ -8,7 +8,13 @@ from rafka.core.message.base import Message, Schema
 
 
 class SaslAuthenticateResponse(Message):
-    __slots__ = ("error_code", "error_message", "auth_bytes", "session_lifetime_ms")
+    __slots__ = (
+        "error_code",
+        "error_message",
+        "auth_bytes",
+        "session_lifetime_ms",
+        "revoked_at_ms",
+    )
     API_KEY: ClassVar[int] = 36
     VERSIONS = range(0, 3)
     FLEXIBLE_FROM = 2
@@ -17,6 +23,7 @@ class SaslAuthenticateResponse(Message):
         ("error_message", "string", None, "0+", "0+", "", "", False),
         ("auth_bytes", "bytes", None, "0+", "", "", b"", False),
         ("session_lifetime_ms", "int64", None, "1+", "", "", 0, True),
+        ("revoked_at_ms", "int64", None, "0+", "", "10000:0+", 0, False),
     )
 
     def __init__(
@@ -26,8 +33,10 @@ class SaslAuthenticateResponse(Message):
         error_message: str | None = "",
         auth_bytes: bytes = b"",
         session_lifetime_ms: int = 0,
+        revoked_at_ms: int = 0,
     ) -> None:
         self.error_code: int = error_code
         self.error_message: str | None = error_message
         self.auth_bytes: bytes = auth_bytes
         self.session_lifetime_ms: int = session_lifetime_ms
+        self.revoked_at_ms: int = revoked_at_ms

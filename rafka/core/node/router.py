@@ -74,6 +74,10 @@ class Router:
         self.clients.pop(conn, None)
         self._on_controller_listener.discard(conn)
         self.stages.disconnected(conn)
+        self.drop_held(conn)
+
+    def drop_held(self, conn: ConnId) -> None:
+        """Forget the requests of a connection that wait for the node's start."""
         if self._held:
             self._held = [request for request in self._held if request.conn != conn]
 

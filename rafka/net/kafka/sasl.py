@@ -181,6 +181,8 @@ class SaslAuthenticator:
         self.start_timer(now)
         lifetime_ms = 0 if subject is None else self._accept(subject, now)
         response = SaslAuthenticateResponse(auth_bytes=answer, session_lifetime_ms=lifetime_ms)
+        if subject is not None:
+            response.revoked_at_ms = self.protocol.node.revoked_at_ms(subject)
         self.protocol.node.out.effects.append(
             Reply(self.conn, correlation, answer if self._is_bare else response)
         )

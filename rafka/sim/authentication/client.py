@@ -5,6 +5,7 @@ AU2  a valid password is never refused, not even by a broker that is starting
 AU3  a session ends with its token and with connections.max.reauth.ms, and no later request is served
 AU4  a broker that has applied the removal of a user never accepts it again
 AU5  without faults, a request that outlasts its session is answered
+AU6  a broker that has applied the revocation or removal of a user serves none of its sessions and tokens
 """
 
 from base64 import b64encode
@@ -17,9 +18,17 @@ from rafka.core.api.alter_user_scram_credentials_request import (
     ScramCredentialUpsertion,
 )
 from rafka.core.api.create_delegation_token_request import CreateDelegationTokenRequest
+from rafka.core.api.create_delegation_token_response import CreateDelegationTokenResponse
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.incremental_alter_configs_request import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+)
 from rafka.core.api.metadata_request import MetadataRequest
-from rafka.core.metadata.credentials.lookup import scram_credential
+from rafka.core.metadata.credentials.lookup import REVOKED_AT, revoked_at_ms, scram_credential
+from rafka.core.metadata.credentials.lookup import USER as USER_RESOURCE
+from rafka.core.metadata.credentials.revocations import NOW
 from rafka.core.node.node import Node
 from rafka.core.security.sasl.client import SaslCredentials, SaslLogin
 from rafka.core.security.sasl.scram import ITERATIONS_MIN, SCRAM_MECHANISMS
@@ -39,6 +48,10 @@ def node_on(host: Host) -> Node | None:
     """Return the node that runs on a host, if one does."""
     node = getattr(host.process and host.process.machine, "core", None)
     return node if isinstance(node, Node) else None
+
+
+def _by_token(token: CreateDelegationTokenResponse) -> SaslCredentials:
+    return SaslCredentials(SCRAM, token.token_id, b64encode(token.hmac).decode(), (("tokenauth", "true"),))
 
 
 @attrs.define(eq=False)
@@ -98,25 +111,13 @@ class LoginClient:
         token = yield from ask(CreateDelegationTokenRequest(max_lifetime_ms=self.chance.one_of(5, 300, 3000)))
         yield DropConnection()
         if token is not None and not token.error_code:
-            credentials = SaslCredentials(
-                SCRAM, token.token_id, b64encode(token.hmac).decode(), (("tokenauth", "true"),)
-            )
-            yield from self._use_token(credentials, token.expiry_timestamp_ms)
+            yield from self._use_token(_by_token(token), token.expiry_timestamp_ms)
 
     def removed_user(self) -> WorkloadScript:
         """Create a user, let it remove itself, and try it again."""
-        name, scram = self.chance.bytes(8).hex(), SCRAM_MECHANISMS[SCRAM]
-        credentials = SaslCredentials(SCRAM, name, name)
-        upsertion = ScramCredentialUpsertion(
-            name=name, mechanism=scram.number, iterations=ITERATIONS_MIN, salt=b"salt"
-        )
-        upsertion.salted_password = scram.salted_password(name, upsertion.salt, ITERATIONS_MIN)
-        yield from self._log_in(BY_PLAIN)
-        yield from ask(AlterUserScramCredentialsRequest(upsertions=[upsertion]))
-        yield DropConnection()
-        response = yield from self._log_in(credentials)
-        if response is None or response.error_code:
+        if (credentials := (yield from self._log_in_as_new_user())) is None:
             return
+        name, scram = credentials.username, SCRAM_MECHANISMS[SCRAM]
         deletion = ScramCredentialDeletion(name=name, mechanism=scram.number)
         yield from ask(AlterUserScramCredentialsRequest(deletions=[deletion]))
         yield DropConnection()
@@ -129,6 +130,52 @@ class LoginClient:
             yield Wait(self.chance.one_of(0, 500))
             if (response := (yield from self._log_in(credentials))) is not None:
                 self._check("AU4", response.error_code, "accepts a user whose removal it has applied")
+
+    def revoked_user(self) -> WorkloadScript:
+        """Let a new user revoke or remove itself, in the session of its password or of its token, and go on."""
+        if (credentials := (yield from self._log_in_as_new_user())) is None:
+            return
+        token = yield from ask(CreateDelegationTokenRequest())
+        if token is None or token.error_code:
+            return
+        if self.chance.happens(0.5):
+            yield DropConnection()
+            yield from self._log_in(_by_token(token))
+        name, number = credentials.username, SCRAM_MECHANISMS[SCRAM].number
+        step = AlterableConfig(name=REVOKED_AT, value=NOW)
+        resource = AlterConfigsResource(
+            resource_type=USER_RESOURCE, resource_name=f"User:{name}", configs=[step]
+        )
+        yield from ask(
+            self.chance.one_of(
+                IncrementalAlterConfigsRequest(resources=[resource]),
+                AlterUserScramCredentialsRequest(
+                    deletions=[ScramCredentialDeletion(name=name, mechanism=number)]
+                ),
+            )
+        )
+        node = node_on(self.host)
+        if node is None or node.router.is_holding:
+            return
+        if revoked_at_ms(node.image, f"User:{name}") or not scram_credential(node.image, name, number):
+            self._check("AU6", not (yield from self._is_served()), "serves the session of a revoked user")
+            yield DropConnection()
+            if (response := (yield from self._log_in(_by_token(token)))) is not None:
+                self._check("AU6", response.error_code, "accepts the token of a revoked user")
+
+    def _log_in_as_new_user(self) -> WorkloadSubscript:
+        """Create a user and log in. Return its credentials; None if either has failed."""
+        name, scram = self.chance.bytes(8).hex(), SCRAM_MECHANISMS[SCRAM]
+        credentials = SaslCredentials(SCRAM, name, name)
+        upsertion = ScramCredentialUpsertion(
+            name=name, mechanism=scram.number, iterations=ITERATIONS_MIN, salt=b"salt"
+        )
+        upsertion.salted_password = scram.salted_password(name, upsertion.salt, ITERATIONS_MIN)
+        yield from self._log_in(BY_PLAIN)
+        yield from ask(AlterUserScramCredentialsRequest(upsertions=[upsertion]))
+        yield DropConnection()
+        response = yield from self._log_in(credentials)
+        return None if response is None or response.error_code else credentials
 
     def _use_token(self, credentials: SaslCredentials, expires_ms: int) -> WorkloadSubscript:
         process = self.host.process

@@ -18,9 +18,15 @@ class SimIssuer:
         )
         self.jwks = json.dumps({"keys": [self._key.as_dict(private=False)]})
 
-    def token(self, subject: str, expires_ms: int) -> str:
+    def token(self, subject: str, expires_ms: int, issued_ms: int = 0) -> str:
         """Sign a token."""
         from joserfc import jwt
 
-        claims = {"iss": ISSUER, "aud": LISTENER, "sub": subject, "iat": 0, "exp": expires_ms / 1000}
+        claims = {
+            "iss": ISSUER,
+            "aud": LISTENER,
+            "sub": subject,
+            "iat": issued_ms // 1000,
+            "exp": expires_ms / 1000,
+        }
         return jwt.encode({"alg": "Ed25519", "kid": "key"}, claims, self._key, algorithms=["Ed25519"])

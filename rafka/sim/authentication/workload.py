@@ -83,6 +83,7 @@ class AuthenticationWorkload:
                 one.bearer_token,
                 one.delegation_token,
                 one.removed_user,
+                one.revoked_user,
             )()
             yield DropConnection()
 

@@ -3,7 +3,9 @@
 import pytest
 
 from rafka.core.effects import Close
+from rafka.core.metadata.credentials import scram_users
 from rafka.core.node.security import authentication
+from rafka.core.node.security.sessions import OpenSessions
 from rafka.core.security.sasl import jwt
 from rafka.core.security.sasl.login import LoginFailure, Subject
 from rafka.net.kafka.sasl import SaslAuthenticator
@@ -51,6 +53,8 @@ def caches_users(image, name, mechanism, cached={}):  # noqa: B006 – the bug
         ("AU3", 1, (SaslAuthenticator, "_accept", ignores_expiry)),
         ("AU4", 1, (authentication, "scram_credential", caches_users)),
         ("AU5", 1, (SaslAuthenticator, "_accept", closes_at_expiry)),
+        ("AU6", 1, (OpenSessions, "_end", lambda *_: None)),
+        ("AU6", 1, (scram_users, "token_removals", lambda *_: [])),
     ],
 )
 def test_a_planted_bug_is_found(monkeypatch, invariant, nodes, bug):

@@ -1,5 +1,7 @@
 """Alters and describes SCRAM credentials (KIP-554). A description has no secret.
 
+Unlike in Kafka, a user's delegation tokens are removed with its last credential.
+
 Source of the error codes: Kafka's `ScramControlManager`, and the answers of Kafka 4.4.
 """
 
@@ -23,7 +25,7 @@ from rafka.core.api.describe_user_scram_credentials_response import (
 )
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
-from rafka.core.metadata.credentials.lookup import scram_credential, scram_credentials
+from rafka.core.metadata.credentials.lookup import scram_credential, scram_credentials, token_removals
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.security_support import security_refusal
 from rafka.core.security.sasl.credentials import credential_record
@@ -61,6 +63,15 @@ def alter_user_scram_credentials(
         for name, one in outcomes.items()
     ]
     records = [one for one in outcomes.values() if isinstance(one, Message)]
+    deleted = {
+        f"User:{one.name}"
+        for one in records
+        if isinstance(one, RemoveUserScramCredentialRecord)
+        and not any(
+            scram_credential(context.image, one.name, other) for other in _BY_NUMBER if other != one.mechanism
+        )
+    }
+    records += token_removals(context.image, deleted)
     return ControllerResult(AlterUserScramCredentialsResponse(results=results), records)
 
 

@@ -18,6 +18,7 @@ from rafka.core.config.setting import ConfigType
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.errors import code_of
 from rafka.core.message import Message
+from rafka.core.metadata.credentials.revocations import USER_SETTINGS
 from rafka.core.metadata.tenants.settings import TENANT_SETTINGS
 from rafka.core.security.acl.model import AclOperation, AclPermission, PatternType, ResourceType
 from rafka.core.security.audit.entry import shortened
@@ -27,7 +28,14 @@ SUMMARY_MAX: Final = 64 << 10
 SUCCESS: Final = "ok"
 _PUBLIC_SETTINGS: Final = frozenset(
     name
-    for table in (BROKER_SETTINGS, TOPIC_SETTINGS, GROUP_SETTINGS, SUBSCRIPTION_SETTINGS, TENANT_SETTINGS)
+    for table in (
+        BROKER_SETTINGS,
+        TOPIC_SETTINGS,
+        GROUP_SETTINGS,
+        SUBSCRIPTION_SETTINGS,
+        TENANT_SETTINGS,
+        USER_SETTINGS,
+    )
     for name, setting in table.items()
     if setting.kind is not ConfigType.PASSWORD
 )

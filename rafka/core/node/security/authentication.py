@@ -13,10 +13,18 @@ from rafka.core.client_identity import ClientIdentity, UserGroups
 from rafka.core.config.security.sasl import OAUTHBEARER, PLAIN
 from rafka.core.config.settings import Settings
 from rafka.core.events import KeysFetched, TokenFetched
-from rafka.core.machine import Alarm, Entropy, Outbox
-from rafka.core.metadata.credentials.lookup import has_expired, scram_credential, token_by_id
+from rafka.core.machine import Alarm, Entropy
+from rafka.core.metadata.credentials.lookup import (
+    has_expired,
+    revoked_at_ms,
+    scram_credential,
+    scram_key,
+    token_by_id,
+    token_key,
+)
 from rafka.core.metadata.image import Image
 from rafka.core.node.router import Router
+from rafka.core.node.security.sessions import OpenSessions
 from rafka.core.security.sasl.client import SaslCredentials
 from rafka.core.security.sasl.credentials import password_record, signing_key, token_hmac
 from rafka.core.security.sasl.login import LoginDeferred, LoginFailure, ServerMechanism, Subject
@@ -45,10 +53,10 @@ class Authentication:
     logins: this node's own credentials, by the kind of peer. outcomes: counts by listener, mechanism and outcome.
     """
 
-    def __init__(
-        self, out: Outbox, settings: Settings, image: Image, router: Router, entropy: Entropy
-    ) -> None:
-        self.out = out
+    def __init__(self, settings: Settings, sessions: OpenSessions, entropy: Entropy) -> None:
+        image, router = sessions.image, sessions.router
+        self.sessions = sessions
+        self.out = sessions.out
         self.router = router
         self.listeners = sasl_listeners(settings)
         self.logins = peer_credentials(settings)
@@ -80,9 +88,15 @@ class Authentication:
         if mechanism == PLAIN:
             return PlainServer(listener.mechanisms[PLAIN].passwords)
         if mechanism == OAUTHBEARER:
-            return OAuthBearerServer(self.validators[listener.name].validate)
+            return OAuthBearerServer(
+                _BearerCheck(self.validators[listener.name], self.sessions.image).validate
+            )
         users = self._users[listener.name, mechanism]
         return ScramServer(users.scram, users, self._entropy.bytes(NONCE_BYTES).hex())
+
+    def revoked_at_ms(self, subject: Subject) -> int:
+        """Return the wall time of a user's last revocation; 0: it has none."""
+        return revoked_at_ms(self.sessions.image, subject.principal)
 
     def time_at(self, mono: MonoNs) -> Now:
         """Add the wall time to a session's monotonic time."""
@@ -126,6 +140,20 @@ class Authentication:
 
 
 @mutable(repr=False)
+class _BearerCheck:
+    """Accepts a valid bearer token unless its user has been revoked since it was issued."""
+
+    validator: "JwtValidator"
+    image: Image
+
+    def validate(self, token: str, now: Now) -> Subject:
+        subject = self.validator.validate(token, now)
+        if (subject.issued_ms or 0) < revoked_at_ms(self.image, subject.principal):
+            raise LoginFailure(f"the token is older than the revocation of {subject.principal}")
+        return subject
+
+
+@mutable(repr=False)
 class ScramDirectory:
     """The `ScramUsers` of one listener and mechanism: those of its settings, the stored ones, and delegation tokens."""
 
@@ -149,7 +177,7 @@ class ScramDirectory:
         stored = scram_credential(self.image, name, self.scram.number)
         if stored is None:
             raise LoginFailure("the user has no credential for this mechanism")
-        return stored, Subject(f"User:{name}")
+        return stored, Subject(f"User:{name}", credential=scram_key(name, self.scram.number))
 
     def _token(self, token_id: str, now: Now) -> tuple[UserScramCredentialRecord, Subject]:
         key, token = signing_key(self.settings), token_by_id(self.image, token_id)
@@ -160,7 +188,11 @@ class ScramDirectory:
         credential = self._derive(token_id, b64encode(token_hmac(key, token_id)).decode())
         # The token does not hold its owner's groups, and must be no way around their denials.
         return credential, Subject(
-            token.owner, by_token=True, expires_ms=token.expiration_timestamp, groups=None
+            token.owner,
+            by_token=True,
+            expires_ms=token.expiration_timestamp,
+            credential=token_key(token_id),
+            groups=None,
         )
 
     def _derive(self, name: str, password: str) -> UserScramCredentialRecord:

@@ -19,6 +19,7 @@ from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.router import Router
 from rafka.core.node.security.protection_monitor import ProtectionMonitor
+from rafka.core.node.security.sessions import OpenSessions
 from rafka.core.node.security.stages import StageOrder
 from rafka.core.node.tenants.publisher import TenantPublisher
 from rafka.core.types import ConnId, Now
@@ -50,8 +51,9 @@ class SecurityManager:
         self.tenants = TenantPublisher(control, router, coordinators)
         self.quotas = QuotaPublisher(router.stages, control, resume)
         self.protections = ProtectionMonitor(control.out, control.image, settings)
+        self.sessions = OpenSessions(control.out, control.image, router)
         self.authentication = (
-            _authentication(settings, router, control, entropy) if settings.uses_sasl else None
+            _authentication(settings, self.sessions, entropy) if settings.uses_sasl else None
         )
         self.audit = self._audit(settings, coordinators, entropy) if is_audited(settings.given) else None
 
@@ -83,15 +85,18 @@ class SecurityManager:
         return None if self.audit is None else self.audit.has_stopped
 
     def connected(self, conn: ConnId, now: Now) -> None:
-        """Count a new connection against the quotas, and record the principal of its certificate."""
+        """Count a new connection against the quotas, and begin the session of its certificate."""
         client = self._router.clients[conn]
-        if self.audit is not None and client.principal != ANONYMOUS:
-            self.audit.logged_in(client, "SSL", now)
+        if client.principal != ANONYMOUS:
+            self.sessions.opened(conn, client.principal)
+            if self.audit is not None:
+                self.audit.logged_in(client, "SSL", now)
         if self.quotas.stage is not None:
             self.quotas.stage.connected(conn, client, now)
 
     def disconnected(self, conn: ConnId) -> None:
-        """Forget the deadline of a connection's login."""
+        """Forget a connection's session, and the deadline of its login."""
+        self.sessions.disconnected(conn)
         if self.authentication is not None:
             self.authentication.clear_alarm(conn)
 
@@ -101,7 +106,8 @@ class SecurityManager:
         self.authentication.fetched(event, now)
 
     def quorum_changed(self, now: Now) -> None:
-        """Apply the ACLs that the quorum has just committed."""
+        """Apply the ACLs and revocations that the quorum has just committed."""
+        self.sessions.metadata_changed()
         if self.authorization is not None:
             self.authorization.metadata_changed(now)
 
@@ -129,9 +135,7 @@ def _authorization(
     return stage
 
 
-def _authentication(
-    settings: Settings, router: Router, control: ControllerRuntime, entropy: Entropy
-) -> "Authentication":
+def _authentication(settings: Settings, sessions: OpenSessions, entropy: Entropy) -> "Authentication":
     from rafka.core.node.security.authentication import Authentication
 
-    return Authentication(control.out, settings, control.image, router, entropy)
+    return Authentication(settings, sessions, entropy)

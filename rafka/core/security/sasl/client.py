@@ -18,7 +18,7 @@ from rafka.core.errors import ErrorCode, LoginRefused, RemoteProtocolError, code
 from rafka.core.machine import Entropy
 from rafka.core.message import Message
 from rafka.core.security.sasl.scram import ITERATIONS_MIN, SCRAM_MECHANISMS, escape_name
-from rafka.core.shape import value
+from rafka.core.shape import mutable, value
 from rafka.core.types import MonoNs
 
 ITERATIONS_ACCEPTED: Final = range(ITERATIONS_MIN, 1_000_001)
@@ -136,17 +136,41 @@ def mechanism_of(credentials: SaslCredentials, entropy: Entropy) -> ClientMechan
     return (PlainClient if credentials.mechanism == "PLAIN" else OAuthBearerClient)(credentials)
 
 
+@mutable
+class RevocationGuard:
+    """Makes several logins one session, which ends when the user is revoked although its credential still holds.
+
+    A revocation closes all connections, and Rafka's brokers tell each new login the time of the user's last one.
+    """
+
+    _revoked_at_ms: int | None = None
+
+    def logged_in(self, revoked_at_ms: int) -> None:
+        """Raise LoginRefused if the user has been revoked since the first login."""
+        if self._revoked_at_ms is None:
+            self._revoked_at_ms = revoked_at_ms
+        elif revoked_at_ms > self._revoked_at_ms:
+            raise LoginRefused("an administrator has ended the user's sessions", "log in again")
+
+
 class SaslLogin:
     """One login, begun at `now`. request: the next one to send, or None once the login is complete.
 
     renew_at: the time from which a request needs a new login before it; None if the session does not expire.
     """
 
-    def __init__(self, credentials: SaslCredentials, entropy: Entropy, now: MonoNs) -> None:
+    def __init__(
+        self,
+        credentials: SaslCredentials,
+        entropy: Entropy,
+        now: MonoNs,
+        guard: RevocationGuard | None = None,
+    ) -> None:
         self.request: Message | None = SaslHandshakeRequest(mechanism=credentials.mechanism)
         self.renew_at: MonoNs | None = None
         self._name = credentials.mechanism
         self._began = now
+        self._guard = guard
         self._mechanism = mechanism_of(credentials, entropy)
 
     def answered(self, response: Message, *, is_renewal: bool) -> None:
@@ -160,6 +184,8 @@ class SaslLogin:
             kind = LoginRefused if code == ErrorCode.SASL_AUTHENTICATION_FAILED else RemoteProtocolError
             raise kind(_printable(response.error_message or code.name))
         message = self._mechanism.respond(bytes(response.auth_bytes))
+        if message is None and self._guard is not None:
+            self._guard.logged_in(response.revoked_at_ms)
         self.request = None if message is None else SaslAuthenticateRequest(auth_bytes=message)
         if response.session_lifetime_ms > 0:
             renew_ms = max(response.session_lifetime_ms * RENEW_PERCENT // 100, RENEW_MS_MIN)

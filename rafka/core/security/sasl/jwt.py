@@ -119,6 +119,7 @@ class JwtValidator:
             f"User:{name}",
             expires_ms=expires_ms if expires_ms > now.wall else expires_ms + skew_ms,
             groups=_groups(claims, settings.groups_claim),
+            issued_ms=_time_ms(claims, "iat"),
         )
 
 

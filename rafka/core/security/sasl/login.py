@@ -9,12 +9,17 @@ from rafka.core.types import Now
 
 @value
 class Subject:
-    """A proven identity. expires_ms: the wall time at which its credential ends, if it does."""
+    """A proven identity. expires_ms: the wall time at which its credential ends, if it does.
+
+    issued_ms: when a bearer token was issued. credential: the key of a stored one in the metadata image.
+    """
 
     principal: str
     by_token: bool = False
     expires_ms: int | None = None
     groups: UserGroups = ()
+    issued_ms: int | None = None
+    credential: tuple[object, ...] = ()
 
 
 class LoginFailure(Exception):

@@ -43,9 +43,7 @@ async def delete(page: PageRequest) -> Response:
     """Delete all credentials of a user."""
     name = page.text("name")
     if not page.is_confirmed:
-        effect = (
-            f"{name} can no longer log in. Open connections last until they next authenticate. ACLs stay."
-        )
+        effect = f"{name} can no longer log in. Its connections and tokens end. ACLs stay."
         if name == page.session.user:
             effect += " This is your own user."
         if name == NODE:

@@ -1,0 +1,84 @@
+"""Closes the connections of a revoked user, and those that have logged in with a credential that is gone.
+
+Each connection with a principal watches the entities of the image that its session rests on: its user's last
+revocation, and its SCRAM credential or delegation token. A new password ends no session, so that it can be rotated.
+"""
+
+from rafka.core.effects import Close
+from rafka.core.machine import Outbox
+from rafka.core.message import Message
+from rafka.core.metadata.credentials.lookup import revocation_key
+from rafka.core.metadata.image import Image
+from rafka.core.metadata.opaque_records import EntityKey
+from rafka.core.node.router import Router
+from rafka.core.shape import field, mutable
+from rafka.core.stored.config_record import ConfigRecord
+from rafka.core.stored.delegation_token_record import DelegationTokenRecord
+from rafka.core.types import ConnId
+
+
+@mutable
+class _Watch:
+    """The connections that rest on one entity, and its record when it was last looked at."""
+
+    record: Message | None
+    conns: dict[ConnId, None] = field(factory=dict)
+
+
+@mutable(repr=False)
+class OpenSessions:
+    """The connections of one node that have a principal, by whichever protocol and proof."""
+
+    out: Outbox
+    image: Image
+    router: Router
+    _watches: dict[EntityKey, _Watch] = field(factory=dict)
+    _keys: dict[ConnId, list[EntityKey]] = field(factory=dict)
+    _checked_offset: int = -1
+
+    def opened(self, conn: ConnId, principal: str, credential: EntityKey = ()) -> None:
+        """Begin or renew a connection's session. credential: the key of the stored one that it has used."""
+        self.metadata_changed()
+        self.disconnected(conn)
+        self._keys[conn] = [revocation_key(principal), *([credential] if credential else [])]
+        for key in self._keys[conn]:
+            self._watches.setdefault(key, _Watch(self.image.carried.get(key))).conns[conn] = None
+
+    def disconnected(self, conn: ConnId) -> None:
+        """Forget a connection."""
+        for key in self._keys.pop(conn, ()):
+            del self._watches[key].conns[conn]
+            if not self._watches[key].conns:
+                del self._watches[key]
+
+    def metadata_changed(self) -> None:
+        """End the sessions that the records since the last call have taken away."""
+        if self._checked_offset == self.image.offset:
+            return
+        self._checked_offset, carried = self.image.offset, self.image.carried
+        for key, watch in [one for one in self._watches.items() if carried.get(one[0]) is not one[1].record]:
+            before, watch.record = watch.record, carried.get(key)
+            if watch.conns and (reason := _reason_to_end(before, watch.record)):
+                self._end(list(watch.conns), reason)
+
+    def _end(self, conns: list[ConnId], reason: str) -> None:
+        principal = self.router.clients[conns[0]].principal
+        self.out.note("info", "sessions ended", principal=principal, connections=len(conns), reason=reason)
+        for conn in conns:
+            self.disconnected(conn)
+            self.router.drop_held(conn)
+            self.out.effects.append(Close(conn, reason))
+
+
+def _reason_to_end(before: Message | None, after: Message | None) -> str:
+    """Return why a change of an entity ends the sessions that rest on it; "" if it does not."""
+    if isinstance(after, ConfigRecord):
+        is_new = not isinstance(before, ConfigRecord) or before.value != after.value
+        return "the user is revoked" if is_new else ""
+    if isinstance(before, DelegationTokenRecord):
+        lasts = (
+            isinstance(after, DelegationTokenRecord)
+            and after.expiration_timestamp >= before.expiration_timestamp
+        )
+        return "" if lasts else "the delegation token is removed or shortened"
+    return "the credential is deleted" if after is None and not isinstance(before, ConfigRecord) else ""
