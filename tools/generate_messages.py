@@ -60,7 +60,9 @@ OURS: dict[str, list[Json]] = {
         {"name": "HasUnknownGroups", "type": "bool", "tag": 10_001},
     ],
     "DescribeLogDirsPartition": [{"name": "Refusal", "type": "string", "tag": 10_000, "versions": "2+"}],
-    "SaslAuthenticateResponse": [{"name": "RevokedAtMs", "type": "int64", "tag": 10_000}],
+    "SaslAuthenticateResponse": [
+        {"name": "RevokedAtMs", "type": "int64", "tag": 10_000, "versions": "2+", "ignorable": True}
+    ],
     "DescribeProducersRequest": [
         {"name": "HistoryOffset", "type": "int64", "tag": 10_000, "default": "-1"},
         {"name": "HistoryEpoch", "type": "int32", "tag": 10_001, "default": "-1"},

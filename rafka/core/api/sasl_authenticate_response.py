@@ -23,7 +23,7 @@ class SaslAuthenticateResponse(Message):
         ("error_message", "string", None, "0+", "0+", "", "", False),
         ("auth_bytes", "bytes", None, "0+", "", "", b"", False),
         ("session_lifetime_ms", "int64", None, "1+", "", "", 0, True),
-        ("revoked_at_ms", "int64", None, "0+", "", "10000:0+", 0, False),
+        ("revoked_at_ms", "int64", None, "2+", "", "10000:2+", 0, True),
     )
 
     def __init__(

@@ -12,8 +12,10 @@ from rafka.core.api.incremental_alter_configs_request import (
 )
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.api.renew_delegation_token_request import RenewDelegationTokenRequest
+from rafka.core.api.sasl_authenticate_response import SaslAuthenticateResponse
 from rafka.core.errors import LoginRefused
 from rafka.core.events import Connected, KeysFetched, Requested
+from rafka.core.message import encode
 from rafka.core.metadata.credentials.lookup import USER
 from rafka.core.security.sasl.client import RevocationGuard, SaslCredentials, SaslLogin
 from rafka.core.stored.register_controller_record import RegisterControllerRecord
@@ -82,6 +84,11 @@ def test_a_guarded_session_outlasts_an_earlier_revocation_and_no_later_one(world
     revoke(world, "carol")
     with pytest.raises(LoginRefused, match="has ended the user's sessions"):
         log_in()
+
+
+@pytest.mark.parametrize(("version", "size"), [(0, 8), (1, 16)])
+def test_the_versions_without_tags_keep_kafkas_layout(version, size):
+    assert encode(SaslAuthenticateResponse(revoked_at_ms=7), version) == bytes(size)
 
 
 def test_a_bearer_token_from_before_the_revocation_is_refused():
