@@ -9,7 +9,15 @@ from rafka.cli.command import Command
 from rafka.cli.options import with_json
 from rafka.cli.receipts.files import DOCUMENT_FILE, head_in, read_document
 from rafka.cli.terminal.output import show_json
-from rafka.client.receipts import InvalidProof, trusted_keys, verify_consistency, verify_head, verify_receipt
+from rafka.client.receipts import (
+    InvalidProof,
+    tenant_of,
+    trusted_keys,
+    verify_consistency,
+    verify_head,
+    verify_receipt,
+    verify_topic,
+)
 from rafka.core.receipts.documents import ProofDocument
 
 UNTRUSTED: Final = 3
@@ -41,8 +49,24 @@ def _read_keys(_ctx: click.Context, _param: click.Parameter, keys: tuple[str, ..
     metavar="FILE",
     help="The document whose head a consistency proof extends.",
 )
+@click.option("--topic-id", metavar="ID", help="Accept only the topic with this id: names are not unique.")
+@click.option(
+    "--tenant-id",
+    type=click.IntRange(0),
+    metavar="N",
+    help="Accept only this tenant's topics; 0: no tenant's.",
+)
 @with_json
-def verify(*, file: str, key_file: str | None, keys: set[str], earlier: str | None, as_json: bool) -> None:
+def verify(
+    *,
+    file: str,
+    key_file: str | None,
+    keys: set[str],
+    earlier: str | None,
+    topic_id: str | None,
+    tenant_id: int | None,
+    as_json: bool,
+) -> None:
     """Check a receipt, a head or a consistency proof, as `rafka receipt` prints them. FILE may be -.
 
     Exit codes: 0 it is valid, 1 it is not, 2 usage error, 3 it is sound but its key is not trusted.
@@ -60,16 +84,20 @@ def verify(*, file: str, key_file: str | None, keys: set[str], earlier: str | No
     signers = [one["key"] for one in heads]
     try:
         statement = _checked(document, heads, signers)
+        verify_topic(heads[0], topic_id=topic_id, tenant_id=tenant_id)
     except InvalidProof as error:
         raise InvalidProof(f"{file} is not valid: {error}") from None
     untrusted = sorted(set(signers) - keys)
     if as_json:
-        show_json({"valid": not untrusted, "statement": statement, "untrusted_keys": untrusted})
+        topic = {"topic_id": heads[0]["topic_id"], "tenant_id": tenant_of(heads[0])}
+        show_json({"valid": not untrusted, "statement": statement, "untrusted_keys": untrusted, **topic})
     elif untrusted:
         advice = "give --keys, from `rafka receipt --keys` on a cluster that you trust"
         click.echo(f"not trusted: anyone could have made the key {untrusted[0]}; {advice}", err=True)
     else:
         click.echo(f"valid: {statement}")
+        if topic_id is None:
+            click.echo(f"the topic's id is {heads[0]['topic_id']}; --topic-id demands one", err=True)
     if untrusted:
         raise click.exceptions.Exit(UNTRUSTED)
 
@@ -78,6 +106,8 @@ def _checked(document: ProofDocument, heads: list[ProofDocument], keys: list[str
     """Verify a document, and return what it states."""
     head = heads[0]
     place = f"{head['topic']}-{head['partition']}"
+    if tenant := tenant_of(head):
+        place = f"tenant {tenant}'s {place}"
     if document["type"] == "receipt":
         verify_receipt(document, keys)
         what = (

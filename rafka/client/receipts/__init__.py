@@ -5,10 +5,12 @@ from rafka.client.receipts.verification import (
     MalformedProof,
     UntrustedKey,
     parse_document,
+    tenant_of,
     trusted_keys,
     verify_consistency,
     verify_head,
     verify_receipt,
+    verify_topic,
 )
 
 __all__ = [
@@ -16,8 +18,10 @@ __all__ = [
     "MalformedProof",
     "UntrustedKey",
     "parse_document",
+    "tenant_of",
     "trusted_keys",
     "verify_consistency",
     "verify_head",
     "verify_receipt",
+    "verify_topic",
 ]

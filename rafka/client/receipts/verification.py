@@ -2,6 +2,7 @@
 
 import json
 import re
+from base64 import urlsafe_b64decode
 from binascii import Error, a2b_base64
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final
@@ -10,6 +11,8 @@ from rafka.client.errors import ClientError
 from rafka.core.receipts.documents import VERSION, ProofDocument, head_statement, record_statement
 from rafka.core.receipts.merkle import EMPTY_ROOT, is_consistent, is_included
 from rafka.core.record.hashing import record_hash
+from rafka.core.tenant.names import owner_of_topic_id
+from rafka.core.types import Uuid
 
 DOCUMENT_BYTES_MAX: Final = 512 << 20
 """Room for the largest record in base64."""
@@ -115,6 +118,27 @@ def trusted_keys(document: Mapping[str, Any]) -> set[str]:
 def check_head(head: object) -> None:
     """Check only that a head has its fields. Raises MalformedProof."""
     _check_document(head, "head")
+
+
+def tenant_of(head: Mapping[str, Any]) -> int:
+    """Return the id of the tenant whose topic a head is of, or 0. It is part of the signed topic id."""
+    check_head(head)
+    if not re.fullmatch("[A-Za-z0-9_-]{22}", head["topic_id"]):
+        raise MalformedProof("the head's topic_id is not 16 bytes in base64url")
+    return owner_of_topic_id(Uuid(urlsafe_b64decode(head["topic_id"] + "==")))
+
+
+def verify_topic(
+    head: Mapping[str, Any], *, topic_id: str | None = None, tenant_id: int | None = None
+) -> None:
+    """Check whose topic a head is of: its name may also be a tenant's, or a deleted topic's. Raises InvalidProof."""
+    owner = tenant_of(head)
+    if topic_id not in (None, head["topic_id"]):
+        raise InvalidProof(f"its topic {head['topic']} has the id {head['topic_id']}, not {topic_id}")
+    if tenant_id not in (None, owner):
+        raise InvalidProof(
+            f"its topic {head['topic']} belongs to {f'tenant {owner}' if owner else 'no tenant'}"
+        )
 
 
 def verify_head(head: Mapping[str, Any], keys: Collection[str]) -> None:

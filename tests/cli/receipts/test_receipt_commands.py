@@ -11,6 +11,10 @@ from rafka.cli.main import rafka
 from rafka.client import Producer
 from rafka.core.api.describe_producers_response import DescribeProducersResponse
 from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.receipts.documents import head_statement
+from rafka.core.receipts.signing import SigningKey
+from rafka.core.tenant.names import owned_topic_id
+from rafka.core.types import uuid_text
 
 
 @pytest.fixture(scope="module")
@@ -67,6 +71,17 @@ def test_a_receipt_is_valid_only_with_a_trusted_key(verify, documents, shared_da
     assert json.loads(verify("receipt --json").stdout)["valid"] is False
     assert verify("receipt --keys -", json.dumps(documents["keys"] | {"cluster": "other"})).exit_code == 3
     assert stat.S_IMODE((shared_data / "receipts.key").stat().st_mode) == 0o600
+
+
+def test_the_verdict_tells_topics_of_one_name_apart(verify, documents):
+    own, key = documents["head"], SigningKey(bytes(32))
+    other = own | {"topic_id": uuid_text(owned_topic_id(bytes(16), 7)), "key": key.public}
+    signed = json.dumps(other | {"signature": key.sign(head_statement(other))})
+    assert own["topic_id"] in verify("head --keys keys").stderr
+    assert verify(f"- --key {key.public} --tenant-id 7", signed).stdout.startswith("valid: tenant 7's t-0 ")
+    for demand in ("--tenant-id 0", f"--topic-id {own['topic_id']}"):
+        assert verify(f"receipt --keys keys {demand}").exit_code == 0
+        assert verify(f"- --key {key.public} {demand}", signed).exit_code == 1
 
 
 @pytest.mark.parametrize("change", [other, lambda _: 1.5, lambda _: "\ud800"])

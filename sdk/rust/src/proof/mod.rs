@@ -146,6 +146,11 @@ impl Head {
         &self.cluster
     }
 
+    /// Returns the topic's id. Its name may also be that of a tenant's topic, or of a deleted one.
+    pub fn topic_id(&self) -> &str {
+        &self.topic_id
+    }
+
     /// Returns the partition.
     pub fn partition(&self) -> &Partition {
         &self.partition

@@ -62,6 +62,11 @@ public final class Head {
         return cluster;
     }
 
+    /** {@return the topic's id} Its name may also be that of a tenant's topic, or of a deleted one. */
+    public String topicId() {
+        return topicId;
+    }
+
     /** {@return the partition} */
     public Partition partition() {
         return partition;
