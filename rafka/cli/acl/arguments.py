@@ -8,8 +8,18 @@ import click
 
 from rafka.core.config.setting import nearest
 from rafka.core.metadata.topics.names import wrong_with
+from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.core.security.acl.authorizer import network_of
-from rafka.core.security.acl.model import CLUSTER_NAME, OPERATIONS, WILDCARD, Acl, AclOperation, ResourceType
+from rafka.core.security.acl.model import (
+    CLUSTER_NAME,
+    OPERATIONS,
+    WILDCARD,
+    Acl,
+    AclOperation,
+    PatternType,
+    ResourceType,
+)
+from rafka.core.security.acl.names import has_other_type, principal_of, subject_resource, why_unmatched
 
 
 def word_of(code: AclOperation | ResourceType) -> str:
@@ -24,16 +34,21 @@ def _folded(word: str) -> str:
 _ROLES: Final = {"produce": AclOperation.WRITE, "consume": AclOperation.READ}
 _ACTIONS: Final = _ROLES | {word_of(one): one for one in AclOperation if one >= AclOperation.ALL}
 _KINDS: Final = {_folded(kind.name): kind for kind in OPERATIONS}
+_SUBJECTS: Final = subject_resource(SCHEMAS_TOPIC, "")
+_SUBJECT_OPERATIONS: Final = (
+    AclOperation.READ,
+    AclOperation.WRITE,
+    AclOperation.DELETE,
+    AclOperation.ALTER_CONFIGS,
+)
 
 
-def principal_of(text: str) -> str:
-    """Return a principal; a bare name is a user's. Raises a usage error."""
-    kind, colon, name = text.partition(":")
-    if not (colon and kind.isalpha()):
-        kind, name = "User", text
-    if not name.strip():
+def principal_in(text: str) -> str:
+    """Return the principal that an option names. Raises a usage error."""
+    principal = text if has_other_type(text) else principal_of(text)
+    if not principal.partition(":")[2].strip():
         raise click.UsageError("the user's name is empty; '*' stands for every user")
-    return f"{'User' if kind.lower() == 'user' else kind}:{name}"
+    return principal
 
 
 def host_of(text: str) -> str:
@@ -50,11 +65,15 @@ def resource_of(text: str) -> tuple[ResourceType, str]:
     if text.lower() in ("cluster", f"cluster:{CLUSTER_NAME}"):
         return ResourceType.CLUSTER, CLUSTER_NAME
     word, colon, name = text.partition(":")
+    if word.lower() == "subject" and name:
+        return ResourceType.TOPIC, _SUBJECTS + ("" if name == WILDCARD else name)
     kind, name = (_KINDS.get(_folded(word)), name) if colon else (ResourceType.TOPIC, text)
     if kind is None or kind is ResourceType.CLUSTER or not name:
         forms = ", ".join(f"{word_of(one)}:NAME" for one in OPERATIONS if one is not ResourceType.CLUSTER)
-        raise click.UsageError(f"{text!r} is not a resource: give a topic, cluster, or one of {forms}")
-    return kind, principal_of(name) if kind is ResourceType.USER and name != WILDCARD else name
+        raise click.UsageError(
+            f"{text!r} is not a resource: give a topic, cluster, or one of {forms}, subject:NAME"
+        )
+    return kind, principal_in(name) if kind is ResourceType.USER and name != WILDCARD else name
 
 
 def acls_of(
@@ -65,28 +84,67 @@ def acls_of(
     rights = [(operation, *resource_of(text)) for text in resources for operation in operations]
     rights += [(AclOperation.READ, *resource_of(f"group:{name}")) for name in groups]
     rights += [(AclOperation.WRITE, *resource_of(f"transactional-id:{name}")) for name in ids]
-    return [Acl(principal_of(user), *right) for right in dict.fromkeys(rights)]
+    return [Acl(principal_in(user), *right) for right in dict.fromkeys(rights)]
+
+
+def pattern_of(acl: Acl, *, is_prefix: bool) -> PatternType:
+    """Return the pattern type for an ACL of `acls_of`. `subject:*` is the prefix of all subjects."""
+    is_prefixed = acl.name == _SUBJECTS or (is_prefix and acl.resource_type is not ResourceType.CLUSTER)
+    return PatternType.PREFIXED if is_prefixed else PatternType.LITERAL
+
+
+def registry_of(acl: Acl) -> str | None:
+    """Return the registry's topic if an ACL is for a subject."""
+    topic, colon, _ = acl.name.partition(":")
+    return topic if colon and acl.resource_type is ResourceType.TOPIC else None
+
+
+def with_registries(acls: list[Acl]) -> list[Acl]:
+    """Add Describe on the topic of each registry, which finds a user's tenant by it."""
+    needed = (
+        one._replace(operation=AclOperation.DESCRIBE, name=topic, pattern_type=PatternType.LITERAL)
+        for one in acls
+        if (topic := registry_of(one))
+    )
+    return list(dict.fromkeys([*acls, *needed]))
+
+
+def operations_of(acl: Acl) -> Sequence[AclOperation]:
+    """Return the operations that exist on the resource of an ACL."""
+    return OPERATIONS[acl.resource_type] if registry_of(acl) is None else _SUBJECT_OPERATIONS
 
 
 def check_effective(acl: Acl, *, is_prefix: bool = False) -> None:
     """Refuse an ACL that a broker would accept, but that no request could match. Raises a usage error."""
     kind, name = acl.resource_type, acl.name
+    registry = registry_of(acl)
+    for principal in (
+        (acl.principal, name) if kind is ResourceType.USER and name != WILDCARD else (acl.principal,)
+    ):
+        if why := why_unmatched(principal):
+            raise click.UsageError(why)
     deletes_any_topic = (acl.operation, kind) == (AclOperation.DELETE, ResourceType.CLUSTER)
-    if acl.operation not in (AclOperation.ALL, *OPERATIONS[kind]) and not deletes_any_topic:
-        known = ", ".join(map(word_of, OPERATIONS[kind]))
-        raise click.UsageError(
-            f"a {word_of(kind)} has no operation {word_of(acl.operation)}, only {known} and all"
-        )
+    if acl.operation not in (AclOperation.ALL, *operations_of(acl)) and not deletes_any_topic:
+        what = "subject" if registry else word_of(kind)
+        known = ", ".join(map(word_of, operations_of(acl)))
+        raise click.UsageError(f"a {what} has no operation {word_of(acl.operation)}, only {known} and all")
     if name.endswith(WILDCARD) and (is_prefix or name != WILDCARD):
         raise click.UsageError(
             f"{name!r} is not a pattern: give '*' alone for all names, or their start and --prefix"
         )
-    if kind is ResourceType.TOPIC and name != WILDCARD and not is_prefix and (wrong := wrong_with(name)):
+    if (
+        kind is ResourceType.TOPIC
+        and name != WILDCARD
+        and not is_prefix
+        and (wrong := wrong_with(registry or name))
+    ):
         raise click.UsageError(wrong)
 
 
 def resource_text(acl: Acl) -> str:
     """Return the word that `resource_of` reads."""
+    if registry_of(acl) == SCHEMAS_TOPIC:
+        return f"subject:{acl.name.removeprefix(_SUBJECTS) or WILDCARD}"
     return (
         "cluster" if acl.resource_type is ResourceType.CLUSTER else f"{word_of(acl.resource_type)}:{acl.name}"
     )

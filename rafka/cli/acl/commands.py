@@ -10,12 +10,15 @@ from rafka.cli.acl.arguments import (
     acls_of,
     check_effective,
     host_of,
-    principal_of,
+    operations_of,
+    pattern_of,
+    principal_in,
     resource_of,
     resource_text,
+    with_registries,
     word_of,
 )
-from rafka.cli.acl.explanation import broker_settings, explain_right
+from rafka.cli.acl.explanation import broker_settings, check_principal, explain_right
 from rafka.cli.acl.scope import acl_scope
 from rafka.cli.command import CommandGroup
 from rafka.cli.network.pool import ConnectionPool
@@ -26,7 +29,7 @@ from rafka.cli.terminal.text import printable
 from rafka.cli.timestamps import read_moment
 from rafka.core.errors import RafkaError
 from rafka.core.security.acl.model import (
-    OPERATIONS,
+    USER_GROUP,
     WILDCARD,
     Acl,
     AclFilter,
@@ -35,6 +38,7 @@ from rafka.core.security.acl.model import (
     PatternType,
     ResourceType,
 )
+from rafka.core.security.acl.names import why_unmatched
 from rafka.core.tenant.names import stored_principal
 
 F = TypeVar("F", bound=Callable[..., None])
@@ -42,7 +46,7 @@ Words = tuple[str, ...]
 _HOUR_MS = 3_600_000
 
 _for_user = click.option(
-    "--for", "user", required=True, metavar="USER", help="A user's name, a principal, or '*' for all."
+    "--for", "user", required=True, metavar="USER", help="A user's name, Group:NAME, or '*' for all."
 )
 
 
@@ -96,6 +100,7 @@ def acl() -> None:
         "rafka acl add --for billing consume orders --group billing",
         "rafka acl add --for shop all shop. group:shop. --prefix --host 10.0.0.0/8",
         "rafka acl add --for '*' delete,alter orders --deny",
+        "rafka acl add --for Group:finance read,write subject:ledger-value",
     ],
 )
 @_for_user
@@ -112,13 +117,15 @@ def add(
     describe, describe-configs, alter-configs, cluster-action, idempotent-write, create-tokens, describe-tokens,
     two-phase-commit.
 
-    RESOURCE is a topic, cluster, group:NAME, transactional-id:NAME, user:NAME or delegation-token:ID. The name '*'
-    stands for all of its type.
+    RESOURCE is a topic, cluster, group:NAME, transactional-id:NAME, user:NAME, delegation-token:ID, or
+    subject:NAME in the schema registry. The name '*' stands for all of its type.
     """
     acls = _scoped(acls_of(**words), list(map(host_of, hosts)), prefix=prefix, deny=deny)
     for one in acls:
         check_effective(one, is_prefix=prefix)
+    acls = acls if deny else with_registries(acls)
     with acl_scope(bootstrap, tenant, acls[0].principal) as scope:
+        check_principal(scope, acls[0].principal)
         scope.create(acls)
     _show(acls, as_json=as_json)
 
@@ -135,11 +142,14 @@ def list_(
 ) -> None:
     """Show all ACLs, or those that apply to a resource or a user, also by a prefix or by '*'."""
     kind, name = (ResourceType.ANY, None) if resource is None else resource_of(resource)
-    principals = [None] if user is None else list(dict.fromkeys(map(principal_of, (user, WILDCARD))))
+    principals = [None] if user is None else list(dict.fromkeys(map(principal_in, (user, WILDCARD))))
     filters = [AclFilter(one, AclOperation.ANY, kind, name, PatternType.MATCH) for one in principals]
     with acl_scope(bootstrap, tenant, filters[0].principal) as scope:
         found = scope.describe(filters)
     _show(found, as_json=as_json)
+    for principal in sorted({one.principal for one in found}):
+        if why := why_unmatched(principal):
+            click.echo(printable(f"warning: the ACLs of {principal} may apply to nobody: {why}"), err=True)
 
 
 @acl.command(
@@ -174,15 +184,18 @@ def remove(
     if everything:
         refuse_idle(click.get_current_context(), ("groups", "ids", "prefix", "hosts", "deny"), "an ACTION")
     named = [] if everything else _scoped(acls_of(**words), hosts, prefix=prefix, deny=deny)
-    filters = [AclFilter(*one) for one in named] or [AclFilter(principal_of(words["user"]))]
-    with acl_scope(bootstrap, tenant, filters[0].principal) as scope:
+    filters = [AclFilter(*one) for one in named] or [AclFilter(principal_in(words["user"]))]
+    principal = principal_in(words["user"])
+    if words["user"] != principal and ":" in words["user"]:  # another tool may have stored it without a type
+        filters += [one._replace(principal=words["user"]) for one in filters]
+    with acl_scope(bootstrap, tenant, principal) as scope:
         found = scope.describe(filters) if dry_run else scope.delete(filters)
     if found:
         _show(found, as_json=as_json)
     if dry_run and not as_json:
         click.echo("dry run: nothing was changed")
-    if (absent := sorted(set(named) - set(found))) or not found:
-        which = f'"{absent[0]}"' if absent else f"for {filters[0].principal}"
+    if (absent := sorted(set(named) - {one._replace(principal=principal) for one in found})) or not found:
+        which = f'"{absent[0]}"' if absent else f"for {principal}"
         raise RafkaError(printable(f"there is no ACL {which}: `rafka acl list` shows those that exist"))
 
 
@@ -191,14 +204,18 @@ def remove(
     examples=[
         "rafka acl explain --as alice produce orders",
         "rafka acl explain --as bob consume orders -g billing --host 10.1.2.3",
+        "rafka acl explain --as carol --member-of finance consume ledger",
     ],
 )
 @click.option("--as", "user", required=True, metavar="USER", help="A user's name, or a principal.")
+@click.option("--member-of", multiple=True, metavar="GROUP", help="A group in the user's token. Repeatable.")
 @_with_action(required=True)
 @click.option("--host", metavar="ADDRESS", help="The IP address from which the user connects.")
 @with_tenant
 @with_broker
-def explain(*, host: str | None, tenant: str | None, bootstrap: str, as_json: bool, **words: Any) -> None:
+def explain(
+    *, host: str | None, member_of: Words, tenant: str | None, bootstrap: str, as_json: bool, **words: Any
+) -> None:
     """Show the rule that decides each right that an action needs. The exit code is 1 if one is denied.
 
     ACTION and RESOURCE are those of `rafka acl add`.
@@ -208,11 +225,13 @@ def explain(*, host: str | None, tenant: str | None, bootstrap: str, as_json: bo
     rights = []
     for one in acls_of(**words):
         check_effective(one)
-        operations = OPERATIONS[one.resource_type] if one.operation is AclOperation.ALL else [one.operation]
+        operations = operations_of(one) if one.operation is AclOperation.ALL else [one.operation]
         rights += [one._replace(operation=operation) for operation in operations]
     with acl_scope(bootstrap, tenant, rights[0].principal) as scope:
+        check_principal(scope, rights[0].principal)
         settings = broker_settings(scope.admin)
-        found = [explain_right(scope, settings, right, host or "") for right in rights]
+        groups = tuple(USER_GROUP + one.removeprefix(USER_GROUP) for one in member_of)
+        found = [explain_right(scope, settings, right, host or "", groups) for right in rights]
     if as_json:
         show_json([attrs.asdict(one) for one in found])  # type: ignore[arg-type]  # a value is an attrs class
     for decided in () if as_json else found:
@@ -260,7 +279,7 @@ def learn(
     from rafka.cli.audit.reader import read_entries
     from rafka.core.security.audit.entry import ALLOWED, DENIED
 
-    principal = principal_of(user)
+    principal = principal_in(user)
     with acl_scope(bootstrap, tenant, principal) as scope, ConnectionPool(bootstrap, []) as cluster:
         acls, warnings = least_rights(
             read_entries(cluster, since and since - since % _HOUR_MS),
@@ -284,9 +303,7 @@ def _scoped(acls: list[Acl], hosts: Sequence[str], *, prefix: bool, deny: bool) 
         one._replace(
             host=host,
             permission=AclPermission.DENY if deny else AclPermission.ALLOW,
-            pattern_type=PatternType.PREFIXED
-            if prefix and one.resource_type is not ResourceType.CLUSTER
-            else PatternType.LITERAL,
+            pattern_type=pattern_of(one, is_prefix=prefix),
         )
         for one in acls
         for host in dict.fromkeys(hosts or [WILDCARD])

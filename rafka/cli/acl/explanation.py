@@ -1,9 +1,13 @@
 """Decides a request as a broker would, from the ACLs and the settings that it describes."""
 
 from collections.abc import Iterator
+from functools import partial
 
-from rafka.cli.acl.arguments import command_for, resource_text, word_of
+import click
+
+from rafka.cli.acl.arguments import command_for, registry_of, resource_text, word_of
 from rafka.cli.acl.scope import AclScope
+from rafka.cli.terminal.text import printable
 from rafka.client.admin import BROKER
 from rafka.client.blocking import Admin
 from rafka.client.errors import BrokerError
@@ -19,6 +23,7 @@ from rafka.core.security.acl.index import AclIndex
 from rafka.core.security.acl.model import (
     CLUSTER_NAME,
     EVERY_USER,
+    USER_GROUP,
     Acl,
     AclFilter,
     AclOperation,
@@ -26,6 +31,7 @@ from rafka.core.security.acl.model import (
     PatternType,
     ResourceType,
 )
+from rafka.core.security.acl.names import has_other_type
 from rafka.core.shape import value
 
 
@@ -52,10 +58,48 @@ def broker_settings(admin: Admin) -> AuthorizationSettings | None:
     return authorization_settings(given) if SUPER_USERS in given and ALLOW_EVERYONE in given else None
 
 
+def check_principal(scope: AclScope, principal: str) -> None:
+    """Refuse a principal that Rafka's brokers would match with nobody; warn at others. Raises a usage error."""
+    if has_other_type(principal):
+        why = f"no login has the type {principal.partition(':')[0]}: for a user, write User:{principal}"
+    else:
+        return
+    if broker_settings(scope.admin) is not None:
+        raise click.UsageError(printable(why))
+    click.echo(printable(f"warning: unless the brokers have a plug-in for it, {why}"), err=True)
+
+
 def explain_right(
-    scope: AclScope, settings: AuthorizationSettings | None, asked: Acl, host: str
+    scope: AclScope,
+    settings: AuthorizationSettings | None,
+    asked: Acl,
+    host: str,
+    groups: tuple[str, ...] = (),
 ) -> AccessExplanation:
-    """Explain whether a principal has a right. host: "" for one that no ACL names."""
+    """Explain whether a principal has a right. host: "" for one that no ACL names; groups: the user's."""
+    explain = partial(_explain_one, scope, settings, host=host, groups=groups)
+    found = explain(asked)
+    if (topic := registry_of(asked)) is None:
+        return found
+    read, describe, write = (
+        explain(asked._replace(name=topic, operation=one))
+        for one in (AclOperation.READ, AclOperation.DESCRIBE, AclOperation.WRITE)
+    )
+    whole = read if asked.operation is AclOperation.READ else write
+    if read.allowed and whole.allowed:
+        decided, notes = whole, [f"this right on {topic} covers every subject"]
+    elif found.allowed and not describe.allowed:
+        decided, notes = describe, [f"a right on a subject needs Describe on {topic}", *describe.notes]
+    else:
+        decided, notes = found, [*found.notes, "rights on subjects count in a server with --subject-acls"]
+    return AccessExplanation(
+        found.principal, found.operation, found.resource, decided.allowed, decided.rule, notes
+    )
+
+
+def _explain_one(
+    scope: AclScope, settings: AuthorizationSettings | None, asked: Acl, host: str, groups: tuple[str, ...]
+) -> AccessExplanation:
     right = asked.principal, word_of(asked.operation), resource_text(asked)
     if scope.tenant is not None and asked.principal in scope.tenant.admins:
         return AccessExplanation(*right, allowed=True, rule=str(DefaultRule.TENANT_ADMIN), notes=[])
@@ -64,21 +108,26 @@ def explain_right(
     )
     authorizer = Authorizer(AclIndex(acls), settings or AuthorizationSettings(is_enabled=True))
     is_allowed, rule = authorizer.decide(
-        asked.principal, host, asked.operation, asked.resource_type, asked.name
+        asked.principal, host, asked.operation, asked.resource_type, asked.name, groups
     )
     if (
         not is_allowed
         and asked.resource_type is ResourceType.TOPIC
+        and registry_of(asked) is None
         and asked.operation in (AclOperation.CREATE, AclOperation.DELETE)
     ):
-        broad = explain_right(
-            scope, settings, asked._replace(resource_type=ResourceType.CLUSTER, name=CLUSTER_NAME), host
+        broad = _explain_one(
+            scope,
+            settings,
+            asked._replace(resource_type=ResourceType.CLUSTER, name=CLUSTER_NAME),
+            host,
+            groups,
         )
         if broad.allowed:
             return AccessExplanation(
                 *right, broad.allowed, broad.rule, ["this right on the cluster covers every topic"]
             )
-    notes = list(_notes(asked, host, acls, rule))
+    notes = list(_notes(asked, host, groups, acls, rule))
     if rule is DefaultRule.NOT_ALLOWED:
         if authorizer.settings.allows_everyone:
             notes.append(f"{ALLOW_EVERYONE} does not apply, because the resource has ACLs")
@@ -89,13 +138,18 @@ def explain_right(
     return AccessExplanation(*right, is_allowed, str(rule), notes)
 
 
-def _notes(asked: Acl, host: str, acls: list[Acl], rule: Acl | DefaultRule) -> Iterator[str]:
+def _notes(
+    asked: Acl, host: str, groups: tuple[str, ...], acls: list[Acl], rule: Acl | DefaultRule
+) -> Iterator[str]:
     if isinstance(rule, Acl) and rule.operation not in (asked.operation, AclOperation.ALL):
         yield f"{rule.operation.label} implies {asked.operation.label}"
     for acl in acls:
-        if acl.principal not in (asked.principal, EVERY_USER) or not governs(acl, asked.operation):
+        if not governs(acl, asked.operation):
             continue
-        if not host_matches(acl.host, host):
+        if acl.principal not in (asked.principal, EVERY_USER, *groups):
+            if acl.principal.startswith(USER_GROUP) and not groups:
+                yield f"depends on --member-of: {acl}"
+        elif not host_matches(acl.host, host):
             yield f"for other hosts: {acl}" if host else f"depends on --host: {acl}"
         elif acl.permission != (rule.permission if isinstance(rule, Acl) else AclPermission.ALLOW):
             yield f"overrides: {acl}"

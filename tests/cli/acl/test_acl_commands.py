@@ -4,7 +4,7 @@ import pytest
 
 from rafka import testing
 from rafka.cli.acl.learning import least_rights
-from rafka.client import Consumer, NotAuthorized, Producer
+from rafka.client import Acl, AclOperation, Admin, Consumer, NotAuthorized, Producer, ResourceType
 from rafka.core.config.properties import write_properties
 from rafka.core.metadata.topics.names import AUDIT_TOPIC
 from rafka.core.security.audit.entry import AuditEntry
@@ -71,12 +71,48 @@ def test_explain_names_the_rule(cli, words, code, text):
         ("add --for a produce queue:g", "is not a resource"),
         ("add --for a produce t --host localhost", "would never match"),
         ("add --for User: produce t", "empty"),
+        ("add --for svc-* produce t --deny", "is not a pattern"),
+        ("add --for Group:* produce t", "is not a pattern"),
+        ("add --for /C=DE/CN=bob produce t", "CN=bob,OU=x"),
+        ("add --for Prod:billing produce t --deny", "write User:Prod:billing"),
+        ("explain --as Prod:billing produce t", "write User:Prod:billing"),
+        ("add --for a create subject:s", "a subject has no operation create"),
         ("remove --for a", "or --all"),
         ("remove --for a --all --deny", "--deny goes with"),
     ],
 )
 def test_an_acl_that_could_not_work_is_refused(cli, words, why):
     assert why in cli(f"acl {words}", 2).stderr
+
+
+def test_a_name_with_colons_is_a_users_and_a_rule_for_nobody_is_pointed_out(cli):
+    name = "system:serviceaccount:prod:billing"
+    assert cli.json(f"acl add --for {name} consume ledger --deny")[0]["principal"] == f"User:{name}"
+    with Admin(cli.bootstrap) as admin:
+        admin.create_acls([Acl(name, AclOperation.READ, ResourceType.TOPIC, "ledger")])
+    assert f"the ACLs of {name} may apply to nobody" in cli("acl list ledger").stderr
+    assert len(cli.json(f"acl remove --for {name} --all")) == 2
+
+
+def test_explain_applies_the_rules_of_the_given_groups(cli):
+    cli("acl add --for group:staff consume wiki")
+    cli("acl add --for Group:interns consume wiki --deny")
+    assert "depends on --member-of: Allow Group:staff" in cli("acl explain --as dan consume wiki", 1).stdout
+    assert "rule: Allow Group:staff" in cli("acl explain --as dan --member-of staff consume wiki").stdout
+    both = cli("acl explain --as dan --member-of staff --member-of Group:interns consume wiki", 1).stdout
+    assert "rule: Deny Group:interns" in both
+
+
+def test_a_subject_is_a_resource(cli):
+    added = cli.json("acl add --for erin read subject:* subject:a:b")
+    assert rights(added) == ["read subject:*", "read subject:a:b", "describe topic:_schemas"]
+    assert "Topic prefix _schemas:" in cli("acl explain --as erin read subject:x").stdout
+    cli("acl explain --as erin write subject:x", 1)
+    cli("acl remove --for erin describe _schemas")
+    assert "needs Describe on _schemas" in cli("acl explain --as erin read subject:x", 1).stdout
+    cli("acl add --for erin read,write _schemas")
+    assert "covers every subject" in cli("acl explain --as erin all subject:x").stdout
+    assert cli.json("acl remove --for erin read subject:*") == added[:1]
 
 
 def test_an_application_works_with_its_learned_rights_and_can_do_no_more(cli):

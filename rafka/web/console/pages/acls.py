@@ -6,6 +6,7 @@ from starlette.responses import Response
 
 from rafka.client.errors import BrokerError
 from rafka.core.errors import ErrorCode
+from rafka.core.security.acl.authorizer import network_of
 from rafka.core.security.acl.model import (
     CLUSTER_NAME,
     OPERATIONS,
@@ -16,6 +17,7 @@ from rafka.core.security.acl.model import (
     PatternType,
     ResourceType,
 )
+from rafka.core.security.acl.names import has_other_type, principal_of, why_unmatched
 from rafka.web.console.page import PageError, PageRequest
 
 CHOICES: Mapping[str, Mapping[str, str]] = {
@@ -40,8 +42,12 @@ async def listing(page: PageRequest) -> Response:
 async def create(page: PageRequest) -> Response:
     """Add an ACL. A principal without a type is a user."""
     acl = _acl(page)
+    if has_other_type(typed := acl.principal.strip()):
+        raise PageError(f"No login has the type {typed.partition(':')[0]}: for a user, write User:{typed}.")
+    if why := why_unmatched(principal_of(typed)):
+        raise PageError(f"The rule would apply to nobody: {why}.")
     acl = acl._replace(
-        principal=("" if ":" in acl.principal else "User:") + acl.principal.strip(),
+        principal=principal_of(typed),
         name=CLUSTER_NAME if acl.resource_type == ResourceType.CLUSTER else acl.name.strip(),
     )
     if acl.operation not in (AclOperation.ALL, *OPERATIONS[acl.resource_type]):
@@ -53,6 +59,8 @@ async def create(page: PageRequest) -> Response:
         raise PageError(
             "Give a name, a literal * for all resources, or the beginning of names with Prefixed."
         )
+    if acl.host != WILDCARD and network_of(acl.host) is None:
+        raise PageError("The host must be an IP address, a range such as 10.0.0.0/8, or *.")
     if not page.is_confirmed:
         return page.confirm("Add ACL", f"This rule applies at once: {acl}.", "/acls")
     await page.admin.create_acls([acl])

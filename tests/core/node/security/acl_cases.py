@@ -197,12 +197,13 @@ def coordinator_lookups():
         yield request_of("FindCoordinator", 6, None, key_type=key_type, coordinator_keys=(key,))
 
 
-def ask_as(host, user, body, version=None, port=CLIENTS, peer="127.0.0.1"):
+def ask_as(host, user, body, version=None, port=CLIENTS, peer="127.0.0.1", groups=()):
     """Ask a host of a fleet, with the request and the response encoded on the way."""
     version = APIS[key_of(body)].last_stable_version if version is None else version
     host.conns += 1
     conn, body = host.conns, decode(type(body), version, memoryview(bytearray(encode(body, version))))
     host.node.handle(Connected(conn, f"{peer}:5", "127.0.0.1", port, principal=f"User:{user}"), host.now)
+    host.node.router.connected(conn, host.node.router.clients[conn].with_groups(groups))
     host.node.handle(Requested(conn, 1, key_of(body), version, "test", body), host.now)
     host.run()
     host.cluster.until(lambda: conn in host.answers)

@@ -21,6 +21,7 @@ from rafka.core.security.acl.model import (
     PatternType,
     ResourceType,
 )
+from rafka.core.security.acl.names import principal_of, why_unmatched
 from rafka.core.security.acl.wire import acl_fields
 from rafka.core.stored.access_control_entry_record import AccessControlEntryRecord
 from rafka.core.stored.remove_access_control_entry_record import RemoveAccessControlEntryRecord
@@ -33,7 +34,7 @@ ACLS = st.lists(
         *map(
             st.sampled_from,
             (
-                ["User:alice", "User:*", "User:bob", "Group:*"],
+                ["User:alice", "User:*", "User:bob", "Group:*", "Group:a", "Group:b"],
                 [*ASKED, AclOperation.ALL],
                 [TOPIC, TOPIC, ResourceType.GROUP],
                 NAMES,
@@ -47,14 +48,21 @@ ACLS = st.lists(
 )
 
 
-def scanned(acls, operation, name, is_open):
+GROUPS = st.sampled_from([(), ("Group:a",), ("Group:a", "Group:b"), None])
+
+
+def scanned(acls, operation, name, is_open, groups=()):
     covering = list(
         filter(AclFilter(resource_type=TOPIC, name=name, pattern_type=PatternType.MATCH).matches, acls)
     )
     own = {
         (one.permission.name, one.operation.name)
         for one in covering
-        if one.principal in ("User:alice", "User:*") and one.host != "10.0.1.0/24"
+        if one.host != "10.0.1.0/24"
+        and (
+            one.principal in ("User:alice", "User:*", *(groups or ()))
+            or (groups is None and (one.principal[:5], one.permission.name) == ("Group", "DENY"))
+        )
     }
     stronger = {"DESCRIBE": "WRITE", "DESCRIBE_CONFIGS": "ALTER_CONFIGS"}.get(operation.name)
     if own & {("DENY", operation.name), ("DENY", "ALL")}:
@@ -64,8 +72,8 @@ def scanned(acls, operation, name, is_open):
     )
 
 
-@given(ACLS, ACLS, st.booleans())
-def test_the_index_decides_as_a_scan_does_also_after_a_snapshot(kept, removed, is_open):
+@given(ACLS, ACLS, st.booleans(), GROUPS)
+def test_the_index_decides_as_a_scan_does_also_after_a_snapshot(kept, removed, is_open, groups):
     image, restored = Image(1, {}, ""), Image(2, {}, "")
     authorizers = [
         Authorizer(one.acls, AuthorizationSettings(True, ("User:bob",), is_open)) for one in (image, restored)
@@ -83,21 +91,23 @@ def test_the_index_decides_as_a_scan_does_also_after_a_snapshot(kept, removed, i
         image.apply(RemoveAccessControlEntryRecord(id=number.to_bytes(16)))
     restore(restored, records_of_image(image), image.offset)
     for authorizer, operation, name in product(authorizers, ASKED, [*NAMES, "abz", ""]):
-        is_allowed, rule = authorizer.decide("User:alice", HOST, operation, TOPIC, name)
-        assert is_allowed == scanned(kept, operation, name, is_open)
+        is_allowed, rule = authorizer.decide("User:alice", HOST, operation, TOPIC, name, groups)
+        assert is_allowed == scanned(kept, operation, name, is_open, groups)
         assert not isinstance(rule, Acl) or (
             rule in kept and is_allowed == (rule.permission == AclPermission.ALLOW)
         )
         assert authorizer.allows("User:bob", HOST, operation, TOPIC, name)
 
 
-@given(ACLS, st.booleans())
-def test_a_right_on_any_topic_means_that_some_name_has_it(acls, is_open):
+@given(ACLS, st.booleans(), GROUPS)
+def test_a_right_on_any_topic_means_that_some_name_has_it(acls, is_open, groups):
     authorizer = Authorizer(AclIndex(acls), AuthorizationSettings(True, (), is_open))
     expected = any(
-        scanned(acls, AclOperation.WRITE, name + end, is_open) for name in ("", *NAMES) for end in ("", "z")
+        scanned(acls, AclOperation.WRITE, name + end, is_open, groups)
+        for name in ("", *NAMES)
+        for end in ("", "z")
     )
-    assert authorizer.allows_any("User:alice", HOST, AclOperation.WRITE, TOPIC) == expected
+    assert authorizer.allows_any("User:alice", HOST, AclOperation.WRITE, TOPIC, groups) == expected
 
 
 @given(st.ip_addresses(network="10.0.0.0/8") | st.ip_addresses(network="2001:db8::/32"), st.data())
@@ -166,3 +176,26 @@ def test_a_cached_decision_is_for_one_host_and_ends_with_a_change():
     assert allowed() == [True, True]
     index.apply(RemoveAccessControlEntryRecord(id=second), 2)
     assert allowed() == [True, False]
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "*",
+        "a:b:c",
+        "Group:CN=a, OU=b",
+        "CN=*.example.com,O=x",
+        "*.example.com",
+        "CN=Doe\\, J=1,O=Acme Inc",
+        "a, b=c",
+    ],
+)
+def test_a_name_that_a_login_can_have_is_taken(name):
+    assert why_unmatched(principal_of(name)) is None
+
+
+@pytest.mark.parametrize(
+    "name", ["svc-*", "CN=*", "bob ", "CN=bob, OU=x", "CN = bob", "/C=DE/CN=bob", "group:"]
+)
+def test_a_name_that_means_something_else_is_noticed(name):
+    assert why_unmatched(principal_of(name))

@@ -1,0 +1,49 @@
+"""The names in ACLs as people type them: principals, and the subjects of a schema registry."""
+
+import re
+from typing import Final
+
+from rafka.core.security.acl.model import EVERY_USER, USER_GROUP, WILDCARD
+
+_TYPES: Final = {"user": "User", "group": "Group"}
+_OTHER_TYPE: Final = re.compile(r"(?!User:|Group:)[A-Z][A-Za-z]*:")
+_WILDCARD_HOST: Final = re.compile(r"(?:^|(?<==))\*\.")
+"""As in a certificate for *.example.com."""
+_FIRST_ATTRIBUTE: Final = re.compile(r"/?(?:CN|OU|O|L|ST|C|DC|UID|STREET|EMAILADDRESS) *=")
+_LOOSE_ATTRIBUTE: Final = re.compile(r"^/|(?<!\\), +[A-Za-z0-9.]+ *=|(?:^|(?<!\\),)[A-Z]+ +=")
+
+
+def principal_of(text: str) -> str:
+    """Read `User:NAME`, `Group:NAME` or a user's name, which may have colons."""
+    kind, colon, name = text.partition(":")
+    return f"{_TYPES[kind.lower()]}:{name}" if colon and kind.lower() in _TYPES else f"User:{text}"
+
+
+def has_other_type(text: str) -> bool:
+    """Return whether a text looks like `Role:admin`, which only a plug-in of Apache Kafka gives to a login."""
+    return _OTHER_TYPE.match(text) is not None and text.partition(":")[0].lower() not in _TYPES
+
+
+def why_unmatched(principal: str) -> str | None:
+    """Return why the principal of an ACL does not stand for those whom its author means, if so."""
+    kind, _, name = principal.partition(":")
+    if kind not in _TYPES.values() and not has_other_type(principal):
+        return f"no login has the type {kind!r}: write {principal_of(principal)!r}"
+    if not name.strip():
+        return "the name is empty; '*' stands for every user"
+    if name != name.strip():
+        return f"the name {name!r} begins or ends with a space"
+    if principal != EVERY_USER and WILDCARD in _WILDCARD_HOST.sub("", name):
+        return f"{principal!r} is not a pattern: give a whole name, or '*' alone for every user"
+    if (
+        not principal.startswith(USER_GROUP)
+        and _FIRST_ATTRIBUTE.match(name)
+        and _LOOSE_ATTRIBUTE.search(name)
+    ):
+        return f"a certificate gives no name like {name!r}: write it as in CN=bob,OU=x, with no slashes or added spaces"
+    return None
+
+
+def subject_resource(topic: str, subject: str) -> str:
+    """Return the topic name by which ACLs name a subject of the registry in `topic`. No topic can have it."""
+    return f"{topic}:{subject}"
