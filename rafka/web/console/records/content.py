@@ -3,11 +3,13 @@
 Filters, pages and downloads see a record only in this form, so none of them can reveal a masked field.
 """
 
+import html
 import json
 import re
 from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from typing import NamedTuple
+from urllib.parse import unquote
 
 from rafka.client.reports.dead_letters import EXCEPTION_TEXT
 from rafka.core.errors import RafkaError
@@ -29,6 +31,8 @@ BINARY = re.compile(rb"[\x00-\x08\x0e-\x1a]")
 HEX_DUMP = re.compile(r"(?:[0-9a-f]{2} )++[0-9a-f]{2}")
 MSGPACK_CONTAINERS = frozenset((*range(0x80, 0xA0), *range(0xDC, 0xE0)))
 PROTOBUF_DEPTH_MAX = 16
+ESCAPE = re.compile(r"\\++(?:u([0-9a-fA-F]{4}))?")
+ESCAPE_DEPTH_MAX = 6
 
 
 class RecordContent(NamedTuple):
@@ -198,10 +202,29 @@ def _masked(content: RecordContent, names: Collection[str]) -> RecordContent:
             return {name: MASK if name.casefold() in names else walk(one) for name, one in data.items()}
         if isinstance(data, list):
             return [walk(one) for one in data]
-        text = data.casefold() if isinstance(data, str) else ""
-        return MASK if HEX_DUMP.fullmatch(text) or any(name in text for name in names) else data
+        return MASK if isinstance(data, str) and _may_hold(data, names) else data
 
     if content.is_json:
         with suppress(RecursionError):
             return structured(content.kind, walk(content.data))
     return content if content.kind == "text" and walk(content.text) != MASK else MASKED
+
+
+def _may_hold(text: str, names: Collection[str]) -> bool:
+    """Return whether a text is a hex dump or has one of the names, also behind the escapes of JSON, URLs or XML."""
+    if HEX_DUMP.fullmatch(text.casefold()):
+        return True
+    for _ in range(ESCAPE_DEPTH_MAX):
+        folded = text.casefold()
+        if any(name in folded for name in names):
+            return True
+        plain = ESCAPE.sub(lambda found: chr(int(found[1], 16)) if found[1] else "", text)
+        plain = plain.encode("utf-16", "surrogatepass").decode("utf-16", "replace")  # joins surrogate pairs
+        try:
+            plain = html.unescape(unquote(plain))
+        except ValueError:  # a character's number has thousands of digits
+            return True
+        if plain == text:
+            return False
+        text = plain
+    return True
