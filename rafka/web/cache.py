@@ -12,9 +12,10 @@ ENTRY_BYTES = 512
 
 
 class ExpiringCache(Generic[T]):
-    """Drops the least recently used entries beyond BYTES_MAX."""
+    """Drops the least recently used entries beyond `bytes_max`."""
 
-    def __init__(self) -> None:
+    def __init__(self, bytes_max: int = BYTES_MAX) -> None:
+        self._bytes_max = bytes_max
         self._entries: OrderedDict[Hashable, tuple[T, int, float]] = OrderedDict()
         self._size_bytes = 0
 
@@ -30,5 +31,5 @@ class ExpiringCache(Generic[T]):
         if keep_s:
             self._entries[key] = value, size_bytes + ENTRY_BYTES, time.monotonic() + keep_s
             self._size_bytes += size_bytes + ENTRY_BYTES
-        while self._size_bytes > BYTES_MAX:
+        while self._size_bytes > self._bytes_max:
             self._size_bytes -= self._entries.popitem(last=False)[1][1]

@@ -8,27 +8,29 @@ import asyncio
 import time
 from base64 import b64decode
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
-from typing import TypeVar
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
+from weakref import WeakValueDictionary
 
 import attrs
 
-from rafka.client.aio import Admin, Consumer, Producer
-from rafka.client.drivers.system import now
+from rafka.client.aio import Consumer, Producer
 from rafka.client.errors import AuthenticationFailed
-from rafka.client.network.topology import Topology
-from rafka.client.script import Steps
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.script import persist
 from rafka.client.security import properties
 from rafka.client.security.settings import OAUTHBEARER, ClientSecurity
 from rafka.client.settings import ClientOptions
 from rafka.core.errors import ConfigError
 from rafka.web.errors import HttpError
+from rafka.web.rights import CallerRights
+from rafka.web.scripts import ScriptAdmin
 
-T = TypeVar("T")
 TIMEOUT_MS = 30_000
 LOGIN_S = 300.0
 """The time after which new requests log in again, so that a revoked password stops working."""
 CALLERS_MAX = 256
+TRIALS_MAX = 64
+"""The new logins that are tried at once. The others wait."""
 READERS_MAX = 128
 """The number of requests with which one caller may read topics at once."""
 WRITERS_MAX = 128
@@ -87,21 +89,11 @@ class ClusterAccess:
         return ClusterAccess(self.bootstrap, ClientSecurity(given))
 
 
-class ScriptAdmin(Admin):
-    """An admin that also runs the scripts of `rafka.client.script`."""
-
-    @property
-    def topology(self) -> Topology:
-        return self.machine.cluster.topology
-
-    async def run(self, steps: Steps[T], about: str, timeout_ms: int | None = None) -> T:
-        return await self._result(self.machine.run(steps, now(), about, timeout_ms))
-
-
 class Caller:
-    """The clients of one login. They connect when they are first used."""
+    """The clients of one login. They connect when they are first used. login: None for the server's own."""
 
-    def __init__(self, access: ClusterAccess, client_id: str) -> None:
+    def __init__(self, access: ClusterAccess, client_id: str, login: Login | None = None) -> None:
+        self.login = login
         self._bootstrap = access.bootstrap
         self._options = access.options | ClientOptions(client_id=client_id, operation_timeout_ms=TIMEOUT_MS)
         self._clients = AsyncExitStack()
@@ -109,6 +101,7 @@ class Caller:
         self._writers = 0
         self._readers = 0
         self.admin = ScriptAdmin(self._bootstrap, **self._options)
+        self.rights = CallerRights(self.admin)
         self.since = time.monotonic()
         self.requests = 0
 
@@ -180,6 +173,8 @@ class CallerPool:
         self._client_id = client_id
         self._allows_anonymous = allows_anonymous
         self._callers: dict[Login | None, Caller] = {}
+        self._trials: WeakValueDictionary[Login | None, asyncio.Lock] = WeakValueDictionary()
+        self._trial_places = asyncio.Semaphore(TRIALS_MAX)
         self._closing: set[asyncio.Task[None]] = set()
 
     def login(self, authorization: str) -> Login | None:
@@ -190,16 +185,10 @@ class CallerPool:
 
     @asynccontextmanager
     async def acting_as(self, login: Login | None) -> AsyncIterator[Caller]:
-        """Keep the clients of a login open within the block."""
-        caller = self._callers.get(login)
-        if caller is None or _has_expired(login, caller):
-            self._make_room()
-            try:
-                access = self._access if login is None else self._access.as_user(login)
-            except ConfigError:
-                raise HttpError(401, "The login has characters that SASL does not allow.") from None
-            caller = self._callers[login] = Caller(access, self._client_id)
-            await caller.open()
+        """Keep the clients of a login open within the block. Raises ClientError unless a broker accepts it."""
+        if (caller := self._current(login)) is None:
+            async with _holding(self._trials.setdefault(login, asyncio.Lock())):
+                caller = self._current(login) or await self._admit(login)
         caller.requests += 1
         try:
             yield caller
@@ -217,6 +206,29 @@ class CallerPool:
             self._close_if_idle(self._callers.popitem()[1])
         await asyncio.gather(*self._closing)
 
+    def _current(self, login: Login | None) -> Caller | None:
+        caller = self._callers.get(login)
+        return None if caller is None or _has_expired(login, caller) else caller
+
+    async def _admit(self, login: Login | None) -> Caller:
+        """Give a login one of the places, once a broker has accepted it."""
+        try:
+            access = self._access if login is None else self._access.as_user(login)
+        except ConfigError:
+            raise HttpError(401, "The login has characters that SASL does not allow.") from None
+        async with nullcontext() if login is None else _holding(self._trial_places):
+            caller = Caller(access, self._client_id, login)
+            await caller.open()
+            try:
+                if login is not None:
+                    await caller.admin.run(persist(lambda: fetch_metadata([])), "logging in")
+                self._make_room()
+            except BaseException:
+                self._close_if_idle(caller)
+                raise
+        self._callers[login] = caller
+        return caller
+
     def _make_room(self) -> None:
         for login, caller in list(self._callers.items()):
             if _has_expired(login, caller) or (len(self._callers) >= CALLERS_MAX and not caller.requests):
@@ -229,6 +241,19 @@ class CallerPool:
             task = asyncio.create_task(caller.close())
             self._closing.add(task)
             task.add_done_callback(self._closing.discard)
+
+
+@asynccontextmanager
+async def _holding(gate: asyncio.Lock | asyncio.Semaphore) -> AsyncIterator[None]:
+    try:
+        async with asyncio.timeout(TIMEOUT_MS / 1000):
+            await gate.acquire()
+    except TimeoutError:
+        raise HttpError(503, "The brokers do not answer logins in time: try again.") from None
+    try:
+        yield
+    finally:
+        gate.release()
 
 
 def _has_expired(login: Login | None, caller: Caller) -> bool:

@@ -17,6 +17,7 @@ from rafka.core.config.setting import INT32_MAX
 from rafka.core.errors import ConfigError, ErrorCode, RafkaError
 from rafka.web.clients import Caller, CallerPool
 from rafka.web.errors import HttpError
+from rafka.web.large_json import check_values, off_loop
 from rafka.web.schemas.worker import REQUESTER
 from rafka.web.strict_json import dump_json, load_json
 
@@ -78,6 +79,8 @@ def json_app(routes: Iterable[Route], lifespan: Lifespan[Starlette]) -> Starlett
     async def refuse(_request: Request, error: Exception) -> Response:
         refusal = http_error(error)
         response = json_response(error_json(refusal), refusal.status)
+        if refusal.status == 408:
+            response.headers["connection"] = "close"
         if refusal.status == 401:
             response.headers["www-authenticate"] = 'Basic realm="rafka", charset="UTF-8"'
         return response
@@ -123,10 +126,16 @@ def json_response(content: object, status: int = 200, media_type: str = "applica
 
 async def json_body(request: Request, fields: Collection[str] | None = None) -> JsonObject:
     """Read a request's JSON object, whatever its Content-Type is. Raises HttpError."""
+    return json_object(await off_loop(_parsed, await request.body()), "The body", fields)
+
+
+def _parsed(data: bytes) -> object:
     try:
-        return json_object(load_json(await request.body()), "The body", fields)
+        content = load_json(data)
     except ValueError as error:
         raise HttpError(400, f"The body is not JSON: {error}.") from error
+    check_values(content)
+    return content
 
 
 def json_object(content: object, about: str, fields: Collection[str] | None = None) -> JsonObject:

@@ -12,11 +12,14 @@ from functools import partial
 from ipaddress import ip_address
 from typing import Any, TypeVar
 
+import anyio
 import attrs
 import uvicorn
 from starlette.applications import Starlette
+from starlette.exceptions import HTTPException
 from starlette.middleware.body_limit import RequestBodyLimitMiddleware
 from starlette.requests import Request
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from rafka.core.errors import RafkaError
@@ -27,6 +30,9 @@ T = TypeVar("T")
 BODY_BYTES_MAX = 16 << 20
 IDLE_S = 75
 """The time that a connection has to send the head of its next request."""
+BODY_S = 30
+BODY_BYTES_PER_S = 8 << 10
+"""A body has BODY_S to arrive, and one more second for each of these that has."""
 SHUTDOWN_S = 5
 """The time that running requests have to finish."""
 
@@ -136,10 +142,36 @@ async def until_shutdown(request: Request, stream: AsyncGenerator[T, None]) -> A
         reader.cancel()
 
 
+def allow_endless_body(request: Request) -> None:
+    """Lift the time limit of a body. Only for a caller whose login is proven."""
+    request.state.is_endless = True
+
+
+def _with_body_time(app: ASGIApp) -> ASGIApp:
+    async def timed(scope: Scope, receive: Receive, send: Send) -> None:
+        state, left_s, has_more = scope.setdefault("state", {}), float(BODY_S), True
+
+        async def receive_in_time() -> Message:
+            nonlocal left_s, has_more
+            if not has_more or state.get("is_endless"):
+                return await receive()
+            began = anyio.current_time()
+            with anyio.move_on_after(left_s):
+                message = await receive()
+                left_s += len(message.get("body", b"")) / BODY_BYTES_PER_S - (anyio.current_time() - began)
+                has_more = message.get("more_body", False)
+                return message
+            raise HTTPException(408, "The body has not arrived in time.", {"connection": "close"})
+
+        await app(scope, receive_in_time, send)
+
+    return timed
+
+
 def _config(site: WebSite) -> uvicorn.Config:
     tls = site.tls
     return uvicorn.Config(
-        OriginGuard(RequestBodyLimitMiddleware(site.app, site.body_bytes_max), site.hosts),
+        OriginGuard(_with_body_time(RequestBodyLimitMiddleware(site.app, site.body_bytes_max)), site.hosts),
         http=partial(_Connection, site.app.state.stopping),  # type: ignore[arg-type]  # it is only called
         ws="none",
         lifespan="off",

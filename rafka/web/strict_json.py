@@ -2,7 +2,13 @@
 
 import json
 import math
-from typing import Any
+from typing import Any, NamedTuple
+
+
+class JsonText(NamedTuple):
+    """A value that is kept as JSON, which is cheap to hand to a worker."""
+
+    data: bytes
 
 
 def _finite(text: str) -> float:
@@ -17,6 +23,15 @@ def load_json(text: str | bytes) -> Any:
         return json.loads(text, parse_constant=_finite, parse_float=_finite)
     except RecursionError:
         raise ValueError("it is nested too deeply") from None
+
+
+def is_json(data: bytes) -> bool:
+    """Return whether bytes are JSON in UTF-8."""
+    try:
+        load_json(data.decode())
+    except ValueError:
+        return False
+    return True
 
 
 def dump_json(value: object) -> bytes:

@@ -2,6 +2,7 @@
 
 import json
 import signal
+import socket
 import ssl
 from contextlib import closing
 
@@ -11,14 +12,17 @@ from click.testing import CliRunner
 
 import rafka.testing
 from rafka.cli.main import rafka as command
-from rafka.client import ClientSecurity
+from rafka.client import Acl, AclOperation, Admin, ClientSecurity, ResourceType
+from rafka.core.security.acl.model import AclPermission
 from rafka.testing.issuer import Issuer
 from rafka.tls.authority import init_directory
 from rafka.web import clients
 from rafka.web.clients import ClusterAccess
+from rafka.web.registry.app import registry_app
 from rafka.web.registry.client import RegistryClient
 from rafka.web.rest.app import rest_app
 from tests.cli.process import Background
+from tests.web.console.support import console_of
 from tests.web.registry.support import code, ok
 from tests.web.support import served
 
@@ -111,7 +115,14 @@ def test_acls_are_added_listed_and_deleted_by_those_who_may(http, broker, user):
         "permission": "ALLOW",
     }
     assert code(http.post(path, json=rule, auth=eve)) == 40301
-    for mistake in ({"host": ""}, {"operation": "ANY"}, {"permission": "perhaps"}):
+    for mistake in (
+        {"host": ""},
+        {"host": "localhost"},
+        {"principal": "system:eve"},
+        {"principal": "User:e*"},
+        {"operation": "ANY"},
+        {"permission": "perhaps"},
+    ):
         assert http.post(path, json=rule | mistake, auth=admin).status_code in (400, 422)
     link = http.post(path, json=rule, auth=admin).headers["location"]
     (listed,) = ok(http.get(link, auth=admin))["data"]
@@ -159,6 +170,155 @@ def test_the_rights_on_its_topic_are_the_rights_on_a_registry(http, access, regi
         assert produce(distrusting, writer, "long") == 502
 
 
+def avro(kind, **more):
+    return {"value": {"type": "AVRO", "schema": json.dumps(kind), "data": 1, **more}}
+
+
+def test_a_servers_registry_login_is_lent_only_as_far_as_the_callers_acls_go(access, registry, user):
+    owner = user("lender", "acl add --for {} read,write _schemas", "acl add --for {} produce read-only")
+    producer, viewer = (
+        user("borrower", "acl add --for {} read,write read-only"),
+        user("viewer", "acl add --for {} describe read-only", "acl add --for {} read,write _schemas"),
+    )
+    guest = user("guest", "tenant create {0} --admin {0}")
+    url = str(httpx2.URL(registry[0], username=owner[0], password=owner[1]))
+    with served(rest_app(access, RegistryClient(url, tls=registry[1]))) as api:
+
+        def produce(auth, record):
+            return api.post(f"{TOPICS}/read-only/records", json=record, auth=auth).json()
+
+        ok(api.post(TOPICS, json={"topic_name": "read-only"}, auth=guest))
+        assert produce(owner, avro("int"))["error_code"] == 200
+        hidden = produce(owner, avro(["int", "string"], subject="payroll-value"))["value"]["schema_id"]
+        allowed = avro("int"), {"value": {"data": 1}}
+        assert [produce(producer, one)["error_code"] for one in allowed] == [200, 200]
+        for auth, record in (
+            (producer, avro("long")),
+            (producer, avro(["long", "string"], subject="payroll-value")),
+            (producer, {"value": {"data": 1, "subject": "payroll-value"}}),
+            (producer, {"value": {"data": 1, "schema_id": hidden}}),
+            (viewer, avro("long")),
+            (guest, avro("long")),
+            (guest, {"value": {"data": 1}}),
+        ):
+            assert produce(auth, record)["error_code"] == 40301, (auth, record)
+        values = [one["value"] for one in ok(api.get(f"{TOPICS}/read-only/records", auth=producer))["data"]]
+    assert [one["type"] for one in values] == ["AVRO", "BINARY", "AVRO", "AVRO"]
+    with httpx2.Client(base_url=url, verify=registry[1], trust_env=False) as direct:
+        assert [ok(direct.get(f"/subjects/{one}-value/versions")) for one in ("payroll", "read-only")] == [
+            [1],
+            [1],
+        ]
+
+
+def test_rights_by_subject(access, broker, user):
+    admin = "admin", broker.client_settings()["sasl.password"]
+    shop = user(
+        "shop",
+        "acl add --for {} all subject:shop. --prefix",
+        "acl add --for {} write,delete subject:shop.frozen --deny",
+        "acl add --for {} read subject:common",
+    )
+    nobody = user("nobody", "acl add --for {} describe _schemas")
+    with served(registry_app(access, has_subject_acls=True)) as api:
+
+        def register(subject, kind, auth, **more):
+            return api.post(
+                f"/subjects/{subject}/versions", json={"schema": json.dumps(kind), **more}, auth=auth
+            )
+
+        secret = ok(register("hr", ["null", "bytes"], admin))["id"]
+        common = ok(register("common", "string", admin))["id"]
+        assert ok(register("common", "string", shop))["id"] == common
+        own = ok(register("shop.a%2Fé b", "boolean", shop))["id"]
+        assert ok(api.get("/subjects", auth=shop)) == ["common", "shop.a/é b"]
+        assert {one["id"] for one in ok(api.get("/schemas", auth=shop))} == {common, own}
+        ok(register("hr-copy", "boolean", admin))
+        assert ok(api.get(f"/schemas/ids/{own}/subjects", auth=shop)) == ["shop.a/é b"]
+        assert ok(api.get("/subjects", auth=nobody)) == []
+        ok(api.put("/config/shop.b", json={"compatibility": "NONE"}, auth=shop))
+        ok(api.put("/config/shop.alias", json={"alias": "hr"}, auth=admin))
+        refused = [
+            register("common", "bytes", shop),
+            register("shop.frozen", "int", shop),
+            register(":.:shop.frozen", "int", shop),
+            register("shop.alias", "int", shop),
+            register("shop.c", "int", shop, references=[{"name": "n", "subject": "hr", "version": 1}]),
+            register("hr", ["null", "bytes"], shop),
+            api.get(f"/schemas/ids/{secret}", auth=shop),
+            api.get("/subjects/shop.alias/versions/1", auth=shop),
+            api.get("/subjects/missing/versions", auth=shop),
+            api.delete("/subjects/common", auth=shop),
+            api.put("/config", json={"compatibility": "NONE"}, auth=shop),
+            api.put("/config/shop.b", json={"alias": "hr"}, auth=shop),
+            api.put("/mode/shop.b", json={"mode": "IMPORT"}, auth=shop),
+        ]
+        assert list(map(code, refused)) == [40301] * len(refused)
+        assert ok(api.delete("/subjects/shop.a%2Fé b", auth=shop)) == [1]
+        user("other-1", "acl remove --for shop read subject:common")
+        assert code(api.get(f"/schemas/ids/{common}", auth=shop)) == 40301
+    with served(registry_app(access)) as plain:
+        assert code(plain.get("/subjects/shop.b/versions", auth=shop)) == 40301
+
+
+def test_rights_by_subject_stay_inside_a_tenant(access, broker, user):
+    boss = user("boss", "tenant create firm --admin boss --user clerk")
+    clerk = user("clerk", "acl add --for {} read,write subject:desk")
+    with served(registry_app(access, has_subject_acls=True)) as api:
+        ok(api.post("/subjects/safe/versions", json={"schema": '"int"'}, auth=boss))
+        assert ok(api.post("/subjects/desk/versions", json={"schema": '"long"'}, auth=clerk))["id"] == 2
+        assert [ok(api.get("/subjects", auth=one)) for one in (clerk, boss)] == [["desk"], ["desk", "safe"]]
+        assert "desk" not in ok(
+            api.get("/subjects", auth=("admin", broker.client_settings()["sasl.password"]))
+        )
+
+
+def test_a_lent_login_follows_the_rights_by_subject(access, registry, user):
+    owner = user("proxy", "acl add --for {} read,write _schemas")
+    auth = user("tailor", "acl add --for {} produce open", "acl add --for {} read,write subject:suits")
+    url = str(httpx2.URL(registry[0], username=owner[0], password=owner[1]))
+    for is_on, expected in ((False, [40301, 40301]), (True, [200, 40301])):
+        with served(rest_app(access, RegistryClient(url, tls=registry[1]), has_subject_acls=is_on)) as api:
+            reports = [
+                api.post(f"{TOPICS}/open/records", json=avro("int", subject=one), auth=auth)
+                for one in ("suits", "hats")
+            ]
+        assert [one.json()["error_code"] for one in reports] == expected
+
+
+@pytest.mark.parametrize("forwards", [False, True])
+def test_the_console_follows_the_rights_by_subject(access, broker, user, forwards):
+    admin, name = ("admin", broker.client_settings()["sasl.password"]), f"editor{forwards:d}"
+    _, password = user(name, "acl add --for {0} read,write subject:{0}")
+    with served(registry_app(access, has_subject_acls=True)) as api:
+        ok(api.post("/subjects/closed/versions", json={"schema": '"int"'}, auth=admin))
+        own = RegistryClient(str(api.base_url.copy_with(username=admin[0], password=admin[1])))
+        settings = {"registry": own, "forwards_login": forwards, "has_subject_acls": not forwards}
+        with console_of(broker, access=access, needs_login=True, **settings) as login:
+            page = login.press("Log in", user=name, password=password).go("/schemas")
+            form = page.forms["Log out " + name][1] | {"schema": '"int"', "kind": "AVRO"}
+            statuses = [
+                page.client.post("/schemas", data=form | {"subject": one}).status_code
+                for one in (name, "closed")
+            ]
+            assert statuses == [303, 403]
+            assert [row[0] for row in page.go("/schemas").rows] == [name]
+            assert [page.go("/schema", subject=one).status for one in (name, "closed")] == [200, 403]
+
+
+def test_a_login_takes_a_place_only_once_it_is_proven(access, user, monkeypatch):
+    monkeypatch.setattr(clients, "CALLERS_MAX", 1)
+    with (
+        served(registry_app(access)) as api,
+        socket.create_connection(("127.0.0.1", api.base_url.port), 60) as sock,
+    ):
+        sock.sendall(
+            b"POST /subjects/x/versions HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\nAuthorization: Basic YTpi\r\n\r\n{"
+        )
+        assert sock.recv(12) == b"HTTP/1.1 401"
+        ok(api.get("/subjects", auth=user("patient", "acl add --for {} read _schemas")))
+
+
 def test_each_tenant_has_its_own_schemas_and_its_topics_check_against_them(http, user):
     ann, bob = (user(name, "tenant create {0} --admin {0}") for name in ("ann", "bob"))
     checked = {"topic_name": "t", "configs": [{"name": "confluent.value.schema.validation", "value": True}]}
@@ -185,11 +345,17 @@ def test_a_bearer_token_is_passed_to_the_broker():
                 rest_app(ClusterAccess(broker.bootstrap, ClientSecurity(broker.client_settings())))
             ) as http,
         ):
-            tokens = issuer.token("admin"), issuer.token("guest"), "x"
+            with Admin(broker.bootstrap, security=broker.client_settings()) as admin:
+                staff = Acl("Group:staff", AclOperation.DESCRIBE, ResourceType.TOPIC, "t")
+                admin.create_acls(
+                    [staff, staff._replace(principal="Group:interns", permission=AclPermission.DENY)]
+                )
+            members = [issuer.token("guest", groups=names) for names in (["staff"], ["staff", "interns"])]
+            tokens = issuer.token("admin"), issuer.token("guest"), "x", *members
             responses = [
                 http.get(f"{TOPICS}/t", headers={"authorization": f"Bearer {one}"}) for one in tokens
             ]
-    assert [one.status_code for one in responses] == [200, 403, 401]
+    assert [one.status_code for one in responses] == [200, 403, 401, 200, 403]
 
 
 @pytest.mark.parametrize(

@@ -55,6 +55,13 @@ def test_only_known_hosts_and_own_pages_are_served(http, method, headers, status
     assert (response.status_code, response.headers["x-content-type-options"]) == (status, "nosniff")
 
 
+def test_a_body_that_stops_arriving_is_refused(http, monkeypatch):
+    monkeypatch.setattr(serving, "BODY_S", 0.05)
+    with socket.create_connection(("127.0.0.1", http.base_url.port), 60) as sock:
+        sock.sendall(b"POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\nx")
+        assert sock.makefile("rb").read().startswith(b"HTTP/1.1 408")
+
+
 def test_a_body_over_the_limit_is_refused_with_or_without_a_length(http):
     assert http.post("/", content=b"x" * 10).content == b"x" * 10
     assert http.post("/", content=b"x" * 11).status_code == 413

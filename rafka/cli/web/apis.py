@@ -1,5 +1,7 @@
 """The commands `rafka registry` and `rafka http`."""
 
+from typing import TYPE_CHECKING
+
 import click
 
 from rafka.cli.command import Command
@@ -7,6 +9,21 @@ from rafka.cli.options import with_bootstrap
 from rafka.cli.web import options
 from rafka.cli.web.extra import web_extra
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
+
+if TYPE_CHECKING:
+    from rafka.web.clients import ClusterAccess
+
+with_subject_acls = click.option(
+    "--subject-acls",
+    is_flag=True,
+    help="Serve each user by the ACLs of subjects, with this command's own login.",
+)
+
+
+def check_subject_acls(access: "ClusterAccess", *, is_on: bool) -> None:
+    """Refuse --subject-acls where callers have no logins."""
+    if is_on and not access.security.mechanism:
+        raise click.UsageError("--subject-acls needs a SASL listener, at which each caller logs in")
 
 
 @click.command(
@@ -23,8 +40,11 @@ from rafka.core.record.schema_id import SCHEMAS_TOPIC
     metavar="NAME",
     help="The topic that holds the schemas.",
 )
+@with_subject_acls
 @with_bootstrap
-def registry(bootstrap: str, listener: options.HttpListener, anonymous: bool, topic: str) -> None:
+def registry(
+    bootstrap: str, listener: options.HttpListener, anonymous: bool, topic: str, subject_acls: bool
+) -> None:
     """Serve a schema registry with Confluent's API.
 
     It keeps Avro, JSON Schema and Protobuf schemas in a compacted topic. Several instances may share that topic.
@@ -34,7 +54,12 @@ def registry(bootstrap: str, listener: options.HttpListener, anonymous: bool, to
         from rafka.web.serving import serve
 
     access = options.cluster_access(bootstrap)
-    site = listener.site(registry_app(access, topic, allows_anonymous=anonymous, loads_first=True))
+    check_subject_acls(access, is_on=subject_acls)
+    site = listener.site(
+        registry_app(
+            access, topic, allows_anonymous=anonymous, loads_first=True, has_subject_acls=subject_acls
+        )
+    )
     options.check_exposure(site, access, anonymous=anonymous)
     serve([site], lambda: print(f"schema registry on {site.url}", flush=True))
 
@@ -48,6 +73,7 @@ def registry(bootstrap: str, listener: options.HttpListener, anonymous: bool, to
 @options.with_anonymous
 @options.with_registry
 @click.option("--forward-login", is_flag=True, help="Use the registry with each caller's login.")
+@with_subject_acls
 @with_bootstrap
 def http(
     bootstrap: str,
@@ -56,6 +82,7 @@ def http(
     registry_url: str | None,
     registry_ca: str | None,
     forward_login: bool,
+    subject_acls: bool,
 ) -> None:
     """Serve records and topics over HTTP.
 
@@ -68,9 +95,15 @@ def http(
         from rafka.web.serving import serve
 
     access, schemas = options.cluster_access(bootstrap), options.registry_client(registry_url, registry_ca)
+    check_subject_acls(access, is_on=subject_acls)
     site = listener.site(
         rest_app(
-            access, schemas, allows_anonymous=anonymous, connects_first=True, forwards_login=forward_login
+            access,
+            schemas,
+            allows_anonymous=anonymous,
+            connects_first=True,
+            forwards_login=forward_login,
+            has_subject_acls=subject_acls,
         )
     )
     options.check_exposure(site, access, anonymous=anonymous)

@@ -11,13 +11,16 @@ import click
 from rafka.cli.command import Command
 from rafka.cli.options import with_bootstrap
 from rafka.cli.web import options
+from rafka.cli.web.apis import check_subject_acls, with_subject_acls
 from rafka.cli.web.extra import web_extra
 from rafka.core.errors import RafkaError
 
 if TYPE_CHECKING:
     import socket
+    import ssl
 
     from rafka.web.clients import ClusterAccess
+    from rafka.web.console.settings import OidcSettings
     from rafka.web.registry.client import RegistryClient
     from rafka.web.serving import WebSite
 
@@ -38,11 +41,24 @@ class ConsoleOptions(NamedTuple):
     oidc_issuer: str | None
     oidc_client_id: str
     oidc_scope: str
+    oidc_ca: str | None = None
+    oidc_proxy: str | None = None
+    connect_ca: str | None = None
+    subject_acls: bool = False
+    """Only of `rafka console`: a broker's own console has no login to act with."""
 
     def check(self, names: Collection[str], *, needs_login: bool) -> None:
         """Raise a usage error for a protection that would not hold. names: of the applications to serve."""
         if self.oidc_issuer and not needs_login:
             raise click.UsageError("--oidc-issuer needs a SASL listener, and excludes --anonymous")
+        for option, authority, url in (
+            ("oidc", self.oidc_ca, self.oidc_issuer),
+            ("connect", self.connect_ca, self.connect),
+        ):
+            if authority and not (url or "").startswith("https:"):
+                raise click.UsageError(f"--{option}-ca goes with an https URL")
+        if self.oidc_proxy and not self.oidc_issuer:
+            raise click.UsageError("--oidc-proxy goes with --oidc-issuer")
         if self.read_only and (options.REGISTRY in names or options.HTTP_API in names):
             raise click.UsageError(
                 "--read-only does not cover --registry-listen and --http-listen: run them apart"
@@ -58,7 +74,7 @@ class ConsoleOptions(NamedTuple):
     ) -> "dict[str, WebSite]":
         """Return the applications for sockets, both by name. Raises RafkaError or a usage error."""
         from rafka.web.console.app import console_app
-        from rafka.web.console.settings import ConsoleSettings, OidcSettings
+        from rafka.web.console.settings import ConsoleSettings
 
         needs_login = bool(access.security.mechanism) and not self.anonymous
         self.check(sockets, needs_login=needs_login)
@@ -70,7 +86,8 @@ class ConsoleOptions(NamedTuple):
             from rafka.web.registry.app import registry_app
 
             sites[options.REGISTRY] = self.listener.site(
-                registry_app(access, allows_anonymous=self.anonymous), sock
+                registry_app(access, allows_anonymous=self.anonymous, has_subject_acls=self.subject_acls),
+                sock,
             )
             if url is None and self.registry_ca is None:
                 url, forwards = sites[options.REGISTRY].url, True
@@ -78,23 +95,46 @@ class ConsoleOptions(NamedTuple):
         if sock := sockets.get(options.HTTP_API):
             from rafka.web.rest.app import rest_app
 
-            api = rest_app(access, registry(), allows_anonymous=self.anonymous, forwards_login=forwards)
+            api = rest_app(
+                access,
+                registry(),
+                allows_anonymous=self.anonymous,
+                forwards_login=forwards,
+                has_subject_acls=self.subject_acls,
+            )
             sites[options.HTTP_API] = self.listener.site(api, sock)
         if sock := sockets.get(options.CONSOLE):
-            client = self.oidc_client_id, os.environ.get("RAFKA_OIDC_CLIENT_SECRET"), self.oidc_scope
             settings = ConsoleSettings(
                 access=access,
                 needs_login=needs_login,
-                oidc=OidcSettings(self.oidc_issuer, *client) if self.oidc_issuer else None,
+                oidc=self._oidc(),
                 is_read_only=self.read_only,
                 masks=self.masks,
                 registry=registry() if url or self.registry_ca else None,
                 forwards_login=forwards,
+                has_subject_acls=self.subject_acls,
                 connect_url=self.connect,
+                connect_tls=_trusting(self.connect_ca),
                 log_lines=log_lines,
             )
             sites[options.CONSOLE] = self.listener.site(console_app(settings), sock)
         return sites
+
+    def _oidc(self) -> "OidcSettings | None":
+        from rafka.web.console.settings import OidcSettings
+
+        if not self.oidc_issuer:
+            return None
+        client = self.oidc_client_id, os.environ.get("RAFKA_OIDC_CLIENT_SECRET"), self.oidc_scope
+        return OidcSettings(self.oidc_issuer, *client, _trusting(self.oidc_ca), self.oidc_proxy)
+
+
+def _trusting(authority: str | None) -> "ssl.SSLContext | None":
+    if authority is None:
+        return None
+    from rafka.tls.contexts import client_context
+
+    return client_context({"ssl.truststore.location": authority})
 
 
 def _read_masks(_ctx: click.Context, _param: click.Parameter, masks: tuple[str, ...]) -> tuple[str, ...]:
@@ -115,6 +155,7 @@ def _read_url(_ctx: click.Context, _param: click.Parameter, text: str | None) ->
 def with_console_options(command: options.CommandFunction) -> options.CommandFunction:
     """Give a command the fields of ConsoleOptions."""
     url_option = partial(click.option, metavar="URL", callback=_read_url)
+    file_option = partial(click.option, type=click.Path(exists=True, dir_okay=False))
     decorators: list[Callable[[options.CommandFunction], options.CommandFunction]] = [
         options.with_listener("127.0.0.1:8080"),
         options.with_anonymous,
@@ -132,7 +173,10 @@ def with_console_options(command: options.CommandFunction) -> options.CommandFun
         url_option(
             "--connect", envvar="RAFKA_CONNECT", show_envvar=True, help="The REST API of Kafka Connect."
         ),
+        file_option("--connect-ca", help="The CA of its certificate."),
         url_option("--oidc-issuer", help="Offer login at this OpenID provider."),
+        file_option("--oidc-ca", help="The CA of its certificate."),
+        url_option("--oidc-proxy", help="Reach it through this HTTP proxy."),
         click.option(
             "--oidc-client-id",
             default="rafka-console",
@@ -158,6 +202,7 @@ def with_console_options(command: options.CommandFunction) -> options.CommandFun
 )
 @with_console_options
 @options.with_services
+@with_subject_acls
 @click.option(
     "--log-file", type=click.Path(exists=True, dir_okay=False), help="A broker's log output to show."
 )
@@ -184,6 +229,7 @@ def console(
             from rafka.web.serving import listen, serve
 
             access = options.cluster_access(bootstrap)
+            check_subject_acls(access, is_on=chosen.subject_acls)
             sockets = {name: stack.enter_context(listen(*one)) for name, one in addresses.items() if one}
             sites = chosen.sites(access, sockets, partial(_last_lines, log_file) if log_file else None)
         for site in sites.values():

@@ -3,12 +3,15 @@
 A GET never changes the cluster. A page's module is imported at its first request.
 """
 
+import asyncio
 import secrets
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, nullcontext
 from pkgutil import resolve_name
+from urllib.parse import parse_qsl
 
 from starlette.applications import Starlette
+from starlette.datastructures import FormData
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
@@ -86,6 +89,8 @@ CHANGES: Mapping[str, str] = {
     "/login/end": "login:log_out",
 }
 """The handlers of POST."""
+LOGIN_BYTES_MAX = 64 << 10
+FIELDS_MAX = 64
 MEDIA_TYPES = {"console.css": "text/css", "console.js": "text/javascript", "icon.svg": "image/svg+xml"}
 
 
@@ -138,7 +143,7 @@ def _route(method: str, path: str, name: str) -> Route:
         finally:
             await page.form.close()
 
-    return Route(path, endpoint, methods=[method])
+    return Route(path, endpoint, methods=[method], max_body_size=LOGIN_BYTES_MAX if is_login else None)
 
 
 async def _page_request(request: Request) -> PageRequest:
@@ -151,13 +156,26 @@ async def _page_request(request: Request) -> PageRequest:
 async def _read_form(page: PageRequest, *, is_login: bool) -> None:
     if page.settings.is_read_only and not is_login:
         raise PageError("This console is read-only.", 403)
-    page.form = await page.request.form(
-        max_files=0 if is_login else 1, max_fields=64, max_part_size=1 << 16 if is_login else BODY_BYTES_MAX
-    )
+    if page.request.headers.get("content-type", "").lower().startswith("application/x-www-form-urlencoded"):
+        body = await page.request.body()  # Starlette would decode its escapes on the loop
+        page.form = _fields(body) if len(body) <= LOGIN_BYTES_MAX else await asyncio.to_thread(_fields, body)
+    else:
+        page.form = await page.request.form(
+            max_files=int(not is_login), max_fields=FIELDS_MAX, max_part_size=BODY_BYTES_MAX
+        )
     if not secrets.compare_digest(str(page.form.get("token")).encode(errors="replace"), page.token.encode()):
         raise PageError(
             "The form is from an earlier session. Load its page again, and repeat the change.", 403
         )
+
+
+def _fields(body: bytes) -> FormData:
+    try:
+        return FormData(
+            [*parse_qsl(body.decode("latin-1"), keep_blank_values=True, max_num_fields=FIELDS_MAX)]
+        )
+    except ValueError:
+        raise PageError(f"A form may have {FIELDS_MAX} fields.") from None
 
 
 def _to_login(page: PageRequest) -> Response:

@@ -16,6 +16,7 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 from rafka.client.errors import check_exists
 from rafka.core.api.metadata_response import MetadataResponseTopic
 from rafka.formats.timestamps import moment_of
+from rafka.web.cache import ExpiringCache
 from rafka.web.console.rendering import TEMPLATES, url
 from rafka.web.console.sessions import ConsoleAdmin, ConsoleSession, SessionStore, remember
 from rafka.web.console.settings import ConsoleSettings
@@ -62,6 +63,8 @@ class ConsoleState:
     shared: ConsoleSession | None
     token: str = attrs.Factory(secrets.token_urlsafe)
     redrives: asyncio.Lock = attrs.Factory(asyncio.Lock)
+    providers: ExpiringCache[dict[str, Any]] = attrs.Factory(ExpiringCache)
+    """What the OpenID provider says of itself."""
 
 
 @attrs.define(repr=False)
@@ -170,8 +173,18 @@ class PageRequest:
         registry, login = self.settings.registry, self.session.grant.login
         if registry is None:
             raise PageError("The console has no schema registry: add --registry or --registry-listen.", 404)
-        if login is None or not self.settings.forwards_login:
+        if login is None:
             return registry
+        if not self.settings.forwards_login:
+            from rafka.web.registry.lending import LentRegistry
+
+            topic, by_subject = self.request.path_params.get("topic", ""), self.settings.has_subject_acls
+            is_lent = registry.has_login or by_subject
+            return (
+                LentRegistry(registry, self.admin.rights, topic, by_subject=by_subject)
+                if is_lent
+                else registry
+            )
         basic = b64encode(f"{login.user}:{login.password}".encode()).decode()
         return registry.authorized_by(f"Bearer {login.token}" if login.token else f"Basic {basic}")
 

@@ -1,5 +1,6 @@
 """Requests to the HTTP services that the operator has named: Kafka Connect and an OpenID provider."""
 
+import ssl
 from typing import Any
 
 from rafka.tls.https import default_context_for
@@ -8,17 +9,35 @@ from rafka.web.console.page import PageError
 TIMEOUT_S = 30
 
 
-async def request_json(service: str, method: str, address: str, **options: Any) -> Any:
-    """Return the JSON of a response; None if it is empty. Raises PageError, without the address and its password."""
+async def request_json(
+    service: str,
+    method: str,
+    address: str,
+    *,
+    tls: ssl.SSLContext | None = None,
+    proxy: str | None = None,
+    ca_option: str,
+    **options: Any,
+) -> Any:
+    """Return the JSON of a response; None if it is empty. Raises PageError, without the address and its password.
+
+    tls: by default the system's authorities are trusted; ca_option: the option that names another.
+    """
     import httpx2
 
-    trust = default_context_for(address)
+    trust = tls or default_context_for(address)
     try:
-        async with httpx2.AsyncClient(timeout=TIMEOUT_S, verify=trust, trust_env=False) as client:
+        async with httpx2.AsyncClient(
+            timeout=TIMEOUT_S, verify=trust, proxy=proxy, trust_env=False
+        ) as client:
             response = await client.request(method, address, **options)
     except (httpx2.HTTPError, httpx2.InvalidURL) as error:
         why = str(error).rstrip(".") or type(error).__name__
-        raise PageError(f"{service} does not answer: {why}. Check its URL, and that it runs.", 503) from error
+        is_distrusted = "CERTIFICATE_VERIFY_FAILED" in why
+        advice = (
+            f"Name its authority with {ca_option}" if is_distrusted else "Check its URL, and that it runs"
+        )
+        raise PageError(f"{service} does not answer: {why}. {advice}.", 503) from error
     try:
         body = response.json() if response.content else None
     except ValueError as error:
@@ -28,6 +47,7 @@ async def request_json(service: str, method: str, address: str, **options: Any) 
     if not response.is_success:
         fields = body if isinstance(body, dict) else {}
         why = fields.get("message") or fields.get("error") or response.reason_phrase
+        why = f"{why}: {fields['error_description']}" if fields.get("error_description") else why
         status = 404 if response.status_code == 404 else 503 if response.is_server_error else 400
         raise PageError(f"{service} refuses: {why}", status)
     return body

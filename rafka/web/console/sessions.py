@@ -9,6 +9,7 @@ import secrets
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
+from functools import cached_property
 from math import inf
 from typing import Concatenate, ParamSpec, TypeVar
 
@@ -22,8 +23,10 @@ from rafka.client.script import Steps, call, persist
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import RafkaError
 from rafka.core.message import Message
-from rafka.web.clients import LOGIN_S, ClusterAccess, Login, ScriptAdmin
+from rafka.web.clients import LOGIN_S, ClusterAccess, Login
 from rafka.web.console.rates import RateHistory
+from rafka.web.rights import CallerRights
+from rafka.web.scripts import ScriptAdmin
 
 T = TypeVar("T")
 R = TypeVar("R", bound=Message)
@@ -39,6 +42,10 @@ PRODUCER_BUFFER_BYTES = 16 << 20
 
 class ConsoleAdmin(ScriptAdmin):
     """An admin that retries scripts only as long as a person will wait."""
+
+    @cached_property
+    def rights(self) -> CallerRights:
+        return CallerRights(self)
 
     async def perform(
         self, script: Callable[Concatenate[Topology, P], Steps[T]], /, *args: P.args, **named: P.kwargs

@@ -1,5 +1,6 @@
 """The settings of a console."""
 
+import ssl
 from collections.abc import Callable, Sequence
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING
@@ -20,6 +21,8 @@ class OidcSettings:
     client_id: str
     client_secret: str | None = attrs.field(default=None, repr=False)
     scope: str = "openid"
+    tls: ssl.SSLContext | None = None
+    proxy: str | None = attrs.field(default=None, repr=False)
 
 
 @attrs.frozen(kw_only=True)
@@ -34,7 +37,10 @@ class ConsoleSettings:
     registry: "RegistryClient | None" = None
     forwards_login: bool = False
     """Whether the registry gets each person's login, and so checks permissions itself."""
+    has_subject_acls: bool = False
+    """Whether, otherwise, the console uses the registry by each person's rights on subjects."""
     connect_url: str | None = attrs.field(default=None, repr=False)
+    connect_tls: ssl.SSLContext | None = None
     log_lines: Callable[[], Sequence[str]] | None = None
     """Returns the end of a broker's log output."""
     timeout_ms: int = 8_000

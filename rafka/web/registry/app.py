@@ -12,6 +12,7 @@ from starlette.routing import Route
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.web.clients import Caller, CallerPool, ClusterAccess
 from rafka.web.json_api import CallerRoute, json_app, json_body, json_response
+from rafka.web.registry.delegation import SubjectDelegate
 from rafka.web.registry.endpoints import DECISIONS, QUERIES, RegistryCall
 from rafka.web.registry.store import RegistryStore
 from rafka.web.schemas.source import KINDS
@@ -27,15 +28,20 @@ def registry_app(
     *,
     allows_anonymous: bool = False,
     loads_first: bool = False,
+    has_subject_acls: bool = False,
 ) -> Starlette:
-    """Return a registry. loads_first: read or create the topic at start-up, not at the first request."""
+    """Return a registry. loads_first: read or create the topic at start-up, not at the first request.
+
+    has_subject_acls: also serve callers by their rights on subjects, with the login of `access`.
+    """
     pool = CallerPool(access, "rafka-registry", allows_anonymous=allows_anonymous)
     store = RegistryStore(topic)
+    delegate = SubjectDelegate(pool, store, topic) if has_subject_acls else None
 
     @asynccontextmanager
     async def lifespan(_app: Starlette) -> AsyncIterator[None]:
         try:
-            if loads_first:
+            if loads_first or has_subject_acls:
                 async with pool.acting_as(None) as server:
                     await store.load(server)
             yield
@@ -45,16 +51,19 @@ def registry_app(
     routes = [Route(path, json_response(content), methods=["GET"]) for path, content in _CONSTANTS.items()]
     for name in (*QUERIES, *DECISIONS):
         method, *paths = name.split()
-        endpoint = CallerRoute(pool, partial(_answer, store, name))
+        endpoint = CallerRoute(pool, partial(_answer, store, delegate, name))
         routes += [Route(path, endpoint, methods=[method], max_body_size=REQUEST_BYTES_MAX) for path in paths]
     return json_app(routes, lifespan)
 
 
-async def _answer(store: RegistryStore, name: str, request: Request, caller: Caller) -> Response:
-    call = partial(
-        RegistryCall, request, await json_body(request) if request.method in ("POST", "PUT") else {}
-    )
-    if name in QUERIES:
+async def _answer(
+    store: RegistryStore, delegate: SubjectDelegate | None, name: str, request: Request, caller: Caller
+) -> Response:
+    body = await json_body(request) if request.method in ("POST", "PUT") else {}
+    call = partial(RegistryCall, request, body)
+    if delegate is not None and caller.login is not None and await delegate.is_needed(name, caller):
+        result = await delegate.answer(name, caller, call())
+    elif name in QUERIES:
         result = await store.read(caller, lambda image: QUERIES[name](call(image)))
     else:
         result = await store.change(caller, lambda image: DECISIONS[name](call(image)))

@@ -91,6 +91,10 @@ class RegistryClient:
     async def __aexit__(self, *_: object) -> None:
         await self._http.aclose()
 
+    @property
+    def has_login(self) -> bool:
+        return bool(self._authorization)
+
     def authorized_by(self, authorization: str) -> Self:
         """Return a client on the same connections that sends another Authorization header."""
         other = copy(self)

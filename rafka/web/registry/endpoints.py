@@ -1,6 +1,6 @@
 """Confluent's Schema Registry API: the parameters and the response of each path."""
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Container, Iterable
 from typing import TypeVar
 
 import attrs
@@ -23,11 +23,15 @@ DEFAULT_CONTEXT = ":.:"
 
 @attrs.frozen
 class RegistryCall:
-    """A request, and the image that answers it."""
+    """A request, and the image that answers it. visible: the only subjects that listings may show, unless None."""
 
     request: Request
     body: JsonObject
-    image: RegistryImage
+    image: RegistryImage = attrs.Factory(RegistryImage)
+    visible: Container[str] | None = None
+
+    def shows(self, subject: str) -> bool:
+        return self.visible is None or subject in self.visible
 
     def flag(self, name: str) -> bool:
         return query_flag(self.request, name)
@@ -63,7 +67,8 @@ class RegistryCall:
         path, code = self.request.path_params, RegistryCode.SCHEMA_NOT_FOUND
         subject = self.request.query_params.get("subject", "").removeprefix(DEFAULT_CONTEXT)
         identity = path["guid"].lower() if "guid" in path else integer(path["id"], "id", code=code)
-        if not subject.startswith(CONTEXT_PREFIX) and (found := self.image.uses(identity)):
+        found = [one for one in self.image.uses(identity) if self.shows(one.subject)]
+        if found and not subject.startswith(CONTEXT_PREFIX):
             return found
         raise RegistryError(code, f"Schema {identity} not found.")
 
@@ -77,7 +82,7 @@ class RegistryCall:
             .removeprefix(":*:")
             .removeprefix(DEFAULT_CONTEXT)
         )
-        return sorted(name for name in self.image.subjects if name.startswith(prefix))
+        return sorted(name for name in self.image.subjects if name.startswith(prefix) and self.shows(name))
 
     def page(self, items: Iterable[T]) -> list[T]:
         query = self.request.query_params

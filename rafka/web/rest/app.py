@@ -14,6 +14,7 @@ from rafka.web.clients import Caller, CallerPool, ClusterAccess
 from rafka.web.errors import HttpError
 from rafka.web.json_api import CallerRoute, json_app, json_response
 from rafka.web.registry.client import RegistryClient
+from rafka.web.registry.lending import LentRegistry
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.routes import ROUTES, RestRoute, openapi
 
@@ -25,10 +26,12 @@ def rest_app(
     allows_anonymous: bool = False,
     connects_first: bool = False,
     forwards_login: bool = False,
+    has_subject_acls: bool = False,
 ) -> Starlette:
     """Return the API, which closes `registry` at its end.
 
     connects_first: reach the cluster at start-up. forwards_login: use the registry with the caller's login.
+    has_subject_acls: otherwise, lend the server's login by the caller's rights on subjects too.
     """
     pool = CallerPool(access, "rafka-http", allows_anonymous=allows_anonymous)
 
@@ -49,6 +52,9 @@ def rest_app(
         schemas = registry
         if registry is not None and forwards_login and "authorization" in request.headers:
             schemas = registry.authorized_by(request.headers["authorization"])
+        elif registry is not None and caller.login is not None and (registry.has_login or has_subject_acls):
+            topic = request.path_params.get("topic_name", "")
+            schemas = LentRegistry(registry, caller.rights, topic, by_subject=has_subject_acls)
         result = await route.handler(await RestCall.begin(request, caller, schemas))
         if isinstance(result, dict):
             return json_response(result, route.status)

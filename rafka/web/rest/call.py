@@ -13,10 +13,11 @@ from rafka.client.reports.descriptions import TopicDescription, describe_topic
 from rafka.client.script import Steps, call, persist
 from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseBroker
 from rafka.core.message import Message
+from rafka.core.security.acl.model import AclOperation
 from rafka.web.clients import Caller
 from rafka.web.errors import HttpError
 from rafka.web.json_api import JsonObject, integer
-from rafka.web.registry.client import RegistryClient
+from rafka.web.registry.client import RECENT_S, RegistryClient
 
 R = TypeVar("R", bound=Message)
 ANY_CLUSTER = "-"
@@ -53,6 +54,14 @@ class RestCall:
 
     def name(self, parameter: str) -> str:
         return str(self.request.path_params[parameter])
+
+    async def need_write(self) -> None:
+        """Refuse a caller who may not write to the topic, before work that its record would not be worth."""
+        topic = self.name("topic_name")
+        if self.caller.login and not (await self.caller.rights.on_topic(topic, RECENT_S)).allows(
+            AclOperation.WRITE
+        ):
+            raise HttpError(40301, f"This needs Write on the topic {topic}.")
 
     def partition(self, text: str) -> int:
         """Return the number of one of the topic's partitions. Raises HttpError."""

@@ -3,15 +3,15 @@
 from base64 import b64decode, b64encode
 from contextlib import suppress
 
-from rafka.formats.documents import bytes_of
 from rafka.web.errors import HttpError
 from rafka.web.json_api import JsonObject, json_object, optional, required
+from rafka.web.large_json import off_loop
 from rafka.web.registry.client import RECENT_S, DecodedRecord, RegistryClient, SchemaValue, subject_path
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.shapes import PAYLOAD_TYPES, fields_of
 from rafka.web.schemas.errors import RegistryError
 from rafka.web.schemas.source import AVRO, JSON, PROTOBUF
-from rafka.web.strict_json import dump_json, load_json
+from rafka.web.strict_json import dump_json, is_json
 
 _KINDS = {"AVRO": AVRO, "JSONSCHEMA": JSON, "PROTOBUF": PROTOBUF}
 _TYPES = {kind: name for name, kind in _KINDS.items()}
@@ -29,9 +29,9 @@ def from_base64(text: str) -> bytes:
 
 
 async def read_payload(
-    call: RestCall, side: str, given: object, exact: JsonObject
+    call: RestCall, side: str, given: object
 ) -> tuple[bytes | SchemaValue | None, JsonObject]:
-    """Return the content of the "key" or the "value", and its description. exact: `given` with unrounded numbers."""
+    """Return the content of the "key" or the "value", and its description. given: from `parse_records`."""
     payload = json_object(given, f'The {side}, as in {{"type": "JSON", "data": 1}},', fields_of("Payload"))
     kind, data = (optional(payload, "type", str) or "").upper(), payload.get("data")
     if kind and kind not in PAYLOAD_TYPES:
@@ -43,14 +43,15 @@ async def read_payload(
             raise HttpError(
                 422, f"The {side} needs the type JSON, STRING or BINARY: the server has no --registry."
             )
+        if payload.get("schema") is not None:
+            await call.need_write()
         return await _with_schema(call.registry, f"{call.name('topic_name')}-{side}", payload, kind)
     if any(one is not None for name, one in payload.items() if name not in ("type", "data")):
         raise HttpError(400, f"The type {kind} has no schema: leave the type out to use one.")
     if kind == "JSON":
-        try:
-            content = dump_json(data) if isinstance(data, str) else bytes_of(exact["data"])
-        except ValueError as error:
-            raise HttpError(400, f"The {side} is not valid: {error}.") from error
+        if isinstance(data, HttpError):
+            raise data
+        content = data.data
     else:
         text = required(payload, "data", str)
         content = text.encode() if kind == "STRING" else from_base64(text)
@@ -111,9 +112,9 @@ async def payload_json(
         except RegistryError as error:
             problem = {"error": error.message}
     if wanted == "JSON" or (wanted == "AUTO" and data.startswith((b"{", b"["))):
-        with suppress(ValueError):
-            load_json(data.decode())
-            return b'{"type":"JSON","data":%b}' % data.translate(_LINE_ENDS)
+        with suppress(HttpError):
+            if await off_loop(is_json, data):
+                return b'{"type":"JSON","data":%b}' % data.translate(_LINE_ENDS)
     if wanted != "BINARY" and not (wanted == "AUTO" and 0 in data):
         with suppress(UnicodeDecodeError):
             return dump_json({"type": "STRING", "data": data.decode()})

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from starlette.requests import ClientDisconnect
 from starlette.types import ASGIApp, Receive, Scope, Send
@@ -11,22 +11,23 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from rafka.client.aio import Producer
 from rafka.client.producer.batches import Delivery
 from rafka.core.errors import RafkaError
-from rafka.formats.documents import Scanner
-from rafka.formats.stream import InputError
 from rafka.formats.timestamps import iso, ms_of
 from rafka.web.errors import HttpError
 from rafka.web.json_api import JsonObject, error_json, json_object, optional, required
+from rafka.web.large_json import is_large, off_loop
 from rafka.web.registry.client import SchemaValue
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.framing import ObjectFramer
+from rafka.web.rest.parsing import parse_records
 from rafka.web.rest.payloads import from_base64, read_payload
 from rafka.web.rest.shapes import fields_of
-from rafka.web.serving import BODY_BYTES_MAX, until_shutdown
-from rafka.web.strict_json import dump_json, load_json
+from rafka.web.serving import BODY_BYTES_MAX, allow_endless_body, until_shutdown
+from rafka.web.strict_json import dump_json
 
 REPORTS_MAX = 50_000
 """With this many unread reports, the server stops reading records."""
 RECORDS_PER_TURN = 64
+BYTES_PER_TURN = 64 << 10
 BATCH_RECORDS_MAX = 1000
 
 
@@ -58,15 +59,13 @@ async def produce_records(call: RestCall) -> ASGIApp:
 
 async def produce_batch(call: RestCall) -> JsonObject:
     """Produce a list of records, each with an id."""
-    body, exact = _parse(await call.request.body())
+    body = await _parse(call, await call.request.body(), is_batch=True)
     entries = [json_object(one, "An entry") for one in required(body, "entries", list)]
     ids = [required(one, "id", str) for one in entries]
     if not 0 < len(ids) == len(set(ids)) <= BATCH_RECORDS_MAX:
         raise HttpError(400, f"A batch has 1 to {BATCH_RECORDS_MAX} entries with different ids.")
     async with _producing(call) as producer:
-        records = [
-            await _check(call, "BatchEntry", *pair) for pair in zip(entries, exact["entries"], strict=True)
-        ]
+        records = [await _check(call, "BatchEntry", one) for one in entries]
         reports = await _enqueue_all(call, producer, records)
         results = [
             {"id": name} | await _result(call, producer, one) for name, one in zip(ids, reports, strict=True)
@@ -121,11 +120,14 @@ class _ProduceStream:
 
     async def _read(self) -> None:
         request, framer = self._call.request, ObjectFramer(BODY_BYTES_MAX)
+        allow_endless_body(request)
         try:
             is_complete = False
             async for chunk in until_shutdown(request, request.stream()):
                 is_complete = not chunk
-                await self._produce(framer.feed(chunk))
+                for at in range(0, len(chunk), BYTES_PER_TURN):
+                    await self._produce(framer.feed(chunk[at : at + BYTES_PER_TURN]))
+                    await asyncio.sleep(0)
             if is_complete:
                 framer.finish()
             else:
@@ -155,8 +157,8 @@ class _ProduceStream:
 
     async def _take(self, frame: bytes) -> _CheckedRecord | _Report:
         try:
-            return await _check(self._call, "NewRecord", *_parse(frame))
-        except HttpError as error:
+            return await _check(self._call, "NewRecord", await _parse(self._call, frame, is_batch=False))
+        except RafkaError as error:
             return _Report(error_json(error))
 
 
@@ -173,17 +175,13 @@ async def _producing(call: RestCall) -> AsyncIterator[Producer]:
         yield producer
 
 
-def _parse(data: bytes) -> tuple[JsonObject, Any]:
-    """Return an object, and the same with its numbers as they were written."""
-    try:
-        return json_object(load_json(data), "The body"), Scanner([data.lstrip()]).document().content
-    except (ValueError, InputError) as error:
-        raise HttpError(400, f"The body is not JSON: {error}.") from error
+async def _parse(call: RestCall, data: bytes, *, is_batch: bool) -> JsonObject:
+    if is_large(data):
+        await call.need_write()
+    return json_object(await off_loop(parse_records, data, is_batch), "The body")
 
 
-async def _check(
-    call: RestCall, shape: str, record: JsonObject, exact: JsonObject
-) -> _CheckedRecord | _Report:
+async def _check(call: RestCall, shape: str, record: JsonObject) -> _CheckedRecord | _Report:
     try:
         json_object(record, "A record", fields_of(shape))
         partition, timestamp, headers = (
@@ -196,7 +194,7 @@ async def _check(
         payloads = {}
         for side in ("key", "value"):
             if record.get(side) is not None:
-                content, about = await read_payload(call, side, record[side], exact[side])
+                content, about = await read_payload(call, side, record[side])
                 if content is not None:
                     payloads[side] = content, about
     except RafkaError as error:

@@ -7,6 +7,7 @@ from rafka.web.errors import HttpError
 
 class RegistryCode(IntEnum):
     INVALID_DATA = 400
+    FORBIDDEN = 40301
     SUBJECT_NOT_FOUND = 40401
     VERSION_NOT_FOUND = 40402
     SCHEMA_NOT_FOUND = 40403

@@ -8,6 +8,7 @@ from typing import Any
 
 from rafka.web.schemas.errors import RegistryCode, RegistryError
 from rafka.web.schemas.source import AVRO, JSON, KINDS, PROTOBUF, ParsedSchema, SchemaSource
+from rafka.web.strict_json import JsonText, load_json
 
 MESSAGE_CHARACTERS_MAX = 1000
 PROBLEMS_MAX = 20
@@ -44,7 +45,7 @@ def problems(reader: SchemaSource, writer: SchemaSource, is_lenient: bool = Fals
 def encode(source: SchemaSource, value: Any, message: str | None = None) -> bytes:
     """Serialize a JSON value, without the schema's id."""
     with _refusing(RegistryCode.INVALID_DATA, "The data does not match its schema"):
-        return _parse(source).encode(value, message)
+        return _parse(source).encode(load_json(value.data) if isinstance(value, JsonText) else value, message)
 
 
 def decode(source: SchemaSource, data: bytes) -> Any:

@@ -1,5 +1,6 @@
 """Tokens, read-only mode, login, and what ACLs let a person see."""
 
+import ssl
 import time
 from base64 import urlsafe_b64encode
 from collections import defaultdict
@@ -15,6 +16,7 @@ from starlette.routing import Route
 import rafka.testing
 from rafka.client import Admin, ClientSecurity
 from rafka.testing.issuer import Issuer
+from rafka.tls.authority import init_directory
 from rafka.web.clients import ClusterAccess
 from rafka.web.console import sessions
 from rafka.web.console.app import CHANGES, VIEWS
@@ -88,6 +90,7 @@ def provider_app(issuer):
             urlsafe_b64encode(sha256(form["code_verifier"].encode()).digest()).decode() == form["code"] + "="
         )
         assert request.headers["authorization"] == "Basic Y29uc29sZTpz"
+        assert "client_id" not in form
         return JSONResponse({"access_token": issuer.token("admin"), "expires_in": 3600, "refresh_token": "r"})
 
     routes = {
@@ -162,6 +165,8 @@ def test_a_person_sees_and_changes_what_the_acls_allow(login, admin):
     for operation, name in (("READ", "open"), ("DESCRIBE", "listed")):
         page.go("/acls").press("Continue", principal="ann", operation=operation, name=name).press("Add ACL")
     assert page.go("/acls").press("Continue", principal="ann", name="open*").status == 400
+    assert page.go("/acls").press("Continue", principal="svc-*", name="open").status == 400
+    assert "Allow User:a:b to" in page.go("/acls").press("Continue", principal="a:b", name="open").text
 
     page = page.press("Log out admin").press("Log in", user="ann", password=MARKUP)
     assert "Topics 2" in page.text
@@ -239,3 +244,41 @@ def test_single_sign_on_needs_its_own_state_and_a_token_that_the_broker_accepts(
     assert login.go("/login/oidc/callback", code="x", state="other").status == 403
     assert login.go("/login/oidc/callback", code="expired", state=state).status == 403
     assert login.go("/topics").url.path == "/login"
+
+
+def test_single_sign_on_follows_what_the_provider_says_of_itself(tmp_path):
+    about, seen, tls = {}, [], init_directory(str(tmp_path))
+
+    async def answer(request):
+        if request.method == "GET":
+            return JSONResponse(about)
+        seen.append((request.headers.get("authorization"), dict(await request.form())))
+        return JSONResponse({"error": "invalid_grant", "error_description": "too late"}, 400)
+
+    def log_in(trust, **query):
+        oidc = OidcSettings(url, "console", "s", tls=trust)
+        with console_of(SimpleNamespace(bootstrap="127.0.0.1:0"), needs_login=True, oidc=oidc) as page:
+            if (begun := page.client.get("/login/oidc")).next_request is None:
+                return begun.text
+            return page.go(
+                "/login/oidc/callback", code="c", state=begun.next_request.url.params["state"], **query
+            ).text
+
+    own, trust = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.create_default_context(cafile=tls.ca)
+    own.load_cert_chain(tls.server)
+    with served(
+        Starlette(routes=[Route("/{path:path}", answer, methods=["GET", "POST"])]), tls=own
+    ) as provider:
+        url = str(provider.base_url).rstrip("/")
+        about |= {
+            "issuer": f"{url}/other",
+            "authorization_endpoint": f"{url}/a",
+            "token_endpoint": f"{url}/t",
+        }
+        assert "--oidc-ca" in log_in(None)
+        assert "calls itself" in log_in(trust)
+        about |= {"issuer": f"{url}/", "token_endpoint_auth_methods_supported": ["client_secret_post"]}
+        assert "calls itself" in log_in(trust, iss=f"{url}/other")
+        assert "invalid_grant: too late" in log_in(trust, iss=url)
+    ((header, form),) = seen
+    assert (header, form["client_id"], form["client_secret"]) == (None, "console", "s")

@@ -25,7 +25,7 @@ from rafka.web import clients
 from rafka.web.clients import ClusterAccess
 from rafka.web.registry.app import registry_app
 from rafka.web.registry.client import RegistryClient
-from rafka.web.rest import consume
+from rafka.web.rest import consume, parsing
 from rafka.web.rest.app import rest_app
 from rafka.web.rest.routes import openapi
 from tests.web.registry.support import avro, code, ok
@@ -405,3 +405,18 @@ def test_receipts_come_as_the_broker_has_signed_them(broker, http):
         "/topics/empty/partitions/0/head",
     )
     assert [http.get(one).status_code for one in refused] == [404, 400, 400, 400]
+
+
+def test_large_json_is_parsed_in_a_worker_with_the_same_result(http, broker, topic, monkeypatch):
+    monkeypatch.setattr(parsing, "load_json", Mock(side_effect=AssertionError))  # only in this process
+    numbers, path = f"[{'1.10,' * 20_000}1]", f"/topics/{topic}/records"
+    schema = json.dumps(json.dumps({"type": "array", "items": "double"}))
+    for kind in ('"JSON"', f'"AVRO","schema":{schema}'):
+        record = f'"value":{{"type":{kind},"data":{numbers}}}'
+        assert http.post(path, content=f"{{{record}}}").json()["error_code"] == 200
+        assert ok(http.post(f"{path}:batch", content=f'{{"entries":[{{"id":"a",{record}}}]}}'))["successes"]
+    assert [value for _, value in broker.records(topic)[:2]] == [numbers.encode()] * 2
+    assert [one["value"]["data"] for one in ok(http.get(path))["data"]] == [json.loads(numbers)] * 4
+    assert http.post(path, content=f'{{"value":{numbers[:-1]}}}').json()["error_code"] == 400
+    assert http.post(path, json={"headers": [{"name": ""}] * 60_000}).json()["error_code"] == 413
+    assert code(http.post("/topics", json={"configs": [1] * 200_000})) == 413

@@ -104,8 +104,9 @@ async def _call(page: PageRequest, method: str, path: str, body: object = None) 
     await need_cluster_right(page, AclOperation.DESCRIBE_CONFIGS if method == "GET" else AclOperation.ALTER)
     if page.settings.connect_url is None:
         raise PageError("Start the console with --connect URL to manage connectors.", 404)
+    address = page.settings.connect_url.rstrip("/") + path
     return await request_json(
-        "Kafka Connect", method, page.settings.connect_url.rstrip("/") + path, json=body
+        "Kafka Connect", method, address, tls=page.settings.connect_tls, ca_option="--connect-ca", json=body
     )
 
 

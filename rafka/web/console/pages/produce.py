@@ -22,8 +22,9 @@ from rafka.web.console.errors import explained
 from rafka.web.console.page import PageError, PageRequest
 from rafka.web.console.records.query import RecordQuery, linked_record
 from rafka.web.console.rendering import url
+from rafka.web.large_json import is_large, off_loop
 from rafka.web.serving import BODY_BYTES_MAX
-from rafka.web.strict_json import load_json
+from rafka.web.strict_json import JsonText, load_json
 
 KEY_ENCODINGS = {"text": "Text", "hex": "Hex", "schema": "JSON, encoded by the topic's latest schema"}
 VALUE_ENCODINGS = {
@@ -187,14 +188,11 @@ async def _encoded(page: PageRequest, name: str, encoding: str) -> bytes | None:
                 return None
             case "hex":
                 return bytes.fromhex(text)
-            case "json":
-                json.loads(text)
-            case "msgpack":
-                import msgpack
-
-                return bytes(msgpack.packb(json.loads(text)))
+            case "json" | "msgpack":
+                return await off_loop(_from_json, text.encode(), encoding)
             case "schema":
-                return await page.registry.encode(json.loads(text), await _latest_id(page, name))
+                value = JsonText(await off_loop(_from_json, text.encode(), "json"))
+                return await page.registry.encode(value, await _latest_id(page, name))
             case _:
                 pass
     except (ValueError, OverflowError, RecursionError) as error:
@@ -202,6 +200,16 @@ async def _encoded(page: PageRequest, name: str, encoding: str) -> bytes | None:
             f"The {name} is not valid {'hex' if encoding == 'hex' else 'JSON'}: {error}"
         ) from error
     return text.encode()
+
+
+def _from_json(data: bytes, encoding: str) -> bytes:
+    """Check JSON, and return it as it is or as MessagePack. Raises ValueError."""
+    content = json.loads(data.decode())
+    if encoding == "json":
+        return data
+    import msgpack
+
+    return bytes(msgpack.packb(content))
 
 
 async def _latest_id(page: PageRequest, side: str) -> int:
@@ -240,7 +248,8 @@ async def _by_schema(page: PageRequest, schema_id: int, entries: list[InputRecor
     for at, (line, record, _) in enumerate(entries):
         if record.value is not None and schema_id_of(record.value) is None:
             try:
-                values[at] = SchemaValue(load_json(record.value), schema_id, None)
+                content = JsonText(record.value) if is_large(record.value) else load_json(record.value)
+                values[at] = SchemaValue(content, schema_id, None)
             except ValueError as error:
                 raise InputError(line, f"a schema encodes only JSON: {error}") from error
     encoded, result = await page.registry.encode_batch(list(values.values())), list(entries)

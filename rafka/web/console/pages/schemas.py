@@ -89,7 +89,7 @@ async def delete(page: PageRequest) -> Response:
 
 
 async def _call(page: PageRequest, method: str, path: str, body: object = None) -> Any:
-    if not page.settings.forwards_login:
+    if not (page.settings.forwards_login or page.settings.has_subject_acls):
         await need_cluster_right(
             page, AclOperation.DESCRIBE_CONFIGS if method == "GET" else AclOperation.ALTER
         )

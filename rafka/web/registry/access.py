@@ -1,0 +1,72 @@
+"""Rights by subject. An ACL names a subject as the topic `_schemas:SUBJECT`.
+
+Read on the registry's topic covers reading every subject, and Read with Write covers every change.
+"""
+
+from collections.abc import Iterable
+
+import attrs
+
+from rafka.core.security.acl.model import AclOperation
+from rafka.core.security.acl.names import subject_resource
+from rafka.web.json_api import short
+from rafka.web.registry.client import RECENT_S
+from rafka.web.rights import CallerRights, Grant
+from rafka.web.schemas.errors import RegistryCode, RegistryError
+
+
+def operation_of(method: str, path: str) -> AclOperation | None:
+    """Return the right on a subject that a request needs; None if no such right is enough."""
+    parts = path.partition("?")[0].split("/")[1:]
+    if method == "GET" or parts[0] == "compatibility" or (method == "POST" and len(parts) == 2):
+        return AclOperation.READ
+    if parts[0] == "subjects":
+        return AclOperation.WRITE if method == "POST" else AclOperation.DELETE
+    return AclOperation.ALTER_CONFIGS if parts[0] == "config" and len(parts) == 2 else None
+
+
+@attrs.frozen
+class SubjectAccess:
+    """One caller at the registry in `topic`. by_subject: whether the ACLs of subjects count."""
+
+    rights: CallerRights
+    topic: str
+    by_subject: bool = True
+    keep_s: float = 0
+
+    async def covers_all(self, operation: AclOperation | None) -> bool:
+        """Return whether the rights on the topic allow an operation."""
+        grant = await self._on_topic()
+        return grant.allows(AclOperation.READ) and (
+            operation is AclOperation.READ or grant.allows(AclOperation.WRITE)
+        )
+
+    async def allowed(self, operation: AclOperation, subjects: Iterable[str]) -> set[str]:
+        """Return the subjects on which the caller may perform an operation."""
+        if await self.covers_all(operation):
+            return set(subjects)
+        if not (self.by_subject and (await self._on_topic()).allows(AclOperation.DESCRIBE)):
+            return set()
+        # After a colon comes the name of a context, which gives a subject a second spelling.
+        names = {
+            short(subject_resource(self.topic, one)): one for one in subjects if one[:1] not in ("", ":")
+        }
+        grants = await self.rights.on_topics(names, self.keep_s)
+        return {subject for name, subject in names.items() if grants[name].allows(operation)}
+
+    async def need(self, operation: AclOperation, subjects: Iterable[str]) -> None:
+        """Raise RegistryError unless the caller may perform an operation on all the subjects."""
+        wanted = set(subjects)
+        if missing := wanted - await self.allowed(operation, wanted):
+            raise self.refusal(operation, f"the subject '{min(missing)[:300]}'")
+
+    def refusal(self, operation: AclOperation | None, about: str = "") -> RegistryError:
+        """Return the error that names the missing right."""
+        whole = f"{'Read' if operation is AclOperation.READ else 'Read and Write'} on the topic {self.topic}"
+        if operation is None:
+            return RegistryError(RegistryCode.FORBIDDEN, f"This needs {whole}.")
+        needed = f"{operation.label} on {about}, or {whole}" if self.by_subject else f"{whole}, for {about}"
+        return RegistryError(RegistryCode.FORBIDDEN, f"This needs {needed}.")
+
+    async def _on_topic(self) -> Grant:
+        return await self.rights.on_topic(self.topic, max(self.keep_s, RECENT_S))

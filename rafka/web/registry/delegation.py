@@ -1,0 +1,146 @@
+"""Serves callers whose rights are on subjects, not on the topic. The registry acts for them with its own login."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import lru_cache
+
+import attrs
+
+from rafka.client.errors import AuthenticationFailed, NotAuthorized, check
+from rafka.client.script import call, persist
+from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
+from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.security.acl.model import AclOperation
+from rafka.core.tenant.names import owner_of_topic_id
+from rafka.core.types import ZERO_UUID, Uuid
+from rafka.web.clients import Caller, CallerPool
+from rafka.web.json_api import optional
+from rafka.web.registry.access import SubjectAccess, operation_of
+from rafka.web.registry.changes import RegistryChange
+from rafka.web.registry.client import RECENT_S
+from rafka.web.registry.endpoints import DECISIONS, QUERIES, RegistryCall
+from rafka.web.registry.image import RegistryImage
+from rafka.web.registry.records import SchemaContent
+from rafka.web.registry.store import RegistryStore
+from rafka.web.schemas.errors import RegistryCode, RegistryError
+
+TENANTS_MAX = 64
+"""The tenants whose schemas stay in memory."""
+CHANGE_S = 60
+"""How long a change that waits for its turn keeps the rights that admitted it."""
+
+
+class SubjectDelegate:
+    """store: that of `topic`, as the registry's own login sees it."""
+
+    def __init__(self, pool: CallerPool, store: RegistryStore, topic: str) -> None:
+        self._pool = pool
+        self._store = store
+        self._topic = topic
+        self._store_named = lru_cache(TENANTS_MAX)(RegistryStore)
+
+    async def is_needed(self, name: str, caller: Caller) -> bool:
+        """Return whether a caller sees the topic, but lacks the right on it for the endpoint `name`."""
+        grant = await caller.rights.on_topic(self._topic)
+        needed = (AclOperation.READ,) if name in QUERIES else (AclOperation.READ, AclOperation.WRITE)
+        return grant.topic_id != ZERO_UUID and not grant.allows(*needed)
+
+    async def answer(self, name: str, caller: Caller, asked: RegistryCall) -> object:
+        """Answer a request for which `is_needed` has just been true."""
+        access = SubjectAccess(caller.rights, self._topic)
+        topic_id = (await caller.rights.on_topic(self._topic, RECENT_S)).topic_id
+
+        async def query(image: RegistryImage) -> object:
+            return await QUERIES[name](await _checked_query(name, attrs.evolve(asked, image=image), access))
+
+        async def check_change(image: RegistryImage, keep_s: float = 0) -> RegistryError | None:
+            return await _check_change(
+                name, attrs.evolve(asked, image=image), attrs.evolve(access, keep_s=keep_s)
+            )
+
+        async def decide(image: RegistryImage) -> RegistryChange:
+            refusal = await check_change(image, CHANGE_S)
+            records, result = await DECISIONS[name](attrs.evolve(asked, image=image))
+            if records and refusal is not None:
+                raise refusal
+            return records, result
+
+        async with self._pool.acting_as(None) as server:
+            with _as_own_failure():
+                store = await self._store_of(server, topic_id)
+                if name in QUERIES:
+                    return await store.read(server, query)
+                await store.read(
+                    server, check_change
+                )  # before its turn: a throttled caller must delay no other
+                return await store.change(server, decide)
+
+    async def _store_of(self, server: Caller, topic_id: Uuid) -> RegistryStore:
+        """Find the caller's topic by its id: that of a tenant has another name outside it."""
+        own = server.admin.topology.topics.get(self._topic)
+        if own is not None and owner_of_topic_id(own.topic_id) == owner_of_topic_id(topic_id):
+            return self._store
+        wanted = MetadataRequestTopic(name=None, topic_id=topic_id)
+        request = MetadataRequest(topics=[wanted], allow_auto_topic_creation=False)
+        response = await server.admin.run(
+            persist(lambda: call(request, MetadataResponse)), "finding the schemas"
+        )
+        (found,) = response.topics
+        check(found.error_code, f"the caller's {self._topic}")
+        return self._store if found.name == self._topic else self._store_named(found.name or "")
+
+
+@contextmanager
+def _as_own_failure() -> Iterator[None]:
+    try:
+        yield
+    except (NotAuthorized, AuthenticationFailed) as error:
+        raise RegistryError(
+            RegistryCode.UNREACHABLE, f"A login was refused while the registry used its own: {error}"
+        ) from error
+
+
+async def _checked_query(name: str, asked: RegistryCall, access: SubjectAccess) -> RegistryCall:
+    """Return a query that shows only what its caller may read. Raises RegistryError."""
+    path = asked.request.path_params
+    if "subject" in path:
+        await access.need(AclOperation.READ, {*_named(name, asked), *_referenced(asked)})
+    elif path:  # an id or a guid
+        visible = await access.allowed(AclOperation.READ, {one.subject for one in asked.uses()})
+        if not visible:
+            raise access.refusal(AclOperation.READ, "a subject of this schema")
+        asked = attrs.evolve(asked, visible=visible)
+    elif name in ("GET /subjects", "GET /schemas"):
+        asked = attrs.evolve(asked, visible=await access.allowed(AclOperation.READ, asked.subjects()))
+    return asked
+
+
+async def _check_change(name: str, asked: RegistryCall, access: SubjectAccess) -> RegistryError | None:
+    """Raise RegistryError, or return it if the caller may only register a known schema, as a starting producer does."""
+    method, *_, path = name.split()
+    operation, subjects = operation_of(method, path), _named(name, asked)
+    # A mode lets its user choose ids, and an alias turns a subject's requests to another.
+    if operation is None or not subjects or optional(asked.body, "alias", str) is not None:
+        raise access.refusal(None)
+    await access.need(AclOperation.READ, _referenced(asked))
+    if await access.allowed(operation, subjects):
+        return None
+    refusal = access.refusal(operation, f"the subject '{subjects[0][:300]}'")
+    if operation is AclOperation.WRITE and await access.allowed(AclOperation.READ, subjects):
+        return refusal
+    raise refusal
+
+
+def _named(name: str, asked: RegistryCall) -> list[str]:
+    """Return the subject of a request, if it has one. Settings and modes do not follow an alias."""
+    if name.split()[1] in ("/config", "/mode"):
+        return [] if asked.scope is None else [asked.scope]
+    return [asked.subject]
+
+
+def _referenced(asked: RegistryCall) -> list[str]:
+    return (
+        [one.subject for one in SchemaContent.from_json(asked.body).references]
+        if "references" in asked.body
+        else []
+    )

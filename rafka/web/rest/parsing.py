@@ -1,0 +1,52 @@
+"""Parses the JSON of new records. It may run in a worker, so the data of keys and values leaves it as text."""
+
+from typing import Any
+
+from rafka.formats.documents import Scanner, bytes_of
+from rafka.formats.stream import InputError
+from rafka.web.errors import HttpError
+from rafka.web.large_json import check_values, is_large
+from rafka.web.strict_json import JsonText, dump_json, load_json
+
+
+def parse_records(data: bytes, is_batch: bool) -> Any:
+    """Return a record, or a batch. Data of the type JSON is a JsonText with unrounded numbers, or an HttpError.
+
+    Raises HttpError.
+    """
+    try:
+        body, is_compacted, exact = load_json(data), is_large(data), []
+        for at, side, payload in _payloads(body, is_batch=is_batch):
+            if str(payload.get("type")).upper() == "JSON":
+                if isinstance(payload["data"], str):
+                    payload["data"] = JsonText(dump_json(payload["data"]))
+                else:
+                    exact.append((at, side, payload))
+                    payload["data"] = None  # frees its memory for the second pass
+            elif is_compacted and isinstance(payload["data"], dict | list):
+                payload["data"] = JsonText(dump_json(payload["data"]))
+        content: Any = Scanner([data.lstrip()]).document().content if exact else None
+    except (ValueError, RecursionError, InputError) as error:
+        raise HttpError(400, f"The body is not JSON: {error}.") from error
+    for at, side, payload in exact:
+        try:
+            payload["data"] = JsonText(
+                bytes_of((content["entries"][at] if is_batch else content)[side]["data"]) or b""
+            )
+        except ValueError as error:
+            payload["data"] = HttpError(400, f"The {side} is not valid: {error}.")
+    if is_compacted:
+        check_values(body)
+    return body
+
+
+def _payloads(body: Any, *, is_batch: bool) -> list[tuple[int, str, dict[str, Any]]]:
+    """Return the keys and values that have data, each with the index of its record."""
+    records = body.get("entries") if is_batch and isinstance(body, dict) else [body]
+    return [
+        (at, side, payload)
+        for at, record in enumerate(records if isinstance(records, list) else ())
+        for side in ("key", "value")
+        if isinstance(record, dict) and isinstance(payload := record.get(side), dict)
+        if payload.get("data") is not None
+    ]

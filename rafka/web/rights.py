@@ -1,0 +1,112 @@
+"""What the brokers' ACLs allow a caller, for the cases in which a server acts with its own login.
+
+The brokers decide, as for any request of that caller: they list the operations that it may perform on a name (KIP-430).
+"""
+
+import time
+from collections.abc import Iterable
+from math import inf
+from typing import NamedTuple, TypeVar
+
+from rafka.client.errors import DENIED, TimedOut, Unsupported, check
+from rafka.client.network.topology import metadata_request, tenant_refusal
+from rafka.client.script import call, persist
+from rafka.core.api.describe_cluster_request import DescribeClusterRequest
+from rafka.core.api.describe_cluster_response import DescribeClusterResponse
+from rafka.core.api.describe_delegation_token_request import DescribeDelegationTokenRequest
+from rafka.core.api.describe_delegation_token_response import DescribeDelegationTokenResponse
+from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.message import Message
+from rafka.core.security.acl.model import AclOperation
+from rafka.core.types import ZERO_UUID, Uuid
+from rafka.web.cache import ExpiringCache
+from rafka.web.scripts import ScriptAdmin
+
+R = TypeVar("R", bound=Message)
+NAMES_PER_REQUEST = 500
+KNOWN_BYTES_MAX = 1 << 20
+STALE_AFTER_MS = 2000
+"""While no broker answers for this long, the last answer stays in use."""
+
+
+class Grant(NamedTuple):
+    """The rights on one resource. topic_id: zero unless it is a topic that exists; asked_at: monotonic seconds."""
+
+    operations: int = 0
+    topic_id: Uuid = ZERO_UUID
+    asked_at: float = -inf
+
+    def allows(self, *operations: AclOperation) -> bool:
+        return all(self.operations & 1 << one for one in operations)
+
+
+class CallerRights:
+    """The rights of the login of `admin`. The methods raise ClientError; keep_s: the age that an answer may have."""
+
+    def __init__(self, admin: ScriptAdmin) -> None:
+        self._admin = admin
+        self._topics: ExpiringCache[Grant] = ExpiringCache(KNOWN_BYTES_MAX)
+        self._cluster = Grant()
+        self._is_in_tenant: bool | None = None
+
+    async def on_topics(self, names: Iterable[str], keep_s: float = 0) -> dict[str, Grant]:
+        """Return the rights on names of topics, which need not exist."""
+        found = {name: self._topics.get(name) or Grant() for name in names}
+        old = [name for name, one in found.items() if one.asked_at + keep_s <= time.monotonic()]
+        is_known = all(one.asked_at > -inf for one in found.values())
+        try:
+            for at in range(0, len(old), NAMES_PER_REQUEST):
+                found |= await self._ask_topics(
+                    old[at : at + NAMES_PER_REQUEST], STALE_AFTER_MS if is_known else None
+                )
+        except TimedOut:
+            if not is_known:
+                raise
+            self._remember({name: one._replace(asked_at=time.monotonic()) for name, one in found.items()})
+        return found
+
+    async def on_topic(self, name: str, keep_s: float = 0) -> Grant:
+        return (await self.on_topics([name], keep_s))[name]
+
+    async def on_cluster(self, keep_s: float = 0) -> Grant:
+        """Return the rights on the cluster; none without Describe. In a tenant, that is the tenant's own cluster."""
+        if self._cluster.asked_at + keep_s <= (began := time.monotonic()):
+            request = DescribeClusterRequest(include_cluster_authorized_operations=True)
+            response = await self._call(request, DescribeClusterResponse)
+            check(response.error_code, "the cluster", response.error_message)
+            self._cluster = Grant(response.cluster_authorized_operations, asked_at=began)
+        return self._cluster
+
+    async def is_in_tenant(self) -> bool:
+        """Return whether the caller is inside a tenant. Only there is an empty list of tokens denied."""
+        if self._is_in_tenant is None:
+            probe = DescribeDelegationTokenRequest(owners=[])
+            try:
+                self._is_in_tenant = (
+                    await self._call(probe, DescribeDelegationTokenResponse)
+                ).error_code in DENIED
+            except Unsupported:
+                self._is_in_tenant = False
+        return self._is_in_tenant
+
+    async def _ask_topics(self, names: list[str], timeout_ms: int | None) -> dict[str, Grant]:
+        request, began = metadata_request(names), time.monotonic()
+        request.include_topic_authorized_operations = True
+        response = await self._call(request, MetadataResponse, timeout_ms)
+        if refusal := tenant_refusal(response):
+            raise refusal
+        found = dict.fromkeys(names, Grant(asked_at=began))
+        for one in response.topics:
+            if one.name in found and one.error_code not in DENIED:
+                found[one.name] = Grant(one.topic_authorized_operations, one.topic_id, began)
+        self._remember(found)
+        return found
+
+    def _remember(self, grants: dict[str, Grant]) -> None:
+        for name, grant in grants.items():
+            self._topics.put(name, grant, len(name))
+
+    async def _call(self, request: Message, response: type[R], timeout_ms: int | None = None) -> R:
+        return await self._admin.run(
+            persist(lambda: call(request, response)), "asking for rights", timeout_ms
+        )

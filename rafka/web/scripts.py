@@ -1,0 +1,21 @@
+"""The admin client with which the web servers ask a cluster."""
+
+from typing import TypeVar
+
+from rafka.client.aio import Admin
+from rafka.client.drivers.system import now
+from rafka.client.network.topology import Topology
+from rafka.client.script import Steps
+
+T = TypeVar("T")
+
+
+class ScriptAdmin(Admin):
+    """An admin that also runs the scripts of `rafka.client.script`."""
+
+    @property
+    def topology(self) -> Topology:
+        return self.machine.cluster.topology
+
+    async def run(self, steps: Steps[T], about: str, timeout_ms: int | None = None) -> T:
+        return await self._result(self.machine.run(steps, now(), about, timeout_ms))
