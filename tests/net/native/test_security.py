@@ -6,11 +6,14 @@ import pytest
 
 from rafka.client.security.acls import creation, deletion
 from rafka.core.api.alter_user_scram_credentials_request import AlterUserScramCredentialsRequest
+from rafka.core.metadata.credentials.lookup import USER
 from rafka.core.security.sasl.client import SaslCredentials, ScramClient
 from rafka.sim.tenants.listeners import tenant_change
 from tests.core.node.authentication.world import upsertion
+from tests.core.node.encryption.test_encrypted_topics import alter
 from tests.core.node.quota.quota_requests import altering
 from tests.core.node.security.acl_cases import acl
+from tests.core.tenant.tenant_world import produce
 from tests.net.native.world import NativeWorld, records
 
 AUTHORIZER = {
@@ -97,6 +100,17 @@ def test_a_broker_that_was_paused_serves_no_command_after_the_session(command):
     (answer,) = client.say(f"t {command}")
     assert answer.startswith("* BYE the session has expired")
     assert world.node.partitions.find("t", 0).log.log_end_offset == 0
+
+
+def test_a_revocation_ends_an_idle_before_the_next_record():
+    world = NativeWorld()
+    topic_id = world.create("t")
+    clients = logged_in(world), logged_in(world, "bob")
+    for client in clients:
+        client.say("i IDLE t/0 * CREDIT 9")
+    assert alter(world.connect(), "User:alice", USER, revoked_at_ms="now") is None
+    produce(world.connect(), topic_id)
+    assert [(bool(one.closed), bool(one.say())) for one in clients] == [(True, False), (False, True)]
 
 
 def test_acls_decide_every_command():
