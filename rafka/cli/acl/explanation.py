@@ -62,6 +62,8 @@ def check_principal(scope: AclScope, principal: str) -> None:
     """Refuse a principal that Rafka's brokers would match with nobody; warn at others. Raises a usage error."""
     if has_other_type(principal):
         why = f"no login has the type {principal.partition(':')[0]}: for a user, write User:{principal}"
+    elif principal.startswith(USER_GROUP) and (node := scope.broker_without_groups()) is not None:
+        why = f"broker {node} does not read groups from tokens: that needs Rafka 0.2.0 or later"
     else:
         return
     if broker_settings(scope.admin) is not None:

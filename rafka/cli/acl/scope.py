@@ -9,9 +9,12 @@ from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import explained_errors
 from rafka.cli.tenant.membership import chosen_tenant
 from rafka.client.blocking import Admin
+from rafka.core.api.api_versions_request import ApiVersionsRequest
+from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_acls_request import DescribeAclsRequest
 from rafka.core.api.describe_acls_response import DescribeAclsResponse
 from rafka.core.errors import RafkaError
+from rafka.core.metadata.acls import GROUP_ACLS
 from rafka.core.security.acl.model import Acl, AclFilter
 from rafka.core.security.acl.wire import filter_fields
 from rafka.core.shape import value
@@ -38,6 +41,19 @@ class AclScope:
         self.admin.create_acls(stored)
         with suppress(RafkaError), ConnectionPool(self.bootstrap, []) as cluster:  # they are stored anyway
             cluster.await_brokers(lambda node: not any(_lacks(cluster.node(node), one) for one in stored))
+
+    def broker_without_groups(self) -> int | None:
+        """Return a broker that answers, and whose version ignores ACLs for groups."""
+        with ConnectionPool(self.bootstrap, []) as cluster:
+            for node in cluster.nodes:
+                with suppress(RafkaError):
+                    request = ApiVersionsRequest(client_software_name="rafka", client_software_version="0")
+                    features = cluster.node(node).call(request, ApiVersionsResponse).supported_features
+                    if not GROUP_ACLS.is_in(
+                        {one.name: (one.min_version, one.max_version) for one in features}
+                    ):
+                        return node
+        return None
 
     def describe(self, filters: Sequence[AclFilter]) -> list[Acl]:
         """Return the ACLs that match any filter."""

@@ -31,6 +31,7 @@ _NEEDED_ON: Final = {
     **dict.fromkeys((AUTHORIZER, SUPER_USERS, ALLOW_EVERYONE, AUDIT_ENABLE, *BOUND_SETTINGS), _NODE),
     **dict.fromkeys((DEFAULT_KEY, AUDIT_RETENTION, "delete.topic.enable"), CONTROLLER),
     **dict.fromkeys((TENANT_LISTENERS, "auto.create.topics.enable", "connections.max.reauth.ms"), BROKER),
+    "sasl.oauthbearer.groups.claim.name": BROKER,
 }
 """The role that obeys each setting. The protocol of a listener is needed on the nodes that have the listener."""
 _LISTENER: Final = "listener "

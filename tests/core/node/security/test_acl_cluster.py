@@ -5,9 +5,13 @@ import pytest
 from rafka.client.security.acls import creation, deletion
 from rafka.core.api.envelope_request import EnvelopeRequest
 from rafka.core.api.fetch_request import FetchRequest
+from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Ask
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Connected
+from rafka.core.metadata.capabilities import Capability
+from rafka.core.node.cluster import envelope_sender
+from rafka.core.security.acl.model import AclPermission
 from tests.core.coordinator.group.streams.thread import stateful
 from tests.core.node.fleet import Fleet, Machine
 from tests.core.node.security.acl_cases import SETTINGS, acl, ask_as, coordinator_lookups, denials, request_of
@@ -41,6 +45,51 @@ def test_a_forwarded_request_has_the_rights_of_its_client(hosts, user, peer, is_
     controller, broker = hosts
     assert bool(denials(ask_as(broker, user, creates("t"), peer=peer))) != is_allowed
     assert ("t" in controller.image.topics) == is_allowed
+
+
+STAFF = acl("", "Topic.Create")._replace(principal="Group:staff")
+INTERNS = STAFF._replace(principal="Group:interns", permission=AclPermission.DENY)
+
+
+def make_older(monkeypatch):
+    monkeypatch.setattr(Capability, "is_in", lambda *_: False)
+
+
+@pytest.mark.parametrize(
+    ("user", "groups", "is_allowed"),
+    [
+        ("bob", ("Group:staff",), True),
+        ("bob", ("Group:interns", "Group:staff"), False),
+        ("bob", None, False),
+        ("alice", (), True),
+        ("alice", ("Group:interns",), False),
+        ("alice", None, False),
+    ],
+)
+def test_a_forwarded_request_has_the_rights_of_its_clients_groups(hosts, user, groups, is_allowed):
+    controller, broker = hosts
+    broker.answer(creation(STAFF, INTERNS))
+    assert bool(denials(ask_as(broker, user, creates("t"), peer="10.1.1.1", groups=groups))) != is_allowed
+    assert ("t" in controller.image.topics) == is_allowed
+
+
+@pytest.mark.pure
+def test_an_acl_for_a_group_is_refused_while_a_node_would_ignore_it(hosts, monkeypatch):
+    make_older(monkeypatch)
+    results = hosts[1].answer(creation(INTERNS, acl("bob", "Topic.Create"))).results
+    assert [one.error_code for one in results] == [ErrorCode.UNSUPPORTED_VERSION, ErrorCode.NONE]
+
+
+@pytest.mark.pure
+def test_a_broker_applies_a_groups_denial_itself_if_the_controller_may_not(hosts, monkeypatch):
+    controller, broker = hosts
+    broker.answer(creation(INTERNS._replace(name="t")))
+    broker.cluster.until(lambda: "Group:interns" in broker.image.acls.by_principal)
+    make_older(monkeypatch)
+    monkeypatch.setattr(envelope_sender, "ClientIdentity", lambda *fields, **_: ClientIdentity(*fields))
+    for name in ("t", "u"):
+        ask_as(broker, "alice", creates(name), peer="10.1.1.1", groups=("Group:interns",))
+    assert {"t", "u"} & set(controller.image.topics) == {"u"}
 
 
 @pytest.mark.parametrize("principal", [None, b"", b"\0\0\x05Us", b"\0\x01\x05User\x02a\0\0"])

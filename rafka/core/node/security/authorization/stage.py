@@ -18,6 +18,8 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.machine import Outbox
 from rafka.core.message.base import replaced
+from rafka.core.metadata.acls import GROUP_ACLS, denies_groups
+from rafka.core.metadata.capabilities import node_without
 from rafka.core.metadata.decision import Refusal
 from rafka.core.metadata.image import BROKER_LOGGER
 from rafka.core.node.broker_client import LOCAL_CONN
@@ -110,6 +112,7 @@ class AuthorizationStage:
             and self._quorum.has_peers
             and not client.listener.is_controller
             and not _alters_loggers(request)
+            and not self._may_lose_groups(client)
         ):
             return request
         self.policy.is_loaded = self.policy.is_loaded or self._quorum.is_current
@@ -124,6 +127,13 @@ class AuthorizationStage:
     def disconnected(self, conn: ConnId) -> None:
         """See `RequestStage`."""
         self.records.disconnected(conn)
+
+    def _may_lose_groups(self, client: ClientIdentity) -> bool:
+        """Return whether a controller of an older or unknown version may miss a denial. This broker then checks too."""
+        image = self._quorum.image
+        if client.groups == () or (image.controllers and node_without(GROUP_ACLS, image) is None):
+            return False
+        return denies_groups(image)
 
     def _is_cached(self, produce: Requested, now: Now) -> bool:
         body: Any = produce.body
