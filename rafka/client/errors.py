@@ -90,6 +90,10 @@ class AuthenticationFailed(ClientError):
     """The TLS handshake or the login failed for a reason that a retry would not change. The client stays usable."""
 
 
+class HandshakeRefused(AuthenticationFailed):
+    """One end has refused the other's TLS, so no login was tried."""
+
+
 class Closed(ClientError):
     """The client is closed."""
 

@@ -3,6 +3,7 @@
 They are kept beside the data directory, so that a copy of the data has no keys:
 
     ca.pem, ca.key, server.pem       as from `rafka tls init`
+    trusted.pem                      what clients trust, if neither ca.pem nor another PEM file fits
     admin.properties                 the administrator's settings for Java and `rafka`; its password is read from here
     admin.librdkafka.properties      the same for librdkafka
     node.secret, token.secret        the password with which nodes log in at each other; the key of delegation tokens
@@ -10,7 +11,7 @@ They are kept beside the data directory, so that a copy of the data has no keys:
 
 import socket
 from base64 import b64encode
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from rafka.client.security import export
@@ -36,7 +37,10 @@ from rafka.core.security.sasl.scram import ITERATIONS_MIN, SCRAM_MECHANISMS
 from rafka.formats.encoding import decode
 from rafka.io.entropy import SystemEntropy
 from rafka.tls.authority import init_directory, replace_file
-from rafka.tls.stores import KEY_SOURCES, TRUST_SOURCES
+from rafka.tls.certificates import Certificate
+from rafka.tls.contexts import pem_text
+from rafka.tls.server_trust import ServerTrust, server_trust_of
+from rafka.tls.stores import KEY_SOURCES, TRUST_SOURCES, authorities_of, listener_properties, read_stores
 
 ADMIN, NODE = "admin", "rafka-node"
 PROTOCOL = "SASL_SSL"
@@ -60,8 +64,9 @@ class SecureSetup:
         self.settings[SUPER_USERS] = f"User:{ADMIN};User:{NODE};{given.get(SUPER_USERS, '')}".rstrip(";")
         try:
             self.directory.mkdir(0o700, parents=True, exist_ok=True)
-            if not any(map(given.get, KEY_SOURCES)):
-                self._add_certificates()
+            own = [] if any(map(given.get, KEY_SOURCES)) else self._add_certificates()
+            self._examined: ServerTrust | None = None
+            self._trust = self._client_trust(given, own)
             self.is_new = not self.java_file.exists()
             self.password = new_password(SystemEntropy()) if self.is_new else self._read_password()
             if self.is_new:
@@ -79,14 +84,13 @@ class SecureSetup:
 
     def login(self, user: str, password: str) -> ClientSecurity:
         """Return the settings of a client."""
-        trust = {name: text for name, text in self.settings.items() if name.startswith("ssl.truststore.")}
         own = {
             names.PROTOCOL: PROTOCOL,
             names.MECHANISM: self._mechanism,
             names.USERNAME: user,
             names.PASSWORD: password,
         }
-        return ClientSecurity(own | trust)
+        return ClientSecurity(own | self._trust)
 
     def publish(self, servers: str) -> None:
         """Write the administrator's files for these addresses. Raises OSError, RafkaError."""
@@ -96,7 +100,33 @@ class SecureSetup:
         ):
             replace_file(path, text_of(self.login(ADMIN, self.password), servers).encode())
 
-    def _add_certificates(self) -> None:
+    def doubts(self, host: str) -> Iterator[str]:
+        """Yield a sentence for each reason why the administrator's files may not work. host: the one in them."""
+        if (trust := self._examined) is None:
+            return
+        if not trust.trial.names(host):
+            yield f"the certificate is not valid for {host}: give --advertise with one of its names"
+        if not (trust.is_covered or trust.issuers or trust.own.issuer == trust.own.name):
+            yield "these files trust only the present certificate: append its authority's to the key store"
+
+    def _client_trust(self, given: Mapping[str, str], own: list[Certificate]) -> dict[str, str]:
+        """Return the ssl.truststore.* properties with which a client accepts the broker. own: this directory's CA."""
+        controllers = entries(given.get(CONTROLLER_NAMES, "").upper())
+        listener = next((one for one in _listener_names(given) if one not in controllers), "")
+        properties = listener_properties(self.settings, listener)
+        store = {name: text for name, text in properties.items() if name.startswith("ssl.truststore.")}
+        if not any(name.endswith((*KEY_SOURCES, *TRUST_SOURCES)) for name in given):
+            return store
+        trust = self._examined = server_trust_of(properties, own)
+        if trust.is_covered and export.TRUST_TEXT not in store and "ssl.truststore.password" not in store:
+            return store
+        wanted = trust.trusted if trust.is_covered else trust.issuers or [trust.own]
+        path = self.directory / "trusted.pem"
+        replace_file(path, pem_text(one.encoded for one in wanted).encode(), 0o644)
+        return {export.TRUST_TYPE: "PEM", export.TRUST_STORE: str(path)}
+
+    def _add_certificates(self) -> list[Certificate]:
+        """Complete the settings with the stores of a development authority, and return its certificate."""
         listeners = entries(f"{self.settings['listeners']},{self.settings.get('advertised.listeners', '')}")
         hosts = {one.partition("://")[2].rpartition(":")[0].strip("[]") for one in listeners}
         if hosts.intersection(EVERYWHERE):
@@ -106,6 +136,7 @@ class SecureSetup:
         self.settings |= {
             name: text for name, text in made.items() if not (has_trust and "truststore" in name)
         }
+        return authorities_of(read_stores(made), made)
 
     def _read_password(self) -> str:
         try:

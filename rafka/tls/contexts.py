@@ -10,6 +10,7 @@ import ssl
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -21,6 +22,7 @@ from rafka.core.errors import ConfigError
 from rafka.tls.asn1 import first_element
 from rafka.tls.certificates import Certificate
 from rafka.tls.failures import explain
+from rafka.tls.renewal import DelegatingContext, Renewal
 from rafka.tls.stores import KEYSTORE, KeyEntry, Stores, key_entry_of, read_stores, trusted_of
 
 _SUITES: Final = "ssl.cipher.suites"
@@ -60,11 +62,14 @@ def server_context(properties: Mapping[str, str], stores: Stores | None = None) 
     return context
 
 
-def pinned_context(properties: Mapping[str, str]) -> ssl.SSLContext:
-    """Return a client's context that accepts only the certificate of the listener with these properties."""
-    entry = key_entry_of(read_stores(properties), properties)
-    assert entry is not None, "a listener has a key"
-    return client_context(pinned(entry.chain[0]) | {HOST_CHECK: ""})
+def client_renewal(properties: Mapping[str, str]) -> Renewal[Stores]:
+    """Return the `client_context` of the stores as they are at each connection."""
+    return Renewal(partial(read_stores, properties), partial(client_context, properties))
+
+
+def renewed_client_context(properties: Mapping[str, str]) -> ssl.SSLContext:
+    """Return a `client_renewal` for a library that takes one context."""
+    return DelegatingContext(ssl.PROTOCOL_TLS_CLIENT, client_renewal(properties).current)
 
 
 def pinned(certificate: Certificate) -> dict[str, str]:

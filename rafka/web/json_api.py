@@ -12,7 +12,14 @@ from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import ASGIApp, Lifespan, Receive, Scope, Send
 
-from rafka.client.errors import AuthenticationFailed, BrokerError, NotAuthorized, Unsupported, is_retriable
+from rafka.client.errors import (
+    AuthenticationFailed,
+    BrokerError,
+    HandshakeRefused,
+    NotAuthorized,
+    Unsupported,
+    is_retriable,
+)
 from rafka.core.config.setting import INT32_MAX
 from rafka.core.errors import ConfigError, ErrorCode, RafkaError
 from rafka.web.clients import Caller, CallerPool
@@ -98,6 +105,8 @@ def http_error(error: Exception) -> HttpError:
             return error
         case HTTPException():
             return HttpError(error.status_code, f"HTTP {error.status_code} {error.detail}")
+        case HandshakeRefused():  # the server's own settings are wrong, not the caller's login
+            code = 503
         case AuthenticationFailed():
             code = 40101
         case NotAuthorized():

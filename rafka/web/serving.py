@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection,
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, contextmanager, suppress
 from functools import partial
 from ipaddress import ip_address
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import anyio
 import attrs
@@ -25,6 +25,9 @@ from uvicorn.protocols.http.h11_impl import H11Protocol
 from rafka.core.errors import RafkaError
 from rafka.io.drivers.sockets import listening_socket
 from rafka.web.guard import OriginGuard
+
+if TYPE_CHECKING:
+    from rafka.web.https import HttpsContext
 
 T = TypeVar("T")
 BODY_BYTES_MAX = 16 << 20
@@ -104,6 +107,8 @@ async def serving(sites: Sequence[WebSite]) -> AsyncIterator[None]:
         for site in sites:
             site.app.state.stopping = stopping
             await stack.enter_async_context(site.app.router.lifespan_context(site.app))
+        for https in set(filter(None, map(_https_of, sites))):
+            stack.enter_context(https.watched())
         servers = {_Server(_config(site)): site.sock for site in sites}
         running = asyncio.gather(*(server.serve([sock]) for server, sock in servers.items()))
         try:
@@ -168,11 +173,19 @@ def _with_body_time(app: ASGIApp) -> ASGIApp:
     return timed
 
 
+def _https_of(site: WebSite) -> "HttpsContext | None":
+    if site.tls is None:
+        return None
+    from rafka.web.https import HttpsContext
+
+    return site.tls if isinstance(site.tls, HttpsContext) else None
+
+
 def _config(site: WebSite) -> uvicorn.Config:
     tls = site.tls
     return uvicorn.Config(
         OriginGuard(_with_body_time(RequestBodyLimitMiddleware(site.app, site.body_bytes_max)), site.hosts),
-        http=partial(_Connection, site.app.state.stopping),  # type: ignore[arg-type]  # it is only called
+        http=partial(_Connection, site.app.state.stopping, _https_of(site)),  # type: ignore[arg-type]  # it is only called
         ws="none",
         lifespan="off",
         log_config=None,
@@ -195,9 +208,12 @@ class _Server(uvicorn.Server):
 class _Connection(H11Protocol):
     """A connection that is closed if it never completes a request's head. uvicorn would keep it for ever."""
 
-    def __init__(self, stopping: asyncio.Future[None], **arguments: Any) -> None:
+    def __init__(
+        self, stopping: asyncio.Future[None], https: "HttpsContext | None", **arguments: Any
+    ) -> None:
         super().__init__(**arguments)
-        self._stopping = stopping
+        self._stopping, self._https = stopping, https
+        self._is_refused = False
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]  # as in uvicorn
         super().connection_made(transport)
@@ -206,8 +222,17 @@ class _Connection(H11Protocol):
         self.timeout_keep_alive_task = self.loop.call_later(self.timeout_keep_alive, transport.close)
         if self._stopping.done():  # uvicorn closes only the connections that were made before the stop
             self.shutdown()
+        if self._https is not None:
+            self._is_refused = not self._https.admit(transport)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        super().connection_lost(exc)
+        if self._https is not None:
+            self._https.forget(self.transport)
 
     def data_received(self, data: bytes) -> None:
+        if self._is_refused:  # a request may have come with the handshake
+            return
         self.conn.receive_data(data)
         self.handle_events()  # a complete head stops the timer
 

@@ -75,4 +75,7 @@ class SecureStart:
         head = f"\nTLS, SCRAM and ACLs are on. Connect as {ADMIN}, and add users with `rafka user create`.\n"
         if setup.is_new and self._had_data:
             head += "The password is new: it works only if the data directory had no SCRAM users before.\n"
+        head += "".join(
+            f"warning: {one}\n" for one in setup.doubts(split_address(servers.split(",", maxsplit=1)[0])[0])
+        )
         return "\n".join([head, *(f"{title}:\n{indent(text, '    ')}" for title, text in sections.items())])

@@ -6,6 +6,8 @@ import signal
 import socket
 import threading
 from collections import deque
+from contextlib import ExitStack
+from pathlib import Path
 from typing import Any, BinaryIO
 
 import click
@@ -37,7 +39,19 @@ def begin() -> None:
     stream = os.fdopen(os.dup(0), "rb")  # at exit, Python waits for the lock of sys.stdin
     orders = json.loads(stream.readline())
     lines: deque[str] = deque(maxlen=LOG_LINES_MAX)
-    threading.Thread(target=_follow, args=(stream, lines), daemon=True).start()
+    with ExitStack() as stack:
+        trusted = None
+        if orders.get("trusted"):  # after an upgrade on disk, the orders are those of an older broker
+            from rafka.tls.contexts import temporary_file
+
+            trusted = stack.enter_context(temporary_file())
+            trusted.write_text(orders["trusted"])
+            orders["security"]["ssl.truststore.location"] = str(trusted)
+        threading.Thread(target=_follow, args=(stream, lines, trusted), daemon=True).start()
+        _serve(orders, lines)
+
+
+def _serve(orders: dict[str, Any], lines: deque[str]) -> None:
     try:
         from rafka.client.security.settings import ClientSecurity
         from rafka.web.clients import ClusterAccess
@@ -45,15 +59,23 @@ def begin() -> None:
 
         access = ClusterAccess(orders["bootstrap"], ClientSecurity(orders["security"]))
         sockets = {name: socket.socket(fileno=number) for name, number in orders["sockets"].items()}
-        serve(list(parse_options(orders["words"]).sites(access, sockets, lines.copy).values()), lambda: None)
+        chosen = parse_options(orders["words"])
+        chosen = chosen._replace(
+            listener=chosen.listener._replace(log_format=orders.get("log_format", "text"))
+        )
+        serve(list(chosen.sites(access, sockets, lines.copy).values()), lambda: None)
     except ModuleNotFoundError as error:
         print(f"It needs the package {error.name}. Install it with: pip install 'rafka[web]'")
     except (RafkaError, click.ClickException) as error:
         print(error)
 
 
-def _follow(stream: BinaryIO, lines: deque[str]) -> None:
-    for line in stream:
-        if line.endswith(b"\n"):
-            lines.append(json.loads(line))
+def _follow(stream: BinaryIO, lines: deque[str], trusted: Path | None) -> None:
+    """Take the broker's log lines, and add its renewed certificates to the trust store."""
+    for message in (json.loads(line) for line in stream if line.endswith(b"\n")):
+        if isinstance(message, str):
+            lines.append(message)
+        elif trusted is not None:
+            with trusted.open("a") as file:
+                file.write(message["trusted"])
     os.kill(os.getpid(), signal.SIGTERM)

@@ -1,8 +1,8 @@
 """The console of `rafka run`: the broker holds its sockets, and starts its process at the first connection.
 
-Until then it costs one sleeping thread. The process (`activated.py`) reads its orders and then the broker's log output
-from standard input, and ends when that closes. If it fails, browsers get its message, and a later connection starts
-it again.
+Until then it costs one sleeping thread. The process (`activated.py`) reads its orders from standard input, and then
+the broker's log output and renewed certificates. It ends when that closes. If it fails, browsers get its message, and a
+later connection starts it again.
 """
 
 import json
@@ -14,6 +14,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from rafka.cli.child_process import same_import_path
 from rafka.cli.web.options import CONSOLE
@@ -23,9 +24,12 @@ from rafka.core.config.setting import entries
 from rafka.core.config.settings import Listener, Settings
 from rafka.core.effects import Note
 from rafka.core.errors import RafkaError
-from rafka.formats.address import join_address
+from rafka.formats.address import join_address, split_address
 from rafka.io.drivers.sockets import listening_socket
 from rafka.io.log_output import RECENT_LINES, LogOutput
+
+if TYPE_CHECKING:
+    from rafka.cli.web.broker_trust import BrokerTrust
 
 FORWARD_S = 0.5
 REFUSAL_S = 2.0
@@ -46,11 +50,13 @@ class ConsoleActivator:
         notes: LogOutput,
         *,
         is_automatic: bool,
+        log_format: str = "text",
     ) -> None:
         self._words = [*words, *(f"--allow-host={host}" for host, _ in addresses.values() if host != "*")]
         self._settings = settings
         self._notes = notes
         self._is_automatic = is_automatic
+        self._log_format = log_format
         self._sockets: dict[str, socket.socket] = {}
         for name, address in addresses.items():
             try:
@@ -98,7 +104,8 @@ class ConsoleActivator:
         from subprocess import PIPE, Popen
 
         descriptors = {name: sock.fileno() for name, sock in self._sockets.items()}
-        orders = {"sockets": descriptors, "words": self._words, **_access(self._settings(), bootstrap)}
+        access, trust = _access(self._settings(), bootstrap)
+        orders = {"sockets": descriptors, "words": self._words, "log_format": self._log_format, **access}
         command = [sys.executable, "-c", "from rafka.cli.web.activated import begin; begin()"]
         variables = os.environ | same_import_path()
         # In its own session it does not get the terminal's Ctrl-C.
@@ -120,6 +127,8 @@ class ConsoleActivator:
                 while True:
                     while RECENT_LINES:
                         process.stdin.write(json.dumps(RECENT_LINES.popleft()).encode() + b"\n")
+                    if trust is not None and (renewed := trust.news()):
+                        process.stdin.write(json.dumps({"trusted": renewed}).encode() + b"\n")
                     if ending.poll(FORWARD_S * 1000):
                         break
             return process.stdout.read().decode().strip() or f"its process ended with code {process.wait()}"
@@ -138,21 +147,24 @@ def client_listener(settings: Settings) -> Listener:
     return next(one for one in settings.listeners if one.name not in settings.membership.controller_names)
 
 
-def _access(settings: Settings, bootstrap: str) -> dict[str, object]:
+def _access(settings: Settings, bootstrap: str) -> "tuple[dict[str, object], BrokerTrust | None]":
     """Return the address and client properties for the broker's listener. They hold none of the broker's identities."""
     listener = client_listener(settings)
     security = {"security.protocol": listener.protocol}
+    trust = None
     if "SSL" in listener.protocol:
-        names = (f"ssl.truststore.{part}" for part in ("location", "certificates", "password"))
-        security |= {name: text for name in names if (text := settings.of_listener(listener.name, name))}
+        from rafka.cli.web.broker_trust import BrokerTrust
+
         for one in settings.advertised_listeners:
             if one.name == listener.name and one.host and one.port:  # the name in the certificate
                 bootstrap = join_address(one.host, one.port)
+        trust = BrokerTrust(settings, listener.name, split_address(bootstrap.split(",")[0])[0])
+        security |= trust.properties
     if "SASL" in listener.protocol:
         enabled = entries((settings.of_listener(listener.name, ENABLED_MECHANISMS) or "").upper())
         # Each login replaces the user and the password.
         security |= {"sasl.mechanism": max("PLAIN", *enabled), "sasl.username": "-", "sasl.password": "-"}
-    return {"bootstrap": bootstrap, "security": security}
+    return {"bootstrap": bootstrap, "security": security, "trusted": trust and trust.news()}, trust
 
 
 def _refuse(listening: socket.socket, problem: str) -> None:

@@ -132,9 +132,9 @@ class ConsoleOptions(NamedTuple):
 def _trusting(authority: str | None) -> "ssl.SSLContext | None":
     if authority is None:
         return None
-    from rafka.tls.contexts import client_context
+    from rafka.tls.contexts import renewed_client_context
 
-    return client_context({"ssl.truststore.location": authority})
+    return renewed_client_context({"ssl.truststore.location": authority})
 
 
 def _read_masks(_ctx: click.Context, _param: click.Parameter, masks: tuple[str, ...]) -> tuple[str, ...]:

@@ -3,7 +3,7 @@
 import os
 import sys
 from collections.abc import Callable
-from functools import wraps
+from functools import lru_cache, wraps
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from starlette.applications import Starlette
 
     from rafka.web.clients import ClusterAccess
+    from rafka.web.https import HttpsContext
     from rafka.web.registry.client import RegistryClient
     from rafka.web.serving import WebSite
 
@@ -32,34 +33,40 @@ class HttpListener(NamedTuple):
     hosts: tuple[str, ...] = ()
     certificate: str | None = None
     key: str | None = None
+    client_authority: str | None = None
+    revocation_lists: str | None = None
+    log_format: str = "text"
 
     def site(self, app: "Starlette", sock: "socket.socket | None" = None) -> "WebSite":
         """Open the socket, unless one is given. Raises RafkaError."""
         from rafka.web.serving import WebSite, listen
 
-        tls = None
-        if self.certificate:
-            from rafka.tls.contexts import server_context
-
-            tls = server_context(self._key_files())
+        tls = _https_of(self) if self.certificate else None
         return WebSite(app, sock or listen(*self.address), (self.address[0].strip("*"), *self.hosts), tls)
 
     def own_registry(self, site: "WebSite") -> "RegistryClient":
         """Return a client for this process's registry. It trusts only our certificate, whatever names that has."""
         from rafka.web.registry.client import RegistryClient
 
-        if site.tls is None:
-            return RegistryClient(site.url)
-        from rafka.tls.contexts import pinned_context
+        return RegistryClient(site.url, tls=None if site.tls is None else _https_of(self).own_client())
 
-        return RegistryClient(site.url, tls=pinned_context(self._key_files()))
 
-    def _key_files(self) -> dict[str, str]:
-        assert self.certificate is not None
-        return {
-            "ssl.certificate.location": self.certificate,
-            "ssl.key.location": self.key or self.certificate,
-        }
+@lru_cache(maxsize=1)
+def _https_of(listener: HttpListener) -> "HttpsContext":
+    """Return the one context of a command's sites. Raises RafkaError."""
+    from rafka.io.log_output import open_log_output
+    from rafka.web.https import HttpsContext
+
+    given = {
+        "ssl.certificate.location": listener.certificate,
+        "ssl.key.location": listener.key or listener.certificate,
+        "ssl.truststore.location": listener.client_authority,
+        "ssl.client.auth": listener.client_authority and "required",
+        "ssl.crl.location": listener.revocation_lists,
+    }
+    hosts = [one for one in listener.hosts if "*" not in one]
+    properties = {name: text for name, text in given.items() if text}
+    return HttpsContext(properties, hosts, open_log_output(form=listener.log_format))
 
 
 def listen_address(text: str, option: str | None = None) -> tuple[str, int]:
@@ -84,7 +91,7 @@ def with_services(command: CommandFunction) -> CommandFunction:
 
 
 def with_listener(default: str) -> Callable[[CommandFunction], CommandFunction]:
-    """Give a command --listen, --allow-host, --tls-cert and --tls-key, as `listener`."""
+    """Give a command --listen, --allow-host and the options of HTTPS, as `listener`."""
 
     def decorate(command: CommandFunction) -> CommandFunction:
         @click.option(
@@ -103,6 +110,8 @@ def with_listener(default: str) -> Callable[[CommandFunction], CommandFunction]:
         )
         @click.option("--tls-cert", type=_FILE, help="Serve HTTPS with this PEM certificate.")
         @click.option("--tls-key", type=_FILE, help="Its key, if that is in another file.")
+        @click.option("--tls-client-ca", type=_FILE, help="Serve only clients with a certificate of this CA.")
+        @click.option("--tls-crl", type=_FILE, help="The revocation lists for their certificates.")
         @wraps(command)
         def with_value(
             *args: Any,
@@ -110,11 +119,18 @@ def with_listener(default: str) -> Callable[[CommandFunction], CommandFunction]:
             allow_host: tuple[str, ...],
             tls_cert: str | None,
             tls_key: str | None,
+            tls_client_ca: str | None,
+            tls_crl: str | None,
             **others: Any,
         ) -> None:
             if tls_key and not tls_cert:
                 raise click.UsageError("--tls-key goes with --tls-cert")
-            command(*args, listener=HttpListener(listen, allow_host, tls_cert, tls_key), **others)
+            if tls_client_ca and not tls_cert:
+                raise click.UsageError("--tls-client-ca goes with --tls-cert")
+            if tls_crl and not tls_client_ca:
+                raise click.UsageError("--tls-crl goes with --tls-client-ca")
+            listener = HttpListener(listen, allow_host, tls_cert, tls_key, tls_client_ca, tls_crl)
+            command(*args, listener=listener, **others)
 
         return with_value
 
@@ -146,11 +162,11 @@ def registry_login(url: str | None, authority: str | None) -> "tuple[str, ssl.SS
     """Return the token and the TLS context for the values of `with_registry`."""
     tls = None
     if authority:
-        from rafka.tls.contexts import client_context
+        from rafka.tls.contexts import renewed_client_context
 
         if not (url or "").lower().startswith("https:"):
             raise click.UsageError("--registry-ca goes with an https URL in --registry")
-        tls = client_context({"ssl.truststore.location": authority})
+        tls = renewed_client_context({"ssl.truststore.location": authority})
     return os.environ.get("RAFKA_REGISTRY_TOKEN", "").strip(), tls
 
 

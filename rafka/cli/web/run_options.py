@@ -54,7 +54,8 @@ def console_of(settings: Mapping[str, str], given: Mapping[str, Any]) -> Callabl
     notes = open_log_output(given["log_level"], given["log_format"])
     text = given["console_options"] or ""
     words = _checked(text, addresses, client_listener(read()).protocol, notes) if text or addresses else []
-    return ConsoleActivator(addresses, words, read, notes, is_automatic=is_automatic).start
+    form = given["log_format"]
+    return ConsoleActivator(addresses, words, read, notes, is_automatic=is_automatic, log_format=form).start
 
 
 def _checked(

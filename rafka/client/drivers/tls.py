@@ -1,17 +1,15 @@
 """TLS for all drivers. It works on bytes in memory, so the drivers keep their plain sockets."""
 
 import ssl
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Callable, Mapping
 
-from rafka.client.errors import AuthenticationFailed, ClientError, Unanswered
+from rafka.client.errors import ClientError, HandshakeRefused, Unanswered
 from rafka.client.security.properties import TLS_SETTINGS
 from rafka.client.security.settings import ClientSecurity
 from rafka.core.errors import ConfigError
 from rafka.core.types import Buffer
-from rafka.tls.contexts import client_context
+from rafka.tls.contexts import client_renewal, renewed_client_context
 from rafka.tls.failures import explain
-from rafka.tls.stores import read_stores
 
 RECORD_BYTES = 16 << 10
 NO_HANDSHAKE = (
@@ -21,17 +19,17 @@ NO_HANDSHAKE = (
 
 def context_from(properties: Mapping[str, str], prefix: str) -> ssl.SSLContext:
     """Return a context for the ssl.* properties that have a prefix. Raises ConfigError."""
-    return client_context(
+    return renewed_client_context(
         {name: properties[prefix + name] for name in TLS_SETTINGS if prefix + name in properties}
     )
 
 
 def failure_of(error: OSError) -> ClientError:
-    """Return the error for a failed handshake: AuthenticationFailed if one end has refused the other."""
+    """Return the error for a failed handshake: HandshakeRefused if one end has refused the other."""
     if type(error) not in (ssl.SSLError, ssl.SSLCertVerificationError):
         return Unanswered(NO_HANDSHAKE)
     is_transient = "INTERNAL_ERROR" in str(error) or "UNEXPECTED_EOF" in str(error)
-    return (Unanswered if is_transient else AuthenticationFailed)(explain(error))
+    return (Unanswered if is_transient else HandshakeRefused)(explain(error))
 
 
 class TlsConnector:
@@ -43,16 +41,9 @@ class TlsConnector:
             not isinstance(own, ssl.SSLContext) or own.protocol == ssl.PROTOCOL_TLS_SERVER
         ):
             raise ConfigError("ssl_context", type(own).__name__, "not a client's ssl.SSLContext")
-        self._properties = security.properties
-        self._stores = read_stores(self._properties)
-        self._context = own or client_context(self._properties, self._stores)
-
-    def context(self) -> ssl.SSLContext:
-        """Return the context for a new connection."""
-        with suppress(ConfigError):  # a file is being replaced
-            if (stores := read_stores(self._properties)) != self._stores:
-                self._context, self._stores = client_context(self._properties, stores), stores
-        return self._context
+        self.context: Callable[[], ssl.SSLContext] = (
+            client_renewal(security.properties).current if own is None else lambda: own
+        )
 
     def open(self, host: str) -> "ClientTlsChannel":
         """Begin a connection to a host."""

@@ -27,6 +27,7 @@ from rafka.client.errors import (
     AuthenticationFailed,
     BrokerError,
     ClientError,
+    HandshakeRefused,
     Unanswered,
     Unsupported,
 )
@@ -207,7 +208,8 @@ class NetworkClient:
         if link is None:
             return
         if isinstance(error, AuthenticationFailed):
-            refusal = AuthenticationFailed(self._with_address(link, str(error)))
+            kind = HandshakeRefused if isinstance(error, HandshakeRefused) else AuthenticationFailed
+            refusal = kind(self._with_address(link, str(error)))
             refusal.__cause__ = error.__cause__
             self.refusals.append(refusal)
             for calls in (link.waiting, self._anywhere):

@@ -1,7 +1,7 @@
 """What connectors to servers share: TLS settings, URLs, and the text that their protocols allow."""
 
 import ssl
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from hashlib import sha256
 from pathlib import Path
 from string import punctuation
@@ -12,6 +12,7 @@ import attrs
 from rafka.connect.errors import FatalError, SettingError
 from rafka.connect.records import ConnectRecord, SinkBatch
 from rafka.tls.https import default_context_for
+from rafka.tls.renewal import DelegatingContext, Renewal
 
 
 @attrs.frozen(kw_only=True)
@@ -23,15 +24,29 @@ class TlsFiles:
     key_file: Path | None = None
     """Its key, unless that is in the same file."""
 
-    def tls_context(self, purpose: ssl.Purpose = ssl.Purpose.SERVER_AUTH) -> ssl.SSLContext:
-        """Return a context with these files; by default a client's. Raises FatalError."""
-        try:
+    def tls_context(self) -> ssl.SSLContext:
+        """Return a client's context, with these files as they are at each connection. Raises FatalError."""
+        return self._renewed(ssl.PROTOCOL_TLS_CLIENT, ssl.Purpose.SERVER_AUTH, lambda _: None)
+
+    def server_context(self, log: Callable[[str], None]) -> ssl.SSLContext:
+        """Return the same for a server, which with `ca_file` requires a certificate. log: takes failed reloads."""
+        return self._renewed(ssl.PROTOCOL_TLS_SERVER, ssl.Purpose.CLIENT_AUTH, log)
+
+    def _renewed(self, protocol: int, purpose: ssl.Purpose, log: Callable[[str], None]) -> ssl.SSLContext:
+        def build(_: object) -> ssl.SSLContext:
             context = ssl.create_default_context(purpose, cafile=self.ca_file)
             if self.cert_file is not None:
                 context.load_cert_chain(self.cert_file, self.key_file, password="")
+            if self.ca_file is not None:
+                context.verify_mode = ssl.CERT_REQUIRED
+            return context
+
+        files = [Path(one) for one in (self.ca_file, self.cert_file, self.key_file) if one is not None]
+        try:
+            renewal = Renewal(lambda: [one.read_bytes() for one in files], build, log)
         except OSError as error:
             raise FatalError(f"cannot use ca_file, cert_file or key_file: {error}") from error
-        return context
+        return DelegatingContext(protocol, renewal.current)
 
     def tls_context_for(self, url: str) -> ssl.SSLContext:
         """Return the context for requests to a URL. Raises FatalError."""

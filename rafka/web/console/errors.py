@@ -5,6 +5,7 @@ from starlette.responses import Response
 from rafka.client.errors import (
     AuthenticationFailed,
     BrokerError,
+    HandshakeRefused,
     NotAuthorized,
     NotThere,
     TimedOut,
@@ -26,6 +27,8 @@ def explained(error: Exception) -> PageError:
     match error:
         case HttpError():
             return PageError(str(error), 503 if error.status >= 500 else error.status)
+        case HandshakeRefused():
+            return PageError(f"The console cannot connect to the cluster: {error}", 503)
         case NotAuthorized() | AuthenticationFailed():
             return PageError(str(error), 403)
         case BrokerError():

@@ -141,12 +141,7 @@ class WebhookSource(SourceConnector):
         )
 
     def _tls(self) -> ssl.SSLContext | None:
-        if self.settings.cert_file is None:
-            return None
-        context = self.settings.tls_context(ssl.Purpose.CLIENT_AUTH)
-        if self.settings.ca_file is not None:
-            context.verify_mode = ssl.CERT_REQUIRED
-        return context
+        return None if self.settings.cert_file is None else self.settings.server_context(self.context.log)
 
     def _admit(self, request: WebhookRequest) -> None:
         settings, headers = self.settings, request.headers

@@ -1,0 +1,44 @@
+"""How the console of `rafka run` comes to trust its broker, without being given the broker's key."""
+
+from contextlib import suppress
+
+from rafka.core.config.security.tls import HOST_CHECK
+from rafka.core.config.settings import Settings
+from rafka.core.errors import ConfigError
+from rafka.tls.contexts import pem_text
+from rafka.tls.server_trust import ServerTrust, server_trust_of
+from rafka.tls.stores import Stores, listener_properties, read_stores
+
+
+class BrokerTrust:
+    """host: the one that the console dials. properties: of its client. Raises ConfigError.
+
+    The console takes the listener's trust store if that accepts the broker. Otherwise it trusts the certificates from
+    `news`: the broker's issuers, or only its own certificate where that does not name the host.
+    """
+
+    def __init__(self, settings: Settings, listener: str, host: str) -> None:
+        self._listener = listener_properties(settings.revealed(), listener)
+        self._has_peers = settings.membership.is_clustered
+        self._stores: Stores | None = None
+        self._told: set[bytes] = set()
+        trust = server_trust_of(self._listener)
+        self._is_pinned = not self._has_peers and not trust.trial.names(host)
+        self._takes_store = trust.is_covered and not self._is_pinned
+        self.properties = {HOST_CHECK: ""} if self._is_pinned else {}
+        if self._takes_store:
+            self.properties = {name: text for name, text in self._listener.items() if ".truststore." in name}
+
+    def news(self) -> str:
+        """Return in PEM the certificates to trust that no earlier call has returned. A renewal may bring some."""
+        with suppress(ConfigError):  # the broker reports it
+            if not self._takes_store and (stores := read_stores(self._listener)) != self._stores:
+                self._stores = stores
+                new = self._wanted(server_trust_of(self._listener)) - self._told
+                self._told |= new
+                return pem_text(sorted(new))
+        return ""
+
+    def _wanted(self, trust: ServerTrust) -> set[bytes]:
+        others = [] if self._is_pinned else [*trust.issuers, *(trust.trusted if self._has_peers else ())]
+        return {one.encoded for one in (trust.own, *others)}
