@@ -74,6 +74,7 @@ spec:
               exec rafka run $config
           envFrom:
             - configMapRef: {name: rafka}
+            - secretRef: {name: rafka-metrics, optional: true}   # KAFKA_METRICS_PASSWORD; the probes need none
           env:
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}

@@ -14,6 +14,7 @@ If the listener cannot be opened, an error is logged and the broker runs without
 
 import time
 from collections.abc import Callable
+from http import HTTPStatus
 
 from rafka.core.config.security.listeners import METRICS_LISTENER
 from rafka.core.effects import Close, Effect, Listen, Note, Pause, Resume, Send
@@ -24,7 +25,8 @@ from rafka.core.shape import mutable
 from rafka.core.sweep import SWEEP_NS
 from rafka.core.types import ConnId, MonoNs, Now, Token
 from rafka.io.process import process
-from rafka.net.http import HttpRequest, HttpResponse, HttpSession
+from rafka.net.client_warnings import ClientWarnings
+from rafka.net.http import HttpRequest, HttpResponse, HttpSession, proves
 from rafka.net.kafka.session import KafkaProtocol
 from rafka.observe.pages import Pages
 
@@ -42,6 +44,7 @@ class _HttpClient:
 
     session: HttpSession
     since: MonoNs
+    peer: str
     is_closing: bool = False
     is_paused: bool = False
 
@@ -68,6 +71,8 @@ class MetricsServer:
         self._pages = pages
         self._address = address
         self._clock = clock
+        self._login = pages.login
+        self._warnings = ClientWarnings()
         self._port = -1
         """The listener's port; -1 until it is bound."""
         self._clients: dict[ConnId, _HttpClient] = {}
@@ -124,7 +129,7 @@ class MetricsServer:
             if len(self._clients) >= CONNECTIONS_MAX:
                 self._effects.append(Close(event.conn, "too many metrics connections"))
             self._clients[event.conn] = _HttpClient(
-                HttpSession(), now.mono, len(self._clients) >= CONNECTIONS_MAX
+                HttpSession(), now.mono, event.peer, len(self._clients) >= CONNECTIONS_MAX
             )
             return True
         if isinstance(event, Disconnected):
@@ -151,12 +156,26 @@ class MetricsServer:
             client.since = now.mono
         session.receive(event.data)
         request = session.next_request()
-        if request is not None and request.path == "/metrics":
+        if request is not None and self._login is not None and not proves(request.authorization, self._login):
+            session.answer(self._answer_stranger(request, client.peer, now))
+            client.since = now.mono
+        elif request is not None and request.path == "/metrics":
             self._renderings[event.conn] = self._answer(request, now)
         elif request is not None:  # a probe must not wait behind scrapes
             session.answer(finish(self._answer(request, now)))
             client.since = now.mono
         self._send(event.conn, client)
+
+    def _answer_stranger(self, request: HttpRequest, peer: str, now: Now) -> HttpResponse:
+        """Answer a request without the login: probes get their status, and nobody gets the name of a topic."""
+        if request.authorization:
+            self._effects += self._warnings.of(peer, "metrics login failed", now.mono)
+        if request.path == "/metrics":
+            return HttpResponse(401, b"log in with metrics.username and metrics.password\n")
+        answer = finish(self._answer(request, now))
+        if answer.status == HTTPStatus.SERVICE_UNAVAILABLE:
+            return HttpResponse(answer.status, b"not ready; the reasons need the login of /metrics\n")
+        return answer
 
     def _render(self, now: Now) -> None:
         spent_ns = 0

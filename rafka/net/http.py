@@ -8,28 +8,35 @@ h11 parses and tracks the protocol state. This module adds limits, and closes th
     malformed input       400, or the status that h11 suggests
 
 The caller enforces timeouts, using `is_idle`. Only GET and HEAD are allowed.
-Sources: RFC 9110, RFC 9112; h11's documentation.
+Sources: RFC 9110, RFC 9112, RFC 7617 (the Basic scheme); h11's documentation.
 """
 
+import hmac
+from base64 import b64encode
+from hashlib import sha256
 from http import HTTPStatus
 
 import h11
 
-from rafka.core.shape import value
+from rafka.core.shape import field, value
 from rafka.core.types import Buffer
 
 HEAD_BYTES_MAX = 16 << 10
 BODY_BYTES_MAX = 64 << 10
 ALLOWED = ("GET", "HEAD")
+CHALLENGE = 'Basic realm="metrics", charset="UTF-8"'
+LOGIN_VARIABLE = "RAFKA_METRICS_LOGIN"
+"""user:password, for the commands that read or serve a metrics page without a broker's settings."""
 
 
 @value
 class HttpRequest:
-    """A request. path: without the query; accept: the Accept header, "" if there is none."""
+    """A request. path: without the query; accept, authorization: those headers, "" if there is none."""
 
     method: str
     path: str
     accept: str
+    authorization: str = field(default="", repr=False)
 
 
 @value
@@ -39,6 +46,19 @@ class HttpResponse:
     status: int
     body: bytes
     content_type: str = "text/plain; charset=utf-8"
+
+
+def basic_authorization(login: str) -> str:
+    """Return the Authorization header for user:password."""
+    return f"Basic {b64encode(login.encode(errors='surrogateescape')).decode()}"
+
+
+def proves(authorization: str, login: str) -> bool:
+    """Whether a request's header has a login. The time taken tells nothing about that, not even its length."""
+    scheme, _, token = authorization.strip().partition(" ")
+    texts = f"{scheme.title()} {token.strip()}", basic_authorization(login)
+    given, wanted = (sha256(one.encode(errors="replace")).digest() for one in texts)
+    return hmac.compare_digest(given, wanted)
 
 
 class HttpSession:
@@ -106,9 +126,12 @@ class HttpSession:
         return out
 
     def _begin(self, event: h11.Request) -> None:
-        accept = b", ".join(text for name, text in event.headers if name == b"accept")
+        accept, authorization = (
+            b", ".join(text for name, text in event.headers if name == wanted).decode("latin-1")
+            for wanted in (b"accept", b"authorization")
+        )
         path = event.target.decode("latin-1").partition("?")[0]
-        self._request = HttpRequest(event.method.decode("ascii"), path, accept.decode("latin-1"))
+        self._request = HttpRequest(event.method.decode("ascii"), path, accept, authorization)
         self._body_bytes = 0
         if self._connection.they_are_waiting_for_100_continue:
             self._out.append(self._sent(h11.InformationalResponse(status_code=100, headers=[])))
@@ -137,6 +160,8 @@ class HttpSession:
         ]
         if answer.status == 405:
             headers.append(("Allow", ", ".join(ALLOWED)))
+        if answer.status == 401:
+            headers.append(("WWW-Authenticate", CHALLENGE))
         if ends:
             headers.append(("Connection", "close"))
         reason = HTTPStatus(answer.status).phrase

@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, cast
 
+from rafka.core.config.observability import METRICS_PASSWORD, METRICS_USER
 from rafka.core.config.security.native import native_listeners
 from rafka.core.node.node import Node
 from rafka.core.record.stream import CpuSteps
@@ -70,6 +71,9 @@ class Pages:
         self._build = build
         self._labels = TopicLabels(topics_max)
         self._pairs_max = LAGS_PER_TOPIC * topics_max
+        user, password = (node.settings.of_listener("", one) for one in (METRICS_USER, METRICS_PASSWORD))
+        self.login = password and f"{user}:{password}"
+        """What a request must prove to see names; None: nothing."""
 
     def answer(self, request: HttpRequest, now: Now, process: Process) -> CpuSteps[HttpResponse]:
         """Render the requested page. The caller finishes or drops one page before it begins the next."""

@@ -1,6 +1,9 @@
 """The metrics server: the events it handles, those it passes on, and its timeouts."""
 
+from base64 import b64encode
+
 import attrs
+import pytest
 
 from rafka.core.effects import Close, Effect, Listen, Note, Pause, Resume, Send
 from rafka.core.events import Connected, Disconnected, Event, Failed, Listening, Received, Synced
@@ -39,7 +42,8 @@ class Broker:
 
 
 class Pages:
-    def __init__(self) -> None:
+    def __init__(self, login: str | None) -> None:
+        self.login = login
         self.is_broken = False
         self.steps_ns: list[int] = []
 
@@ -47,12 +51,12 @@ class Pages:
         yield from self.steps_ns
         if self.is_broken:
             raise KeyError("what is not there")
-        return HttpResponse(200, request.path.encode())
+        return HttpResponse(503 if request.path == "/readyz" else 200, request.path.encode())
 
 
 class World:
-    def __init__(self) -> None:
-        self.broker, self.pages, self.mono = Broker(), Pages(), 0
+    def __init__(self, login: str | None = None) -> None:
+        self.broker, self.pages, self.mono = Broker(), Pages(login), 0
         protocol = KafkaProtocol({18: (0, 4)})
         self.machine = MetricsServer(
             self.broker,
@@ -102,6 +106,32 @@ def test_http_clients_are_answered_without_involving_the_broker() -> None:
     world.turn(Disconnected(ConnId(1), "gone"))
     assert world.broker.events == []
     assert world.machine.deadline() is None
+
+
+@pytest.mark.parametrize(
+    ("path", "login", "status", "is_shown"),
+    [
+        ("/metrics", "prometheus:pä:ss", 200, True),
+        ("/metrics?x", "", 401, False),
+        ("/metrics", "prometheus:pä", 401, False),
+        ("/metrics", "other:pä:ss", 401, False),
+        ("/healthz", "", 200, True),
+        ("/readyz", "", 503, False),
+        ("/readyz", "prometheus:pä:ss", 503, True),
+    ],
+)
+def test_a_login_guards_names_and_lets_probes_through(
+    path: str, login: str, status: int, is_shown: bool
+) -> None:
+    world = World("prometheus:pä:ss")
+    world.listen()
+    header = b"Authorization: basic %b\r\n" % b64encode(login.encode()) if login else b""
+    effects = world.turn(guest(1), data(1, b"GET %b HTTP/1.1\r\nHost: h\r\n%b\r\n" % (path.encode(), header)))
+    head, _, body = sent(effects).partition(b"\r\n\r\n")
+    assert (int(head.split()[1]), body == path.encode()) == (status, is_shown)
+    assert (b"WWW-Authenticate: Basic" in head) == (status == 401)
+    notes = [one.name for one in effects if isinstance(one, Note)]
+    assert notes == ["metrics login failed"] * bool(login and not is_shown)
 
 
 def test_large_pages_take_turns_one_after_the_other() -> None:

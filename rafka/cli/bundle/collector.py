@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Callable
 from functools import partial
+from http import HTTPStatus
 from http.client import HTTPException
 from queue import Empty, SimpleQueue
 from typing import Any
@@ -19,6 +20,7 @@ from rafka.client.script import Steps
 from rafka.core.config.quorum import EVERYWHERE
 from rafka.core.errors import RafkaError
 from rafka.io.diagnostics import read_diagnostics
+from rafka.net.http import LOGIN_VARIABLE, basic_authorization
 
 LOG_BYTES_MAX = 1 << 20
 METRICS_BYTES_MAX = 8 << 20
@@ -160,10 +162,12 @@ def _local_node(data_dir: str, expected: tuple[str, int] | None) -> dict[str, An
     return facts
 
 
-def _page(url: str, timeout_s: float) -> str:
+def _page(url: str, timeout_s: float, login: str = "") -> str:
+    """Read a metrics page. Only a server that asks for a login gets it."""
     opener = OpenerDirector()  # without proxies, redirects and file URLs
     opener.add_handler(HTTPHandler())
     opener.add_handler(HTTPSHandler())
+    opener.addheaders += [("Authorization", basic_authorization(login))] if login else []
     if not url.startswith(("http://", "https://")) or "@" in url:
         raise RafkaError("--metrics takes host:port, or an HTTP URL without a login")
     try:
@@ -173,6 +177,10 @@ def _page(url: str, timeout_s: float) -> str:
         raise RafkaError(
             f"{url}: {getattr(error, 'reason', error)}; give --metrics for another address"
         ) from error
+    if response.status == HTTPStatus.UNAUTHORIZED:
+        if not login and (known := os.environ.get(LOGIN_VARIABLE)):
+            return _page(url, timeout_s, known)
+        raise RafkaError(f"{url} needs its user and password, joined by a colon, in {LOGIN_VARIABLE}")
     if response.status != 200:
         raise RafkaError(f"{url} answers with status {response.status}")
     if len(data) > METRICS_BYTES_MAX:

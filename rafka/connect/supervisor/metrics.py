@@ -1,5 +1,6 @@
 """The connectors' statuses as a page for Prometheus."""
 
+import os
 import socket
 import threading
 from collections.abc import Callable, Iterator, Sequence
@@ -9,6 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import ClassVar
 
 from rafka.client.reports.pipelines import ENDED, ConnectorStatus
+from rafka.net.http import CHALLENGE, LOGIN_VARIABLE, proves
 from rafka.observe.catalogue import COUNTER, GAUGE, Metric
 from rafka.observe.page import PROMETHEUS, Page
 
@@ -50,7 +52,8 @@ def metrics_text(statuses: Sequence[ConnectorStatus]) -> bytes:
 
 @contextmanager
 def serving_metrics(address: tuple[str, int], statuses: Sequence[ConnectorStatus]) -> Iterator[int]:
-    """Serve /metrics during the block, which gets the port. Raises OSError."""
+    """Serve /metrics during the block, which gets the port. LOGIN_VARIABLE gives it a login. Raises OSError."""
+    login = os.environ.get(LOGIN_VARIABLE)
 
     class Handler(BaseHTTPRequestHandler):
         timeout: ClassVar[float | None] = 10
@@ -59,8 +62,11 @@ def serving_metrics(address: tuple[str, int], statuses: Sequence[ConnectorStatus
             if self.path.partition("?")[0] != "/metrics":
                 self.send_error(HTTPStatus.NOT_FOUND)
                 return
-            body = metrics_text(statuses)
-            self.send_response(HTTPStatus.OK)
+            is_admitted = login is None or proves(self.headers.get("Authorization", ""), login)
+            body = metrics_text(statuses) if is_admitted else b""
+            self.send_response(HTTPStatus.OK if is_admitted else HTTPStatus.UNAUTHORIZED)
+            if not is_admitted:
+                self.send_header("WWW-Authenticate", CHALLENGE)
             self.send_header("Content-Type", PROMETHEUS)
             self.send_header("Content-Length", str(len(body)))
             self.end_headers()

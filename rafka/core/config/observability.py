@@ -1,15 +1,18 @@
-"""The broker settings of lag metrics, log levels and traces."""
+"""The broker settings of the metrics' login, lag metrics, log levels and traces."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from rafka.core.config.loggers import level_pairs, wrong_with_level
+from rafka.core.config.security.tls import METRICS_PROTOCOL
 from rafka.core.config.setting import ConfigType, Setting
 
 LAG_INTERVAL: Final = "metrics.lag.interval.ms"
 LOGGER_LEVELS: Final = "logger.levels"
 TRACING_ENDPOINT: Final = "tracing.otlp.endpoint"
+METRICS_USER: Final = "metrics.username"
+METRICS_PASSWORD: Final = "metrics.password"  # noqa: S105 – a name
 
 
 def _levels(text: str) -> str | None:
@@ -47,6 +50,20 @@ TRACING_RATE_ROW: Final = Setting(
     high=2000,
 )
 OBSERVABILITY_ROWS: Final = (
+    Setting(
+        METRICS_USER,
+        ConfigType.STRING,
+        "prometheus",
+        "The user of metrics.password. Rafka's own.",
+        check=lambda text: "must be a name without a colon" if not text or ":" in text else None,
+    ),
+    Setting(
+        METRICS_PASSWORD,
+        ConfigType.PASSWORD,
+        None,
+        "The password that /metrics requires, by HTTP's Basic scheme; unset: it has no login. Rafka's own.",
+        check=lambda text: None if text else "must not be empty",
+    ),
     LAG_INTERVAL_ROW,
     Setting(
         LOGGER_LEVELS,
@@ -65,6 +82,19 @@ OBSERVABILITY_ROWS: Final = (
     TRACING_RATIO_ROW,
     TRACING_RATE_ROW,
 )
+
+
+def login_warnings(given: Mapping[str, str]) -> Iterator[str]:
+    """Yield a sentence for each setting of the metrics' login that protects less than it seems to."""
+    host = given.get("metrics.listen", "").rpartition(":")[0]
+    is_local = host in ("localhost", "[::1]") or host.startswith("127.")
+    if METRICS_PASSWORD not in given:
+        if METRICS_USER in given:
+            yield f"{METRICS_USER} does nothing: {METRICS_PASSWORD} is not set"
+    elif "metrics.listen" not in given:
+        yield f"{METRICS_PASSWORD} does nothing: metrics.listen is not set"
+    elif not is_local and given.get(METRICS_PROTOCOL) != "SSL":
+        yield f"{METRICS_PASSWORD} crosses the network unencrypted: set {METRICS_PROTOCOL}=SSL"
 
 
 def number_of(setting: Setting, given: Mapping[str, str]) -> float:

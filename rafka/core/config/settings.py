@@ -14,6 +14,7 @@ from typing import Any, cast
 from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.group_protocols import check_group_protocols
 from rafka.core.config.log import LogConfig
+from rafka.core.config.observability import login_warnings
 from rafka.core.config.quorum import (
     BROKER,
     CONTROLLER,
@@ -183,7 +184,9 @@ class Settings:
         check_flush(given)
         check_audit(given)
         check_bounds(given)
-        warnings += check_group_protocols(given) + authorization_warnings(given)
+        warnings += (
+            check_group_protocols(given) + authorization_warnings(given) + tuple(login_warnings(given))
+        )
         if is_clustered(given):
             if (
                 list(map(str, static_voters(given))) != [given.get("node.id")]
