@@ -33,6 +33,7 @@ Settings have Kafka's names, types, bounds and meanings. `rafka run` and `rafka 
 
 A file may be UTF-8 or UTF-16, with or without a byte-order mark and with any line ends, up to 1 MiB. A `.properties`
 file may also be Latin-1. `~` and variables are not expanded; in a directory or rack they cause a warning.
+A value can [refer to a secret](secrets.md) in a file or a variable, by Kafka's `config.providers`.
 In TOML, dotted names can be written plainly or as tables:
 
 ```toml

@@ -28,6 +28,7 @@ from rafka.testing.clock import Clock, has_caught_up, has_closed_segments, skip_
 from rafka.testing.faults import FaultTarget
 from rafka.testing.runner import Runner
 from rafka.testing.waits import WaitTimeout
+from rafka.tls.references import with_references_resolved
 
 if TYPE_CHECKING:
     from rafka.client.consumer.partition import ConsumerRecord
@@ -63,7 +64,9 @@ class Deployment(FaultTarget, ABC):
         self.bootstrap = ""
         self.data_dir = "" if data_dir is None else os.fspath(data_dir)
         self._topics = partition_counts(topics)
-        self._settings = DEFAULTS | {name: setting_text(value) for name, value in settings.items()}
+        self._settings = DEFAULTS | with_references_resolved(
+            {name: setting_text(value) for name, value in settings.items()}
+        )
         self._driver = driver
         self._clock = Clock()
         self._is_secure = secure

@@ -4,7 +4,8 @@ import secrets
 from base64 import b64decode, b64encode
 from contextlib import closing
 from functools import partial
-from urllib.request import ProxyHandler, build_opener
+from urllib.request import ProxyHandler, Request, build_opener
+from zipfile import ZipFile
 
 import pytest
 from click.testing import CliRunner
@@ -20,6 +21,7 @@ from rafka.core.config.properties import write_properties
 from rafka.core.security.sasl.scram import SCRAM_MECHANISMS
 from rafka.formats.address import split_address
 from rafka.io.entropy import SystemEntropy
+from rafka.net.http import LOGIN_VARIABLE, basic_authorization
 from rafka.testing.issuer import Issuer
 from rafka.testing.ports import steady_port
 from rafka.tls.authority import issue, new_authority
@@ -59,8 +61,12 @@ def broker_settings(planted, directory):
     )
     (directory / "ca.pem").write_bytes(authority.chain[0].public_bytes(Encoding.PEM))
     jaas = f'{PACKAGE}.plain.PlainLoginModule required user_alice="{planted.new("PLAIN")}";'
+    (directory / "secrets").write_text(write_properties({"key": key, "metrics": planted.new("metrics")}))
     return {
-        "ssl.keystore.key": key,
+        "config.providers": "file",
+        "config.providers.file.class": "org.apache.kafka.common.config.provider.FileConfigProvider",
+        "metrics.password": "${file:secrets:metrics}",
+        "ssl.keystore.key": "${file:secrets:key}",
         "ssl.keystore.certificate.chain": pair.chain[0].public_bytes(Encoding.PEM).decode(),
         "ssl.key.password": planted["key password"],
         "ssl.truststore.location": str(directory / "ca.pem"),
@@ -125,6 +131,22 @@ def offline(line, *paths):
     return CliRunner().invoke(rafka, [*line.split(), *map(str, paths)], catch_exceptions=False).output
 
 
+def bundle_of(directory, admin, login):
+    words = [
+        "--out",
+        directory / "bundle.zip",
+        "--config",
+        directory / "server.properties",
+        "--command-config",
+        admin,
+    ]
+    CliRunner().invoke(
+        rafka, ["bundle", *map(str, words)], env={LOGIN_VARIABLE: login}, catch_exceptions=False
+    )
+    with ZipFile(directory / "bundle.zip") as archive:
+        return b"".join(map(archive.read, archive.namelist()))
+
+
 def files_in(directory):
     return b"".join(path.read_bytes() for path in directory.rglob("*") if path.is_file())
 
@@ -142,10 +164,15 @@ def test_no_planted_secret_comes_out(tmp_path):
                 offline, "consume __rafka_audit --from-beginning --to-end --command-config", admin
             )
             until(lambda: '"last"' in audit(), "the last request is audited")
-            with build_opener(ProxyHandler({})).open(f"http://{metrics}/metrics") as page:
+            bundle = bundle_of(tmp_path, admin, login := f"prometheus:{planted['metrics']}")
+            scrape = Request(
+                f"http://{metrics}/metrics", headers={"Authorization": basic_authorization(login)}
+            )
+            with build_opener(ProxyHandler({})).open(scrape) as page:
                 places = {
                     "answers": (answers, "ssl.key.password"),
                     "audit log": (audit(), "alice"),
+                    "bundle": (bundle, b"rafka_ready 1"),
                     "metrics": (page.read(), b"orders"),
                 }
     places |= {

@@ -290,6 +290,7 @@ def _new(directory: Path, count: int, port: int, given: dict[str, str]) -> "Loca
     from rafka.cli.settings.files import flatten
     from rafka.core.config.settings import Settings
     from rafka.io.storage.datadir import random_uuid, uuid_text
+    from rafka.tls.references import with_references_resolved
 
     strangers = sorted(one.name for one in directory.iterdir() if not one.name.startswith("node-"))
     if strangers:
@@ -304,7 +305,7 @@ def _new(directory: Path, count: int, port: int, given: dict[str, str]) -> "Loca
     made = LocalCluster(directory, uuid_text(random_uuid()), nodes)
     files = {f"node-{node.id}.toml": _settings(made, node, given) for node in nodes}
     for text in files.values():  # validate first: an existing cluster accepts no new settings
-        Settings.from_pairs(dict(flatten(tomllib.loads(text), "")))
+        Settings.from_pairs(with_references_resolved(dict(flatten(tomllib.loads(text), ""))))
     there = set(directory.iterdir())
     try:
         _format(made)

@@ -70,7 +70,7 @@ def add(name: str, servers: str, settings: ClientFile | None = None) -> Path:
     lines = [f"{SERVERS} = {_quoted(servers)}"]
     lines += [f"{CLIENT_ID} = {_quoted(settings.client_id)}"] if settings.client_id else []
     for key, text in settings.security.items():  # a key is quoted, because it may be the beginning of another
-        is_path = key.endswith((".location", "file")) and text not in ("", "probe")
+        is_path = key.endswith((".location", "file")) and text not in ("", "probe") and "${" not in text
         lines.append(f"{_quoted(key)} = {_quoted(str(Path(text).absolute()) if is_path else text)}")
     _write(path, "\n".join([*lines, ""]))
     return path

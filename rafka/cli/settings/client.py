@@ -31,8 +31,15 @@ class ClientFile(NamedTuple):
 
 
 def client_file(path: str, settings: Mapping[str, str]) -> ClientFile:
-    """Sort the settings of a file."""
+    """Sort the settings of a file. Those of TLS and SASL keep their references, so that a profile holds no secret."""
     rest = dict(settings)
+    if providers := {name: text for name, text in rest.items() if name.startswith("config.providers")}:
+        from rafka.tls.providers import resolved
+
+        try:
+            rest |= resolved(providers | {name: rest[name] for name in (SERVERS, CLIENT_ID) if name in rest})
+        except ConfigError as error:
+            raise RafkaError(f"{path}: {error}") from error
     servers, client_id = (
         rest.pop(SERVERS, None) or rest.pop("metadata.broker.list", ""),
         rest.pop(CLIENT_ID, ""),
@@ -47,7 +54,7 @@ def client_file(path: str, settings: Mapping[str, str]) -> ClientFile:
 
 def read_command_config(path: str, warn: Callable[[str], None]) -> ClientFile:
     """Read the properties of a Java or librdkafka client. Raises RafkaError."""
-    from rafka.cli.settings.files import read_config
+    from rafka.cli.settings.files import read_config, warn_of_references
 
     found = client_file(
         path, {name: text.strip() for name, text in read_config(path, "--command-config").items()}
@@ -59,6 +66,7 @@ def read_command_config(path: str, warn: Callable[[str], None]) -> ClientFile:
                 f"{path} has a line that is no client setting: write name=value, "
                 "and end a line with \\ if its value continues on the next"
             )
+    warn_of_references(found.security, lambda sentence: warn(f"{path}: {sentence}"))
     if found.unused:
         warn(f"{path}: commands do not use {', '.join(found.unused)}")
     return found

@@ -4,7 +4,7 @@ A name that ends in .properties or .toml decides the syntax. Any other file is T
 """
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 from rafka.core.errors import ConfigError, RafkaError
 
@@ -25,6 +25,15 @@ def read_config(path: str, option: str = "--config") -> dict[str, str]:
         return _parse(_text_of(data, suffix), suffix)
     except (ValueError, RafkaError) as error:
         raise ConfigError(option, path, str(error)) from error
+
+
+def warn_of_references(settings: Mapping[str, str], warn: Callable[[str], None]) -> None:
+    """Name the settings whose references have no provider."""
+    if any("${" in text for text in settings.values()):
+        from rafka.tls.providers import stray_references
+
+        for sentence in stray_references(settings):
+            warn(sentence)
 
 
 def _text_of(data: bytes, suffix: str) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 
 import click
 
-from rafka.cli.settings.files import read_config
+from rafka.cli.settings.files import read_config, warn_of_references
 
 ENVIRONMENT = "env:"
 FREE_TEXT = ("log.dirs", "log.dir", "metadata.log.dir", "broker.rack")
@@ -32,18 +32,21 @@ with_config = click.option(
 def read_settings(
     sources: Iterable[str], pairs: Iterable[tuple[str, str]], warn: Callable[[str], None]
 ) -> dict[str, str]:
-    """Merge all sources, whichever of its names a setting has in each. Raises ConfigError."""
+    """Merge all sources, whichever of its names a setting has in each, and resolve references. Raises ConfigError."""
     from rafka.core.config.settings import ALIASES
+    from rafka.tls.references import with_references_resolved
 
     merged: dict[str, str] = {}
     for layer in [*(_read(source, warn) for source in sources), dict(pairs)]:
         named = {ALIASES.get(name, name) for name in layer}
         merged = {name: text for name, text in merged.items() if ALIASES.get(name, name) not in named} | layer
-    for name in filter(merged.get, FREE_TEXT):
+    found = with_references_resolved(merged)
+    warn_of_references(merged, warn)
+    for name in (one for one in FREE_TEXT if found.get(one) and found[one] == merged[one]):
         text = merged[name].strip()
         if advice := next((why for sign, why in MISTAKES.items() if re.search(sign, text)), None):
             warn(f"{name} is read as {text!r}: {advice}")
-    return merged
+    return found
 
 
 def _read(source: str, warn: Callable[[str], None]) -> dict[str, str]:

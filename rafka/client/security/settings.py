@@ -40,7 +40,7 @@ class ClientSecurity:
     def __init__(self, *sources: "Mapping[str, object] | ClientSecurity") -> None:
         self._given: dict[str, object] = {}
         for source in sources:
-            self._override(source._given if isinstance(source, ClientSecurity) else names.translate(source))  # noqa: SLF001
+            self._override(source._given if isinstance(source, ClientSecurity) else _translated(source))  # noqa: SLF001
         guards = [one.guard for one in sources if isinstance(one, ClientSecurity) and one.guard is not None]
         self.guard: RevocationGuard | None = guards[-1] if guards else None
         texts = dict(self._given)
@@ -147,6 +147,15 @@ class ClientSecurity:
                 raise ConfigError(names.EXTENSIONS, HIDDEN, "invalid", "name=value,… with letters as names")
             extensions.append((found[1], found[2].replace(r"\,", ",")))
         return tuple(extensions)
+
+
+def _translated(source: Mapping[str, object]) -> dict[str, object]:
+    """Read one source. References count only in a source that declares their providers, so never in a typed login."""
+    if any(name.startswith("config.providers") for name in source):
+        from rafka.tls.providers import resolved
+
+        source = resolved(source)
+    return names.translate(source)
 
 
 def _applies(name: str, protocol: str) -> bool:

@@ -39,11 +39,14 @@ _REFUSED = {
     "this broker loads no classes": """
     principal.builder.class=org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder
     sasl.client.callback.handler.class= sasl.login.class= sasl.oauthbearer.jwt.retriever.class=
-    client.quota.callback.class= config.providers=
+    client.quota.callback.class=
     group.streams.topology.description.plugin.class=
     """,
     "this broker loads no classes; topic.ceilings and topic.floors bound the settings of topics": """
     alter.config.policy.class.name= create.topic.policy.class.name=
+    """,
+    "providers belong in the settings that a node starts with, and never apply to a later change": """
+    config.providers= config.providers.
     """,
     "this broker has one limit of connections for all addresses": """
     max.connections.per.ip.overrides=
