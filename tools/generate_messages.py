@@ -49,12 +49,26 @@ HISTORY_EVENT: list[Json] = [
         **dict.fromkeys(("GroupId", "ClientId", "Principal", "ClientHost", "ClientSoftware"), "string"),
     }.items()
 ]
+LOG_END: list[Json] = [
+    {"name": name, "type": kind, "versions": "0+"}
+    for name, kind in {
+        "TopicId": "uuid",
+        **dict.fromkeys(("PartitionIndex", "LeaderEpoch", "LastEpoch"), "int32"),
+        **dict.fromkeys(("StartOffset", "EndOffset"), "int64"),
+        "IsSynced": "bool",
+    }.items()
+]
 OURS: dict[str, list[Json]] = {
-    "BrokerHeartbeatRequest": [{"name": "ClockMs", "type": "int64", "tag": 10_000, "default": "-1"}],
+    "BrokerHeartbeatRequest": [
+        {"name": "ClockMs", "type": "int64", "tag": 10_000, "default": "-1"},
+        {"name": "LogEnds", "type": "[]LogEnd", "tag": 10_001, "fields": LOG_END},
+    ],
     "BrokerHeartbeatResponse": [
         {"name": "ClockAheadMs", "type": "int64", "tag": 10_000},
         {"name": "ClocksAgree", "type": "bool", "tag": 10_001},
     ],
+    "BrokerRegistrationRequest": [{"name": "EarlierIncarnations", "type": "[]uuid", "tag": 10_000}],
+    "BrokerRegistrationResponse": [{"name": "IsDirectoryOutdated", "type": "bool", "tag": 10_000}],
     "DefaultPrincipalData": [
         {"name": "Groups", "type": "[]string", "tag": 10_000},
         {"name": "HasUnknownGroups", "type": "bool", "tag": 10_001},

@@ -5,7 +5,49 @@ from __future__ import annotations
 from typing import ClassVar
 
 from rafka.core.message.base import Message, Schema
-from rafka.core.types import Uuid
+from rafka.core.types import ZERO_UUID, Uuid
+
+
+class LogEnd(Message):
+    __slots__ = (
+        "topic_id",
+        "partition_index",
+        "leader_epoch",
+        "last_epoch",
+        "start_offset",
+        "end_offset",
+        "is_synced",
+    )
+    VERSIONS = range(0, 3)
+    FLEXIBLE_FROM = 0
+    SCHEMA: ClassVar[Schema] = (
+        ("topic_id", "uuid", None, "0+", "", "", ZERO_UUID, False),
+        ("partition_index", "int32", None, "0+", "", "", 0, False),
+        ("leader_epoch", "int32", None, "0+", "", "", 0, False),
+        ("last_epoch", "int32", None, "0+", "", "", 0, False),
+        ("start_offset", "int64", None, "0+", "", "", 0, False),
+        ("end_offset", "int64", None, "0+", "", "", 0, False),
+        ("is_synced", "bool", None, "0+", "", "", False, False),
+    )
+
+    def __init__(
+        self,
+        *,
+        topic_id: Uuid = ZERO_UUID,
+        partition_index: int = 0,
+        leader_epoch: int = 0,
+        last_epoch: int = 0,
+        start_offset: int = 0,
+        end_offset: int = 0,
+        is_synced: bool = False,
+    ) -> None:
+        self.topic_id: Uuid = topic_id
+        self.partition_index: int = partition_index
+        self.leader_epoch: int = leader_epoch
+        self.last_epoch: int = last_epoch
+        self.start_offset: int = start_offset
+        self.end_offset: int = end_offset
+        self.is_synced: bool = is_synced
 
 
 class BrokerHeartbeatRequest(Message):
@@ -18,6 +60,7 @@ class BrokerHeartbeatRequest(Message):
         "offline_log_dirs",
         "cordoned_log_dirs",
         "clock_ms",
+        "log_ends",
     )
     API_KEY: ClassVar[int] = 63
     VERSIONS = range(0, 3)
@@ -31,6 +74,7 @@ class BrokerHeartbeatRequest(Message):
         ("offline_log_dirs", "[]uuid", None, "1+", "", "0:1+", (), False),
         ("cordoned_log_dirs", "[]uuid", None, "2+", "2+", "1:2+", None, False),
         ("clock_ms", "int64", None, "0+", "", "10000:0+", -1, False),
+        ("log_ends", "[]struct", LogEnd, "0+", "", "10001:0+", (), False),
     )
 
     def __init__(
@@ -44,6 +88,7 @@ class BrokerHeartbeatRequest(Message):
         offline_log_dirs: list[Uuid] | None = None,
         cordoned_log_dirs: list[Uuid] | None = None,
         clock_ms: int = -1,
+        log_ends: list[LogEnd] | None = None,
     ) -> None:
         self.broker_id: int = broker_id
         self.broker_epoch: int = broker_epoch
@@ -53,3 +98,4 @@ class BrokerHeartbeatRequest(Message):
         self.offline_log_dirs: list[Uuid] = [] if offline_log_dirs is None else offline_log_dirs
         self.cordoned_log_dirs: list[Uuid] | None = cordoned_log_dirs
         self.clock_ms: int = clock_ms
+        self.log_ends: list[LogEnd] = [] if log_ends is None else log_ends

@@ -66,6 +66,7 @@ class BrokerRegistrationRequest(Message):
         "is_migrating_zk_broker",
         "log_dirs",
         "previous_broker_epoch",
+        "earlier_incarnations",
     )
     API_KEY: ClassVar[int] = 62
     VERSIONS = range(0, 5)
@@ -80,6 +81,7 @@ class BrokerRegistrationRequest(Message):
         ("is_migrating_zk_broker", "bool", None, "1+", "", "", False, False),
         ("log_dirs", "[]uuid", None, "2+", "", "", (), True),
         ("previous_broker_epoch", "int64", None, "3+", "", "", -1, True),
+        ("earlier_incarnations", "[]uuid", None, "0+", "", "10000:0+", (), False),
     )
 
     def __init__(
@@ -94,6 +96,7 @@ class BrokerRegistrationRequest(Message):
         is_migrating_zk_broker: bool = False,
         log_dirs: list[Uuid] | None = None,
         previous_broker_epoch: int = -1,
+        earlier_incarnations: list[Uuid] | None = None,
     ) -> None:
         self.broker_id: int = broker_id
         self.cluster_id: str = cluster_id
@@ -104,3 +107,6 @@ class BrokerRegistrationRequest(Message):
         self.is_migrating_zk_broker: bool = is_migrating_zk_broker
         self.log_dirs: list[Uuid] = [] if log_dirs is None else log_dirs
         self.previous_broker_epoch: int = previous_broker_epoch
+        self.earlier_incarnations: list[Uuid] = (
+            [] if earlier_incarnations is None else earlier_incarnations
+        )

@@ -8,7 +8,7 @@ from rafka.core.message.base import Message, Schema
 
 
 class BrokerRegistrationResponse(Message):
-    __slots__ = ("throttle_time_ms", "error_code", "broker_epoch")
+    __slots__ = ("throttle_time_ms", "error_code", "broker_epoch", "is_directory_outdated")
     API_KEY: ClassVar[int] = 62
     VERSIONS = range(0, 5)
     FLEXIBLE_FROM = 0
@@ -16,6 +16,7 @@ class BrokerRegistrationResponse(Message):
         ("throttle_time_ms", "int32", None, "0+", "", "", 0, False),
         ("error_code", "int16", None, "0+", "", "", 0, False),
         ("broker_epoch", "int64", None, "0+", "", "", -1, False),
+        ("is_directory_outdated", "bool", None, "0+", "", "10000:0+", False, False),
     )
 
     def __init__(
@@ -24,7 +25,9 @@ class BrokerRegistrationResponse(Message):
         throttle_time_ms: int = 0,
         error_code: int = 0,
         broker_epoch: int = -1,
+        is_directory_outdated: bool = False,
     ) -> None:
         self.throttle_time_ms: int = throttle_time_ms
         self.error_code: int = error_code
         self.broker_epoch: int = broker_epoch
+        self.is_directory_outdated: bool = is_directory_outdated

@@ -15,7 +15,7 @@ NOTE_PREFIXES: Final = {
     "rafka.cluster": ("broker", "controll", "cut off", "fenced", "let in", "no controller", "not cut off"),
     "rafka.network": ("accepting", "connection", "no room", "peer", "protocol violation", "slice"),
     "rafka.quorum": ("another directory", "decision", "election", "quorum", "snapshot"),
-    "rafka.replication": ("in-sync", "lead", "log begins anew", "log cut", "replica"),
+    "rafka.replication": ("in-sync", "lead", "log begins anew", "log cut", "log not cut", "replica"),
     REQUEST_LOGGER: ("request completed", "request failed"),
     "rafka.security": (
         "access",

@@ -1,7 +1,8 @@
 """Truncation: the removal of records at the end of a log, or of all records.
 
 Memory changes first, so that no reader gets the records. Then whole segments are deleted, newest first and each
-durably, so that a crash leaves no gap. The remaining segment's file is truncated last. Source: Kafka's `UnifiedLog`.
+durably, so that a crash leaves no gap. The remaining segment's file is truncated last. The caller may ask for
+copies (`cut_files.py`). Source: Kafka's `UnifiedLog`.
 """
 
 from contextlib import suppress
@@ -10,7 +11,7 @@ from typing import cast
 from rafka.core.effects import Sync, SyncDir, Truncate
 from rafka.core.errors import CorruptRecord, ErrorCode, StorageError
 from rafka.core.events import DiskEvent
-from rafka.core.log import file_deletion, log_start
+from rafka.core.log import cut_files, file_deletion, log_start
 from rafka.core.log.compaction import swap
 from rafka.core.log.directory import ensure, make
 from rafka.core.log.formats.chain import NO_PRODUCERS, UNKNOWN
@@ -27,9 +28,12 @@ from rafka.core.record.batch import Header
 from rafka.core.script import Script
 from rafka.core.types import NO_ANSWER, File
 
+NOT_COPIED = ErrorCode.REPLICA_NOT_AVAILABLE
+"""The result of a truncation whose copy the disk did not take. The log is unchanged."""
 
-def truncate_to(log: LogState, offset: int) -> Script[ErrorCode | None]:
-    """Remove the batch that holds `offset` and all later batches.
+
+def truncate_to(log: LogState, offset: int, copies: str | None = None) -> Script[ErrorCode | None]:
+    """Remove the batch that holds `offset` and all later batches. copies: their prefix, if they are to be kept.
 
     No write may be queued or in flight, and the log takes no append until the script ends.
     """
@@ -38,12 +42,12 @@ def truncate_to(log: LogState, offset: int) -> Script[ErrorCode | None]:
     assert not log.in_flight
     log.is_truncating = True  # set before the first read, so that no other removal starts
     try:
-        return (yield from _while_online(log, _truncate_to(log, offset)))
+        return (yield from _while_online(log, _truncate_to(log, offset, copies)))
     finally:
         log.is_truncating = False
 
 
-def restart_at(log: LogState, offset: int) -> Script[ErrorCode | None]:
+def restart_at(log: LogState, offset: int, copies: str | None = None) -> Script[ErrorCode | None]:
     """Empty the log and start it at `offset`, because the leader's records do not continue it.
 
     No write may be queued or in flight, and the log takes no append until the script ends. A crash leaves the old
@@ -54,7 +58,7 @@ def restart_at(log: LogState, offset: int) -> Script[ErrorCode | None]:
     log.is_truncating = True
     retry_at, log.retry_at = log.retry_at, NEVER
     try:
-        refused = yield from _while_online(log, _restart(log, offset))
+        refused = yield from _while_online(log, _restart(log, offset, copies))
     except StorageError as error:
         return _go_offline(log, error)
     finally:
@@ -63,7 +67,7 @@ def restart_at(log: LogState, offset: int) -> Script[ErrorCode | None]:
     return refused
 
 
-def _truncate_to(log: LogState, offset: int) -> Script[ErrorCode | None]:
+def _truncate_to(log: LogState, offset: int, copies: str | None) -> Script[ErrorCode | None]:
     location: BatchLocation | None = None
     while (
         location is None
@@ -79,16 +83,23 @@ def _truncate_to(log: LogState, offset: int) -> Script[ErrorCode | None]:
         if isinstance(found, ErrorCode):
             return found
         location = found
+        if copies is not None:
+            try:
+                yield from cut_files.copy_from(log, location, copies)
+            except StorageError as error:
+                if offsets.is_current(log, location):
+                    log.out.note("error", "log not cut", log=log.directory, reason=str(error))
+                    return ErrorCode.KAFKA_STORAGE_ERROR if error.op == "read" else NOT_COPIED
     retry_at, log.retry_at = log.retry_at, NEVER
     try:
-        yield from _truncate(log, location, offset)
+        yield from _truncate(log, location, offset, copies)
     except (StorageError, CorruptRecord) as error:
         return _go_offline(log, error)
     log.retry_at = retry_at
     return None
 
 
-def _truncate(log: LogState, location: BatchLocation, offset: int) -> Script[None]:
+def _truncate(log: LogState, location: BatchLocation, offset: int, copies: str | None) -> Script[None]:
     end, position = location.base_offset, location.position
     kept = log.segment_index(end) + 1
     if end < log.log_start_offset:  # the batch is partly deleted already, so no batch remains
@@ -117,7 +128,7 @@ def _truncate(log: LogState, location: BatchLocation, offset: int) -> Script[Non
         log.active.checked |= 1 << len(log.active.link_positions) - 1  # the lookup has checked it
     log.rewind(end)
     log.mark_written()
-    yield from file_deletion.remove_segments(log, gone)
+    yield from cut_files.remove_segments(log, gone, copies)
     if log.active is not None:  # links and indexes first, because they cover the truncated batches
         derived = [file_name(log.active.base_offset, suffix) for suffix in DERIVED_SUFFIXES]
         if log.transactions is not None:
@@ -134,7 +145,7 @@ def _truncate(log: LogState, location: BatchLocation, offset: int) -> Script[Non
             yield from log_start.save_producers(log, end)
 
 
-def _restart(log: LogState, offset: int) -> Script[None]:
+def _restart(log: LogState, offset: int, copies: str | None) -> Script[None]:
     yield from _wait_for_segment_changes(log)
     yield from recovery_point.wait_for_save(log)
     recovery_point.abandon(log, 0)
@@ -152,7 +163,7 @@ def _restart(log: LogState, offset: int) -> Script[None]:
         log.mark_directory_created()
     if not is_above:  # old segments at or above the new start offset must go before the checkpoint is written
         yield from file_deletion.delete_pending(log)  # those files would be part of a log that starts earlier
-        yield from file_deletion.remove_segments(log, gone)
+        yield from cut_files.remove_segments(log, gone, copies)
     yield from log.removals.truncate(log.directory, offset, log.attempt())
     start = File(f"{log.directory}/{LOG_START}")
     yield from replace(start, log_start_text(log.directory, offset), log.attempt())

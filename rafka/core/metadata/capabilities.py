@@ -29,7 +29,8 @@ class Capability:
         return features.get(RELEASE_FEATURE, (0, 0))[1] >= self.since
 
 
-CAPABILITIES: Final[tuple[Capability, ...]] = ()
+LOG_COMPARISON: Final = Capability("comparisons of logs before an election", 200)
+CAPABILITIES: Final[tuple[Capability, ...]] = (LOG_COMPARISON,)
 
 
 def node_without(capability: Capability, image: Image) -> int | None:

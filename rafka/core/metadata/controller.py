@@ -6,8 +6,8 @@ dropped and the request handled again, so there is no speculative state to undo.
 
 Only the active controller makes decisions with records. Its `tick` fences silent brokers, restores preferred leaders
 and replaces lost brokers. Other nodes answer reads from their image, refuse writes, and put their own requests for the
-active controller into `wanted`. The only state outside the image is the broker sessions and a block of producer ids;
-both are lost with the node.
+active controller into `wanted`. The only state outside the image is the broker sessions, their log reports and a block
+of producer ids; all are lost with the node.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -32,6 +32,7 @@ from rafka.core.metadata.bootstrap_records import boot_records, cluster_records,
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.nodes.heartbeats import Heartbeats
+from rafka.core.metadata.partitions.log_reports import LogReports
 from rafka.core.metadata.producer_ids import ProducerIds
 from rafka.core.metadata.topics.auto_creation import describe_automatic
 from rafka.core.metadata.topics.descriptions import metadata
@@ -127,6 +128,7 @@ class Controller:
     _unclean_at: int | None = None
     _heal_at: int | None = None
     _producer_ids: ProducerIds = field(factory=ProducerIds)
+    _log_reports: LogReports = field(factory=LogReports)
 
     def __attrs_post_init__(self) -> None:
         assert self.image.node_id == self.node_id, "an image is one node's"
@@ -136,6 +138,7 @@ class Controller:
         """Become the active controller: everything committed is in the image, and no decision is under way."""
         self.is_active, self.leader_id = True, self.node_id
         self.heartbeats.begin(self.image, now.mono)
+        self._log_reports = LogReports()
         self._balance_at = now.mono + self._balance_interval_ns
         self._unclean_at = now.mono + self._unclean_interval_ns
         self._heal_at = None if self._heal_interval_ns is None else now.mono + self._heal_interval_ns
@@ -196,6 +199,7 @@ class Controller:
             client=client,
             wall_ms=now.wall,
             allowance=allowance,
+            log_reports=self._log_reports,
         )
         if not self.is_active and "broker" not in APIS[event.api_key].listeners:
             from rafka.core.metadata.write_errors import not_controller

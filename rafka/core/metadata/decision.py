@@ -9,6 +9,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.machine import Entropy
 from rafka.core.message import Message
 from rafka.core.metadata.image import Image
+from rafka.core.metadata.partitions.log_reports import LogReports
 from rafka.core.shape import field, mutable, value
 from rafka.core.types import NodeId
 
@@ -55,6 +56,7 @@ class ControllerContext:
     """The partitions of each limited tenant, with those that this request adds."""
     tenant_entries: dict[str, int] = field(factory=dict)
     """The same for the ACLs, quotas and groups with settings of the client's tenant."""
+    log_reports: LogReports = field(factory=LogReports)
 
     def may_mutate(self, partitions: int) -> bool:
         """Count partitions that are created or deleted; False: the client is over its quota."""

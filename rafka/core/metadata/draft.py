@@ -17,6 +17,7 @@ from collections.abc import Iterator
 from rafka.core.config.resolve import topic_value
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.message import Message
+from rafka.core.metadata.capabilities import LOG_COMPARISON, node_without
 from rafka.core.metadata.image import (
     TOPIC,
     BrokerImage,
@@ -45,6 +46,8 @@ class Draft:
     """Changed brokers; None: unregistered."""
     _settings: dict[tuple[int, str, str], str | None] = field(factory=dict)
     """Changed settings by resource type, resource name and setting name; None: deleted."""
+    all_report_logs: bool | None = None
+    """Whether every node has the capability LOG_COMPARISON; None: not looked up yet."""
 
     def add(self, record: Message) -> None:
         """Append a record and apply it to the draft."""
@@ -115,6 +118,12 @@ class Draft:
     def has_elr(self) -> bool:
         """Whether eligible leader replicas are enabled."""
         return self.image.has_elr
+
+    def compares_logs(self, partition: PartitionImage) -> bool:
+        """Whether a partition's logs are compared when neither its ISR nor its ELR has a leader."""
+        if self.all_report_logs is None:
+            self.all_report_logs = node_without(LOG_COMPARISON, self.image) is None
+        return self.all_report_logs and self.has_elr and len(partition.replicas) > 1
 
     def allows_unclean(self, topic: TopicImage) -> bool:
         """Whether a replica that is not in sync may lead when no other can."""

@@ -90,7 +90,7 @@ class MetadataPublisher:
         created = self._open(0 if takes_turns and not changes.led else len(self._unopened), now)
         if self.member is not None:
             for topic, index in changes.led:
-                self.member.offline_replicas.learned(topic.topic_id, index)
+                self.member.partition_changed(topic.topic_id, index, now)
         self.events.leadership_changed(self.replicas.follow(created, now), now)
         self.coordinators.metadata_changed(now)
         for observer in self.observers:

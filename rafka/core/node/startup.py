@@ -52,6 +52,7 @@ from rafka.core.node.quorum.config import DIRECTORY as METADATA_DIRECTORY
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.restart.clean_shutdown import NO_EPOCH, take_clean_shutdown
 from rafka.core.node.restart.epochs import LeaderEpochs
+from rafka.core.node.restart.incarnations import add_incarnation, read_incarnations
 from rafka.core.node.script_pool import ScriptPool
 from rafka.core.raft.raft import PersistentState
 from rafka.core.script import Script, StartedScript, run
@@ -177,6 +178,9 @@ class Startup:
             self.last_epoch = yield from take_clean_shutdown(listed.entries)
             yield from self.epochs.read(listed.entries)
             yield from _take_over(listed.entries)
+            if self.member is not None and self.member.is_broker:
+                yield from self._note_start(self.member, listed.entries)
+                yield from self.member.high_watermarks.read(listed.entries)
         except StorageError as error:
             return f"the files of the last shutdown cannot be read or removed: {error}"
         for entry in listed.entries:
@@ -192,6 +196,14 @@ class Startup:
             return found
         self._stored = found
         return listed.entries
+
+    def _note_start(self, member: "ClusterMembership", entries: list[Entry]) -> Script[None]:
+        """Read the earlier incarnations, and add this one. A full disk must not prevent the start."""
+        member.earlier_incarnations = yield from read_incarnations(entries)
+        try:
+            yield from add_incarnation(entries, member.incarnation)
+        except StorageError as error:
+            self.out.note("warning", "start not noted", reason=str(error))
 
     def _opened(self, result: str | list[Entry] | None, now: Now) -> None:
         if isinstance(result, str):

@@ -9,8 +9,8 @@ serves followers records that it has written but not yet synced, so both disks w
 Each fetch carries the epoch of the last record. If the logs diverge, the leader returns its largest epoch not above
 that one, and the end offset of that epoch. The follower truncates to the lesser of this offset and the epoch's local
 end offset, and fetches again (KIP-101, KIP-279, KIP-595). Logs diverge below the high watermark only after an unclean
-election (`is_unclean`). In that case the follower truncates; in any other it rejects the response and keeps its log
-for an operator to inspect.
+election (`is_unclean`). If it cannot rule one out, the follower truncates and keeps a copy; otherwise it rejects the
+response and keeps its log for an operator to inspect.
 
     response                                       action
     for another epoch or offset than the current   none: the response is stale

@@ -11,6 +11,9 @@ until the change is committed. At most one change is pending.
 A response applies only to its own proposal, and is ignored if its partition epoch is stale. A proposal names the
 broker epoch of each replica (KIP-903), so the controller rejects a broker that has restarted since its last fetch and
 may have lost records that it acknowledged.
+
+The controller also shrinks the ISR by itself, and cannot know whether the remaining members still run. The leader
+confirms such an ISR by a proposal before it commits anything. Until then the replicas that left may still be elected.
 Sources: KIP-497, KIP-903; Kafka's `PartitionState`, `Partition.handleAlterPartitionError`.
 """
 
@@ -56,6 +59,7 @@ class Isr:
     recovery: int = RECOVERED
     pending: IsrProposal | None = None
     unsent: bool = False
+    is_confirmed: bool = True
 
     @property
     def maximal(self) -> tuple[int, ...]:
@@ -83,7 +87,7 @@ class Isr:
         if self.pending is not proposal or partition_epoch < self.partition_epoch:
             return False
         self.members, self.partition_epoch, self.recovery = members, partition_epoch, RECOVERED
-        self.pending, self.unsent = None, False
+        self.pending, self.unsent, self.is_confirmed = None, False, True
         return True
 
     def refused(self, proposal: IsrProposal, code: ErrorCode) -> None:

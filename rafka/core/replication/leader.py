@@ -3,7 +3,8 @@
 A follower's fetch at an offset acknowledges that all earlier records are durable there; the leader has no other
 source for its progress. The leader itself counts up to its durable offset. The high watermark is the minimum of these
 offsets over the maximal ISR and the replicas about to join it. It never decreases. It does not advance while the ISR
-is smaller than min.insync.replicas (KIP-966), because one failed disk could then lose acknowledged records.
+is smaller than min.insync.replicas (KIP-966), because one failed disk could then lose acknowledged records, nor
+while the ISR is unconfirmed (`isr.py`).
 
 A replica leaves the ISR when it has not reached the leader's end offset for replica.lag.time.max.ms. It rejoins once
 it has reached both the high watermark and the start of this leader epoch (a new leader's high watermark may be
@@ -234,6 +235,10 @@ class LeaderState:
     def advance(self) -> bool:
         """Raise the high watermark to the offset that all in-sync replicas have reached. Return whether it rose."""
         if not self.has_enough:
+            return False
+        if not self.isr.is_confirmed:
+            if self.isr.pending is None:
+                self._propose(list(self.isr.members))
             return False
         reached = self.log.durable_offset
         if reached <= self.high_watermark:

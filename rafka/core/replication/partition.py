@@ -51,6 +51,7 @@ class Partition:
         "leading",
         "lines",
         "log",
+        "once_committed",
         "purges",
         "readers",
         "replicas",
@@ -81,6 +82,8 @@ class Partition:
         """Rejections that wait for proof that this node still led at a time (ns): a newer leader might accept."""
         self.is_dirty = False
         """Whether records were appended since the last flush."""
+        self.once_committed = 0
+        """A high watermark that the present one may be below: from before the start, or before a truncation began."""
         self.version = 0
         """Incremented whenever state in fetch responses may have changed, except the log start and end offsets."""
         self.role: LeaderState | FollowerState | None = None
@@ -137,7 +140,8 @@ class Partition:
         assert not self.log.is_truncating, "a truncation ends before the epoch starts"
         leading = self.leading
         if leading is not None and leader_epoch == self.leader_epoch:
-            leading.isr.learned(isr.members, isr.partition_epoch, isr.recovery)
+            if leading.isr.learned(isr.members, isr.partition_epoch, isr.recovery):
+                leading.isr.is_confirmed = isr.is_confirmed
             leading.assign(replicas, now)
         else:
             known = min(self.high_watermark, self.log.durable_offset)

@@ -14,6 +14,9 @@ from collections import deque
 from collections.abc import Hashable
 from typing import Any
 
+from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest
+from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
+from rafka.core.api.broker_registration_response import BrokerRegistrationResponse
 from rafka.core.client_identity import FORWARDED_CLIENT, ClientIdentity
 from rafka.core.config.broker import AUTO_UPGRADE
 from rafka.core.coordinator.shard import ShardDecision
@@ -52,6 +55,9 @@ RELEASED_SOURCE = "00630aa9a074c476b4e1f18a5e69093c"
 """The source hash in the recordings of release d79be88."""
 
 ADDED: AddedFields = {
+    BrokerHeartbeatRequest: lambda: {"log_ends": []},
+    BrokerRegistrationRequest: lambda: {"earlier_incarnations": []},
+    BrokerRegistrationResponse: lambda: {"is_directory_outdated": False},
     ClientSession: lambda: {"_login": None, "_renew_at": None},
     DelayedFetch: lambda: {"lookups": {}, "is_native": False},  # a snapshot has no running script
     DelayedProduce: lambda: {"acks": -1},
@@ -71,6 +77,7 @@ ADDED: AddedFields = {
         "start_checkpoint": StartCheckpoint(),
         "deletions": FileDeletions(),
     },
+    Partition: lambda: {"once_committed": 0},
     StartedScript: lambda: {"on_done": None},  # it was delivered or cancelled
     Segment: lambda: {"dense": None, "is_probed": False, "spans": None},
     _PlainSlot: lambda: {

@@ -9,7 +9,7 @@ from rafka.core.api.create_topics_request import (
     CreateTopicsRequest,
 )
 from rafka.core.machine import Decision
-from rafka.core.metadata.features import ADVERTISED_FEATURES, ELR_FEATURE
+from rafka.core.metadata.features import ADVERTISED_FEATURES, ELR_FEATURE, RELEASE_FEATURE
 from rafka.core.stored.feature_level_record import FeatureLevelRecord
 from rafka.core.types import MonoNs, Now, Uuid, WallMs
 from tests.core.metadata.world import World
@@ -24,10 +24,18 @@ def directory_of(node_id, place=0):
     return Uuid(bytes([100 + place, node_id]) * 8)
 
 
-class Cluster(World):
-    """brokers: node ids that are registered and active from the start; racks: by node id."""
+def incarnation_of(node_id, number):
+    return Uuid(bytes([node_id]) + number.to_bytes(15, "big"))
 
-    def __init__(self, brokers=(), racks=None, elr=False, level=25, **settings):
+
+class Cluster(World):
+    """brokers: node ids that are registered and active from the start; racks: by node id.
+
+    compares: whether the brokers report their logs, unlike Apache Kafka's and those of Rafka 0.1.0.
+    """
+
+    def __init__(self, brokers=(), racks=None, elr=False, level=25, compares=True, **settings):
+        self.compares = compares
         self.mono, self.wall = 0, 1_700_000_000_000
         super().__init__(boot=False, node_id=CONTROLLER, **settings)
         self.racks = racks or {}
@@ -59,11 +67,13 @@ class Cluster(World):
         features = [
             Feature(name=name, min_supported_version=low, max_supported_version=high)
             for name, (low, high) in ADVERTISED_FEATURES.items()
+            if self.compares or name != RELEASE_FEATURE
         ]
         given = {
             "broker_id": node_id,
             "cluster_id": "cluster",
-            "incarnation_id": Uuid(bytes([node_id]) + number.to_bytes(15, "big")),
+            "incarnation_id": incarnation_of(node_id, number),
+            "earlier_incarnations": [incarnation_of(node_id, one) for one in range(1, number)],
             "listeners": [Listener(name="PLAINTEXT", host=f"host{node_id}", port=9000 + node_id)],
             "features": features,
             "rack": self.racks.get(node_id),

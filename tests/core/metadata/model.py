@@ -228,7 +228,9 @@ class ControllerModel(RuleBasedStateMachine):
 
     @initialize(elr=st.booleans(), patience_ms=st.sampled_from(("-1", "20000")))
     def begin(self, elr, patience_ms):
-        self.cluster = Watched(elr=elr, racks=RACKS, **{"broker.replacement.delay.ms": patience_ms})
+        self.cluster = Watched(
+            elr=elr, racks=RACKS, compares=False, **{"broker.replacement.delay.ms": patience_ms}
+        )
         self.stopped = {}
         self.leaving = {}
         self.reported = {}

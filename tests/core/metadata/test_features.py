@@ -116,7 +116,7 @@ def test_level_0_switches_a_feature_off():
 
 
 def test_without_the_elr_the_last_leader_waits_in_the_isr():
-    cluster = Cluster([1, 2], elr=True)
+    cluster = Cluster([1, 2], elr=True, compares=False)
     cluster.topic("t", [1, 2], min_insync_replicas="2")
     cluster.fence(1)
     cluster.fence(2)
@@ -130,7 +130,7 @@ def test_without_the_elr_the_last_leader_waits_in_the_isr():
 
 
 def test_the_last_isr_member_from_before_the_elr_leads_again_after_a_crash():
-    cluster = Cluster([1, 2])
+    cluster = Cluster([1, 2], compares=False)
     cluster.topic("t", [2, 1])
     cluster.fence(2)
     cluster.fence(1)
@@ -206,7 +206,7 @@ def test_a_new_minimum_keeps_the_elr_of_leaderless_partitions(kind, name):
 
 
 def test_a_new_minimum_keeps_the_last_known_leader():
-    cluster = Cluster([1, 2], elr=True)
+    cluster = Cluster([1, 2], elr=True, compares=False)
     cluster.topic("t", [1, 2], min_insync_replicas="2")
     cluster.fence(2)
     cluster.fence(1)

@@ -17,6 +17,7 @@ from rafka.core.effects import Rename, SyncDir
 from rafka.core.events import Answered, Unanswered
 from rafka.core.log.directory import ROOT, STRAY
 from rafka.core.metadata import records
+from rafka.core.node.replicas.log_ends import LeaderlessLogs
 from rafka.core.types import File, MonoNs
 from rafka.net.server import Server
 from tests.core.metadata.cluster import Cluster as Controlled
@@ -71,6 +72,11 @@ class Broker(World):
         self.applied = len(log)
         self.run()
 
+    def log_ends(self):
+        ends = LeaderlessLogs(self.node.image, self.node.partitions)
+        ends.begin()
+        return ends.reports()
+
     def partition(self, topic="t", index=0):
         return self.node.partitions.find(topic, index)
 
@@ -88,8 +94,8 @@ class Broker(World):
 class Cluster:
     """Brokers 1 … count. cuts: pairs of node ids (0: the controller) of which the first cannot ask the second."""
 
-    def __init__(self, count=3, racks=None, **settings):
-        self.controlled = Controlled(racks=racks, elr=True)
+    def __init__(self, count=3, racks=None, compares=True, **settings):
+        self.controlled = Controlled(racks=racks, elr=True, compares=compares)
         self.mono_ns = 0
         self.cuts = set()
         self.brokers = {}
@@ -173,7 +179,7 @@ class Cluster:
             self.controlled.advance(step)
             for broker in self.up():
                 if (broker.node_id, 0) not in self.cuts:
-                    self.controlled.heartbeat(broker.node_id)
+                    self.controlled.heartbeat(broker.node_id, log_ends=broker.log_ends())
             self.controlled.tick()
             self.run()
 

@@ -53,6 +53,7 @@ def unregister(draft: Draft, broker: BrokerImage) -> None:
     for topic, partition in draft.partitions():
         if broker.node_id in partition.elr:
             change_of(draft, topic, partition, lost=(broker.node_id,)).decide()
+    erase(draft, broker.node_id)
     replace_disks(draft, broker, ())  # its old directories are unknown when it registers again
     draft.add(UnregisterBrokerRecord(broker_id=broker.node_id, broker_epoch=broker.epoch))
 
@@ -61,13 +62,25 @@ def replace_incarnation(draft: Draft, node_id: int, *, was_clean: bool) -> None:
     """End the previous incarnation of a registering broker; the caller adds the registration.
 
     was_clean: it shut down with all data synced. Otherwise it may have lost acknowledged records, and leaves
-    all ELRs.
+    all ELRs. It also leaves those where a comparison of logs elects it as surely, since files may have been removed.
     """
     draft.suppose(node_id, None)
-    lost = () if was_clean or not draft.has_elr else (node_id,)
     for topic, partition in draft.partitions():
-        if node_id in partition.isr or (lost and node_id in partition.elr):
-            change_of(draft, topic, partition, leaves=node_id, lost=lost).decide()
+        if node_id in partition.isr or node_id in partition.elr:
+            is_compared = draft.compares_logs(partition) and draft.image.log_config(topic.name).flush_fsync
+            is_eligible = was_clean and not is_compared
+            lost = () if is_eligible or not draft.has_elr else (node_id,)
+            if node_id in partition.isr or lost:
+                change_of(draft, topic, partition, leaves=node_id, lost=lost).decide()
+
+
+def erase(draft: Draft, node_id: int) -> None:
+    """Take a broker whose disk is not the same out of the last known ELRs. It has left all ISRs and ELRs."""
+    for topic, partition in draft.partitions():
+        if node_id in partition.last_known_elr and draft.compares_logs(partition):
+            change = change_of(draft, topic, partition)
+            change.erased = (node_id,)
+            change.decide()
 
 
 def replace_disks(draft: Draft, broker: BrokerImage, directories: Collection[Uuid]) -> None:
@@ -126,9 +139,12 @@ def change_of(
     leaves: int = NO_LEADER,
     lost: tuple[int, ...] = (),
 ) -> PartitionChange:
-    """Return a partition change with the election type that the topic allows. leaves: a broker leaving the ISR."""
+    """Return a partition change with the election type that the topic allows. leaves: a broker leaving the ISR.
+
+    Where logs are compared, an unclean election waits for that.
+    """
     change = PartitionChange(draft, topic, partition, lost=lost)
-    if draft.allows_unclean(topic):
+    if draft.allows_unclean(topic) and not draft.compares_logs(partition):
         change.election = ElectionType.UNCLEAN
     if leaves in partition.isr:
         change.isr = tuple(one for one in partition.isr if one != leaves)

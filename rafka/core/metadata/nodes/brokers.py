@@ -25,7 +25,7 @@ from rafka.core.api.broker_registration_response import BrokerRegistrationRespon
 from rafka.core.api.unregister_broker_request import UnregisterBrokerRequest
 from rafka.core.api.unregister_broker_response import UnregisterBrokerResponse
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.capabilities import lacks_required
+from rafka.core.metadata.capabilities import LOG_COMPARISON, lacks_required
 from rafka.core.metadata.configs.encryption import ENCRYPTION_FEATURE, has_encrypted_topics
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
 from rafka.core.metadata.draft import Draft
@@ -34,6 +34,7 @@ from rafka.core.metadata.image import BROKER, CORDON_MARKER, BrokerImage, Image
 from rafka.core.metadata.nodes.broker_transitions import (
     begin_controlled_shutdown,
     cordon_directories,
+    erase,
     fence,
     lose_directories,
     replace_disks,
@@ -44,6 +45,7 @@ from rafka.core.metadata.nodes.broker_transitions import (
 from rafka.core.metadata.nodes.clock_majority import agreed, reading_of
 from rafka.core.metadata.nodes.directories import is_reserved
 from rafka.core.metadata.nodes.heartbeats import Heartbeats
+from rafka.core.metadata.partitions.log_comparison import compare_logs
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.register_broker_record import BrokerEndpoint, BrokerFeature, RegisterBrokerRecord
 from rafka.core.types import MonoNs, Now
@@ -65,19 +67,40 @@ def register_broker(
     if code is not ErrorCode.NONE:
         return ControllerResult(BrokerRegistrationResponse(error_code=code), [])
     draft = Draft(context.image)
-    record = _registration(request)
+    record, is_outdated = _registration(request), False
     if known is not None and is_same:
         record.fenced, record.in_controlled_shutdown = known.fenced, known.in_controlled_shutdown
         record.broker_epoch = known.epoch
         record.cordoned_log_dirs = None if known.cordoned is None else list(known.cordoned)
     else:
-        was_clean = known is not None and known.epoch == request.previous_broker_epoch
-        replace_incarnation(draft, request.broker_id, was_clean=was_clean)
-        if known is not None:
-            replace_disks(draft, known, request.log_dirs)
+        is_outdated = _end_previous(draft, request, known)
         record.broker_epoch = context.image.offset + 1
     draft.add(record)
-    return ControllerResult(BrokerRegistrationResponse(broker_epoch=record.broker_epoch), draft.records)
+    body = BrokerRegistrationResponse(broker_epoch=record.broker_epoch, is_directory_outdated=is_outdated)
+    return ControllerResult(body, draft.records)
+
+
+def _end_previous(draft: Draft, request: BrokerRegistrationRequest, known: BrokerImage | None) -> bool:
+    """End a broker's previous incarnation. Return whether its directory is an emptied or older copy of that one's."""
+    lists_starts = LOG_COMPARISON.is_in(_features(request))
+    if not lists_starts:
+        draft.all_report_logs = False
+    if known is None:
+        replace_incarnation(draft, request.broker_id, was_clean=False)
+        return False
+    was_clean = known.epoch == request.previous_broker_epoch
+    is_listed = was_clean or known.incarnation_id in request.earlier_incarnations
+    is_outdated = lists_starts and LOG_COMPARISON.is_in(known.features) and not is_listed
+    is_replaced = bool(known.directories) and not any(one in request.log_dirs for one in known.directories)
+    replace_incarnation(draft, known.node_id, was_clean=was_clean)
+    if is_outdated or is_replaced:
+        erase(draft, known.node_id)
+    replace_disks(draft, known, request.log_dirs)
+    return is_outdated and not is_replaced
+
+
+def _features(request: BrokerRegistrationRequest) -> dict[str, Range]:
+    return {one.name: (one.min_supported_version, one.max_supported_version) for one in request.features}
 
 
 def _refusal(request: BrokerRegistrationRequest, context: ControllerContext) -> ErrorCode:
@@ -86,9 +109,7 @@ def _refusal(request: BrokerRegistrationRequest, context: ControllerContext) -> 
         return ErrorCode.BROKER_ID_NOT_REGISTERED
     if _has_wrong_directories(request, context.image) or not request.listeners:
         return ErrorCode.INVALID_REGISTRATION
-    features: dict[str, Range] = {
-        one.name: (one.min_supported_version, one.max_supported_version) for one in request.features
-    }
+    features = _features(request)
     if METADATA_FEATURE not in features:
         return ErrorCode.INVALID_REGISTRATION
     if METADATA_FEATURE not in context.image.features:
@@ -163,6 +184,7 @@ def broker_heartbeat(
     draft = Draft(context.image)
     _transition(draft, broker, before, after)
     _report_directories(draft, request, context.image)
+    compare_logs(draft, request, context, heartbeats, now.mono)
     if after is BrokerControlState.SHUTDOWN_NOW:
         heartbeats.stopped((broker.node_id, broker.epoch))
     elif after is BrokerControlState.ACTIVE:

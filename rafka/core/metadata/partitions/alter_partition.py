@@ -2,7 +2,8 @@
 
 The change is made only if the request's leader epoch and partition epoch are current. An ISR member must be
 registered, neither fenced nor shutting down, in an online directory, and, from version 3 on, of the
-incarnation that the leader has heard from (KIP-903): a broker that restarted may have lost records.
+incarnation that the leader has heard from (KIP-903): a broker that restarted may have lost records. A leader
+may propose the present ISR, to confirm it (`partition_change.py`).
 
     NOT_CONTROLLER           the leader knows more than this node, which is the active controller no longer
     FENCED_LEADER_EPOCH      another epoch has begun
@@ -74,7 +75,7 @@ def _partition(
     if code:
         return _refused(wanted, code)
     change = change_of(draft, topic, before)
-    change.isr = isr
+    change.isr, change.is_confirmed = isr, True
     change.leader_recovery_state = wanted.leader_recovery_state
     change.decide()
     after = draft.partition(topic, wanted.partition_index)

@@ -1,7 +1,7 @@
 """ElectLeaders (KIP-183, KIP-460), and the controller's periodic elections.
 
-A preferred election makes the first replica the leader, if it is in sync; an unclean one makes any live
-replica the leader of a partition that has none.
+A preferred election makes the first replica the leader, if it is in sync; an unclean one makes a live
+replica the leader of a partition that has none: the one with the best log, if logs have been reported.
 
 Source: `ReplicationControlManager.electLeaders`, `maybeBalancePartitionLeaders` and
 `maybeElectUncleanLeaders` of Kafka 4.4.
@@ -20,6 +20,8 @@ from rafka.core.metadata.decision import ControllerContext, ControllerResult, Re
 from rafka.core.metadata.draft import Draft
 from rafka.core.metadata.image import NO_LEADER, PartitionImage, TopicImage
 from rafka.core.metadata.nodes.directories import is_reserved
+from rafka.core.metadata.partitions.log_comparison import elect_by_logs
+from rafka.core.metadata.partitions.log_reports import LogReports
 from rafka.core.metadata.partitions.partition_change import ElectionType, PartitionChange
 
 AT_ONCE: Final = 100
@@ -35,7 +37,10 @@ def elect_leaders(request: ElectLeadersRequest, context: ControllerContext) -> C
     results: list[ReplicaElectionResult] = []
     every = request.topic_partitions is None
     for name, indexes in _wanted(request, context):
-        outcomes = [(index, _elected(name, index, ElectionType(election), draft)) for index in indexes]
+        outcomes = [
+            (index, _elected(name, index, ElectionType(election), draft, context.log_reports))
+            for index in indexes
+        ]
         partitions = [
             _result(index, refusal)
             for index, refusal in outcomes
@@ -61,7 +66,9 @@ def _wanted(request: ElectLeadersRequest, context: ControllerContext) -> list[tu
     return [(one.topic, one.partitions) for one in request.topic_partitions]
 
 
-def _elected(name: str, index: int, election: ElectionType, draft: Draft) -> Refusal | None:
+def _elected(
+    name: str, index: int, election: ElectionType, draft: Draft, reports: LogReports
+) -> Refusal | None:
     """Add the change that elects a partition's leader, or return the error."""
     topic = draft.image.topic(name)
     if topic is None:
@@ -76,6 +83,9 @@ def _elected(name: str, index: int, election: ElectionType, draft: Draft) -> Ref
     )
     if is_led:
         return Refusal(ErrorCode.ELECTION_NOT_NEEDED)
+    logs = reports.of(draft.image, topic.topic_id, partition) if election is ElectionType.UNCLEAN else {}
+    if logs and elect_by_logs(draft, topic, partition, logs, is_forced=True):
+        return None
     is_changed = PartitionChange(draft, topic, partition, election).decide()
     if election is ElectionType.UNCLEAN and draft.partition(topic, index).leader == NO_LEADER:
         is_changed = _elect_empty_replica(draft, topic, draft.partition(topic, index))
@@ -132,7 +142,9 @@ def _elect_where(draft: Draft, election: ElectionType) -> bool:
         wants = (
             partition.leader != partition.replicas[0]
             if election is ElectionType.PREFERRED
-            else partition.leader == NO_LEADER and draft.allows_unclean(topic)
+            else partition.leader == NO_LEADER
+            and draft.allows_unclean(topic)
+            and not draft.compares_logs(partition)
         )
         if wants:
             PartitionChange(draft, topic, partition, election).decide()

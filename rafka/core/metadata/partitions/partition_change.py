@@ -7,9 +7,11 @@ order:
        are in sync
     2  replicas that leave the ISR while it is under min.insync.replicas become eligible leaders (ELR); those that may
        have lost records do not; an ISR of the minimum or more needs no eligible leaders
+       any other replica that leaves the ISR or the ELR enters the last known ELR, unless its disk is not the same. It
+       stays there until a leader confirms an ISR of the minimum, and no leader commits a record before that
     3  a leader is elected, if the present one cannot go on:
            clean      from the ISR, in the order of the replicas; an empty ISR is replaced by the ELR
-           last       of an empty ISR and ELR: the last leader, once it is back (KIP-966, "balanced" recovery)
+           compared   otherwise, once the replicas have reported their logs (`log_comparison.py`)
            unclean    any live replica, in an unclean election, new replicas last; it is alone in the ISR, and
                       recovering (KIP-704)
     4  the leader epoch is raised, too, if a replica is taken away, so that the leader does not go on serving it
@@ -17,6 +19,9 @@ order:
 
 Without the ELR an ISR is never empty: the last replica in sync stays in it when it is fenced, as the only one
 that may lead. With the ELR it leaves, and becomes eligible unless it was unclean.
+
+Logs are not compared if there is one replica, or a node that lacks the capability. The last known ELR is then the last
+leader, as in Kafka, which is elected once it is back if the ISR and the ELR are empty.
 
 An empty change writes no record. Each record raises the partition epoch by one.
 
@@ -38,7 +43,7 @@ from rafka.core.metadata.image import (
     PartitionImage,
     TopicImage,
 )
-from rafka.core.metadata.nodes.directories import is_reserved
+from rafka.core.metadata.nodes.directories import LOST, is_reserved
 from rafka.core.metadata.partitions.reassignment_throttle import unthrottle
 from rafka.core.shape import field, mutable
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
@@ -62,7 +67,8 @@ class ElectionType(IntEnum):
 class PartitionChange:
     """The target state of a partition. The caller sets the changed fields and calls `decide`.
 
-    lost: replicas that may have lost records in an unclean shutdown.
+    lost: replicas that may have lost records while they were down. erased: those of them whose disk is not the same.
+    is_confirmed: whether the leader has asked for this ISR.
     """
 
     draft: Draft
@@ -80,6 +86,8 @@ class PartitionChange:
     _elr: ReplicaIds = ()
     _leader: int = UNCHANGED_LEADER
     _is_unclean: bool = False
+    erased: ReplicaIds = ()
+    is_confirmed: bool = False
 
     def __attrs_post_init__(self) -> None:
         before = self.partition
@@ -100,6 +108,18 @@ class PartitionChange:
         self.draft.add(record)
         if self._ends_reassignment():
             unthrottle(self.draft, self.topic, self.partition.index)
+        return True
+
+    def elect(self, leader: int, *, is_clean: bool) -> bool:
+        """Decide a change that makes a replica outside the ISR the leader."""
+        self._leader, self._is_unclean = leader, not is_clean
+        self.isr = (leader,)
+        self._choose_eligible()
+        if self._is_unclean:
+            self._elr, self.leader_recovery_state = (), RECOVERING
+        record = self._record()
+        assert record is not None
+        self.draft.add(record)
         return True
 
     # ---- the steps -------------------------------------------------------------------------------
@@ -181,6 +201,8 @@ class PartitionChange:
         known = self.partition.last_known_elr
         if not self.draft.has_elr or self.isr or self._elr or len(known) != 1 or self._has_new_disk(known[0]):
             return NO_LEADER
+        if self.draft.compares_logs(self.partition):
+            return NO_LEADER
         return known[0] if known[0] in self.replicas and self._may_lead(known[0]) else NO_LEADER
 
     def _has_new_disk(self, node_id: int) -> bool:
@@ -221,15 +243,32 @@ class PartitionChange:
         )
 
     def _last_known(self) -> ReplicaIds:
-        """Return last_known_elr: set when the leader is lost, cleared when a leader is elected."""
+        """Return last_known_elr. As the last leader, it is set when that is lost and cleared at an election."""
         known, before = self.partition.last_known_elr, self.partition.leader
-        if not self.draft.has_elr:
+        if self.draft.compares_logs(self.partition):
+            return self._complete_elsewhere()
+        if not self.draft.has_elr or self.is_confirmed:
             return ()
         if self._leader == NO_LEADER and not known and before != NO_LEADER:
             return (before,)
         if self._leader == UNCHANGED_LEADER and before == NO_LEADER and not (known or self.isr):
             return self.partition.isr[:1]  # the last ISR member from before ELR was enabled
         return () if self._leader >= 0 else tuple(one for one in known if not self._has_new_disk(one))
+
+    def _complete_elsewhere(self) -> ReplicaIds:
+        """Return the replicas outside the ISR and the ELR without which nothing can have been committed."""
+        before = self.partition
+        is_led = (before.leader if self._leader == UNCHANGED_LEADER else self._leader) != NO_LEADER
+        is_settled = (self.is_confirmed and self._is_enough(self.isr)) or (is_led and len(self.replicas) == 1)
+        if is_settled or self._is_unclean:
+            return ()
+        former = _without((*before.isr, *before.elr, *before.last_known_elr), self.erased)
+        return tuple(
+            one
+            for one in _without(self.replicas, (*self.isr, *self._elr))
+            # Beside a leader, a failed replica may be deleted and copied again.
+            if one in former and not (is_led and self.directories.get(one, before.directory_of(one)) == LOST)
+        )
 
 
 def _without(replicas: Iterable[int], others: Iterable[int]) -> ReplicaIds:

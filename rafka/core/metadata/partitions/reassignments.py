@@ -37,8 +37,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.draft import Draft
 from rafka.core.metadata.image import NO_LEADER, PartitionImage, TopicImage
-from rafka.core.metadata.nodes.broker_transitions import change_of
-from rafka.core.metadata.partitions.partition_change import PartitionChange
+from rafka.core.metadata.partitions.partition_change import ElectionType, PartitionChange
 from rafka.core.metadata.topics.creation import refusal_of_replicas
 from rafka.core.types import ReplicaIds
 
@@ -125,10 +124,12 @@ def move(draft: Draft, topic: TopicImage, partition: PartitionImage, target: Rep
 def _cancel(topic: TopicImage, partition: PartitionImage, draft: Draft) -> Refusal | None:
     if not _is_moving(partition):
         return Refusal(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS, "No partition reassignment is in progress.")
-    change = change_of(draft, topic, partition)
+    change = PartitionChange(draft, topic, partition)
     change.replicas = _original(partition)
     change.isr = tuple(one for one in partition.isr if one not in partition.adding_replicas)
     change.adding = change.removing = ()
+    if draft.allows_unclean(topic):
+        change.election = ElectionType.UNCLEAN
     if _must_be_unclean(change) and not (draft.allows_unclean(topic) and _has_leader_candidate(change)):
         return Refusal(
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,
@@ -147,7 +148,8 @@ def _must_be_unclean(change: PartitionChange) -> bool:
     """
     before = change.partition
     is_led = before.leader != NO_LEADER
-    eligible = [one for one in before.elr if one in change.replicas]
+    compared = before.last_known_elr if not is_led and change.draft.compares_logs(before) else ()
+    eligible = [one for one in (*before.elr, *compared) if one in change.replicas]
     return not change.isr and not any(change.draft.may_lead(one, before) or not is_led for one in eligible)
 
 

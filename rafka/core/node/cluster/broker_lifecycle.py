@@ -25,7 +25,7 @@ from copy import copy
 from enum import IntEnum
 from typing import Final
 
-from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest
+from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest, LogEnd
 from rafka.core.api.broker_heartbeat_response import BrokerHeartbeatResponse
 from rafka.core.api.broker_registration_request import BrokerRegistrationRequest, Feature
 from rafka.core.api.broker_registration_request import Listener as Endpoint
@@ -66,6 +66,10 @@ DUPLICATE: Final = (
     "another process runs as this node, perhaps with a copy of this data directory: stop that one"
 )
 MAYBE_DUPLICATE: Final = "another process runs as this node, or its last one has only just ended"
+OUTDATED: Final = (
+    "it is an emptied or older copy of the one that this node last ran on, and may lack acknowledged records: "
+    "its replicas are copied from the others, and lead only if no other has more"
+)
 REPLACED: Final = "another process has registered as this node, or somebody has unregistered it"
 
 
@@ -183,6 +187,8 @@ class BrokerLifecycle:
     _last_refusal: ErrorCode = ErrorCode.NONE
     _hurries: bool = False
     """Whether the broker's state has changed since the request in flight was sent."""
+    log_ends: Callable[[], list[LogEnd]] | None = None
+    """Returns the ends of the logs whose partitions have no leader."""
 
     # ---- commands of the node ------------------------------------------------------------------------
 
@@ -296,6 +302,7 @@ class BrokerLifecycle:
             want_shut_down=self.state is LifecycleState.PENDING_CONTROLLED_SHUTDOWN,
             cordoned_log_dirs=None if self.cordoned is None else list(self.cordoned),
             clock_ms=self.clock.tell(),
+            log_ends=None if self.log_ends is None else self.log_ends(),
         )
 
     def _at_once(self, now: Now) -> MonoNs:
@@ -334,6 +341,8 @@ class BrokerLifecycle:
         code = code_of(body.error_code)
         is_joining = self.state is not LifecycleState.PENDING_CONTROLLED_SHUTDOWN
         if code is ErrorCode.NONE and body.broker_epoch >= max(self.broker_epoch, 0):
+            if body.is_directory_outdated:
+                self.out.note("error", "data directory is outdated", reason=OUTDATED)
             self._adopt_epoch(body.broker_epoch, now)
         elif code in FATAL_ERRORS and is_joining:
             known = self.registration

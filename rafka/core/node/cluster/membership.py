@@ -3,6 +3,8 @@
     broker        registers, sends heartbeats, and shuts down in a controlled way    broker_lifecycle.py
                   reports replicas that its disk cannot write                        replicas/offline_replicas.py
                   reports replicas on a replaced disk                                replicas/directory_assignments.py
+                  reports its logs of partitions without a leader                    replicas/log_ends.py
+                  saves its high watermarks                                          restart/high_watermarks.py
                   disconnects its clients if it is cut off from the cluster          network_isolation.py
     controller    registers its listeners and feature levels                         controller_registration.py
                   while active, probes brokers that appear to be dead                broker_liveness.py
@@ -40,7 +42,9 @@ from rafka.core.node.cluster.network_isolation import IsolationDetector
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.replicas.directory_assignments import DirectoryAssignments
+from rafka.core.node.replicas.log_ends import LeaderlessLogs
 from rafka.core.node.replicas.offline_replicas import OfflineReplicas
+from rafka.core.node.restart.high_watermarks import HighWatermarks
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now, Uuid
 
@@ -64,6 +68,8 @@ class ClusterMembership:
     liveness: BrokerLiveness = field(init=False)
     assignments: DirectoryAssignments = field(init=False)
     offline_replicas: OfflineReplicas = field(init=False)
+    log_ends: LeaderlessLogs = field(init=False)
+    high_watermarks: HighWatermarks = field(init=False)
     clock: ClusterClock = field(init=False)
     lifecycle: BrokerLifecycle | None = None
     """None until the node listens, and without the broker role."""
@@ -71,6 +77,8 @@ class ClusterMembership:
     """None whenever `lifecycle` is."""
     registration: ControllerRegistration | None = None
     """None until the node listens, and without the controller role."""
+    earlier_incarnations: list[Uuid] = field(factory=list)
+    """Those that the data directory lists, until the broker registers with them."""
     _judges_at: MonoNs = MonoNs(0)
 
     def __attrs_post_init__(self) -> None:
@@ -85,6 +93,8 @@ class ClusterMembership:
         self.offline_replicas = OfflineReplicas(
             self.out, self.quorum.image, self.partitions, self.quorum, self.controller.directory
         )
+        self.log_ends = LeaderlessLogs(self.quorum.image, self.partitions)
+        self.high_watermarks = HighWatermarks(self.out, self.partitions)
         self.clock = ClusterClock(self.out)
 
     @property
@@ -132,6 +142,7 @@ class ClusterMembership:
                 self.incarnation,
                 last_epoch,
             )
+            registration.earlier_incarnations, self.earlier_incarnations = self.earlier_incarnations, []
             image = self.quorum.image
             self.lifecycle = BrokerLifecycle(
                 self.out,
@@ -141,6 +152,7 @@ class ClusterMembership:
                 self.clock,
                 timeouts_of(self.settings),
                 self.report_cordon,  # the active controller or the feature level may have changed
+                log_ends=self.log_ends.reports,
             )
             self.lifecycle.begin(now)
             self.isolation = IsolationDetector(
@@ -210,6 +222,14 @@ class ClusterMembership:
             self.isolation.tick(now)
             self.assignments.tick(now)
             self.offline_replicas.begin()
+            self.log_ends.begin()
+            self.high_watermarks.begin(now)
+
+    def partition_changed(self, topic_id: Uuid, index: int, now: Now) -> None:
+        """Report what a change of a partition's leader or replicas calls for."""
+        self.offline_replicas.learned(topic_id, index)
+        if self.log_ends.learned(topic_id, index) and self.lifecycle is not None:
+            self.lifecycle.heartbeat_now(now)
 
     def report_cordon(self, now: Now) -> None:
         """Make the broker's heartbeats say whether its data directory is cordoned."""

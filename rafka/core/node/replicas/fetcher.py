@@ -36,6 +36,7 @@ from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import Address, Outbox, bind
 from rafka.core.node.channels import Channel
 from rafka.core.node.partitions import Partitions
+from rafka.core.node.replicas.truncations import announce_cut
 from rafka.core.record.batch import HEADER_BYTES, size_at
 from rafka.core.replication.follower import (
     FollowerAction,
@@ -406,11 +407,12 @@ class ReplicaFetcher:
             if data.error_code in _LEADER_BEHIND:
                 pause_ms = min(2 * self._early.get(partition, SOON_MS // 2), pause_ms)
                 self._early[partition] = pause_ms
-            self._delay(partition, now, pause_ms)
+            self.delay(partition, now, pause_ms)
             return
         if not following.is_ready:
             return
         if data.diverging_epoch.end_offset >= 0:
+            partition.once_committed = max(partition.once_committed, following.high_watermark)
             epoch = data.diverging_epoch
             self._act(partition, following.diverged(epoch.epoch, epoch.end_offset), now)
             return
@@ -447,7 +449,7 @@ class ReplicaFetcher:
             # Move the partition to the end, so that the others come first when a request lists them again.
             self.followed[partition] = self.followed.pop(partition)
         elif len(records) and outcome is None:
-            self._delay(partition, now)  # no batch could be appended
+            self.delay(partition, now)  # no batch could be appended
         self.out.moved.append(partition.log)
         self._act(partition, outcome, now, given)
 
@@ -469,11 +471,8 @@ class ReplicaFetcher:
     ) -> None:
         """Truncate the log, restart it or reject the response, as the follower has decided."""
         if isinstance(outcome, TruncateTo):
-            self.out.note(
-                "info", "log cut", log=partition.log.directory, offset=outcome.offset, leader=self.leader_id
-            )
             run(
-                partition.log.truncate_to(outcome.offset),
+                partition.log.truncate_to(outcome.offset, announce_cut(self.out, partition, outcome.offset)),
                 self.out,
                 bind(self.on_truncated, Truncation(partition, is_restart=False)),
             )
@@ -486,7 +485,13 @@ class ReplicaFetcher:
                 return
             self.out.note("warning", "log begins anew", log=partition.log.directory, offset=outcome.offset)
             truncation = Truncation(partition, is_restart=True, given=given)
-            run(partition.log.restart_at(outcome.offset), self.out, bind(self.on_truncated, truncation))
+            is_cut = outcome.offset <= partition.log.log_start_offset < partition.log.log_end_offset
+            copies = announce_cut(self.out, partition, partition.log.log_start_offset) if is_cut else None
+            run(
+                partition.log.restart_at(outcome.offset, copies),
+                self.out,
+                bind(self.on_truncated, truncation),
+            )
         elif isinstance(outcome, RejectResponse):
             self.out.note(
                 "error",
@@ -495,13 +500,13 @@ class ReplicaFetcher:
                 leader=self.leader_id,
                 reason=outcome.reason,
             )
-            self._delay(partition, now)
+            self.delay(partition, now)
 
     # ---- the leader's start and end offsets ----------------------------------------------------------
 
     def _list_offsets(self, ends: _OffsetLookup, now: Now) -> None:
         partition = ends.wanted.partition
-        self._delay(partition, now)  # until both offsets are known
+        self.delay(partition, now)  # until both offsets are known
         one = ListOffsetsPartition(
             partition_index=partition.index,
             current_leader_epoch=partition.leader_epoch,
@@ -529,6 +534,7 @@ class ReplicaFetcher:
         following = wanted.following
         if wanted.offset == wanted.partition.log.log_end_offset and following.is_ready:
             self._delayed.pop(wanted.partition, None)
+            wanted.partition.once_committed = max(wanted.partition.once_committed, following.high_watermark)
             is_restart = ends.is_restart
             outcome = RestartAt(ends.start) if is_restart else following.out_of_range(ends.start, ends.end)
             self._act(wanted.partition, outcome, now)
@@ -543,7 +549,8 @@ class ReplicaFetcher:
     def _back_off(self, now: Now) -> None:
         self._rest_until = MonoNs(now.mono + self.settings.backoff_ms * MS)
 
-    def _delay(self, partition: Partition, now: Now, pause_ms: int | None = None) -> None:
+    def delay(self, partition: Partition, now: Now, pause_ms: int | None = None) -> None:
+        """Leave a partition out for a while; by default for replica.fetch.backoff.ms."""
         if partition in self.followed:
             self.followed[partition] = None
             pause_ms = self.settings.backoff_ms if pause_ms is None else pause_ms

@@ -17,6 +17,7 @@ from zlib import crc32
 
 from rafka.core.config.settings import Settings
 from rafka.core.log.log import Log
+from rafka.core.log.truncation import NOT_COPIED
 from rafka.core.machine import Address, CommitWaiter, Outbox, bind
 from rafka.core.metadata.image import Image, PartitionImage, TopicImage
 from rafka.core.metadata.nodes.directories import LOST
@@ -247,6 +248,7 @@ class ReplicaManager:
             return [] if was_leader else [LeadershipChange(partition, is_leader=True, waiters=[])]
         if image.leader == me and image.leader_epoch == epoch and self._is_registered:
             isr = Isr(image.isr, image.partition_epoch, image.leader_recovery_state)
+            isr.is_confirmed = not image.last_known_elr
             was_led = partition in self._led
             partition.become_leader(epoch, isr, image.replicas, self.brokers, now)
             if partition.leading is not None:
@@ -434,6 +436,12 @@ class ReplicaManager:
 
     def _truncated(self, truncation: Truncation, error: object, now: Now) -> None:
         partition = truncation.partition
+        if error is NOT_COPIED:
+            self.on_leadership(self._apply_deferred(partition, now), now)
+            if partition in self._fetcher_of:
+                self._fetcher_of[partition].delay(partition, now)
+            return
+        partition.once_committed = min(partition.once_committed, partition.log.log_end_offset)
         if error is not None:  # the truncation failed, and retries would never end
             partition.log.mark_damaged()
         elif not truncation.is_restart and partition.following is not None:

@@ -90,7 +90,7 @@ def test_another_incarnation_is_refused():
 
 
 def test_a_last_leader_with_a_new_disk_has_nothing_and_does_not_lead():
-    cluster = Cluster([1, 2], elr=True)
+    cluster = Cluster([1, 2], elr=True, compares=False)
     cluster.topic("t", [1, 2], min_insync_replicas="2")
     cluster.fence(2)
     cluster.fence(1)

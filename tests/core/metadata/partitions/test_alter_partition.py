@@ -205,7 +205,7 @@ def test_the_last_in_sync_is_eligible_when_it_falls_silent():
 
 
 def test_a_crashed_broker_leaves_the_elr():
-    cluster = Cluster([1, 2, 3], elr=True)
+    cluster = Cluster([1, 2, 3], elr=True, compares=False)
     cluster.topic("t", [1, 2, 3], min_insync_replicas="3")
     cluster.fence(2)
     assert elr_of(cluster) == ((1, 3), (2,), ())
@@ -214,7 +214,7 @@ def test_a_crashed_broker_leaves_the_elr():
 
 
 def test_a_cleanly_stopped_broker_stays_eligible():
-    cluster = Cluster([1, 2, 3], elr=True)
+    cluster = Cluster([1, 2, 3], elr=True, compares=False)
     cluster.topic("t", [1, 2, 3], min_insync_replicas="3")
     epoch = cluster.broker(2).epoch
     cluster.stop(2)
@@ -223,7 +223,7 @@ def test_a_cleanly_stopped_broker_stays_eligible():
 
 
 def test_after_all_brokers_crash_the_last_leader_leads_again_and_recovers():
-    cluster = Cluster([1, 2], elr=True)
+    cluster = Cluster([1, 2], elr=True, compares=False)
     cluster.topic("t", [1, 2], min_insync_replicas="2")
     cluster.fence(1)
     cluster.fence(2)

@@ -317,7 +317,7 @@ def test_no_move_is_cancelled_whose_new_replica_is_the_only_one_that_can_lead():
 
 @pytest.mark.parametrize("elr", [True, False])
 def test_an_unclean_leader_of_a_partition_that_moves_is_an_old_replica_if_there_is_one(elr):
-    cluster = Cluster([1, 2, 4, 5], elr=elr)
+    cluster = Cluster([1, 2, 4, 5], elr=elr, compares=False)
     cluster.topic("t", [1, 2], unclean_leader_election_enable="true")
     alter(cluster, [1])
     move(cluster, [4, 5])

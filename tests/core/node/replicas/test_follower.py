@@ -29,7 +29,7 @@ def test_a_follower_that_only_truncates_learns_the_high_watermark_without_a_prod
 
 def parted_below_its_start():
     """Broker 3, whose log begins at 4, has not heard yet that 2 leads, which has only what was below 2."""
-    cluster = Cluster(replica_lag_time_max_ms="2000")
+    cluster = Cluster(compares=False, replica_lag_time_max_ms="2000")
     topic = cluster.topic("t", [1, 2, 3], min_insync_replicas="1")
     producer = Producer(cluster, 1)
     assert producer.ask(topic, b"a") == (ErrorCode.NONE, 0)
@@ -57,11 +57,14 @@ def parted_below_its_start():
 
 def test_a_follower_whose_log_begins_where_the_leaders_had_parted_already_begins_anew() -> None:
     cluster = parted_below_its_start()
+    before = cluster[3].values()
     cluster.cuts = set()
     cluster.wait(3000)
     assert cluster.image().isr == (2, 3)
     assert cluster[3].ends() == cluster[2].ends() == (0, 2, 2)
     assert cluster[3].values() == cluster[2].values()
+    (copy,) = [bytes(inode.data) for name, inode in cluster[3].disk.files.items() if "/cut-" in name]
+    assert [copy] == before, "the whole segment is kept"
 
 
 def test_a_follower_that_missed_an_unclean_election_while_it_was_down_begins_anew_too() -> None:

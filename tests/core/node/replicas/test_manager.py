@@ -479,7 +479,7 @@ def test_a_new_minimum_counts_before_the_in_sync_set_that_was_decided_under_it()
 
 
 def test_a_follower_that_hears_late_of_an_unclean_election_follows_all_the_same() -> None:
-    cluster = Cluster(replica_lag_time_max_ms="2000")
+    cluster = Cluster(compares=False, replica_lag_time_max_ms="2000")
     topic = cluster.topic("t", [1, 2, 3], min_insync_replicas="1")
     producer = Producer(cluster, 1)
     cluster.cuts = {(2, 1)}

@@ -84,10 +84,10 @@ def test_what_kafka_would_read_is_read(text, epoch) -> None:
 
 
 @pytest.mark.parametrize("in_order", [True, False])
-def test_an_eligible_leader_leads_alone_only_if_it_ended_in_order(in_order) -> None:
+def test_without_syncs_an_eligible_leader_leads_alone_only_if_it_ended_in_order(in_order) -> None:
     fleet = Fleet(1)
-    control = fleet.found(1, "controller", min_insync_replicas="2")
-    first, second = (fleet.add(node, "broker", min_insync_replicas="2") for node in (11, 12))
+    control = fleet.found(1, "controller", min_insync_replicas="2", flush="os")
+    first, second = (fleet.add(node, "broker", min_insync_replicas="2", flush="os") for node in (11, 12))
     fleet.serve()
     topic = CreatableTopic(name="t", num_partitions=1, replication_factor=2)
     assert first.answer(CreateTopicsRequest(topics=[topic], timeout_ms=10_000)).topics[0].error_code == 0
@@ -100,13 +100,12 @@ def test_an_eligible_leader_leads_alone_only_if_it_ended_in_order(in_order) -> N
         end(second)
     fleet.down = {12}
     fleet.until(lambda: partition().isr == (11,) and partition().elr == (12,))
-    end(first)
     fleet.down = {11, 12}
     fleet.until(lambda: partition().isr == ())
     second.boot()
     fleet.down = {11}
     fleet.until(lambda: second.node.startup.stage is Stage.SERVING)
-    fleet.wait(1_000)
+    fleet.wait(5_000)
     assert partition().leader == (12 if in_order else -1)
     first.boot()
     fleet.down = set()

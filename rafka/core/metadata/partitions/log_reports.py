@@ -1,0 +1,59 @@
+"""What brokers report about their logs of partitions without a leader. Only the active controller keeps it, in memory.
+
+A log does not change while its partition has no leader. A report therefore holds for as long as the leader epoch and
+the broker's incarnation do. Each heartbeat replaces its broker's reports.
+"""
+
+from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest, LogEnd
+from rafka.core.metadata.image import Image, PartitionImage
+from rafka.core.shape import field, mutable
+from rafka.core.types import MonoNs, TopicIdPartition, Uuid
+
+UNREADABLE = -1
+"""The end offset of a corrupt log."""
+
+
+@mutable
+class _BrokerReports:
+    """One incarnation's logs, each with the time of its first report. since: the time of its first heartbeat."""
+
+    broker_epoch: int
+    since: MonoNs
+    logs: dict[TopicIdPartition, tuple[LogEnd, MonoNs]] = field(factory=dict)
+
+
+@mutable
+class LogReports:
+    """The last reports of all brokers."""
+
+    _brokers: dict[int, _BrokerReports] = field(factory=dict)
+
+    def take(self, request: BrokerHeartbeatRequest, now: MonoNs) -> None:
+        """Take the reports in a heartbeat of a registered incarnation."""
+        known = self._brokers.get(request.broker_id)
+        if known is None or known.broker_epoch != request.broker_epoch:
+            known = self._brokers[request.broker_id] = _BrokerReports(request.broker_epoch, now)
+        before, known.logs = known.logs, {}
+        for log in request.log_ends:
+            key = log.topic_id, log.partition_index
+            former, since = before.get(key, (log, now))
+            known.logs[key] = log, since if former.leader_epoch == log.leader_epoch else now
+
+    def of(self, image: Image, topic_id: Uuid, partition: PartitionImage) -> dict[int, LogEnd]:
+        """Return the reports that hold for a partition, by node id and in the order of its replicas."""
+        found = {}
+        for node_id in partition.replicas:
+            known, broker = self._brokers.get(node_id), image.brokers.get(node_id)
+            if known is not None and broker is not None and known.broker_epoch == broker.epoch:
+                entry = known.logs.get((topic_id, partition.index))
+                if entry is not None and entry[0].leader_epoch == partition.leader_epoch:
+                    found[node_id] = entry[0]
+        return found
+
+    def heard_since(self, node_id: int) -> MonoNs:
+        """Return when a broker that has a report sent its first heartbeat."""
+        return self._brokers[node_id].since
+
+    def reported_since(self, node_id: int, log: LogEnd) -> MonoNs:
+        """Return when a broker first made a report that `of` has returned."""
+        return self._brokers[node_id].logs[log.topic_id, log.partition_index][1]

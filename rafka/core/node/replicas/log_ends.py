@@ -1,0 +1,70 @@
+"""Where a broker's logs of partitions without a leader end. Its heartbeats say so, and the controller compares them."""
+
+from rafka.core.api.broker_heartbeat_request import LogEnd
+from rafka.core.metadata.capabilities import LOG_COMPARISON, node_without
+from rafka.core.metadata.image import NO_LEADER, Image, PartitionImage
+from rafka.core.metadata.partitions.log_reports import UNREADABLE
+from rafka.core.node.partitions import Partitions
+from rafka.core.replication.partition import Partition
+from rafka.core.shape import field, mutable
+from rafka.core.types import TopicIdPartition, Uuid
+
+
+@mutable(repr=False)
+class LeaderlessLogs:
+    """The local replicas whose partitions have no leader."""
+
+    image: Image
+    partitions: Partitions
+    _leaderless: dict[TopicIdPartition, None] = field(factory=dict)
+
+    def begin(self) -> None:
+        """Look at the whole image, now that all logs are open."""
+        for partition in self.partitions:
+            self.learned(partition.topic_id, partition.index)
+
+    def learned(self, topic_id: Uuid, index: int) -> bool:
+        """Follow a change of a partition. Return whether there is something to report."""
+        if self._without_leader(topic_id, index) is None:
+            return False
+        self._leaderless[topic_id, index] = None
+        return node_without(LOG_COMPARISON, self.image) is None
+
+    def reports(self) -> list[LogEnd]:
+        """Return the ends of the logs that will not change before the next election."""
+        found = []
+        for topic_id, index in list(self._leaderless):
+            state = self._without_leader(topic_id, index)
+            partition = (self.partitions.by_id(topic_id) or {}).get(index)
+            if state is None:
+                del self._leaderless[topic_id, index]
+            elif partition is not None and _is_at_rest(partition, state):
+                found.append(_end_of(partition))
+        return found if found and node_without(LOG_COMPARISON, self.image) is None else []
+
+    def _without_leader(self, topic_id: Uuid, index: int) -> PartitionImage | None:
+        topic = self.image.topic_by_id(topic_id)
+        state = None if topic is None else topic.partitions[index]
+        is_ours = state is not None and self.image.node_id in state.replicas and len(state.replicas) > 1
+        return state if state is not None and is_ours and state.leader == NO_LEADER else None
+
+
+def _is_at_rest(partition: Partition, state: PartitionImage) -> bool:
+    """Whether a log follows nobody in the present epoch, and is not about to be opened again."""
+    log = partition.log
+    has_stopped = partition.following is not None and partition.leader_epoch == state.leader_epoch
+    return has_stopped and not log.is_truncating and (log.is_damaged or not log.is_offline)
+
+
+def _end_of(partition: Partition) -> LogEnd:
+    log = partition.log
+    start, end = log.log_start_offset, log.durable_offset
+    return LogEnd(
+        topic_id=partition.topic_id,
+        partition_index=partition.index,
+        leader_epoch=partition.leader_epoch,
+        start_offset=start,
+        end_offset=UNREADABLE if log.is_damaged else end,
+        last_epoch=log.epochs.at(end - 1) if end > start else -1,
+        is_synced=log.config.flush_fsync,
+    )

@@ -1,0 +1,280 @@
+"""Whole nodes with the default timeouts, in virtual time: all lose power, and some return with less than they had."""
+
+from itertools import permutations
+from random import Random
+
+import pytest
+
+from rafka.core.api.create_topics_request import (
+    CreatableReplicaAssignment,
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreateTopicsRequest,
+)
+from rafka.core.api.elect_leaders_request import ElectLeadersRequest
+from rafka.core.metadata.image import RECOVERED
+from rafka.core.node.quorum.config import DIRECTORY
+from rafka.core.node.restart.high_watermarks import HIGH_WATERMARKS
+from rafka.core.node.restart.incarnations import INCARNATIONS
+from rafka.core.raft.voters import ReplicaKey, Voter, VoterEndpoint, VoterSet
+from rafka.core.types import Uuid
+from tests.core.node.fleet import Fleet
+from tests.core.node.replicas.test_manager import produced
+from tests.core.node.test_quorum_nodes import CONTROLLERS
+
+PROMISED_MS = 15_000
+
+
+class Site(Fleet):
+    """Combined nodes with one partition, t-0. A host without power is silent."""
+
+    def __init__(self, replicas=(1, 2, 3), nodes=3, **configs):
+        ids = range(1, nodes + 1)
+        super().__init__(*ids)
+        self.first_voters = VoterSet(
+            Voter(
+                ReplicaKey(one, Uuid(bytes([one, 1]) * 8)),
+                (VoterEndpoint("CONTROLLER", f"host{one}", CONTROLLERS),),
+            )
+            for one in ids
+        )
+        for one in ids:
+            self.add(one, voters=self.first_voters)
+        self.serve()
+        topic = CreatableTopic(
+            name="t",
+            num_partitions=-1,
+            replication_factor=-1,
+            assignments=[CreatableReplicaAssignment(partition_index=0, broker_ids=list(replicas))],
+            configs=[CreatableTopicConfig(name=k.replace("_", "."), value=v) for k, v in configs.items()],
+        )
+        assert (
+            not self.hosts[1]
+            .answer(CreateTopicsRequest(topics=[topic], timeout_ms=9_000))
+            .topics[0]
+            .error_code
+        )
+        self.wait(500)
+
+    @property
+    def state(self):
+        return max((host.image for host in self.up()), key=lambda one: one.offset).topic("t").partitions[0]
+
+    def write(self, count=1):
+        leader = self.hosts[self.state.leader]
+        for _ in range(count):
+            answer = leader.answer(produced(leader.image.topic("t"), b"record", timeout_ms=4_000))
+            assert answer.responses[0].partition_responses[0].error_code == 0
+
+    def replica(self, node_id):
+        return self.hosts[node_id].node.partitions.find("t", 0)
+
+    def serves(self, count):
+        """Whether a running node leads, and has committed exactly this many records."""
+        found = [self.replica(host.id) for host in self.up()]
+        return any(one and one.leading and one.high_watermark == count for one in found)
+
+    def cut_power(self, *node_ids):
+        for one in node_ids or self.hosts:
+            self.down.add(one)
+            self.apart.add(one)
+            self.hosts[one].disk.crash(Random(one))
+
+    def start(self, *node_ids):
+        for one in node_ids:
+            self.down.discard(one)
+            self.apart.discard(one)
+            self.hosts[one].boot()
+
+    def files(self, node_id):
+        found = self.hosts[node_id].disk.files
+        return {name: None if inode is None else bytes(inode.data) for name, inode in found.items()}
+
+    def put_back(self, node_id, copy):
+        """Replace all files but the metadata log."""
+        metadata = {name: data for name, data in self.files(node_id).items() if name.startswith(DIRECTORY)}
+        others = {name: data for name, data in copy.items() if not name.startswith(DIRECTORY)}
+        self.hosts[node_id].disk.hold(metadata | others)
+
+    def format_again(self, node_id):
+        """Empty a disk, and prepare it with the command that founded the cluster."""
+        self.hosts[node_id].disks = 0
+        self.hosts[node_id].format(self.first_voters)
+
+    def notes(self, node_id, name):
+        return [fields for said, fields in self.hosts[node_id].notes if said == name]
+
+
+@pytest.mark.parametrize("minimum", ["1", "2"])
+@pytest.mark.parametrize(("first", "second"), list(permutations((1, 2, 3), 2)))
+def test_a_majority_serves_after_a_power_cut(first, second, minimum):
+    site = Site(min_insync_replicas=minimum)
+    site.write(3)
+    site.cut_power()
+    site.start(first)
+    site.wait(1_000 * first)
+    site.start(second)
+    site.until(lambda: site.serves(3), PROMISED_MS)
+    assert site.state.leader_recovery_state == RECOVERED
+    site.until(lambda: len(site.state.isr) == 2)
+    site.write()
+
+
+@pytest.mark.parametrize("returning", [4, 5])
+def test_one_replica_that_returns_late_serves_alone(returning):
+    site = Site(replicas=(4, 5), nodes=5)
+    site.write(3)
+    site.cut_power()
+    site.start(1, 2, 3)
+    site.wait(20_000)
+    assert site.state.leader == -1
+    site.start(returning)
+    site.until(lambda: site.serves(3), PROMISED_MS)
+
+
+def test_a_replica_without_which_records_were_acknowledged_does_not_lead():
+    site = Site(replicas=(1, 2))
+    site.write()
+    site.cut_power(2)
+    site.until(lambda: site.state.isr == (1,))
+    site.write()
+    site.cut_power()
+    site.start(2, 3)
+    site.wait(30_000)
+    assert site.state.leader == -1
+    site.start(1)
+    site.until(lambda: site.serves(2))
+
+
+def test_a_leader_that_cannot_confirm_its_isr_commits_nothing():
+    site = Site(replicas=(1, 2))
+    site.write()
+    leader = site.hosts[1]
+    leader.node.replicas.alter_partition.reporter.retry_at = 1 << 62
+    site.cut_power(2)
+    site.until(lambda: site.state.isr == (1,))
+    answer = leader.answer(produced(leader.image.topic("t"), b"alone", timeout_ms=2_000))
+    assert answer.responses[0].partition_responses[0].error_code != 0
+    assert (site.replica(1).high_watermark, site.state.last_known_elr) == (1, (2,))
+
+
+@pytest.mark.parametrize("flush", ["fsync", "os"])
+def test_a_disk_that_was_formatted_again_does_not_lead(flush):
+    site = Site(replicas=(3, 1, 2), min_insync_replicas="2", flush=flush)
+    site.write(3)
+    site.down |= {1, 2, 3}  # killed: the page cache survives
+    site.apart |= {1, 2, 3}
+    site.start(1, 2)
+    site.wait(PROMISED_MS)
+    assert site.serves(3) == (flush == "fsync"), "without syncs, 3 may have more"
+    site.format_again(3)
+    site.start(3)
+    site.until(lambda: site.serves(3) and len(site.state.isr) == 3)
+    assert [site.replica(one).log.log_end_offset for one in (1, 2, 3)] == [3, 3, 3]
+    assert site.notes(3, "data directory is outdated")
+
+
+def test_an_older_copy_waits_for_the_replica_that_has_the_rest():
+    site = Site(replicas=(1, 2))
+    site.write()
+    copy = site.files(1)
+    site.cut_power(1)
+    site.start(1)
+    site.until(lambda: site.replica(1) and site.replica(1).log.log_end_offset and len(site.state.isr) == 2)
+    site.wait(5_000)
+    site.write()
+    site.cut_power()
+    site.put_back(1, copy)
+    site.start(1, 3)
+    site.wait(30_000)
+    assert site.state.leader == -1
+    site.start(2)
+    site.until(lambda: site.serves(2))
+
+
+@pytest.mark.parametrize("loss", ["image of the running node", "partition removed"])
+def test_a_loss_that_the_disk_does_not_show_is_found_by_comparison(loss):
+    site = Site(min_insync_replicas="2")
+    site.write()
+    copy = site.files(1)
+    site.write(2)
+    site.cut_power()
+    without = {name: data for name, data in site.files(1).items() if not name.startswith("t-0")}
+    site.put_back(1, without if loss == "partition removed" else copy)
+    site.start(1, 2)
+    site.until(lambda: site.serves(3), PROMISED_MS)
+    assert site.state.leader == 2
+
+
+def lose_two_records(site):
+    """Let 1 lead with one of three records, while 2 has all and is away. Return the two records' batches."""
+    site.write()
+    copy = site.files(1)
+    site.write(2)
+    site.wait(6_000)
+    segment = f"t-0/{0:020}.log"
+    lost = site.files(2)[segment][len(copy[segment]) :]
+    site.cut_power()
+    site.put_back(1, copy)
+    site.start(1, 3)
+    site.until(lambda: site.serves(1))
+    return lost
+
+
+@pytest.mark.parametrize("knows", [True, False])
+def test_a_follower_keeps_the_committed_records_that_its_leader_lacks(knows):
+    site = Site(replicas=(1, 2))
+    lost = lose_two_records(site)
+    if not knows:
+        site.hosts[2].disk.inode(HIGH_WATERMARKS).flip(9, 0)
+    site.start(2)
+    site.until(lambda: len(site.state.isr) == 2)
+    (note,) = site.notes(2, "log cut")
+    assert ("were committed" in note["reason"]) == knows
+    site.cut_power(2)
+    assert site.files(2)[f"{note['kept_in'][:-1]}{1:020}"] == lost
+
+
+def test_a_follower_that_cannot_write_the_copy_keeps_its_log():
+    site = Site(replicas=(1, 2))
+    lost = lose_two_records(site)
+    disk, is_full = site.hosts[2].disk, [True]
+    perform = disk.perform
+    disk.perform = lambda effect: (
+        disk.fail_now(effect, 28, 0.5)
+        if is_full and "/cut-" in effect.file and hasattr(effect, "buffers")
+        else perform(effect)
+    )
+    site.start(2)
+    site.wait(5_000)
+    assert site.replica(2).log.log_end_offset == 3
+    assert 1 <= len(site.notes(2, "log not cut")) <= 6
+    is_full.clear()
+    site.until(lambda: len(site.state.isr) == 2)
+    assert [data for name, data in site.files(2).items() if "/cut-" in name] == [lost]
+
+
+def test_an_operator_can_have_the_best_log_elected_without_waiting():
+    site = Site(min_insync_replicas="2", flush="os")
+    site.write()
+    copy = site.files(1)
+    site.write(2)
+    site.down |= {1, 2, 3}
+    site.apart |= {1, 2, 3}
+    site.put_back(1, copy)
+    site.start(1, 2)
+    site.wait(30_000)
+    assert site.state.leader == -1
+    site.hosts[1].answer(ElectLeadersRequest(election_type=1, topic_partitions=None, timeout_ms=4_000))
+    site.until(lambda: site.serves(3))
+
+
+def test_a_torn_entry_does_not_hide_later_starts():
+    site = Site(replicas=(1, 2))
+    site.cut_power(1)
+    site.put_back(1, site.files(1) | {INCARNATIONS: site.files(1)[INCARNATIONS] + b"torn"})
+    for _ in range(2):
+        site.start(1)
+        site.serve()
+        assert not site.notes(1, "data directory is outdated")
+        site.cut_power(1)
