@@ -201,12 +201,20 @@ KINDS: Mapping[str, Kind] = {
             ("renumber", 0.005, 0.02, "all hosts lose power, and return with other addresses"),
         ],
     ),
+    # Only for real brokers; see chaos/outages.py.
+    **_kinds(
+        "outage",
+        [
+            ("blackout", 0.01, 0.03, "all hosts lose power and fall silent, and a minority may stay off"),
+            ("amnesia", 0.005, 0.02, "a host returns as itself, with an emptied or older disk"),
+        ],
+    ),
 }
-CLUSTER = ("part", "node", "operator")
+CLUSTER = ("part", "node", "operator", "outage")
 """The groups of kinds that need several hosts."""
 NAMED = ("node.unanswered", "node.deaf")
 """The kinds that no built-in profile enables, although it enables their group."""
-OF_BROKERS = ("late", "operator")
+OF_BROKERS = ("late", "operator", "outage")
 """The groups of kinds that need real brokers: other machines have no replicas or topics."""
 EVERYWHERE = "crash.image"
 """The kind that selects crash enumeration."""

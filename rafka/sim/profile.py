@@ -18,6 +18,7 @@
     share          default, with the consumers of a share group: see share/oracle.py
     encryption     default, with encrypted topics and disks that damage bytes: see encryption/oracle.py
     receipts       default, with hash trees and disks that damage bytes: see receipts/oracle.py
+    outage         default, with blackouts and hosts that return with less data: see chaos/outages.py
     exhaustive     every crash of a small run, with every resulting disk state: see runs/crash_enumeration.py
 
 A TOML file may start from one of these:
@@ -215,6 +216,10 @@ PROFILES: Mapping[str, Profile] = {
         "operator",
         _swarm(*ALL, "operator", without=FAILING + DAMAGING + LYING) | {"node.blank": HEAVY},
         flush_os=0.0,
+    ),
+    "outage": Profile(
+        "outage",
+        _swarm(*ALL, "outage", without=DAMAGING + LYING + REPLACING) | {"outage.blackout": HEAVY},
     ),
     "exhaustive": Profile("exhaustive", {EVERYWHERE: HEAVY}, time_ms=300, flush_os=0.0),
 }

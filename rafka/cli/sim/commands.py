@@ -59,6 +59,7 @@ Profiles:
   receipts         hash trees under compaction, retention and moves
   native           clients of the native protocol beside Kafka's
   operator         replaced disks, mistyped commands and new addresses
+  outage           power cuts of all nodes, emptied and older disks
   FILE.toml        your own profile
 """
 OF_ONE = ("only", "history_file", "timeline", "out", "shrink", "curve")

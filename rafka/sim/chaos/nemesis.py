@@ -250,7 +250,7 @@ class Nemesis:
         if self._to_roll:
             self._roll()
         everyone = self._all.strikes() if self._all is not None else 0.0
-        if everyone and not self.budget.joining:
+        if everyone:
             self.fail_power_of_all(everyone)
 
     def _roll(self) -> None:

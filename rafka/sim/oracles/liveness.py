@@ -12,11 +12,11 @@
     LV9  a node with a wrong clock uses the majority's time, if most clocks agree
     LV10 a starting node removes replicas that were moved or deleted while it was down (`sim/runs/cluster.py`)
 
-Nodes outside the core can stay down, cut off or partly working. A partition whose ISR and ELR are wholly outside
-the core is excused, because no node of the core can lead it.
+Nodes outside the core can stay down, cut off or partly working. A partition is excused if a disk outside the
+core may have acknowledged records that the core's disks lack (`holders.py`).
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from rafka.sim.oracles.views import NO_LEADER, PartitionView, ReplicaView
 
@@ -33,18 +33,20 @@ def unmet(
     fenced: frozenset[int],
     quorum: Sequence[int],
     ends: dict[tuple[str, int], int],
+    can_lead: Callable[[PartitionView, frozenset[int]], bool] = lambda *_: False,
 ) -> list[str]:
     """Return the conditions that are not met yet.
 
     states: the partitions in the core's newest image; views: the replicas of each node; quorum: the leaders of the
     metadata quorum; ends: the log end at the first call, by partition and leader epoch, which this function fills
-    in.
+    in; can_lead: whether the core's disks suffice for a partition.
     """
     wrong = [f"LV5: {node_id} is fenced" for node_id in sorted(core & fenced)]
     if not quorum:
         wrong.append("LV1: the quorum has no leader")
     for state in states:
-        wrong += _of_partition(state, core, views, ends)
+        if not is_excused(state, core, has_records=can_lead(state, core)):
+            wrong += _of_partition(state, core, views, ends)
     return wrong
 
 
@@ -58,9 +60,9 @@ def wrong_clocks(clocks: Mapping[int, int], taken: Mapping[int, int]) -> list[st
     return []
 
 
-def is_excused(state: PartitionView, core: frozenset[int]) -> bool:
-    """Return whether no node of the core can lead a partition."""
-    return not core.intersection((*state.isr, *state.elr))
+def is_excused(state: PartitionView, core: frozenset[int], *, has_records: bool = False) -> bool:
+    """Return whether a core need not serve a partition. The metadata can add to its duties, and never lifts one."""
+    return not has_records and not core.intersection((*state.isr, *state.elr))
 
 
 def _of_partition(
@@ -70,8 +72,6 @@ def _of_partition(
     ends: dict[tuple[str, int], int],
 ) -> list[str]:
     key = state.key
-    if is_excused(state, core):
-        return []
     if state.leader == NO_LEADER:
         return [f"LV1: {key} has no leader (ISR {state.isr})"]
     leading = views.get(state.leader, {}).get(key)

@@ -56,6 +56,10 @@ class ClusterMonitor:
             if view.proposed_isr and self._isr_changes.get(view.key) != proposed_isr:
                 self._isr_changes[view.key] = proposed_isr
                 self.on_isr_change(node_id)
+        for key in probe.failing():
+            replication.failed(node_id, key)
+        if probe.is_unnoted:
+            replication.failed(node_id)
         led = probe.led()
         if len(led) != len(self._led[node_id]) or not self._led[node_id].issuperset(led):
             for key in led:

@@ -15,6 +15,7 @@ from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC
 from rafka.core.log.log import Log
 from rafka.core.metadata.image import RECOVERING, Image, PartitionImage
 from rafka.core.node.node import Node
+from rafka.core.node.restart.incarnations import INCARNATIONS
 from rafka.core.node.startup import Stage
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.replication.partition import Partition
@@ -92,9 +93,35 @@ class NodeProbe:
                 isr and (isr.partition_epoch, isr.pending),
             )
             key = key_of(partition.topic, partition.index)
-            if self._seen.get(key) != now:
+            before = self._seen.get(key)
+            if before != now:
                 self._seen[key] = now
-                yield self.view(partition, tuple(self._new_batches(log)))
+                view = self.view(partition, tuple(self._new_batches(log)))
+                is_cut = isinstance(before, tuple) and before[0] is log and before[2] > log.log_end_offset
+                if is_cut and partition.following is not None and not self._has_copy(log):
+                    view = attrs.evolve(view, is_cut_without_copy=True)  # type: ignore[misc]  # an attrs class
+                yield view
+
+    def _has_copy(self, log: Log) -> bool:
+        """Return whether a durable file has the records right after a log's end. Compaction may leave a gap."""
+        copies = [self._disk.durable(name) for name in self._disk.names_in(log.directory) if "/cut-" in name]
+        reach = log.log_end_offset
+        return any(
+            data and (log.config.cleanup_compact or Header(data, 0).base_offset <= reach) for data in copies
+        )
+
+    def failing(self) -> list[str]:
+        """Return the partitions whose logs refuse writes, or were found corrupt."""
+        logs = ((one, one.log) for one in self.node.partitions if self._watches(one.topic))
+        return [key_of(one.topic, one.index) for one, log in logs if log.failed is not None or log.is_damaged]
+
+    @property
+    def is_unnoted(self) -> bool:
+        """Whether the node has started although its disk has refused to take note of that."""
+        member = self.node.member
+        if member is None or member.lifecycle is None:
+            return False
+        return bytes(self._disk.durable(INCARNATIONS) or b"").find(member.incarnation) < 0
 
     def led(self) -> list[str]:
         """Return the partitions that the node leads, with a log that works."""

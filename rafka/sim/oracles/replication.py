@@ -12,15 +12,21 @@
     IS8   a consumed record is committed, and never changes
     IS9   an acknowledged record is on the required number of disks, and always on at least one
     IS12  leader epochs start at rising offsets that match the batches; a leader knows the start of its own epoch
+    IS14  a follower keeps a copy of truncated records that it has known to be committed
 
 The oracle sees the logs of all nodes at once, so it knows the committed offset before any node does. A partition is
-exempt after a loss that the run's faults permit (`excuse`), or after an unclean election that its topic allows.
+exempt once it has lost records in one of the ways that docs/guarantees.md names:
+
+    every holder's disk lacks committed records (`holders.py`)
+    a replica with a hidden loss is elected while no complete holder can be asked
+    its topic allows unclean elections, and has had one
 """
 
 from collections.abc import Collection, Iterable, Mapping
 
 import attrs
 
+from rafka.sim.oracles.holders import can_lead, holders, spare
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.oracles.views import (
     LEADER,
@@ -74,24 +80,29 @@ class _Partition:
         own = replica.batches.get(last.base)
         return "" if own == last else f"{own}, where {last} is committed"
 
+    def has_less(self, replica: TrackedReplica) -> bool:
+        """Return whether a fault has taken committed records from a replica's disk."""
+        is_wrong = replica.end < self.committed or replica.is_corrupt or bool(self.differs(replica.node_id))
+        return replica.is_doubtful and is_wrong
+
+    def holders(self) -> list[TrackedReplica]:
+        """Return the replicas without which nothing can have been committed."""
+        return [] if self.state is None else holders(self.replicas.values(), self.state)
+
 
 class ReplicationOracle:
     """Checks all partitions of a run. is_durable: whether acknowledged records are synced.
 
-    is_beyond: whether losses can exceed the replication's tolerance. The last leader can then lead again with its
-    remaining log.
-
-    A crash can remove committed records from a replica unless `is_durable`, and a disk replacement always does. The
-    loss is permitted only once every electable replica has lost data. Until then a complete replica must lead
-    (KIP-966), and a new incarnation must not pass for an old one (KIP-903).
+    A crash can remove committed records from a replica unless `is_durable`, and a disk replacement always does. While
+    a holder has them, a complete replica must lead (KIP-966), and a new incarnation must not pass for an old one
+    (KIP-903).
     """
 
-    def __init__(self, *, is_durable: bool = True, is_beyond: bool = False) -> None:
+    def __init__(self, *, is_durable: bool = True) -> None:
         self.counts: dict[str, int] = {}
         self.fenced: frozenset[int] = frozenset()
         self.leaving: frozenset[int] = frozenset()
         self._is_durable = is_durable
-        self._is_beyond = is_beyond
         self._partitions: dict[str, _Partition] = {}
 
     def partition(self, key: str) -> _Partition:
@@ -104,6 +115,16 @@ class ReplicationOracle:
     def excuse(self, key: str) -> None:
         """Permit lost or changed records in a partition, because of injected faults."""
         self.partition(key).is_excused = True
+
+    def can_lead(self, state: PartitionView, core: frozenset[int]) -> bool:
+        """Return whether a core's disks have what it takes to lead a partition."""
+        replicas = [self.partition(state.key).replica(node_id) for node_id in state.replicas]
+        return can_lead(replicas, state, core, is_durable=self._is_durable)
+
+    def failed(self, node_id: int, key: str | None = None) -> None:
+        """Record that a disk has refused a write of a partition, or one that all depend on."""
+        for partition in self._partitions.values() if key is None else [self.partition(key)]:
+            partition.replica(node_id).has_failed = True
 
     def out_of_sync_ends(self, key: str) -> list[int]:
         """Return the log ends of a partition's out-of-sync replicas."""
@@ -164,14 +185,25 @@ class ReplicationOracle:
         if known is not None and state.partition_epoch == known.partition_epoch + 1:
             self._check_reassignment(known, state)
         partition.state = state
-        leader = partition.replicas.get(state.leader)
-        is_known_to_lack = self._is_beyond and leader is not None and leader.end < leader.gone_end
-        if state.is_unclean and (state.allows_unclean or is_known_to_lack):
+        if (state.is_unclean and state.allows_unclean) or self._hides_loss(partition, state):
             partition.is_excused = True
-        for node_id, replica in partition.replicas.items():
-            replica.is_doubtful = replica.is_doubtful and node_id in (*state.isr, *state.elr)
         self._excuse_if_all_lost(partition)
+        for replica in map(partition.replica, state.isr):
+            replica.member_in = state.partition_epoch
+            if known is not None and replica.node_id not in known.isr and not replica.has_lost:
+                replica.is_doubtful = replica.is_hidden = replica.has_failed = replica.has_new_disk = False
         self._check_electable(partition)
+
+    def _hides_loss(self, partition: _Partition, state: PartitionView) -> bool:
+        """Return whether the leader has a hidden loss, and no holder that would have shown it could be asked."""
+        leader = partition.replicas.get(state.leader)
+        if leader is None or leader.has_lost or not (leader.is_hidden and partition.has_less(leader)):
+            return False
+        return not any(
+            one.is_up and one.view is not None and one.view.leader_epoch >= state.leader_epoch - 1
+            for one in partition.holders()
+            if not (partition.has_less(one) or one.has_failed or one.node_id in self.fenced | self.leaving)
+        )
 
     def _check_reassignment(self, before: PartitionView, after: PartitionView) -> None:
         """Check that the added replicas are in sync when a reassignment ends."""
@@ -231,7 +263,11 @@ class ReplicationOracle:
         former = replica.view if replica.is_up else None
         replica.is_up = True
         replica.view = view
+        replica.is_corrupt = not view.is_intact
         self._take_batches(replica, view)
+        self._check_copy(replica, view)
+        if replica.is_doubtful:
+            self._excuse_if_all_lost(partition)
         self._check_epochs(node_id, view, replica)
         if view.high_watermark > view.log_end:
             raise Violation(
@@ -243,13 +279,24 @@ class ReplicationOracle:
             self._was_cut(partition, node_id)
         self._check_committed_batches(partition, replica, view)
 
+    def _check_copy(self, replica: TrackedReplica, view: ReplicaView) -> None:
+        if view.is_cut_without_copy and view.log_end < replica.known_end:
+            raise Violation(
+                "IS14",
+                f"{view.key}: {replica.node_id} discards the committed {view.log_end} to {replica.known_end}",
+            )
+        replica.known_end = min(max(replica.known_end, view.high_watermark), view.log_end)
+
     def stopped(self, node_id: int, durable: Mapping[str, int], lied: Collection[str] = ()) -> None:
         """Check a node's logs after a stop or a crash. durable: the surviving end offset, by partition.
 
         lied: the partitions that may have lost data despite a sync.
         """
-        for key in lied if self._is_durable else durable:
+        for key in () if self._is_durable else durable:
             _lose(self.partition(key), node_id)
+        for key in lied:
+            _lose(self.partition(key), node_id, is_hidden=True)
+            self.partition(key).replica(node_id).is_corrupt = key not in durable
         for key, end in durable.items():
             partition = self.partition(key)
             replica = partition.replica(node_id)
@@ -272,20 +319,20 @@ class ReplicationOracle:
             partition.replica(node_id).has_lost = False
 
     def _excuse_if_all_lost(self, partition: _Partition) -> None:
-        """Excuse a partition if every electable replica may have lost data."""
-        state = partition.state
-        if state is None:
-            return
-        eligible = [partition.replica(node_id) for node_id in (*state.isr, *state.elr)]
-        if eligible and all(replica.is_doubtful for replica in eligible):
+        """Excuse a partition if every holder with a working disk has lost committed records."""
+        found = partition.holders()
+        if any(map(partition.has_less, found)) and all(
+            one.has_failed or partition.has_less(one) for one in found
+        ):
             partition.is_excused = True
 
-    def replaced(self, node_id: int) -> None:
-        """Record the replacement of a node's disk."""
+    def replaced(self, node_id: int, *, is_new: bool = True, is_hidden: bool = False) -> None:
+        """Record that a node's disk was replaced. is_new: it has another directory id, and is no older copy."""
         for partition in self._partitions.values():
             found = partition.replicas.get(node_id)
             if found is not None:
-                _lose(partition, node_id)
+                _lose(partition, node_id, is_hidden=is_hidden)
+                found.has_new_disk, found.is_corrupt = found.has_new_disk or is_new, False
                 found.view, found.is_up, found.batches, found.checked = None, False, {}, 0
                 self._excuse_if_all_lost(partition)
                 self._check_copies(partition)
@@ -295,6 +342,8 @@ class ReplicationOracle:
     ) -> None:
         self._leads(partition, node_id, view.leader_epoch)
         state = partition.state
+        if state is not None and view.role == LEADER:
+            spare(partition.replicas.values(), view, state.min_isr)
         is_same = former is not None and (former.role, former.leader_epoch) == (view.role, view.leader_epoch)
         before = former.high_watermark if former is not None and is_same else 0
         if view.high_watermark < before:
@@ -443,11 +492,12 @@ class ReplicationOracle:
                 )
 
 
-def _lose(partition: _Partition, node_id: int) -> None:
+def _lose(partition: _Partition, node_id: int, *, is_hidden: bool = False) -> None:
     """Record that a replica may have lost some or all of its log."""
     replica = partition.replica(node_id)
     replica.gone_end = max(replica.gone_end, min(replica.end, partition.committed))
     replica.has_lost = replica.is_doubtful = True
+    replica.is_hidden = replica.is_hidden or is_hidden
 
 
 def _ruled(state: PartitionView, by: PartitionView) -> PartitionView:

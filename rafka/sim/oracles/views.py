@@ -69,6 +69,8 @@ class ReplicaView:
     """The replicas that a pending AlterPartition request adds to the ISR."""
     proposed_isr: tuple[int, ...] = ()
     """The ISR in a pending AlterPartition request; empty without one."""
+    is_cut_without_copy: bool = False
+    """Whether a follower has truncated its log since the last view, and kept no copy."""
 
 
 @attrs.define(eq=False)
@@ -81,7 +83,20 @@ class TrackedReplica:
     has_lost: bool = False
     """Whether a crash may have lost data. The replica is exempt from checks until its broker registers again."""
     is_doubtful: bool = False
-    """Whether the replica may have lost data while electable, and has been electable ever since."""
+    """Whether the replica may have lost data since it last joined the ISR."""
+    is_hidden: bool = False
+    """Whether nothing on its disk shows that loss: a sync lied, a file is corrupt, or the copy is of the same run."""
+    has_failed: bool = False
+    """Whether its disk has refused a write since it last joined the ISR."""
+    has_new_disk: bool = False
+    """Whether its directory id has changed since it last joined the ISR."""
+    is_corrupt: bool = False
+    member_in: int = -1
+    """The last partition epoch in which it was in sync."""
+    spared_in: int = -1
+    """The last partition epoch in which a leader could do without it."""
+    known_end: int = 0
+    """The end of the records in its log that it has ever known to be committed."""
     gone_end: int = 0
     """The end of the committed records that the replica had before a loss."""
     checked: int = 0

@@ -30,6 +30,7 @@ PROMISES = {
     "IS11": "A broker gets a higher broker epoch at every start",
     "IS12": "The leader epochs of a log begin at rising offsets that match its batches",
     "IS13": "The replicas of a compacted partition have the same committed values and open transactions",
+    "IS14": "A follower keeps a copy of committed records that it truncates",
     "LB1": "Every record that is given to the producer is eventually acknowledged",
     "LB2": "A consumer receives every record of its partitions once and in order",
     "LB3": "An exactly-once application copies each committed record once, in order",

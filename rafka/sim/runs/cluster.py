@@ -27,6 +27,7 @@ from rafka.net.compression import Compression
 from rafka.net.server import Limits
 from rafka.sim.authentication.settings import sasl_settings
 from rafka.sim.chaos.budget import minority
+from rafka.sim.chaos.outages import Outages
 from rafka.sim.chaos.renumbering import Renumbering
 from rafka.sim.chaos.stale_metadata import StaleMetadataFaults
 from rafka.sim.clients.library import FETCH_WAIT_MS, LibraryReader
@@ -144,10 +145,7 @@ class ReplicatedRun(MultiHostRun):
         )
 
     def _boots(self) -> list[Boot]:
-        is_beyond = self.knobs.is_beyond or bool(self.levels.get("disk.lies"))
-        self.monitor = ClusterMonitor(
-            ReplicationOracle(is_durable=not self.knobs.flush_os, is_beyond=is_beyond)
-        )
+        self.monitor = ClusterMonitor(ReplicationOracle(is_durable=not self.knobs.flush_os))
         self.metadata = MetadataOracle()
         self.metadata.on_register = self.monitor.replication.registered
         self._terms: dict[int, int] = {}
@@ -289,7 +287,9 @@ class ReplicatedRun(MultiHostRun):
         ]
         # The surviving end of a corrupted log is unknown.
         sound = [key for key in keys if not _has_damaged(host, key)]
-        self.monitor.stopped(host.number, host.disk, sound, [key for key in keys if key in lied])
+        self.monitor.stopped(
+            host.number, host.disk, sound, [key for key in keys if key in lied or key not in sound]
+        )
 
     def _lost_by_lies(self, host: Host) -> list[str]:
         """Return the directories that a power loss has damaged because their syncs had no effect."""
@@ -324,6 +324,12 @@ class ReplicatedRun(MultiHostRun):
         self._replicas[host.number] = attrs.evolve(before, key=key)  # type: ignore[misc]  # a value is an attrs class
         self.nemesis.budget.joining[host] = None
         self.monitor.replication.replaced(host.number)
+
+    def _may_forget(self, host: Host) -> bool:
+        return self._is_serving(host) and self._may_blank(host)
+
+    def _forgot(self, host: Host, is_hidden: bool) -> None:
+        self.monitor.replication.replaced(host.number, is_new=False, is_hidden=is_hidden)
 
     def _renumbered(self) -> None:
         """Write the hosts' new addresses into their settings."""
@@ -376,6 +382,9 @@ class ReplicatedRun(MultiHostRun):
             operator = VoterReplacer(self.shared, self._joining, self._replicas, mistakes)
             self.world.add_script("replacer", operator.script(), timeout_ms=OPERATOR_TIMEOUT_MS)
         Renumbering(self.nemesis, self._renumbered).begin()
+        Outages(
+            self.nemesis, self.chance.fork("outages"), self._may_forget, self.is_watched, self._forgot
+        ).begin()
         super()._chaos()
 
     def _on_isr_expansion(self, number: int, joining: frozenset[int]) -> None:
@@ -425,7 +434,7 @@ class ReplicatedRun(MultiHostRun):
         fenced = frozenset(one.node_id for one in newest.image.brokers.values() if one.fenced)
         numbers = frozenset(host.number for host in core)
         states = [one for one in self._states(newest) if not self._is_only_damaged(one)]
-        wrong = unmet(numbers, states, views, fenced, leaders, self._ends)
+        wrong = unmet(numbers, states, views, fenced, leaders, self._ends, self.monitor.replication.can_lead)
         return wrong or (self._wrong_clocks() if len(core) == len(self.world.hosts) else [])
 
     def _wrong_clocks(self) -> list[str]:
@@ -439,9 +448,11 @@ class ReplicatedRun(MultiHostRun):
         return wrong_clocks(clocks, taken)
 
     def _is_only_damaged(self, state: PartitionView) -> bool:
-        """Return whether the only in-sync replica is corrupted, so that no follower can catch up."""
+        """Return whether the log of a leader without followers is corrupted, so that none can catch up."""
         damaged = [host.number for host in self.world.hosts if _has_damaged(host, state.key)]
-        return bool(damaged) and set(state.isr) <= set(damaged)
+        for number in state.replicas:
+            self.monitor.replication.partition(state.key).replica(number).is_corrupt = number in damaged
+        return state.leader in damaged and state.isr == (state.leader,)
 
     def _states(self, node: Node) -> Iterator[PartitionView]:
         for topic in node.image.topics.values():

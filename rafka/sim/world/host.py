@@ -105,13 +105,17 @@ class Host:
         world.trace.note(world.time_ns, STARTED, self._numbered(self.lives))
         self.process = self._new_process(self._chance.fork(f"life {self.lives}"))
 
-    def crash(self, *, power: bool) -> None:
-        """Kill the broker now; with `power`, unsynced writes can be lost, torn or reordered."""
+    def crash(self, *, power: bool, is_silent: bool = False) -> None:
+        """Kill the broker now; with `power`, unsynced writes can be lost, torn or reordered.
+
+        is_silent: the host drops all packets until it starts again. Otherwise the fault `node.silent` decides.
+        """
         assert self.process is not None
         self.crashes.append("power" if power else "kill")
         world = self.world
         world.trace.note(world.time_ns, CRASHED, self._numbered(int(power)))
         silent = self._silent.strikes() if self._silent is not None else 0.0
+        silent = 1.0 if is_silent else silent
         process, self.process = self.process, None
         self.is_unreachable = silent > 0
         process.kill(silent_ns=int(silent * SILENT_NS))

@@ -9,7 +9,7 @@ from typing import Any
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.draft import Draft
 from rafka.core.metadata.nodes import brokers
-from rafka.core.metadata.partitions import alter_partition, partition_change
+from rafka.core.metadata.partitions import alter_partition, log_comparison, partition_change
 from rafka.core.metadata.partitions.partition_change import PartitionChange
 from rafka.core.node.coordinators.runtime import CoordinatorRuntime
 from rafka.core.node.replicas import alter_partition as altering
@@ -185,6 +185,35 @@ def _lost_stays_eligible(plant: Plant) -> None:
         original(draft, node_id, was_clean=True)
 
     plant.patch(brokers, "replace_incarnation", replace)
+
+
+@bug(
+    "I35",
+    "here",
+    "after a power cut, only the broker that has stayed off may lead",
+    "LV",
+    "LB1",
+    profile="calm",
+    faults=("outage.blackout",),
+    moves=False,
+)
+def _waits_for_the_dead(plant: Plant) -> None:
+    plant.replace_result(Draft, "compares_logs", lambda *_: False)
+
+
+@bug(
+    "I36",
+    "KIP-966",
+    "a replica that returns with its old directory id is elected, whatever is left of its log",
+    "IS5",
+    profile="calm",
+    faults=("outage.blackout", "outage.amnesia"),
+    moves=False,
+)
+def _trusts_the_directory_id(plant: Plant) -> None:
+    plant.put(brokers, "erase", lambda *_: plant.hit())
+    plant.put(log_comparison, "_awaits_others", lambda *_: False)
+    plant.replace_result(log_comparison, "_longest", lambda _, _logs, compared: list(compared))
 
 
 @bug("I29", "Jepsen 2013", "unclean elections are silently on", "IS5")

@@ -280,14 +280,48 @@ def test_is5_a_new_disk_is_taken_for_the_old_one() -> None:
         scenario.commit(state(leader_epoch=2, partition_epoch=2))
 
 
-def test_is5_is_excused_when_the_last_in_sync_has_a_new_disk() -> None:
+def test_is5_is_excused_when_the_only_replica_that_a_leader_counted_has_a_new_disk() -> None:
+    scenario = Scenario(min_isr=1).all_have(4, 4).commit(state(isr=(1,), min_isr=1, partition_epoch=1))
+    scenario.lead(4, 4, isr=frozenset({1}), partition_epoch=1)
+    scenario.oracle.stopped(1, {KEY: 4})
+    assert not scenario.oracle.partition(KEY).is_excused
+    scenario.oracle.replaced(1)
+    assert scenario.oracle.partition(KEY).is_excused
+
+
+def test_is5_is_not_excused_because_the_controller_has_forgotten_complete_replicas() -> None:
     scenario = Scenario().all_have(4, 4)
     scenario.oracle.stopped(1, {KEY: 4})
     scenario.oracle.replaced(1)
-    assert not scenario.oracle.partition(KEY).is_excused
     scenario.oracle.registered(1)
-    scenario.commit(state(leader=NO_LEADER, isr=(1,), leader_epoch=1, partition_epoch=1))
-    assert scenario.oracle.partition(KEY).is_excused
+    with breaks("IS5", "1 may lead but ends at 0"):
+        scenario.commit(state(leader=NO_LEADER, isr=(1,), leader_epoch=1, partition_epoch=1))
+
+
+@pytest.mark.parametrize("is_asked", [True, False])
+def test_is5_a_hidden_loss_is_excused_only_if_no_complete_replica_can_be_asked(is_asked) -> None:
+    scenario = Scenario().all_have(4, 4)
+    for node_id in (1, 2, 3):
+        scenario.oracle.stopped(node_id, {KEY: 4})
+    scenario.oracle.replaced(1, is_new=False, is_hidden=True)
+    scenario.commit(state(leader=NO_LEADER, isr=(), leader_epoch=1, partition_epoch=1))
+    scenario.oracle.registered(1)
+    scenario.follow(1, 2, leader_epoch=1)
+    elected = state(isr=(1,), leader_epoch=2, partition_epoch=2)
+    if is_asked:
+        with breaks("IS5", "1 may lead but ends at 2"):
+            scenario.follow(2, 4, leader_epoch=1).commit(elected)
+    else:
+        assert scenario.commit(elected).oracle.partition(KEY).is_excused
+
+
+def test_is14_a_follower_discards_what_it_knew_to_be_committed_before_a_restart() -> None:
+    scenario = Scenario().all_have(4, 4).follow(2, 4, 4)
+    scenario.oracle.excuse(KEY)
+    scenario.oracle.stopped(2, {KEY: 4})
+    scenario.follow(2, 4, 0)
+    with breaks("IS14", "discards the committed 2 to 4"):
+        scenario.follow(2, 2, 0, is_cut_without_copy=True)
 
 
 def test_is9_is_excused_by_name() -> None:
@@ -406,6 +440,18 @@ def test_a_partition_without_an_electable_replica_in_the_core_is_excused() -> No
     assert is_excused(lost, CORE)
     assert settled(states=[lost]) == []
     assert not is_excused(attrs.evolve(lost, elr=(1,)), CORE)
+    assert not is_excused(lost, CORE, has_records=True)
+
+
+def test_a_core_must_lead_unless_a_leader_could_commit_without_it() -> None:
+    alone = state(isr=(3,), leader=3, min_isr=1, leader_epoch=1, partition_epoch=1)
+    scenario = Scenario(min_isr=1).all_have(4, 4).commit(alone)
+    assert scenario.oracle.can_lead(alone, CORE), "3 has never heard that it leads"
+    scenario.lead(
+        4, 4, node=3, isr=frozenset({3}), leader_epoch=1, partition_epoch=1, epochs=((0, 0), (1, 4))
+    )
+    assert not scenario.oracle.can_lead(alone, CORE)
+    assert scenario.oracle.can_lead(alone, frozenset({1, 2, 3}))
 
 
 @pytest.mark.parametrize(
