@@ -106,8 +106,7 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
         recorded = None if record is None else RecordingOptions(record, record_bytes, dict(about or {}))
         with serving_diagnostics(identity.data_dir, _facts(identity, obeyed, choice, record)):
             code = _serve(choice, obeyed, identity, reporter, recorded, tls=tls)
-        if not obeyed.membership.is_clustered:
-            directory.mark_if_copied()  # at the start the disk may have been too full for the stamp
+        directory.mark_if_copied()  # at the start the disk may have been too full for the stamp
         if reporter.failure is not None:
             raise RafkaError(reporter.failure)
         return code
@@ -156,8 +155,7 @@ def _prepare(directory: DataDir, settings: Settings, notes: LogOutput) -> None:
         notes(Note("warning", "the disk is full", {"hint": "free some space, or delete topics or records"}))
     if settings.membership.is_clustered:
         import_all()
-    else:
-        directory.mark_if_copied()
+    directory.mark_if_copied()
 
 
 def import_all() -> None:

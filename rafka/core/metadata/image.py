@@ -60,6 +60,7 @@ CORDON_MARKER: Final = "rafka.cordoned"
 A ConfigRecord is valid at every level, and nodes that do not know the name ignore it.
 """
 NO_LEADER: Final = -1
+NO_BROKER: Final = -1
 UNCHANGED_LEADER: Final = -2
 RECOVERED: Final = 0
 RECOVERING: Final = 1
@@ -221,6 +222,10 @@ class Image:
     """Finalized levels."""
     next_producer_id: int = 0
     """The first id that is in no block yet."""
+    restored_offset: int = -1
+    """The offset at which the metadata was last restored from a backup; -1: never."""
+    first_producer_id: int = 0
+    """The ids below this one are from before that restore."""
     producer_id_blocks: dict[int, int] = field(factory=dict, eq=False)
     """The end of each broker's last block. Only the requesting process needs it, so snapshots omit it."""
     carried: OpaqueRecords = field(factory=dict)
@@ -468,6 +473,8 @@ class Image:
     def _producer_ids(self, record: ProducerIdsRecord) -> None:
         self.next_producer_id = max(self.next_producer_id, record.next_producer_id)
         self.producer_id_blocks[record.broker_id] = record.next_producer_id
+        if record.broker_id == NO_BROKER and record.broker_epoch > 0:
+            self.restored_offset, self.first_producer_id = record.broker_epoch, record.next_producer_id
 
 
 _FOLDS: dict[type[Message], Callable[[Image, Any], None]] = {

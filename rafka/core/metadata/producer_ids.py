@@ -38,7 +38,7 @@ class ProducerIds:
         if code is not ErrorCode.NONE:
             return ControllerResult(InitProducerIdResponse(error_code=code, producer_epoch=-1), [])
         self._claim(context.image.producer_id_blocks.get(context.node_id, 0))
-        if self.next < self.end:
+        if context.image.first_producer_id <= self.next < self.end:  # a restore voids the block
             given = self.next
             self.next += 1
             return ControllerResult(InitProducerIdResponse(producer_id=given), [])

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from rafka.core.message import Message
 from rafka.core.metadata.image import (
+    NO_BROKER,
     BrokerImage,
     ControllerImage,
     Image,
@@ -27,7 +28,6 @@ from rafka.core.stored.register_controller_record import (
 )
 from rafka.core.stored.topic_record import TopicRecord
 
-NO_BROKER = -1
 _DATA = (
     "topics",
     "topics_by_id",
@@ -42,6 +42,8 @@ _DATA = (
     "features",
     "carried",
     "next_producer_id",
+    "restored_offset",
+    "first_producer_id",
     "producer_id_blocks",
     "colliding",
 )
@@ -65,7 +67,11 @@ def records_of_image(image: Image) -> Iterator[Message]:
             for name, text in settings.items():
                 yield ConfigRecord(resource_type=resource_type, resource_name=resource, name=name, value=text)
     yield from image.carried.values()
-    if image.next_producer_id:
+    if image.first_producer_id:
+        yield ProducerIdsRecord(
+            broker_id=NO_BROKER, broker_epoch=image.restored_offset, next_producer_id=image.first_producer_id
+        )
+    if image.next_producer_id > image.first_producer_id:  # Kafka requires each of these records to advance
         yield ProducerIdsRecord(broker_id=NO_BROKER, next_producer_id=image.next_producer_id)
 
 

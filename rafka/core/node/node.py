@@ -332,6 +332,8 @@ class Node:
     def _tick_membership(self, member: "ClusterMembership", now: Now) -> None:
         """Follow the broker's registration; stop after a fatal error or a completed controlled shutdown."""
         member.tick(now)
+        if self.control.restored.is_pending and _has_registered(member):
+            self.control.restored.finish()
         if member.broker_epoch != self.replicas.alter_partition.broker_epoch:
             self.events.leadership_changed(self.replicas.registered(member.broker_epoch, now), now)
         if self.shutdown.has_begun or self.startup.stage is Stage.FAILED:
@@ -392,3 +394,10 @@ class Node:
             self.security.publish(now)
             if changes.created or changes.deleted or changes.configured or changes.led or changes.brokers:
                 self.publisher.publish(now)
+
+
+def _has_registered(member: "ClusterMembership") -> bool:
+    """Whether the image has a registration of this incarnation, in any of its roles."""
+    if member.is_broker:
+        return member.is_registered
+    return member.registration is not None and not member.registration.is_pending()

@@ -1,8 +1,8 @@
-"""Recognises a data directory that was restored from a copy, so that a lone broker skips the original's epochs.
+"""Recognises a data directory that was restored from a copy, so that the node skips the original's numbers.
 
 The lock file holds the status-change time of meta.properties, which no copying tool can preserve. A change of owner
-looks like a copy too, which is harmless. A rolled-back snapshot of the file system does not: there the operator creates
-the marker.
+looks like a copy too, which loses nothing. A rolled-back snapshot of the file system does not: there the operator
+creates the marker.
 """
 
 import contextlib

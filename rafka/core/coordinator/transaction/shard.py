@@ -8,6 +8,9 @@ a parked request of a broker delays the responses for all other ids on its conne
 A state counts once its record is committed. The exception is a completed transaction, which follows from the prepared
 one: a coordinator that misses the record only writes the markers again. That record is therefore delayed, and left out
 if the id's next record comes first. See docs/decisions/0042-park-transactional-requests.md.
+
+After a restore from a backup, clients may hold later epochs of a producer id, or be inside a transaction whose
+beginning is lost. So an id from before the restore is overdue: it is aborted and removed before any request is decided.
 """
 
 from collections import deque
@@ -169,9 +172,9 @@ class TransactionShard:
 
     def started(self, now: Now) -> None:
         """Resume the transactions that the previous coordinator left prepared."""
-        del now
         self._is_loaded = True
         self._ready += self.unfinished
+        self.pick_overdue([key for key in self.unfinished if self._predates_restore(key)], now)
 
     def ended(self) -> Sequence[Reply]:
         """Refuse the parked requests."""
@@ -292,9 +295,10 @@ class TransactionShard:
             out.reply(parked.popleft()[1], ErrorCode.CONCURRENT_TRANSACTIONS)
         if state is not None and state.status in PREPARED:
             self._write_markers(key, state, out, now)
-        if activity.markers is None and activity.is_overdue and not activity.is_waiting:
+        is_void = bool(parked) and self._predates_restore(key)
+        if activity.markers is None and (activity.is_overdue or is_void) and not activity.is_waiting:
             self._end_overdue(key, out, now, spare_id)
-        if activity.markers is None and parked and not activity.is_waiting:
+        if activity.markers is None and parked and not activity.is_waiting and not is_void:
             self._decide_parked(key, out, now, spare_id)
         wake_at = None if activity.markers is None else activity.markers.retry_at
         if parked and (wake_at is None or parked[0][0] < wake_at):
@@ -406,11 +410,15 @@ class TransactionShard:
 
     def _is_overdue(self, key: str, now: Now) -> bool:
         state = self.states[key]
-        if self.image.tenants.is_orphan(key):
+        if self.image.tenants.is_orphan(key) or self._predates_restore(key):
             return state.status not in PREPARED
         if state.status is TransactionStatus.ONGOING:
             return state.started_ms + state.timeout_ms < now.wall or self.unfinished[key] < now.mono
         return state.status not in PREPARED and state.updated_ms + self.settings.id_expiration_ms <= now.wall
+
+    def _predates_restore(self, key: str) -> bool:
+        state = self.states.get(key)
+        return state is not None and state.producer_id < self.image.first_producer_id
 
     def _record_completions(self, out: _DecisionBuilder, now: Now) -> None:
         while self._unrecorded and out.size < BATCH_BYTES:

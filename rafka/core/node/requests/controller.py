@@ -10,6 +10,8 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
+from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
+from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.security.sasl import SIGNING_KEY, SWEEP_INTERVAL
@@ -21,6 +23,7 @@ from rafka.core.message import Message
 from rafka.core.metadata.controller import Controller
 from rafka.core.metadata.image import Image
 from rafka.core.node.quorum.raft_manager import RaftManager
+from rafka.core.node.restart.restored_copy import RestoredCopy
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
@@ -67,6 +70,9 @@ class ControllerRuntime:
     authorization: "AuthorizationStage | None" = None
     reply: Callable[[list[Reply]], None] | None = None
     """Sends the replies of a committed decision, once the node has applied it. None: they leave at once."""
+    restored: RestoredCopy = field(init=False)
+    _restore: Decision[Message] | None = None
+    """The last proposal of a restored cluster's first records."""
     _is_deciding: bool = False
     _deferred: _ProposedDecision | None = None
     """A large decision that waits for the next turn."""
@@ -78,6 +84,7 @@ class ControllerRuntime:
     """The brokers whose replacement has been logged."""
 
     def __attrs_post_init__(self) -> None:
+        self.restored = RestoredCopy(self.out, self.quorum)
         if not self._is_sole:
             self.controller.resign(self.quorum.leader_id)
 
@@ -134,6 +141,7 @@ class ControllerRuntime:
         """Become the active controller; in a new cluster, first commit its metadata.version."""
         if self.image.features or not self.quorum.has_peers:
             self.controller.activate(now)
+            self.restored.measure_age(now)
             if self.quorum.has_peers and not self._is_deciding:
                 self._decide(self.controller.upgrade(is_sole=self.quorum.is_alone), now)
             if SIGNING_KEY in self.controller.settings.given:
@@ -149,12 +157,32 @@ class ControllerRuntime:
         if decision.records and (self._is_deciding or self._waits()):
             self._line.append((event, client))
             return
+        if decision.records:
+            decision = self._after_restore(decision, event.body, now)
         if allowance is not None:
             response: Any = decision.replies[0].body
             throttle_ms = allowance.settle()
             if not isinstance(response, MetadataResponse):  # a producer would hold back its other topics too
                 response.throttle_time_ms = throttle_ms
         self._decide(decision, now)
+
+    def _after_restore(self, decision: Decision[Message], request: object, now: Now) -> Decision[Message]:
+        """Return a decision, or what a restore from a backup requires in its place.
+
+        A lone broker's restore is pending here only if its disk is full, and it must go on deleting topics.
+        """
+        controller = self.controller
+        if not self.restored.is_pending:
+            if isinstance(request, BrokerRegistrationRequest) and not self.restored.admits(request):
+                return Decision([], controller.refused(decision, ErrorCode.STALE_BROKER_EPOCH))
+            return decision
+        if controller.settings.membership.is_clustered:
+            retries = controller.refused(decision, ErrorCode.NOT_CONTROLLER)
+            self._restore = Decision(self.restored.records(now), retries)
+            return self._restore
+        if isinstance(request, InitProducerIdRequest):
+            return Decision([], controller.refused(decision, ErrorCode.KAFKA_STORAGE_ERROR))
+        return decision
 
     def tick(self, now: Now) -> None:
         """Run the controller's timers, which fence silent brokers and elect leaders."""
@@ -194,6 +222,10 @@ class ControllerRuntime:
         self._is_deciding = False
         if decision is self._boot:
             self._boot = None
+        elif decision is self._restore:
+            self._restore = None
+            self.restored.finish()
+            self.out.note("info", "metadata restored", reason="leader epochs and producer ids are skipped")
         (self.reply or self.out.effects.extend)(decision.replies)
         self._decide_queued(now)
 

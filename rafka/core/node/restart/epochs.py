@@ -5,7 +5,7 @@ cluster the controller raises it when it fences and unfences a broker; a lone br
 
     the logs end where a clean shutdown left them     the epochs stay
     a crash, a repair, a replaced partition           every epoch grows by one
-    the whole directory is a restored copy            every epoch grows beyond all that the original can have used
+    the whole directory is a restored copy            epochs and producer ids skip the original's (`restored_copy.py`)
 
 The partitions refuse appends until the new epochs are committed. A full disk may delay that: the broker then serves
 reads and deletions, and tries again.
@@ -14,8 +14,6 @@ reads and deletions, and tries again.
 from collections.abc import Sequence
 from typing import Final
 
-from rafka.core.config.setting import INT32_MAX
-from rafka.core.effects import Unlink
 from rafka.core.events import Entry
 from rafka.core.machine import Outbox
 from rafka.core.message import Message
@@ -28,15 +26,10 @@ from rafka.core.replication.partition import Partition
 from rafka.core.script import Script
 from rafka.core.shape import field, mutable
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
-from rafka.core.stored.partition_record import PartitionRecord
 from rafka.core.types import Now
 
 RETRY_NS: Final = 3_000_000_000
 """A failed attempt blocks the metadata log for a second; deletions need the time in between."""
-RESTORED_STEP_MIN: Final = 1000
-"""A copy skips this many epochs, and one more for each second of its age: no broker restarts more often."""
-RESTORED_SHARE: Final = 64
-"""A copy skips at most one in this many of the epochs that are left, however wrong the clock is."""
 
 
 @mutable(repr=False)
@@ -52,31 +45,29 @@ class LeaderEpochs:
     is_done: bool = False
     """Whether every log is safe to append to in its present epoch."""
     _log_ends: bytes = b""
-    _is_restored: bool = False
-    _step: int = 1
     _held: list[Partition] = field(factory=list)
     _retry_at: int = 0
     _has_ended: bool = False
 
     def read(self, entries: Sequence[Entry]) -> Script[None]:
         """Take the markers from a listing of the data directory. Raises StorageError."""
-        self._is_restored = any(entry.name == RESTORED for entry in entries)
+        self.control.restored.is_pending = any(entry.name == RESTORED for entry in entries)
         self._log_ends = yield from take_marker(LOG_ENDS, entries)
 
     def measure_age(self, now: Now) -> None:
-        """Derive the step of a restored copy from its last metadata record, before this start appends any."""
-        if self._is_restored:
-            self._step = RESTORED_STEP_MIN + max(0, now.wall - self.control.quorum.dated_ms) // 1000
+        """Take the age of a restored copy, before this start appends any metadata."""
+        self.control.restored.measure_age(now)
 
     def begin(self, now: Now) -> None:
         """Compare the opened logs with the markers."""
         if self._has_ended:
             return
-        if self._is_restored or self._log_ends != digest_of(self.partitions):
+        is_restored = self.control.restored.is_pending
+        if is_restored or self._log_ends != digest_of(self.partitions):
             self._held = list(self.partitions)
         for partition in self._held:
             partition.log.hold_appends(is_held=True)
-        self.is_pending = bool(self._held) or self.control.boot_error is not None
+        self.is_pending = is_restored or bool(self._held) or self.control.boot_error is not None
         if self.is_pending:
             self.tick(now)
         else:
@@ -87,7 +78,8 @@ class LeaderEpochs:
         control = self.control
         if self.is_pending and not self.is_writing and control.is_settled and now.mono >= self._retry_at:
             self.is_writing = True
-            control.boot(now, _records(control.image, self._held, self._step))
+            copy = control.restored
+            control.boot(now, copy.records(now) if copy.is_pending else _records(control.image, self._held))
         if not (self.is_writing and control.is_settled):
             return
         self.is_writing = False
@@ -109,31 +101,17 @@ class LeaderEpochs:
         held, self._held = self._held, []
         for partition in held:
             partition.log.hold_appends(is_held=False)
+        copy = self.control.restored
         if held:
-            reason = "the data directory is a copy" if self._is_restored else "logs may have lost their ends"
+            reason = "the data directory is a copy" if copy.is_pending else "logs may have lost their ends"
             self.out.note("info", "leader epochs raised", partitions=len(held), reason=reason)
-        if self._is_restored:
-            self.out.effects.append(Unlink(RESTORED))
+        copy.finish()
 
 
-def _records(image: Image, partitions: Sequence[Partition], step: int) -> list[Message]:
-    """Return records that raise the leader epoch by `step` for those of the partitions that this node leads."""
-    led = {
-        (one.topic_id, one.index): None
+def _records(image: Image, partitions: Sequence[Partition]) -> list[Message]:
+    """Return records that raise the leader epoch by one for those of the partitions that this node leads."""
+    return [
+        PartitionChangeRecord(topic_id=one.topic_id, partition_id=one.index, leader=image.node_id)
         for one in partitions
         if (topic := image.topic_by_id(one.topic_id)) and topic.partitions[one.index].leader == image.node_id
-    }
-    if step == 1:
-        return [
-            PartitionChangeRecord(topic_id=topic_id, partition_id=index, leader=image.node_id)
-            for topic_id, index in led
-        ]
-    from rafka.core.metadata.snapshot import records_of_image
-
-    records: list[Message] = []
-    for record in records_of_image(image):  # only a whole PartitionRecord can name an epoch
-        if isinstance(record, PartitionRecord) and (record.topic_id, record.partition_id) in led:
-            record.leader_epoch += min(step, (INT32_MAX - record.leader_epoch) // RESTORED_SHARE + 1)
-            record.partition_epoch += 1
-            records.append(record)
-    return records
+    ]

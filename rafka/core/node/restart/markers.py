@@ -1,7 +1,8 @@
-"""Two files at the top of the data directory that tell a lone broker whether its logs can have become shorter.
+"""Two files at the top of the data directory that tell a broker whether its logs can have become shorter.
 
-    .log-ends    a digest of the end offsets of all logs; written by a clean shutdown, removed by the next start
-    .restored    empty; a backup or an operator marks a copied directory with it; removed once the epochs are raised
+    .log-ends    a digest of the end offsets of all logs; written by a lone broker's clean shutdown,
+                 removed by the next start
+    .restored    empty; a backup or an operator marks a copied directory with it; see `restored_copy.py`
 
 A torn or missing `.log-ends` matches nothing, so it needs no sync.
 """

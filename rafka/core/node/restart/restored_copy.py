@@ -1,0 +1,81 @@
+"""A data directory that is a restored copy, until the metadata has skipped the numbers of the original.
+
+A lone broker appends the records of `restore_records.py` at its start (`epochs.py`). In a cluster a controller on a
+copy appends them before its first decision. Any other node only waits for its own registration: the controller that
+accepted it has appended them, or it is no copy, and then only this node went back and the metadata has lost nothing.
+
+Copies that were taken while all nodes were stopped agree on each broker's last epoch. A broker whose clean shutdown
+names another is refused, so that an old copy does not lead and make the newer ones cut their logs. That file holds
+for one start, so an operator who has no better copies starts the broker again.
+"""
+
+from typing import TYPE_CHECKING, Final
+
+from rafka.core.effects import Unlink
+from rafka.core.machine import Outbox
+from rafka.core.message import Message
+from rafka.core.node.quorum.raft_manager import RaftManager
+from rafka.core.node.restart.markers import RESTORED
+from rafka.core.shape import field, mutable
+from rafka.core.types import Now, Uuid
+
+if TYPE_CHECKING:
+    from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
+
+NOT_STOPPED: Final = (
+    "its directory was not left by a clean stop, so it may be of another time than the metadata"
+)
+OTHER_TIME: Final = (
+    "its copy is {age} than that of the metadata, and is refused: restore copies that were taken while all nodes "
+    "were stopped, or restart that node to accept lost records and torn transactions"
+)
+
+
+@mutable(repr=False)
+class RestoredCopy:
+    """is_pending: whether the directory has the marker."""
+
+    out: Outbox
+    quorum: RaftManager
+    is_pending: bool = False
+    _age_ms: int = 0
+    _doubted: dict[int, Uuid] = field(factory=dict)
+    """The last incarnation of each broker that was logged."""
+
+    def measure_age(self, now: Now) -> None:
+        """Take the age of the last metadata record, before this node appends any."""
+        if self.is_pending:
+            self._age_ms = max(self._age_ms, now.wall - self.quorum.dated_ms)
+
+    def records(self, now: Now) -> list[Message]:
+        """Return the records that skip the original's numbers."""
+        from rafka.core.node.restart.restore_records import restore_records
+
+        self.measure_age(now)
+        return restore_records(self.quorum.image, self._age_ms, now.wall)
+
+    def finish(self) -> None:
+        """Remove the marker."""
+        if self.is_pending:
+            self.is_pending = False
+            self.out.effects.append(Unlink(RESTORED))
+
+    def admits(self, request: "BrokerRegistrationRequest") -> bool:
+        """Whether a broker's directory may belong to the restored metadata. A doubt is logged once."""
+        image, node_id, stopped_in = self.quorum.image, request.broker_id, request.previous_broker_epoch
+        known = image.brokers.get(node_id)
+        if (
+            known is None
+            or known.epoch >= image.restored_offset
+            or known.epoch == stopped_in
+            or known.incarnation_id == request.incarnation_id
+        ):
+            return True
+        if self._doubted.get(node_id) != request.incarnation_id:
+            self._doubted[node_id] = request.incarnation_id
+            if stopped_in < 0:
+                self.out.note("warning", "backup may be inconsistent", node=node_id, reason=NOT_STOPPED)
+            else:
+                reason = OTHER_TIME.format(age="older" if stopped_in < known.epoch else "newer")
+                self.out.note("error", "backup is inconsistent", node=node_id, reason=reason)
+        return stopped_in < 0
