@@ -206,6 +206,8 @@ class Knobs:
     """The users whose rights keep changing, with topics of their own; never drawn."""
     probes: bool = False
     """Whether every listener is sent every API in every version, with valid and invalid input; never drawn."""
+    restores: bool = False
+    """Whether all nodes go back to a backup, with clients of their own in place of the others; never drawn."""
     is_beyond: bool = False
     """Whether more than a minority of hosts can be faulty at once; never drawn."""
     fills_disks: bool = False

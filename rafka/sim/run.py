@@ -52,6 +52,10 @@ def run(  # noqa: PLR0913 – the options of a run
 
 def _kind_of(profile: Profile) -> Callable[..., Run]:
     """Return the class of run for a profile. The rarer ones are imported on demand."""
+    if profile.knobs.get("restores"):
+        from rafka.sim.restore.run import RestoreRun
+
+        return RestoreRun
     if profile.knobs.get("nodes", 1) != 1:
         from rafka.sim.runs.cluster import ReplicatedRun
 

@@ -1,0 +1,115 @@
+"""Checks a run whose disks were put back to a backup, from its disks and from what its clients were told.
+
+    RS1   no producer id is given out twice
+    RS2   a record that was acknowledged before the backup or after the restore is in the log, at its offset
+    RS3   records after the restore have leader epochs that the lost history did not use
+
+A transaction is whole or absent (TX3, TX4). Only one that was acknowledged between the two moments may be absent.
+"""
+
+from collections.abc import Iterable, Mapping
+from enum import Enum
+
+import attrs
+
+from rafka.core.record.batch import HEADER_BYTES, Header
+from rafka.core.record.builder import records_of
+from rafka.sim.oracles.ledger import Violation
+from rafka.sim.transactions.oracle import SimulatedTransaction, TransactionOracle
+
+Files = Mapping[str, bytes | None]
+"""The content of a disk by name; None for a directory."""
+
+
+class Era(Enum):
+    """The parts of a run."""
+
+    BEFORE_BACKUP = 0
+    LOST = 1
+    AFTER_RESTORE = 2
+
+
+@attrs.define
+class StoredLog:
+    """One replica. visible: the offsets of the values that a read_committed consumer gets; epochs: by base offset."""
+
+    visible: dict[str, int] = attrs.field(factory=dict)
+    open: dict[int, dict[str, int]] = attrs.field(factory=dict)
+    epochs: dict[int, int] = attrs.field(factory=dict)
+
+
+def stored_log(files: Files, key: str) -> StoredLog:
+    """Read the segments of a partition, up to a torn batch."""
+    names = sorted(name for name in files if name.startswith(f"{key}/") and name.endswith(".log"))
+    data, at, log = b"".join(files[name] or b"" for name in names), 0, StoredLog()
+    while at + HEADER_BYTES <= len(data) and at + (header := Header(data, at)).size_bytes <= len(data):
+        records = records_of(data[at : at + header.size_bytes])
+        log.epochs[header.base_offset] = header.leader_epoch
+        if header.is_control:
+            ended = log.open.pop(header.producer_id, {})
+            log.visible |= {} if records[0].key == bytes(4) else ended
+        else:
+            into = log.open.setdefault(header.producer_id, {}) if header.is_transactional else log.visible
+            into |= {(one.value or b"").decode(): one.offset for one in records}
+        at += header.size_bytes
+    return log
+
+
+@attrs.define(eq=False)
+class RestoreOracle(TransactionOracle):
+    """The acknowledgements of a run, by era. Methods raise Violation."""
+
+    era: Era = Era.BEFORE_BACKUP
+    _ids: set[int] = attrs.field(factory=set)
+    _acknowledged: dict[str, tuple[str, int]] = attrs.field(factory=dict)
+    """The partition and offset of each value that must be kept."""
+    _kept: set[SimulatedTransaction] = attrs.field(factory=set)
+    _lost: dict[str, tuple[int, int]] = attrs.field(factory=dict)
+    """For each partition: the backup's last base offset, and the last leader epoch of the lost history."""
+
+    def id_granted(self, producer_id: int) -> None:
+        """Check the id of a new idempotent producer."""
+        if producer_id in self._ids:
+            raise Violation("RS1", f"producer id {producer_id} is given out again")
+        self._ids.add(producer_id)
+        self.ledger.count("RS1")
+
+    def acknowledged(self, key: str, content: str, offset: int) -> None:
+        """Take the acknowledgement of an idempotent producer's record."""
+        if self.era is not Era.LOST:
+            self._acknowledged[content] = key, offset
+
+    def committed(self, transaction: SimulatedTransaction, *, was_fenced: bool) -> None:
+        """See `TransactionOracle`."""
+        super().committed(transaction, was_fenced=was_fenced)
+        if self.era is not Era.LOST:
+            self._kept.add(transaction)
+
+    def restored(self, key: str, backups: Iterable[StoredLog], discarded: Iterable[StoredLog]) -> None:
+        """Take a partition's replicas in the backup, and on the disks that it replaces."""
+        last_offset = max((offset for log in backups for offset in log.epochs), default=-1)
+        last_epoch = max((epoch for log in discarded for epoch in log.epochs.values()), default=-1)
+        self._lost[key] = last_offset, last_epoch
+
+    def ended(self, logs: Mapping[str, StoredLog]) -> None:
+        """Check the final logs, in which no transaction is open."""
+        for content, (key, offset) in self._acknowledged.items():
+            if logs[key].visible.get(content) != offset:
+                raise Violation("RS2", f"{content} was acknowledged at {offset} of {key}, and is not there")
+        self.ledger.count("RS2", len(self._acknowledged))
+        for key, (last_offset, last_epoch) in self._lost.items():
+            for offset, epoch in logs[key].epochs.items():
+                if offset > last_offset and epoch <= last_epoch:
+                    raise Violation("RS3", f"offset {offset} of {key} has leader epoch {epoch} once more")
+                self.ledger.count("RS3")
+        self._check_transactions(logs)
+
+    def _check_transactions(self, logs: Mapping[str, StoredLog]) -> None:
+        shown = {content for log in logs.values() for content in log.visible if content in self.records}
+        whole = self._kept | {self.records[content].transaction for content in shown}
+        for content, record in self.records.items():
+            if content in shown:
+                self._shown(record.transaction, content)
+            elif record.transaction in whole and record.transaction.may_commit:
+                raise Violation("TX4", f"transaction {record.transaction.number} lacks {content}")
+        self.ledger.count("TX4", len(shown))
