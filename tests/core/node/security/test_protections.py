@@ -2,7 +2,10 @@
 
 import pytest
 
+from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.config.settings import Settings
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Connected, Requested
 from rafka.core.metadata.configs.encryption import registered_features
 from rafka.core.metadata.configs.protections import protection_gaps
 from rafka.core.metadata.image import ControllerImage, Endpoint, Image
@@ -11,6 +14,7 @@ from rafka.core.types import ZERO_UUID
 from tests.core.node.fleet import Fleet
 from tests.core.node.quota.test_client_quotas import creating
 from tests.core.node.security.acl_cases import SETTINGS
+from tests.core.node.test_quorum_nodes import CLIENTS
 
 KEYS = {"encryption.keys": "a=" + "a" * 64}
 
@@ -43,6 +47,19 @@ def test_a_setting_on_exactly_the_nodes_that_need_it_is_no_difference():
     of_brokers = {"auto.create.topics.enable": "false", **SETTINGS}
     fleet = split({"delete.topic.enable": "false", **SETTINGS}, of_brokers, of_brokers)
     assert [warnings(host) for host in fleet.hosts.values()] == [{}] * 3
+
+
+def test_a_broker_authorizes_what_a_controller_without_the_authorizer_would_let_pass():
+    fleet = split({}, SETTINGS)
+    broker, conn = fleet.hosts[2], 10**6
+    assert broker.answer(creating("t", partitions=1)).topics[0].error_code == 0
+    broker.node.handle(Connected(conn, "10.0.0.6:1", broker.name, CLIENTS, principal="User:eve"), broker.now)
+    deletion = DeleteTopicsRequest(topics=[DeleteTopicState(name="t")])
+    broker.node.handle(Requested(conn, 1, 20, 6, "test", deletion), broker.now)
+    fleet.until(lambda: conn in broker.answers)
+    assert broker.answers[conn].responses[0].error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+    assert "t" in fleet.hosts[1].image.topics
+    assert all("authorizer.class.name" in warnings(host) for host in fleet.hosts.values())
 
 
 def test_the_default_key_of_a_broker_encrypts_new_topics():

@@ -1,7 +1,8 @@
 """The stage that applies the rule of each API to its requests and their responses.
 
 A handler gets only the items that the client may use, so it does the same for a hidden topic as for a missing one:
-nothing. A forwarded request is authorized by the controller, for the principal in its Envelope.
+nothing. A forwarded request is authorized by the controller, for the principal in its Envelope. While a
+controller has no authorizer, the broker authorizes it before it is forwarded.
 
 A right that is withdrawn while a request waits no longer serves it. Records are checked as they are read or appended
 (`records.py`), other writes pass `readmit` after a wait, and other reads are checked again as their response leaves.
@@ -20,6 +21,7 @@ from rafka.core.machine import Outbox
 from rafka.core.message.base import replaced
 from rafka.core.metadata.acls import GROUP_ACLS, denies_groups
 from rafka.core.metadata.capabilities import node_without
+from rafka.core.metadata.configs.protections import has_unguarded_controller
 from rafka.core.metadata.decision import Refusal
 from rafka.core.metadata.image import BROKER_LOGGER
 from rafka.core.node.broker_client import LOCAL_CONN
@@ -112,6 +114,7 @@ class AuthorizationStage:
             and self._quorum.has_peers
             and not client.listener.is_controller
             and not _alters_loggers(request)
+            and not has_unguarded_controller(self._quorum.image)
             and not self._may_lose_groups(client)
         ):
             return request
