@@ -91,7 +91,7 @@ def tenant() -> None:
 )
 @with_name
 @with_lifetime_and_users
-@with_settings("A limit, a quota or encryption.key. Repeatable.", "tenant_settings")
+@with_settings("A limit, a quota, a bound on topics or encryption.key. Repeatable.", "tenant_settings")
 @click.option("--if-not-exists", is_flag=True, help="Succeed, and change nothing, if the tenant exists.")
 @with_broker
 def create(
@@ -182,6 +182,7 @@ def describe(*, name: str, bootstrap: str, as_json: bool) -> None:
     facts = {"name": name, "prefix": one.prefix, "expires": iso(one.expires_at_ms) or None}
     if one.encryption_key:
         facts["encryption_key"] = one.encryption_key
+    facts |= one.topic_bounds
     if as_json:
         show_json(
             {
