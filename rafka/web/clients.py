@@ -21,6 +21,7 @@ from rafka.client.security import properties
 from rafka.client.security.settings import OAUTHBEARER, ClientSecurity
 from rafka.client.settings import ClientOptions
 from rafka.core.errors import ConfigError
+from rafka.core.security.sasl.client import RevocationGuard
 from rafka.web.errors import HttpError
 from rafka.web.rights import CallerRights
 from rafka.web.scripts import ScriptAdmin
@@ -74,7 +75,7 @@ class ClusterAccess:
         return ClientOptions(security=self.security)
 
     def as_user(self, login: Login) -> "ClusterAccess":
-        """Return the same TLS settings with another login. Raises ConfigError if the protocol has no SASL."""
+        """Return the same TLS settings with another login, which a revocation ends. Raises ConfigError without SASL."""
         own = self.security
         given: dict[str, object] = {
             name: one for name, one in own.properties.items() if not name.startswith("sasl.")
@@ -86,7 +87,9 @@ class ClusterAccess:
         else:
             given[properties.MECHANISM] = "SCRAM-SHA-512" if own.needs_token else own.mechanism
             given |= {properties.USERNAME: login.user, properties.PASSWORD: login.password}
-        return ClusterAccess(self.bootstrap, ClientSecurity(given))
+        security = ClientSecurity(given)
+        security.guard = RevocationGuard()
+        return ClusterAccess(self.bootstrap, security)
 
 
 class Caller:

@@ -169,7 +169,9 @@ class SessionStore:
         """Log in again, with a new token if there is one. A refusal ends the session, and an outage does not."""
         try:
             if session.grant.renew is not None:
+                guard = session.grant.access.security.guard
                 session.grant = await session.grant.renew()
+                session.grant.access.security.guard = guard  # a new token does not undo a revocation
             async with AsyncExitStack() as resources:
                 admin = await self._connect(session.grant, resources)
                 if session.grant.renew is not None and session.resources:

@@ -15,6 +15,7 @@ from starlette.routing import Route
 
 import rafka.testing
 from rafka.client import Admin, ClientSecurity
+from rafka.core.security.sasl.client import RevocationGuard
 from rafka.testing.issuer import Issuer
 from rafka.tls.authority import init_directory
 from rafka.web.clients import ClusterAccess
@@ -219,6 +220,16 @@ def test_a_session_outlasts_its_first_token_and_ends_when_the_provider_refuses(l
     for _ in range(2):
         an_hour_passes()
         assert "Change setting" in form.press("Change").forms
+    an_hour_passes()
+    assert page.go("/topics").url.path == "/login"
+
+
+def test_a_new_token_does_not_undo_a_revocation(login, an_hour_passes, monkeypatch):
+    page = login.go("/topics/closed").click("Single sign-on")
+    an_hour_passes()
+    assert "Log out admin" in page.go("/topics").forms
+    logged_in = RevocationGuard.logged_in  # a real revocation would refuse the tokens of later tests
+    monkeypatch.setattr(RevocationGuard, "logged_in", lambda guard, time_ms: logged_in(guard, time_ms + 1))
     an_hour_passes()
     assert page.go("/topics").url.path == "/login"
 

@@ -1,0 +1,70 @@
+"""`rafka user revoke` ends the sessions of the console and the streams of the HTTP API, although the password holds."""
+
+import json
+
+import pytest
+from click.testing import CliRunner
+
+import rafka.testing
+from rafka.cli.main import rafka as command
+from rafka.client import ClientSecurity
+from rafka.web.clients import ClusterAccess
+from rafka.web.rest.app import rest_app
+from tests.cli.process import until
+from tests.web.console.support import console_of
+from tests.web.support import served
+
+STREAM = "/v3/clusters/-/topics/t/records:stream"
+
+
+@pytest.fixture(scope="module")
+def broker():
+    with rafka.testing.broker(secure=True, topics={"t": 1}) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def access(broker):
+    return ClusterAccess(broker.bootstrap, ClientSecurity(broker.client_settings()))
+
+
+@pytest.fixture(scope="module")
+def run(broker, tmp_path_factory):
+    path = tmp_path_factory.mktemp("admin") / "admin.properties"
+    path.write_text("".join(f"{name}={text}\n" for name, text in broker.client_settings().items()))
+
+    def run(line):
+        result = CliRunner().invoke(command, [*line.split(), "--command-config", str(path)])
+        assert result.exit_code == 0, result.output
+        return result.output
+
+    return run
+
+
+def test_a_session_of_the_console_ends_and_a_new_one_works(broker, access, run):
+    broker.create_user("ann", "secret")
+    with console_of(broker, access=access, needs_login=True) as login:
+        for _ in range(2):
+            page = login.go("/topics").press("Log in", user="ann", password="secret")
+            assert "Log out ann" in page.go("/topics").forms
+            assert run("user revoke ann") == "revoked ann\n"
+            until(lambda page=page: page.go("/topics").url.path == "/login", "the session has ended")
+
+
+@pytest.mark.parametrize("verb", ["revoke", "delete"])
+def test_a_stream_ends_before_the_next_record(broker, access, run, verb):
+    broker.create_user(verb, "secret")
+    run(f"acl add --for {verb} read t")
+    with served(rest_app(access, None)) as http, http.stream("GET", STREAM, auth=(verb, "secret")) as stream:
+        lines = stream.iter_lines()
+        assert next(lines).startswith("id:")
+        run(f"user {verb} {verb}")
+        broker.produce("t", "too late")
+        event, data = [line for line in lines if line.startswith(("event:", "data:"))]
+    assert event == "event: error"
+    assert json.loads(data.removeprefix("data: "))["error_code"] == 40101
+
+
+def test_an_administrator_revokes_itself_and_forgets_it(run):
+    assert run("user revoke User:admin").endswith("revoked User:admin\n")
+    assert json.loads(run("user revoke admin --forget --json")) == {"user": "admin", "revoked": False}
