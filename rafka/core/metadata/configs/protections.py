@@ -15,9 +15,10 @@ from rafka.core.config.security.authorization import ALLOW_EVERYONE, AUTHORIZER,
 from rafka.core.config.security.encryption import DEFAULT_KEY
 from rafka.core.config.security.listeners import PLAINTEXT, TLS_PROTOCOLS
 from rafka.core.config.security.tenants import TENANT_LISTENERS
+from rafka.core.config.security.tls import CRL_LOCATION
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.setting import entries
-from rafka.core.config.settings import Settings
+from rafka.core.config.settings import Listener, Settings
 from rafka.core.grouping import grouped
 from rafka.core.metadata.capabilities import Capability
 from rafka.core.metadata.features import Range
@@ -104,13 +105,19 @@ def _own(settings: Settings) -> _NodeProtections:
     texts = {name: ",".join(sorted(entries(settings.given.get(name, _default(name))))) for name in _NEEDED_ON}
     texts[SUPER_USERS] = ";".join(sorted(settings.authorization.super_users))
     for listener in settings.listeners:
-        asks = listener.protocol in TLS_PROTOCOLS and settings.of_listener(listener.name, "ssl.client.auth")
-        suffix = f" with ssl.client.auth={asks}" if asks and asks != "none" else ""
-        texts[_LISTENER + listener.name] = listener.protocol + suffix
+        texts[_LISTENER + listener.name] = _proof_asked_by(listener, settings)
     roles = (_NODE, *settings.membership.roles, *(_LISTENER + one.name for one in settings.listeners))
     return _NodeProtections(
         roles, {name: _short(text) for name, text in texts.items() if text != _default(name)}
     )
+
+
+def _proof_asked_by(listener: Listener, settings: Settings) -> str:
+    asks = listener.protocol in TLS_PROTOCOLS and settings.of_listener(listener.name, "ssl.client.auth")
+    if not asks or asks == "none":
+        return listener.protocol
+    lists = f" and {CRL_LOCATION}" if settings.of_listener(listener.name, CRL_LOCATION) else ""
+    return f"{listener.protocol} with ssl.client.auth={asks}{lists}"
 
 
 def _short(text: str) -> str:

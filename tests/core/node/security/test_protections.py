@@ -96,6 +96,10 @@ def test_a_listener_asks_for_the_same_proof_on_every_node():
     assert gaps(strict, registered_features(controller(2))) == {
         "listener CONTROLLER": "SSL with ssl.client.auth=required on node 1; SSL on node 2"
     }
+    with_lists = controller(2, ssl_client_auth="required", ssl_crl_location="crl.pem")
+    assert gaps(strict, registered_features(with_lists))["listener CONTROLLER"].endswith(
+        "ssl.crl.location on node 2"
+    )
 
 
 @pytest.mark.parametrize("count", [2, 2000])
