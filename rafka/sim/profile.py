@@ -19,6 +19,7 @@
     encryption     default, with encrypted topics and disks that damage bytes: see encryption/oracle.py
     receipts       default, with hash trees and disks that damage bytes: see receipts/oracle.py
     outage         default, with blackouts and hosts that return with less data: see chaos/outages.py
+    space          default, and then disks that fill up until files are deleted: see space/workload.py
     exhaustive     every crash of a small run, with every resulting disk state: see runs/crash_enumeration.py
 
 A TOML file may start from one of these:
@@ -220,6 +221,20 @@ PROFILES: Mapping[str, Profile] = {
     "outage": Profile(
         "outage",
         _swarm(*ALL, "outage", without=DAMAGING + LYING + REPLACING) | {"outage.blackout": HEAVY},
+    ),
+    "space": Profile(
+        "space",
+        SURVIVABLE,
+        time_ms=3000,
+        flush_os=0.0,
+        knobs={
+            "fills_disks": True,
+            "producers": 1,
+            "readers": 0,
+            "groups": 0,
+            "topics": 1,
+            "has_admin": False,
+        },
     ),
     "exhaustive": Profile("exhaustive", {EVERYWHERE: HEAVY}, time_ms=300, flush_os=0.0),
 }

@@ -60,6 +60,7 @@ Profiles:
   native           clients of the native protocol beside Kafka's
   operator         replaced disks, mistyped commands and new addresses
   outage           power cuts of all nodes, emptied and older disks
+  space            disks that fill up until files are deleted
   FILE.toml        your own profile
 """
 OF_ONE = ("only", "history_file", "timeline", "out", "shrink", "curve")

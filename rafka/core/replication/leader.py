@@ -4,7 +4,8 @@ A follower's fetch at an offset acknowledges that all earlier records are durabl
 source for its progress. The leader itself counts up to its durable offset. The high watermark is the minimum of these
 offsets over the maximal ISR and the replicas about to join it. It never decreases. It does not advance while the ISR
 is smaller than min.insync.replicas (KIP-966), because one failed disk could then lose acknowledged records, nor
-while the ISR is unconfirmed (`isr.py`).
+while the ISR is unconfirmed (`isr.py`). With too few in sync it still passes the records that every replica has: after
+a restart on full disks no follower can catch up before retention frees space, which it does only below the watermark.
 
 A replica leaves the ISR when it has not reached the leader's end offset for replica.lag.time.max.ms. It rejoins once
 it has reached both the high watermark and the start of this leader epoch (a new leader's high watermark may be
@@ -234,18 +235,17 @@ class LeaderState:
 
     def advance(self) -> bool:
         """Raise the high watermark to the offset that all in-sync replicas have reached. Return whether it rose."""
-        if not self.has_enough:
-            return False
-        if not self.isr.is_confirmed:
+        has_enough = self.has_enough
+        if has_enough and not self.isr.is_confirmed:
             if self.isr.pending is None:
                 self._propose(list(self.isr.members))
             return False
         reached = self.log.durable_offset
         if reached <= self.high_watermark:
             return False
-        maximal = self.isr.maximal
+        needed = self.isr.maximal if has_enough else tuple(self.copies)
         for copy in self.copies.values():
-            if copy.end_offset < reached and (copy.node_id in maximal or copy.is_joining):
+            if copy.end_offset < reached and (copy.node_id in needed or copy.is_joining):
                 reached = copy.end_offset
         if reached <= self.high_watermark:
             return False

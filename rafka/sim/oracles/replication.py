@@ -8,7 +8,7 @@
     IS4   a leader counts every member of the ISR in the metadata that it uses
     IS5   every member of the ISR or ELR has all records that were ever committed
     IS6   logs are identical below the high watermark
-    IS7   a high watermark is within the log, never falls under one leader, and does not rise if the ISR is too small
+    IS7   a high watermark is within the log, never falls under one leader, and needs enough in sync or all replicas
     IS8   a consumed record is committed, and never changes
     IS9   an acknowledged record is on the required number of disks, and always on at least one
     IS12  leader epochs start at rising offsets that match the batches; a leader knows the start of its own epoch
@@ -372,7 +372,9 @@ class ReplicationOracle:
         if state is None or partition.is_excused:
             return
         # Within one turn, the leader may have committed first and then learned that the ISR has shrunk.
-        if view.role == LEADER and max(len(view.isr), len(former.isr)) < state.min_isr:
+        replicas = map(partition.replica, state.replicas)
+        is_everywhere = all(one.has_lost or one.end >= view.high_watermark for one in replicas)
+        if view.role == LEADER and max(len(view.isr), len(former.isr)) < state.min_isr and not is_everywhere:
             raise Violation(
                 "IS7",
                 f"{view.key}: {node_id} commits {view.high_watermark} with only {sorted(view.isr)} in sync",

@@ -23,7 +23,7 @@ PROMISES = {
     "IS4": "A leader waits for every replica in the ISR",
     "IS5": "Every replica that can be elected has all committed records",
     "IS6": "The replicas of a partition are identical below the high watermark",
-    "IS7": "A leader's high watermark stays within its log, never falls, and rises only with enough in-sync replicas",
+    "IS7": "A leader's high watermark stays within its log, never falls, and needs enough in-sync replicas, or all",
     "IS8": "Consumers read only committed records, and those are never lost",
     "IS9": "An acknowledged record is on as many disks as acks and min.insync.replicas require",
     "IS10": "All nodes apply the same metadata records, once each and in order",

@@ -41,7 +41,7 @@ from rafka.sim.world.world import World
 
 BULK, SPARE = "space-bulk", "space-spare"
 _TRANSACTIONAL_ID: Final = "space"
-_PATIENCE_MS: Final = 60_000
+_PATIENCE_MS: Final = 45_000
 _RETRY_MS: Final = 300
 _REFUSALS: Final = 5
 """The refusals in a row after which the disks count as full for records of a size. They outlast a log's pause."""

@@ -415,7 +415,8 @@ class World:
         if mark > len(self.truth):
             leading = broker.partition.leading
             is_enough = leading is None or len(leading.isr.members) >= self.config.min_insync_replicas
-            must(is_enough, "IS7: the high watermark moves though too few are in sync")
+            is_everywhere = all(len(one.shadow) >= mark for one in self.brokers.values())
+            must(is_enough or is_everywhere, "IS7: the high watermark moves though too few are in sync")
             must(broker.partition.leading is not None, "IS7: a follower knows more than any leader said")
             self.truth += broker.shadow[len(self.truth) : mark]
             must(len(self.truth) == mark, "LO2: the leader has what it says is committed")

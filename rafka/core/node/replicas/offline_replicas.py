@@ -9,8 +9,9 @@ last ISR member stays online, so that it can at least be read. A log that has fa
 it must be reopened (`manager.py`), and may lead only in a new epoch, because followers may have records that it had
 not synced. It leads again as soon as it has recovered.
 
-While the volume has no free space, a replica returns without a successful write only once. Otherwise, with all disks
-full, leaders would take turns for ever, and their metadata would use up the space for a deletion (`core/reserve.py`).
+While the volume has no free space, a replica returns without a successful write only once, or to lead a partition that
+has no leader. Otherwise, with all disks full, leaders would take turns for ever, and their metadata would use up the
+space for a deletion (`core/reserve.py`).
 
 The assignment is in the image, so a restart or a lost response does no harm. But a disk that rejects records may
 reject metadata too, and the image is then stale until it recovers.
@@ -35,7 +36,7 @@ from rafka.core.metadata.nodes.directories import LOST
 from rafka.core.node import channels
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.reporter import ControllerLocator, ControllerReporter
-from rafka.core.replication.partition import Partition
+from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.script import run
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now, Uuid
@@ -163,7 +164,8 @@ class OfflineReplicas:
         if partition is None:
             return None  # the replica is being reopened
         log, is_lost = partition.log, image.directory_of(me) == LOST
-        is_due = now.mono >= replica.refused_at + PROBE_NS and (topic_id, index) not in self._probed
+        may_return = (topic_id, index) not in self._probed or image.leader == NO_NODE
+        is_due = may_return and now.mono >= replica.refused_at + PROBE_NS
         is_refusing = log.failed is not None and not is_due
         if log.is_offline or log.is_damaged or is_refusing:
             may_stay = image.isr == (me,) and not log.is_offline

@@ -43,10 +43,11 @@ from rafka.core.api.offset_for_leader_epoch_response import (
     OffsetForLeaderTopicResult,
 )
 from rafka.core.client_identity import ClientIdentity
-from rafka.core.effects import Measure, Reply
+from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import DiskEvent, Measured, Requested
 from rafka.core.grouping import repeated
+from rafka.core.log.directory import measure_volume
 from rafka.core.machine import Outbox, bind
 from rafka.core.message import Message
 from rafka.core.metadata.image import Image
@@ -61,7 +62,7 @@ from rafka.core.replication.partition import Partition
 from rafka.core.replication.refusals import refusal_of
 from rafka.core.script import Script, run, run_inline
 from rafka.core.shape import field, mutable
-from rafka.core.types import File, Now, Ticket
+from rafka.core.types import Now, Ticket
 
 LATEST = -1
 EARLIEST = -2
@@ -321,7 +322,7 @@ class PartitionQueries:
         partial = PartialResponse(event, DescribeLogDirsResponse(results=[result]))
         if event.api_version >= ROOM_FROM:
             partial.missing = 1
-            run(_room(), self.out, bind(self._measured, VolumeQuery(partial, result)))
+            run(measure_volume(), self.out, bind(self._measured, VolumeQuery(partial, result)))
         self._answer(partial)
 
     def _measured(self, query: VolumeQuery, outcome: DiskEvent, _now: Now) -> None:
@@ -426,11 +427,6 @@ def _described(partition: Partition, now: Now) -> DescribeLogDirsPartition:
         offset_lag=lag,
         refusal=refusal_of(log, now),
     )
-
-
-def _room() -> Script[DiskEvent]:
-    """Measure the volume of the data directory. A Failed result leaves its size unknown."""
-    return (yield Measure(File("")))
 
 
 def _blank_offset(index: int) -> ListOffsetsPartitionResponse:

@@ -258,9 +258,10 @@ def test_a_log_that_is_to_be_opened_again_is_removed_if_its_replica_has_moved():
     assert files(cluster[3]) == []
 
 
-def test_replicas_stop_taking_turns_while_all_disks_are_full():
+@pytest.mark.parametrize("loses_leader", [False, True])
+def test_replicas_stop_taking_turns_while_all_disks_are_full(loses_leader):
     cluster = Cluster()
-    topic = cluster.topic("t", [1, 2, 3])
+    topic = cluster.topic("t", [1, 2, 3], min_insync_replicas="2" if loses_leader else "1")
     assert Producer(cluster, 1).ask(topic, b"a") == (ErrorCode.NONE, 0)
     for broker in cluster.up():
         Sick(cluster, broker.node_id)
@@ -274,10 +275,34 @@ def test_replicas_stop_taking_turns_while_all_disks_are_full():
 
     keep_trying(30)
     metadata_end = len(cluster.controlled.log)
-    assert keep_trying(25) == ErrorCode.KAFKA_STORAGE_ERROR
+    assert keep_trying(25) in (ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.NOT_ENOUGH_REPLICAS)
     assert len(cluster.controlled.log) == metadata_end
+    if loses_leader:
+        leader = cluster.image().leader
+        cluster.stop(leader)
+        cluster.controlled.fence(leader)
+        cluster.wait(PROBE_NS // MS + 3_000)
+        assert cluster.image().leader not in (leader, -1), "the records can still be read"
+        return
     for broker in cluster.up():
         broker.disk.volume = None
     cluster.wait(PROBE_NS // MS + 3_000)
     assert sorted(cluster.image().isr) == [1, 2, 3], "they return although nobody writes"
     assert keep_trying(1) == ErrorCode.NONE
+
+
+def test_what_every_replica_has_is_committed_although_too_few_are_in_sync():
+    """Otherwise a restart with full disks leaves no committed record for retention to delete."""
+    cluster = Cluster()
+    topic = cluster.topic("t", [1, 2, 3], min_insync_replicas="2")
+    assert Producer(cluster, 1).ask(topic, b"a") == (ErrorCode.NONE, 0)
+    for node_id in (2, 3):
+        cluster.stop(node_id)
+        cluster.controlled.fence(node_id)
+    cluster.run()
+    assert Producer(cluster, 1).ask(topic, b"b", acks=1) == (ErrorCode.NONE, 1)
+    cluster.cuts.add((1, 0))  # the ISR cannot grow
+    for node_id, high_watermark in ((2, 1), (3, 2)):
+        cluster.start(node_id)
+        cluster.wait(1_000)
+        assert (cluster.image().isr, cluster[1].ends()) == ((1,), (0, high_watermark, 2))
