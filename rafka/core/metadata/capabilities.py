@@ -30,7 +30,8 @@ class Capability:
 
 
 LOG_COMPARISON: Final = Capability("comparisons of logs before an election", 200)
-CAPABILITIES: Final[tuple[Capability, ...]] = (LOG_COMPARISON,)
+OUTDATED_LOGS: Final = Capability("requests to copy an outdated log anew", 200)
+CAPABILITIES: Final[tuple[Capability, ...]] = (LOG_COMPARISON, OUTDATED_LOGS)
 
 
 def node_without(capability: Capability, image: Image) -> int | None:

@@ -56,6 +56,7 @@ _LAST: Final = (
 _COMPACTS: Final = {
     "cleanup.policy": "compact",
     "min.cleanable.dirty.ratio": "0",
+    "delete.retention.ms": "300",
     "segment.ms": "200",
     "receipts": "on",
 }
@@ -83,9 +84,7 @@ class NativeWorkload:
             for group in (readers.NATIVE_SHARE_GROUP, sparse_readers.SPARSE_SHARE_GROUP):
                 yield (altered := admin.alter_configs(group, _SHARE_GROUP_SETTINGS, client.now, kind=GROUP))
                 altered.result()
-            # A follower that is away for longer than delete.retention.ms would miss markers.
-            horizon = {"delete.retention.ms": str(300 if self._shared.knobs.nodes == 1 else 1 << 50)}
-            for topic, configs in {RACE.topic: {}, WHOLE: {}, COMPACTED: _COMPACTS | horizon}.items():
+            for topic, configs in {RACE.topic: {}, WHOLE: {}, COMPACTED: _COMPACTS}.items():
                 yield (created := admin.create_topic(topic, client.now, partitions=1, configs=configs))
                 created.result()
             yield admin.describe_group(group, client.now)  # creates the coordinator's topic before the faults

@@ -92,16 +92,12 @@ class ReceiptWorkload:
         self._clients.start("re-final", self._audit_all, timeout_ms=5_000)
 
     def _set_up(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
-        # A follower that is away for longer than delete.retention.ms would miss markers.
-        horizon = {} if self._shared.knobs.nodes == 1 else {"delete.retention.ms": str(1 << 50)}
         topics = [
             CreatableTopic(
                 name=name,
                 num_partitions=1,
                 replication_factor=-1,
-                configs=[
-                    CreatableTopicConfig(name=key, value=text) for key, text in (configs | horizon).items()
-                ],
+                configs=[CreatableTopicConfig(name=key, value=text) for key, text in configs.items()],
             )
             for name, configs in _TOPICS.items()
         ]

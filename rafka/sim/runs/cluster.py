@@ -63,6 +63,7 @@ BATCHWISE_BYTES = 1000
 SLOW_NS = 5 * MS
 """A follower gets extra time if its fetches are below BATCHWISE_BYTES, or its segments are and a disk is this slow."""
 TIMES = {
+    "log.cleaner.delete.retention.ms": "300",
     "broker.session.timeout.ms": "1500",
     "broker.heartbeat.interval.ms": "300",
     "replica.lag.time.max.ms": "1500",

@@ -193,6 +193,8 @@ class ScriptedTransactor:
         self, transaction: SimulatedTransaction, content: str, partition: tuple[str, int]
     ) -> Message:
         (topic, index), key = partition, self.chance.below(8)
+        if key == 0 and self.shared.knobs.nodes > 1:  # no later value hides what a replica makes of this one
+            key = -len(self.oracle.records)
         self.oracle.records[content] = TransactionalRecord(transaction, f"{topic}-{index}", key)
         batch = build_batch(
             [Record(b"%d" % key, content.encode())],

@@ -1,5 +1,6 @@
 """The transactions of a run: their topics, producers and read_committed consumers, and the final check."""
 
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
@@ -8,10 +9,11 @@ from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicC
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.fetch_response import PartitionData
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest, OffsetFetchRequestTopic
+from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.node.cluster.forwarder import error_codes
 from rafka.core.node.startup import Stage
 from rafka.core.record.batch import HEADER_BYTES, Header
-from rafka.core.record.builder import records_of
+from rafka.core.record.builder import Record, build_batch, records_of
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
 from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript, WorkloadSubscript
 from rafka.sim.clients.shared_state import SharedState
@@ -23,6 +25,9 @@ from rafka.sim.world.world import World
 
 _PATIENCE_NS: Final = 45_000_000_000
 """How long a transaction may stay open after the faults. A lost marker is sent again after 30 s."""
+_SESSIONS: Final = "sessions"
+"""A compacted topic of a cluster, whose replicas `oracles/compacted_replicas.py` compares."""
+_SESSIONS_OPEN: Final = 3
 
 
 class TransactionWorkload:
@@ -47,6 +52,8 @@ class TransactionWorkload:
             f"transactor-{number}": partial(self._transact, key) for number, key in enumerate(self._ids)
         }
         named: dict[str, RoutedScript] = {**scripts, "txn-reader": self._read}
+        if self._shared.knobs.nodes > 1:
+            named["txn-deleter"] = self._delete_keys
         return {name: partial(self._clients.start, name, script, 700) for name, script in named.items()}
 
     def drain(self) -> None:
@@ -54,14 +61,15 @@ class TransactionWorkload:
         self._clients.start("txn-audit", self._audit, timeout_ms=20_000)
 
     def _set_up(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
-        # A follower that is away for longer than delete.retention.ms would miss markers.
-        horizon = "300" if self._shared.knobs.nodes == 1 else str(1 << 50)
         compacted = {
             "cleanup.policy": "compact",
             "min.cleanable.dirty.ratio": "0",
-            "delete.retention.ms": horizon,
+            "delete.retention.ms": "300",
         }
         kept = {"retention.ms": "-1", "retention.bytes": "-1"}
+        wanted = [(BALANCES, 1, compacted), (JOURNAL, len(self._partitions) - 1, kept)]
+        if self._shared.knobs.nodes > 1:
+            wanted.insert(0, (_SESSIONS, 1, compacted))
         topics = [
             CreatableTopic(
                 name=name,
@@ -69,7 +77,7 @@ class TransactionWorkload:
                 replication_factor=-1,
                 configs=[CreatableTopicConfig(name=key, value=text) for key, text in configs.items()],
             )
-            for name, count, configs in ((BALANCES, 1, compacted), (JOURNAL, len(self._partitions) - 1, kept))
+            for name, count, configs in wanted
         ]
         while not (yield from route.to_leader(JOURNAL, 0)):
             yield from route.ask(CreateTopicsRequest(topics=topics, timeout_ms=1000))
@@ -82,6 +90,20 @@ class TransactionWorkload:
         return ScriptedTransactor(
             name, key, protocol, self._partitions, route, self._shared, self._oracle, chance
         ).script()
+
+    def _delete_keys(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        """Write each key once and delete it later, so that a replica that misses a tombstone keeps the key."""
+        keys: deque[bytes] = deque()
+        while not self._shared.is_over:
+            keys.append(self._shared.value(name).encode())
+            records = [Record(keys[-1], bytes(chance.below(300)))]
+            if len(keys) > _SESSIONS_OPEN:
+                records.append(Record(keys.popleft(), None))
+            data = [PartitionProduceData(index=0, records=build_batch(records, timestamp=1))]
+            topics = [TopicProduceData(name=_SESSIONS, partition_data=data)]
+            if (yield from route.to_leader(_SESSIONS, 0)):
+                yield from route.ask(ProduceRequest(acks=1, timeout_ms=500, topic_data=topics), 12)
+            yield Wait(chance.below(150) + self._shared.rest_ms)
 
     def _read(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         positions = dict.fromkeys(self._partitions, 0)

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from rafka.core import reserve
 from rafka.core.coordinator.group.pending_offsets import PendingOffsets
 from rafka.core.coordinator.group.shard import GroupShard
 from rafka.core.coordinator.transaction import markers, transitions
@@ -9,8 +10,10 @@ from rafka.core.coordinator.transaction.markers import PendingMarkers
 from rafka.core.coordinator.transaction.metadata import PREPARED, TransactionStatus
 from rafka.core.coordinator.transaction.shard import TransactionShard
 from rafka.core.errors import ErrorCode
+from rafka.core.log.compaction.removals import Removals
 from rafka.core.log.compaction.transaction_filter import TransactionFilter
 from rafka.core.log.formats.txn_index import AbortIndex
+from rafka.core.log.log import Log
 from rafka.core.log.recovery import transaction_files
 from rafka.core.log.transactions import LogTransactions
 from rafka.core.node.requests import produce
@@ -197,6 +200,52 @@ def _does_not_reopen(plant: Plant) -> None:
 )
 def _compacts_by_aborted(plant: Plant) -> None:
     plant.replace_result(TransactionFilter, "is_aborted", lambda *_: False)
+
+
+@bug(
+    "T51",
+    "here; Kafka does so",
+    "a follower continues its log across tombstones and markers that compaction has removed",
+    "IS13",
+    *_TORN,
+    profile="calm",
+    nodes=3,
+    transactors=2,
+    producers=0,
+    readers=0,
+    groups=0,
+    segment_bytes=500,
+    cleaner_backoff_ms=100,
+    faults=("node.dead",),
+)
+def _continues_across_removals(plant: Plant) -> None:
+    plant.replace_result(Removals, "admits", lambda *_: True)
+
+
+@bug(
+    "T52",
+    "here",
+    "retention waits for an open transaction, which a full disk keeps open",
+    "SP1",
+    profile="space",
+)
+def _retention_waits(plant: Plant) -> None:
+    def retain(original: Any, log: Any, high_watermark: int, now: Any) -> Any:
+        stable = (
+            high_watermark if log.transactions is None else log.transactions.stable_offset(high_watermark)
+        )
+        if stable < high_watermark:
+            plant.hit()
+        return original(log, stable, now)
+
+    plant.patch(Log, "retain", retain)
+
+
+@bug("T53", "here", "a marker finds no room on a full disk", "SP2", profile="space")
+def _markers_without_reserve(plant: Plant) -> None:
+    plant.replace_result(
+        reserve, "purpose_of", lambda purpose, _: None if purpose is reserve.Purpose.TRANSACTIONS else purpose
+    )
 
 
 # ---- offsets -----------------------------------------------------------------------------------------

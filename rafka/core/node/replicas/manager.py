@@ -233,6 +233,9 @@ class ReplicaManager:
     def _apply_role(self, partition: Partition, image: PartitionImage, now: Now) -> list[LeadershipChange]:
         """Give a partition the role that the image assigns."""
         me = self.image.node_id
+        if _is_outdated(partition) and me not in image.isr and image.leader_epoch == partition.leader_epoch:
+            self.out.note("warning", "tombstones or markers missed", log=partition.log.directory)
+            return self._renew(partition, now, is_copied=True)
         is_copied = self._can_discard(partition, image)
         is_due = is_copied or (partition.log.is_offline and image.leader != me)
         if is_due and self._may_renew(partition, now):
@@ -373,7 +376,7 @@ class ReplicaManager:
             if partition.leading.isr.unsent:
                 self.alter_partition.submit(partition)
             return
-        if partition not in self._failed and _has_failed(partition):
+        if _is_outdated(partition) or (partition not in self._failed and _has_failed(partition)):
             self._failed[partition] = None
             self.out.alarms.set(self._retry_failed, now.mono)  # the image may already allow the reopening
         fetcher = self._fetcher_of.get(partition)
@@ -476,6 +479,10 @@ class ReplicaManager:
 
 def _has_failed(partition: Partition) -> bool:
     return partition.log.is_offline or partition.log.is_damaged
+
+
+def _is_outdated(partition: Partition) -> bool:
+    return partition.following is not None and partition.following.is_outdated
 
 
 def _offline_replicas(image: PartitionImage) -> tuple[int, ...]:

@@ -1,0 +1,47 @@
+"""Tells a follower to copy a compacted log anew if it may have missed tombstones or markers (`removals.py`).
+
+The response has OFFSET_OUT_OF_RANGE and, unlike any other error, the leader's offsets. Kafka and Rafka 0.1.0 would ask
+again for ever, so such a follower gets the records, and the operator a warning.
+"""
+
+from rafka.core.api.fetch_request import FetchPartition
+from rafka.core.api.fetch_response import PartitionData
+from rafka.core.errors import ErrorCode
+from rafka.core.log.compaction.removals import FollowerFetch
+from rafka.core.metadata.capabilities import OUTDATED_LOGS
+from rafka.core.metadata.image import Image
+from rafka.core.node.requests.delayed_fetch import DelayedFetch
+from rafka.core.node.requests.fetch_results import empty_partition
+from rafka.core.replication.partition import Partition
+from rafka.core.shape import evolve
+from rafka.core.types import Now
+
+
+def outdated_refusal(
+    fetch: DelayedFetch, partition: Partition, wanted: FetchPartition, image: Image, now: Now
+) -> PartitionData | None:
+    """Return the response to a follower that is behind and cannot continue its log; None if it can."""
+    log, leading, node_id = partition.log, partition.leading, fetch.replica_id
+    assert leading is not None
+    broker_epoch, offset = fetch.request.replica_state.replica_epoch, wanted.fetch_offset
+    is_empty = offset == wanted.log_start_offset
+    position = FollowerFetch(node_id, broker_epoch, partition.leader_epoch, offset, is_empty)
+    held_until = now.mono + leading.brokers.lag_max_ns
+    if log.removals.admits(position, held_until):
+        return None
+    broker = image.brokers.get(node_id)
+    if broker is None or broker.epoch < broker_epoch:  # its release is not known yet
+        return empty_partition(partition, wanted)
+    if not OUTDATED_LOGS.is_in(broker.features):
+        log.out.note(
+            "warning",
+            "follower may have missed tombstones or markers",
+            log=log.directory,
+            follower=node_id,
+            remedy="stop the follower, and delete this directory there",
+        )
+        log.removals.admits(evolve(position, is_empty=True), held_until)
+        return None
+    data = empty_partition(partition, wanted)
+    data.error_code = ErrorCode.OFFSET_OUT_OF_RANGE
+    return data

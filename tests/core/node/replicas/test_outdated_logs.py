@@ -1,0 +1,215 @@
+"""A replica of a compacted topic that was away serves what the leader serves."""
+
+from random import Random
+
+import pytest
+
+from rafka.core.log.compaction.removals import NOTHING_HELD, FollowerFetch, Removals
+from rafka.core.metadata.features import RELEASE_FEATURE
+from rafka.core.record.batch import Header
+from rafka.core.record.builder import Record, build_batch, records_of
+from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, build_marker
+from rafka.core.replication.follower import whole_batches
+from tests.core.node.brokers import MS, Cluster
+
+COPIED_ANEW = ("warning", "tombstones or markers missed")
+
+
+class Compacted(Cluster):
+    """Three brokers with a topic whose every batch is a segment."""
+
+    def __init__(self, delete_retention_ms=0):
+        super().__init__(log_cleaner_backoff_ms="100")
+        self.topic(
+            "t",
+            [1, 2, 3],
+            cleanup_policy="compact",
+            min_cleanable_dirty_ratio="0",
+            segment_ms="1",
+            delete_retention_ms=str(delete_retention_ms),
+        )
+
+    def append(self, batch):
+        leader, view = self[self.image().leader], memoryview(batch)
+        leader.node.partitions.append(leader.partition(), [(view, Header(view))], leader.now)
+        self.wait(200)
+
+    def write(self, key, value, **producer):
+        self.append(build_batch([Record(key, value)], timestamp=self[1].now.wall, **producer))
+
+    def begin(self, key, epoch):
+        self.write(key, b"v", producer_id=7, producer_epoch=epoch, base_sequence=0, transactional=True)
+
+    def end(self, epoch, is_commit):
+        marker = TransactionMarker(ProducerIdAndEpoch(7, epoch), is_commit, 0)
+        self.append(build_marker(marker, self[1].now.wall))
+
+    def compact(self):
+        for _ in range(6):
+            self.write(b"filler", b"v")
+
+    def lose(self, node_id):
+        self.stop(node_id, Random(node_id))
+        self.controlled.fence(node_id)
+        self.wait(200)
+
+    def bring_back(self, node_id):
+        self.start(node_id)
+        self.wait(3_000)
+        assert node_id in self.image().isr
+
+    def batches(self, node_id):
+        return whole_batches(memoryview(b"".join(self[node_id].values())))
+
+    def stored_keys(self, node_id):
+        return {one.key for batch, _ in self.batches(node_id) for one in records_of(batch)}
+
+    def keys(self, node_id):
+        """The keys that a read_committed consumer of a replica ends up with."""
+        partition, found = self[node_id].partition(), {}
+        assert partition.last_stable_offset == partition.log.log_end_offset
+        known = partition.log.transactions
+        for batch, header in self.batches(node_id):
+            is_aborted = known and known.aborted.overlapping(header.base_offset, header.last_offset + 1)
+            if not (header.is_control or (header.is_transactional and is_aborted)):
+                found |= {one.key: one.value for one in records_of(batch)}
+        return {key for key, value in found.items() if value is not None} - {b"filler"}
+
+
+def miss_a_tombstone(cluster):
+    cluster.write(b"deleted", b"v")
+    cluster.write(b"kept", b"v")
+    cluster.lose(3)
+    cluster.write(b"deleted", None)
+    cluster.compact()
+
+
+def miss_an_abort(cluster):
+    cluster.begin(b"aborted", 0)
+    cluster.lose(3)
+    cluster.end(1, is_commit=False)
+    cluster.begin(b"kept", 1)
+    cluster.end(2, is_commit=True)
+    cluster.compact()
+
+
+def miss_a_commit(cluster):
+    cluster.begin(b"kept", 0)
+    cluster.lose(3)
+    cluster.end(1, is_commit=True)
+    cluster.write(b"kept", b"newer")
+    cluster.begin(b"aborted", 1)
+    cluster.end(2, is_commit=False)
+    cluster.compact()
+
+
+def keep_the_leader(_cluster):
+    pass
+
+
+def change_the_leader(cluster):
+    cluster.lose(1)
+    cluster.bring_back(1)
+    assert cluster.image().leader == 2
+
+
+def restart_both(cluster):
+    change_the_leader(cluster)
+    cluster.lose(2)
+    cluster.bring_back(2)
+
+
+@pytest.mark.parametrize("meanwhile", [keep_the_leader, change_the_leader, restart_both])
+@pytest.mark.parametrize("miss", [miss_a_tombstone, miss_an_abort, miss_a_commit])
+def test_a_replica_that_was_away_serves_the_same_committed_records(miss, meanwhile):
+    cluster = Compacted()
+    miss(cluster)
+    meanwhile(cluster)
+    cluster.bring_back(3)
+    assert cluster.keys(1) == cluster.keys(2) == cluster.keys(3) == {b"kept"}
+    assert [cluster[node_id].notes.count(COPIED_ANEW) for node_id in (1, 2, 3)] == [0, 0, 1]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_leader_that_never_had_the_tombstone_knows_of_the_gap(restarts):
+    cluster = Compacted()
+    cluster.lose(2)
+    miss_a_tombstone(cluster)
+    cluster.start(2)
+    cluster[2].node.log_manager.end()  # its own cleaner never runs
+    cluster.wait(3_000)
+    if restarts:
+        cluster.lose(2)
+        cluster.start(2)
+        cluster[2].node.log_manager.end()
+        cluster.wait(3_000)
+    cluster.lose(1)
+    assert (cluster.image().leader, cluster[2].partition().log.first_dirty_offset) == (2, -1)
+    cluster.bring_back(3)
+    assert cluster.keys(3) == {b"kept"}
+
+
+def test_the_cleaner_keeps_a_tombstone_ahead_of_a_follower_that_is_copying():
+    cluster = Compacted()
+    cluster.write(b"deleted", b"v")
+    cluster.lose(3)
+    cluster[1].partition().log.removals.admits(fetch(1), cluster.mono_ns + 3_000 * MS)
+    cluster.write(b"deleted", None)
+    cluster.compact()
+    assert b"deleted" in cluster.stored_keys(1)
+    cluster.wait(3_000)
+    cluster.compact()
+    assert b"deleted" not in cluster.stored_keys(1)
+
+
+def test_nothing_is_kept_for_a_replica_that_stays_away():
+    cluster = Compacted()
+    miss_a_tombstone(cluster)
+    assert b"deleted" not in cluster.stored_keys(1)
+
+
+def test_a_replica_that_returns_within_delete_retention_keeps_its_log():
+    cluster = Compacted(delete_retention_ms=60_000)
+    miss_a_tombstone(cluster)
+    cluster.bring_back(3)
+    assert cluster.keys(3) == {b"kept"}
+    assert COPIED_ANEW not in cluster[3].notes
+
+
+def test_a_follower_of_an_older_release_is_served_with_a_warning():
+    cluster = Compacted()
+    miss_a_tombstone(cluster)
+    with cluster.uninformed(3):
+        cluster.start(3)
+        del cluster[1].node.image.brokers[3].features[RELEASE_FEATURE]
+    cluster.wait(3_000)
+    assert 3 in cluster.image().isr
+    assert cluster[1].notes.count(("warning", "follower may have missed tombstones or markers")) == 1
+
+
+def fetch(offset, broker_epoch=1, leader_epoch=1):
+    return FollowerFetch(3, broker_epoch, leader_epoch, offset, is_empty=offset == 0)
+
+
+def test_a_copy_goes_on_until_a_removal_overtakes_it():
+    removals = Removals(offset=100)
+    assert not removals.admits(fetch(10), 5)
+    assert removals.admits(fetch(0), 5)
+    assert removals.admits(fetch(10, leader_epoch=2), 6)
+    removals.removed(10)
+    assert not removals.admits(fetch(20, leader_epoch=4), 7), "it may have had another leader"
+    assert not removals.admits(fetch(20, broker_epoch=2, leader_epoch=2), 7), "it may have been restored"
+    assert removals.admits(fetch(20, leader_epoch=2), 7)
+    removals.removed(21)
+    assert not removals.admits(fetch(30, leader_epoch=2), 8)
+
+
+def test_only_a_follower_that_makes_progress_holds_the_cleaner():
+    removals = Removals(offset=100)
+    removals.admits(fetch(0), 5)
+    removals.admits(fetch(10), 6)
+    removals.admits(fetch(10), 9)
+    removals.expire_holds(5)
+    assert removals.held_offset == 10
+    removals.expire_holds(6)
+    assert removals.held_offset == NOTHING_HELD
