@@ -14,7 +14,7 @@ from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_acls_request import DescribeAclsRequest
 from rafka.core.api.describe_acls_response import DescribeAclsResponse
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.acls import GROUP_ACLS
+from rafka.core.metadata.capabilities import GROUP_ACLS
 from rafka.core.security.acl.model import Acl, AclFilter
 from rafka.core.security.acl.wire import filter_fields
 from rafka.core.shape import value

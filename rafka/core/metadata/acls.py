@@ -19,7 +19,7 @@ from rafka.core.api.describe_acls_request import DescribeAclsRequest
 from rafka.core.api.describe_acls_response import AclDescription, DescribeAclsResource, DescribeAclsResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
-from rafka.core.metadata.capabilities import Capability, capability_refusal
+from rafka.core.metadata.capabilities import GROUP_ACLS, capability_refusal
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.features import METADATA_FEATURE
 from rafka.core.metadata.image import Image
@@ -62,19 +62,6 @@ _TOO_LARGE: Final = Refusal(
 _UNKNOWN_IN_FILTER: Final = Refusal(
     ErrorCode.INVALID_REQUEST, "A type or operation of the filter is unknown."
 )
-
-
-def denies_groups(image: Image) -> bool:
-    """Whether an ACL denies a group of users. A node that ignored it would let them in."""
-    return any(
-        acl.permission != AclPermission.ALLOW
-        for principal, acls in image.acls.by_principal.items()
-        if principal.startswith(USER_GROUP)
-        for acl in acls.values()
-    )
-
-
-GROUP_ACLS: Final = Capability("ACLs for groups of users", 200, denies_groups)
 
 
 def describe_acls(request: DescribeAclsRequest, context: ControllerContext) -> ControllerResult:

@@ -12,6 +12,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.features import RELEASE_FEATURE, Range, release_text
 from rafka.core.metadata.image import Image
+from rafka.core.security.acl.model import USER_GROUP, AclPermission
 from rafka.core.shape import value
 
 
@@ -29,9 +30,20 @@ class Capability:
         return features.get(RELEASE_FEATURE, (0, 0))[1] >= self.since
 
 
+def denies_groups(image: Image) -> bool:
+    """Whether an ACL denies a group of users. A node that ignored it would let them in."""
+    return any(
+        acl.permission != AclPermission.ALLOW
+        for principal, acls in image.acls.by_principal.items()
+        if principal.startswith(USER_GROUP)
+        for acl in acls.values()
+    )
+
+
 LOG_COMPARISON: Final = Capability("comparisons of logs before an election", 200)
 OUTDATED_LOGS: Final = Capability("requests to copy an outdated log anew", 200)
-CAPABILITIES: Final[tuple[Capability, ...]] = (LOG_COMPARISON, OUTDATED_LOGS)
+GROUP_ACLS: Final = Capability("ACLs for groups of users", 200, denies_groups)
+CAPABILITIES: Final[tuple[Capability, ...]] = (LOG_COMPARISON, OUTDATED_LOGS, GROUP_ACLS)
 
 
 def node_without(capability: Capability, image: Image) -> int | None:

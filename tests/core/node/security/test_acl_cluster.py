@@ -9,7 +9,7 @@ from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Ask
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Connected
-from rafka.core.metadata.capabilities import Capability
+from rafka.core.metadata.capabilities import Capability, lacks_required
 from rafka.core.node.cluster import envelope_sender
 from rafka.core.security.acl.model import AclPermission
 from tests.core.coordinator.group.streams.thread import stateful
@@ -78,6 +78,15 @@ def test_an_acl_for_a_group_is_refused_while_a_node_would_ignore_it(hosts, monke
     make_older(monkeypatch)
     results = hosts[1].answer(creation(INTERNS, acl("bob", "Topic.Create"))).results
     assert [one.error_code for one in results] == [ErrorCode.UNSUPPORTED_VERSION, ErrorCode.NONE]
+
+
+def test_a_denial_for_a_group_keeps_older_brokers_out(hosts):
+    controller, broker = hosts
+    broker.answer(creation(STAFF))
+    assert not lacks_required({}, controller.image)
+    broker.answer(creation(INTERNS))
+    assert lacks_required({}, controller.image)
+    assert not lacks_required(controller.image.brokers[2].features, controller.image)
 
 
 @pytest.mark.pure

@@ -19,8 +19,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.machine import Outbox
 from rafka.core.message.base import replaced
-from rafka.core.metadata.acls import GROUP_ACLS, denies_groups
-from rafka.core.metadata.capabilities import node_without
+from rafka.core.metadata.capabilities import GROUP_ACLS, denies_groups, node_without
 from rafka.core.metadata.configs.protections import has_unguarded_controller
 from rafka.core.metadata.decision import Refusal
 from rafka.core.metadata.image import BROKER_LOGGER
