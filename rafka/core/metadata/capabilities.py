@@ -8,7 +8,9 @@ or not, lacks it, and afterwards refuses a broker that would ignore it.
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.errors import ErrorCode
+from rafka.core.metadata.credentials.lookup import has_revocations
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.features import RELEASE_FEATURE, Range, release_text
 from rafka.core.metadata.image import Image
@@ -40,10 +42,26 @@ def denies_groups(image: Image) -> bool:
     )
 
 
+def bounds_topics(image: Image) -> bool:
+    """Whether the metadata has ceilings or floors, of the cluster or of a tenant."""
+    owners = (image.broker_configs.get("", {}), *image.tenant_configs.values())
+    return any(own.get(name) for own in owners for name in BOUND_SETTINGS)
+
+
 LOG_COMPARISON: Final = Capability("comparisons of logs before an election", 200)
 OUTDATED_LOGS: Final = Capability("requests to copy an outdated log anew", 200)
 GROUP_ACLS: Final = Capability("ACLs for groups of users", 200, denies_groups)
-CAPABILITIES: Final[tuple[Capability, ...]] = (LOG_COMPARISON, OUTDATED_LOGS, GROUP_ACLS)
+SETTING_COMPARISON: Final = Capability("the security settings of other nodes", 200)
+TOPIC_BOUNDS: Final = Capability("ceilings and floors of topics", 200, bounds_topics)
+REVOCATIONS: Final = Capability("revocations", 200, has_revocations)
+CAPABILITIES: Final[tuple[Capability, ...]] = (
+    LOG_COMPARISON,
+    OUTDATED_LOGS,
+    GROUP_ACLS,
+    SETTING_COMPARISON,
+    TOPIC_BOUNDS,
+    REVOCATIONS,
+)
 
 
 def node_without(capability: Capability, image: Image) -> int | None:

@@ -20,12 +20,11 @@ from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.setting import entries
 from rafka.core.config.settings import Listener, Settings
 from rafka.core.grouping import grouped
-from rafka.core.metadata.capabilities import Capability
+from rafka.core.metadata.capabilities import SETTING_COMPARISON
 from rafka.core.metadata.features import Range
 from rafka.core.metadata.image import BrokerImage, ControllerImage, Image
 from rafka.core.shape import value
 
-SETTING_COMPARISON: Final = Capability("the settings of other nodes", 200)
 _FEATURE: Final = "rafka.setting."
 _NODE: Final = "node"
 _NEEDED_ON: Final = {

@@ -18,13 +18,12 @@ from rafka.core.config.security.topic_bounds import (
 )
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.errors import ConfigError, ErrorCode
-from rafka.core.metadata.capabilities import Capability, capability_refusal
+from rafka.core.metadata.capabilities import TOPIC_BOUNDS, capability_refusal
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
 from rafka.core.tenant.names import prefix_of
 
-TOPIC_BOUNDS: Final = Capability("ceilings and floors of topics", 200)
 _DELETE_DELAY: Final = "file.delete.delay.ms"
 _STORAGE_LIMIT: Final = "max.storage.bytes"
 

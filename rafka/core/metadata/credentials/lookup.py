@@ -37,6 +37,11 @@ def revoked_at_ms(image: Image, principal: str) -> int:
     return int(found.value or 0) if isinstance(found, ConfigRecord) else 0
 
 
+def has_revocations(image: Image) -> bool:
+    """Whether any user has a revocation."""
+    return any(isinstance(one, ConfigRecord) and one.resource_type == USER for one in image.carried.values())
+
+
 def scram_credential(image: Image, name: str, mechanism: int) -> UserScramCredentialRecord | None:
     """Return a user's credential for a mechanism, given by its number."""
     found = image.carried.get(scram_key(name, mechanism))

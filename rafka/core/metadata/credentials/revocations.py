@@ -13,14 +13,13 @@ from rafka.core.config.resolve import DYNAMIC_ALL_BROKERS, Origin
 from rafka.core.config.setting import ConfigType, Setting, table
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
-from rafka.core.metadata.capabilities import Capability, capability_refusal
+from rafka.core.metadata.capabilities import REVOCATIONS, capability_refusal
 from rafka.core.metadata.credentials.lookup import REVOKED_AT, USER, revoked_at_ms, token_removals
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.image import Image
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.tenant.names import prefix_of_principal
 
-REVOCATIONS: Final = Capability("revocations", 200)
 NOW: Final = "now"
 PRINCIPAL_BYTES_MAX: Final = 4096
 USER_SETTINGS: Final = table(Setting(REVOKED_AT, ConfigType.LONG, None, "The time of the last revocation."))

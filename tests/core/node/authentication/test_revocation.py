@@ -16,6 +16,7 @@ from rafka.core.api.sasl_authenticate_response import SaslAuthenticateResponse
 from rafka.core.errors import LoginRefused
 from rafka.core.events import Connected, KeysFetched, Requested
 from rafka.core.message import encode
+from rafka.core.metadata.capabilities import lacks_required
 from rafka.core.metadata.credentials.lookup import USER
 from rafka.core.security.sasl.client import RevocationGuard, SaslCredentials, SaslLogin
 from rafka.core.stored.register_controller_record import RegisterControllerRecord
@@ -168,6 +169,12 @@ def test_a_revocation_that_would_end_nothing_is_refused(world, name, value, reas
 def test_a_revocation_waits_for_every_node_to_know_it(world):
     world.node.image.apply(RegisterControllerRecord(controller_id=7))
     assert "Node 7 runs a version that ignores revocations" in revoke(world, "alice")
+
+
+def test_an_older_broker_stays_out_until_the_revocations_are_forgotten(world):
+    for value, is_refused in (("now", True), (None, False)):
+        revoke(world, "alice", value)
+        assert lacks_required({}, world.node.image) == is_refused
 
 
 def test_every_node_closes_a_certificates_connection_also_one_that_was_starting():
