@@ -5,8 +5,8 @@ copy appends them before its first decision. Any other node only waits for its o
 accepted it has appended them, or it is no copy, and then only this node went back and the metadata has lost nothing.
 
 Copies that were taken while all nodes were stopped agree on each broker's last epoch. A broker whose clean shutdown
-names another is refused, so that an old copy does not lead and make the newer ones cut their logs. That file holds
-for one start, so an operator who has no better copies starts the broker again.
+names another is refused, so that an old copy does not lead and make the newer ones cut their logs. An operator who
+has no better copies deletes that file, and the broker then counts as crashed.
 """
 
 from typing import TYPE_CHECKING, Final
@@ -27,7 +27,7 @@ NOT_STOPPED: Final = (
 )
 OTHER_TIME: Final = (
     "its copy is {age} than that of the metadata, and is refused: restore copies that were taken while all nodes "
-    "were stopped, or restart that node to accept lost records and torn transactions"
+    "were stopped. To accept lost records and torn transactions, stop that node and delete its .kafka_cleanshutdown"
 )
 
 

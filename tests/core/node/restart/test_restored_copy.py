@@ -7,6 +7,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Terminated
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.snapshot import records_of_image, restore
+from rafka.core.node.restart.clean_shutdown import FILE as CLEAN_SHUTDOWN
 from rafka.core.node.restart.markers import RESTORED
 from rafka.core.node.startup import Stage
 from rafka.core.raft.voters import ReplicaKey, Voter, VoterSet
@@ -24,10 +25,13 @@ from tests.core.node.world import World
 NEW_ID = InitProducerIdRequest(transactional_id=None)
 
 
+def files_of(node):
+    return {name: inode and bytes(inode.data) for name, inode in node.disk.files.items()}
+
+
 def backup_of(node):
     """Return the files of a world or a host, with the marker."""
-    files = {name: inode and bytes(inode.data) for name, inode in node.disk.files.items()}
-    return files | {RESTORED: b""}
+    return files_of(node) | {RESTORED: b""}
 
 
 def put_back(world, backup):
@@ -237,7 +241,7 @@ def test_one_copied_node_of_a_running_cluster_fences_no_producer():
     assert host.image.first_producer_id == 0
 
 
-def test_copies_from_different_times_are_refused_until_their_nodes_are_restarted():
+def test_copies_from_different_times_are_refused_until_the_operator_accepts_them():
     fleet = with_topic(combined())
     backups = {}
     for host in fleet.up():
@@ -249,4 +253,11 @@ def test_copies_from_different_times_are_refused_until_their_nodes_are_restarted
     refused = inconsistent(fleet)
     assert "its copy is older" in refused[1]
     assert {host.id for host in fleet.up() if host.stage is not Stage.SERVING} == refused.keys()
-    start(fleet, {fleet.hosts[node_id]: None for node_id in refused})
+    for host in (fleet.hosts[node_id] for node_id in refused):
+        stop(fleet, host)
+        boot(fleet, {host: None})
+        fleet.wait(30_000)
+        assert host.stage is not Stage.SERVING, "a restart alone does not get it in"
+        stop(fleet, host)
+        boot(fleet, {host: {name: one for name, one in files_of(host).items() if name != CLEAN_SHUTDOWN}})
+    fleet.serve()
