@@ -203,7 +203,7 @@ def _compacts_by_aborted(plant: Plant) -> None:
 
 
 @bug(
-    "T51",
+    "T54",
     "here; Kafka does so",
     "a follower continues its log across tombstones and markers that compaction has removed",
     "IS13",
@@ -223,7 +223,7 @@ def _continues_across_removals(plant: Plant) -> None:
 
 
 @bug(
-    "T52",
+    "T55",
     "here",
     "retention waits for an open transaction, which a full disk keeps open",
     "SP1",
@@ -241,7 +241,7 @@ def _retention_waits(plant: Plant) -> None:
     plant.patch(Log, "retain", retain)
 
 
-@bug("T53", "here", "a marker finds no room on a full disk", "SP2", profile="space")
+@bug("T56", "here", "a marker finds no room on a full disk", "SP2", profile="space")
 def _markers_without_reserve(plant: Plant) -> None:
     plant.replace_result(
         reserve, "purpose_of", lambda purpose, _: None if purpose is reserve.Purpose.TRANSACTIONS else purpose
