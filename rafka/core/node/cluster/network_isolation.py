@@ -11,6 +11,9 @@ closes all client connections, and then each connection that sends Metadata or F
 The broker may also be the last one alive, and should then still serve its committed records. The interval between
 disconnects therefore grows, and a client that keeps returning evidently has no other broker and is served.
 
+Stable offsets cannot wait for a session timeout: a stale one makes a transactional consumer process records twice.
+They are refused as soon as neither the broker's session nor its followers show that it still leads.
+
 None of this happens while only the controllers are unreachable, because followers still fetch. Apache Kafka's brokers
 let such clients time out.
 """
@@ -27,6 +30,7 @@ from rafka.core.metadata.image import Image
 from rafka.core.node import channels
 from rafka.core.node.cluster.broker_lifecycle import BrokerLifecycle
 from rafka.core.node.partitions import Partitions
+from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now, Token
 
@@ -37,6 +41,8 @@ PROBE_NS: Final = channels.ISOLATION_PROBE.timeout_ms * 1_000_000
 ATTEMPTS_MAX: Final = 5
 """After this many attempts a client is served. Random choice among three brokers gets there once in 243 times."""
 CLIENTS_MAX: Final = 10_000
+FOLLOWED_NS: Final = 1_500_000_000
+"""A fetch proves the time of the one before it, so an idle follower's proof is up to two fetch waits old."""
 CLOSE_REASON: Final = "cut off from the other brokers"
 REASON: Final = (
     "neither a controller nor another replica has been heard of: others may lead by now what is led here"
@@ -89,6 +95,17 @@ class IsolationDetector:
         """Whether this broker leads replicated partitions and no follower has fetched after the given time."""
         led = [partition.leading for partition in self.partitions if partition.leading is not None]
         return bool(led) and all(one.is_alone(since) for one in led)
+
+    def may_be_replaced(self, partition: Partition, now: Now) -> bool:
+        """Whether another broker may lead a partition that this one still takes for its own.
+
+        A heartbeat is answered within half a session, so the session lasts for another half after the answer.
+        """
+        has_session = (
+            not self.lifecycle.is_fenced and now.mono < self.lifecycle.heard_ns + self.session_ns // 2
+        )
+        leading = partition.leading
+        return not has_session and leading is not None and leading.proven_ns < now.mono - FOLLOWED_NS
 
     def _probe(self, now: Now) -> None:
         """Send ApiVersions to all other active brokers."""

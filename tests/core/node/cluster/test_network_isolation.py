@@ -2,12 +2,17 @@
 
 from itertools import pairwise
 
+import pytest
+
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.metadata_request import MetadataRequest
+from rafka.core.api.offset_fetch_request import OffsetFetchRequest, OffsetFetchRequestGroup
 from rafka.core.errors import ErrorCode
 from tests.core.node.fleet import Fleet
 from tests.core.node.replicas.test_manager import produced
 from tests.core.node.requests.test_controller import creating
+from tests.core.node.requests.test_groups import commit_of_nine
 from tests.core.node.test_quorum_nodes import CLIENTS
 
 NONE = ErrorCode.NONE
@@ -126,3 +131,68 @@ def test_clients_stay_connected_while_only_the_controllers_are_silent() -> None:
     fleet.wait(3 * SESSION_MS)
     assert produce(fleet.hosts[partition(fleet, 11).leader], b"a")() == NONE
     assert [host.closed for host in fleet.up()] == [{}, {}]
+
+
+def three_brokers():
+    """The controller 1, and three brokers with a topic."""
+    fleet = Fleet(1)
+    fleet.found(1, "controller")
+    for node in (11, 12, 13):
+        fleet.add(node, "broker")
+    fleet.serve()
+    assert fleet.hosts[11].answer(creating("t", partitions=1)).topics[0].error_code == 0
+    return fleet
+
+
+def with_a_group(fleet):
+    """Create the offsets topic on all brokers, with the offset 9 for the group g. Return its coordinator."""
+    first = next(host for host in fleet.up() if host.node.member.is_broker)
+    fleet.until(
+        lambda: not first.answer(FindCoordinatorRequest(coordinator_keys=["g"])).coordinators[0].error_code
+    )
+    host = fleet.hosts[first.answer(FindCoordinatorRequest(coordinator_keys=["g"])).coordinators[0].node_id]
+    fleet.until(lambda: commit(host, 9) == NONE)
+    return host
+
+
+def commit(host, offset):
+    request = commit_of_nine()
+    request.topics[0].topic_id = host.image.topic("t").topic_id
+    request.topics[0].partitions[0].committed_offset = offset
+    return host.answer(request).topics[0].partitions[0].error_code
+
+
+def offset_of(host, *, stable=True):
+    """Return the group's offset, or the error."""
+    request = OffsetFetchRequest(
+        groups=[OffsetFetchRequestGroup(group_id="g", topics=None)], require_stable=stable
+    )
+    (group,) = host.answer(request).groups
+    return (
+        ErrorCode(group.error_code).name
+        if group.error_code
+        else group.topics[0].partitions[0].committed_offset
+    )
+
+
+def test_a_replaced_coordinator_gives_no_stable_offset_that_its_successor_has_overwritten() -> None:
+    fleet = three_brokers()
+    alone = with_a_group(fleet)
+    assert offset_of(alone) == 9
+    fleet.apart = {alone.id}
+    others = [host for host in fleet.up() if host.id not in (1, alone.id)]
+    fleet.wait(2 * SESSION_MS)
+    fleet.until(lambda: any(commit(host, 12) == NONE for host in others))
+    assert offset_of(alone) == "NOT_COORDINATOR"
+    assert offset_of(alone, stable=False) == 9, "tools still see what the last broker knows"
+
+
+@pytest.mark.parametrize("silent", ["follower", "controller"])
+def test_a_coordinator_gives_stable_offsets_while_only_one_side_is_silent(silent) -> None:
+    fleet = three_brokers()
+    coordinator = with_a_group(fleet)
+    follower = next(host.id for host in fleet.up() if host.id not in (1, coordinator.id))
+    fleet.apart = {follower if silent == "follower" else 1}
+    for _ in range(12):
+        fleet.wait(1_000)
+        assert offset_of(coordinator) == 9
