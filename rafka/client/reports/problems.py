@@ -155,7 +155,7 @@ TROUBLES: dict[str, tuple[str, Callable[[Sequence[UnhealthyPartition], ClusterHe
 }
 SPACE_REMEDY = (
     "enlarge the volume, or find large topics with `rafka broker disks --topics` and "
-    "free space with `rafka topic delete` or `rafka topic trim`"
+    "free space with `rafka topic delete` (at once) or `rafka topic trim` (within minutes)"
 )
 UNSERVED_REMEDY = (
     "see the log output; a node that was rolled back to a version without transactions must be upgraded again"
