@@ -148,7 +148,8 @@ class Wired(Asked):
         name = self.directory / f"node-{node}"
         command = ["ip", "netns", "exec", self._wires.of(node), sys.executable, "-m", "rafka", "run"]
         command += ["--config", f"{name}.toml", "--data-dir", str(name), "--ready-file", f"{name}.ready"]
-        with Path(f"{name}.log").open("wb") as log:
+        Path(f"{name}.ready").unlink(missing_ok=True)
+        with Path(f"{name}.log").open("ab") as log:
             self._running[node] = subprocess.Popen(command, stdout=log, stderr=log, env=ENVIRONMENT)
 
     def _is_ready(self, node: int) -> bool:
