@@ -116,7 +116,8 @@ class Pages:
         put_tenants(page, self._node)
         put_quotas(page, self._node)
         put_audit(page, self._node)
-        page.one(of.SETTING_DIFFERENCES, len(self._node.security.protections.gaps))
+        protections = self._node.security.protections
+        page.one(of.SETTING_DIFFERENCES, len(protections.gaps) if protections else 0)
         put_receipts(page, self._node)
         for metric, number in process:
             page.one(metric, number)

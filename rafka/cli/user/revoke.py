@@ -10,8 +10,9 @@ from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.text import printable
-from rafka.core.metadata.credentials.lookup import REVOKED_AT, USER
+from rafka.core.metadata.credentials.lookup import REVOKED_AT
 from rafka.core.metadata.credentials.revocations import NOW
+from rafka.core.metadata.opaque_records import USER
 
 
 @click.command(

@@ -10,10 +10,10 @@ from typing import Final
 
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.credentials.lookup import has_revocations
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.features import RELEASE_FEATURE, Range, release_text
 from rafka.core.metadata.image import Image
+from rafka.core.metadata.opaque_records import CONFIG, USER
 from rafka.core.security.acl.model import USER_GROUP, AclPermission
 from rafka.core.shape import value
 
@@ -46,6 +46,11 @@ def bounds_topics(image: Image) -> bool:
     """Whether the metadata has ceilings or floors, of the cluster or of a tenant."""
     owners = (image.broker_configs.get("", {}), *image.tenant_configs.values())
     return any(own.get(name) for own in owners for name in BOUND_SETTINGS)
+
+
+def has_revocations(image: Image) -> bool:
+    """Whether a user has been revoked. A node that ignored it would accept the user's old bearer tokens."""
+    return any(key[:2] == (CONFIG, USER) for key in image.carried)
 
 
 LOG_COMPARISON: Final = Capability("comparisons of logs before an election", 200)

@@ -7,14 +7,9 @@ figures near those of docs/performance.md; bench/quotas.py compares them with th
 
 from typing import Any, Final
 
-from rafka.core.api.describe_producers_request import DescribeProducersRequest
 from rafka.core.api.describe_producers_response import DescribeProducersResponse
-from rafka.core.api.list_offsets_request import ListOffsetsRequest
 from rafka.core.api.produce_request import ProduceRequest
-from rafka.core.api_rules import API_KEYS
-from rafka.core.events import Requested
 from rafka.core.message import Message
-from rafka.core.receipts.documents import ProofKind
 from rafka.core.types import FileSlice
 
 REQUEST_S: Final = 200e-6
@@ -23,10 +18,6 @@ ITEM_S: Final = 5e-6
 PRODUCED_BATCH_S: Final = 50e-6
 PRODUCED_BYTE_S: Final = 2e-9
 FETCHED_BYTE_S: Final = 0.5e-9
-SEARCH_S: Final = 500e-6
-"""For each batch that the broker reads without sending it: to prove a record, or to find one by its time."""
-_FETCHES: Final = (API_KEYS["Fetch"], API_KEYS["ShareFetch"])
-_MAX_TIMESTAMP: Final = -3
 
 
 def produce_cost(request: ProduceRequest) -> tuple[int, float]:
@@ -41,31 +32,8 @@ def produce_time(batches: int, size_bytes: int) -> float:
     return batches * PRODUCED_BATCH_S + size_bytes * PRODUCED_BYTE_S
 
 
-def asks_for_records(request: Requested) -> bool:
-    """Return whether the response to a request may carry records."""
-    body = request.body
-    return request.api_key in _FETCHES or (
-        isinstance(body, DescribeProducersRequest) and _asks_for_receipt(body) and body.proof_with_record
-    )
-
-
-def request_time(body: Message) -> float:
-    """Return the time of any request but a Produce, without its response."""
-    searches = 0
-    if isinstance(body, ListOffsetsRequest):
-        times = [one.timestamp for topic in body.topics for one in topic.partitions]
-        searches = sum(time >= 0 or time == _MAX_TIMESTAMP for time in times)
-    elif isinstance(body, DescribeProducersRequest):
-        searches = _asks_for_receipt(body)
-    return REQUEST_S + ITEM_S * item_count(body) + SEARCH_S * searches
-
-
-def _asks_for_receipt(request: DescribeProducersRequest) -> bool:
-    return request.proof_kind == ProofKind.RECEIPT
-
-
 def fetched_bytes(response: Any) -> int:
-    """Return the bytes of the batches, or of the receipt, in the response to a request that `asks_for_records`."""
+    """Return the bytes of the batches, or of the receipt, in the response to a request for records."""
     if isinstance(response, DescribeProducersResponse):
         return len(response.proof)
     return sum(_size_of(data.records) for topic in response.responses for data in topic.partitions)

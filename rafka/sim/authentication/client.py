@@ -27,8 +27,8 @@ from rafka.core.api.incremental_alter_configs_request import (
 )
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.metadata.credentials.lookup import REVOKED_AT, revoked_at_ms, scram_credential
-from rafka.core.metadata.credentials.lookup import USER as USER_RESOURCE
 from rafka.core.metadata.credentials.revocations import NOW
+from rafka.core.metadata.opaque_records import USER as USER_RESOURCE
 from rafka.core.node.node import Node
 from rafka.core.security.sasl.client import SaslCredentials, SaslLogin
 from rafka.core.security.sasl.scram import ITERATIONS_MIN, SCRAM_MECHANISMS

@@ -4,7 +4,7 @@ import pytest
 
 from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from rafka.core.errors import ErrorCode
-from rafka.core.quota.cost import SEARCH_S, request_time
+from rafka.core.node.quota.reads import SEARCH_S, request_time
 from rafka.core.receipts.documents import ProofKind
 from rafka.core.receipts.requests import proof_request
 from rafka.core.tenant.usage import FETCHED, STORAGE, describe_request, usage_in

@@ -6,7 +6,7 @@ import pytest
 
 from rafka.client.security.acls import creation, deletion
 from rafka.core.api.alter_user_scram_credentials_request import AlterUserScramCredentialsRequest
-from rafka.core.metadata.credentials.lookup import USER
+from rafka.core.metadata.opaque_records import USER
 from rafka.core.security.sasl.client import SaslCredentials, ScramClient
 from rafka.sim.tenants.listeners import tenant_change
 from tests.core.node.authentication.world import upsertion

@@ -40,10 +40,10 @@ from rafka.core.message import encode
 from rafka.core.message.base import EncodedArray
 from rafka.core.metadata.configs.group_configs import group_values
 from rafka.core.metadata.configs.subscription_configs import subscription_values
-from rafka.core.metadata.credentials.lookup import USER
 from rafka.core.metadata.credentials.revocations import user_values
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC
+from rafka.core.metadata.opaque_records import USER
 from rafka.core.metadata.tenants.admin import tenant_values, unknown_tenant
 from rafka.core.metadata.topics.names import wrong_with
 from rafka.core.shape import field, mutable

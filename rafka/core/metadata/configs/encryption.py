@@ -23,7 +23,6 @@ from rafka.core.config.settings import Settings
 from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
 from rafka.core.message import Message
-from rafka.core.metadata.configs.protections import default_key, protection_features
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.features import ADVERTISED_FEATURES, Range
 from rafka.core.metadata.image import TOPIC, Image
@@ -47,7 +46,11 @@ def keyring_of(settings: Settings) -> Keyring:
 
 def registered_features(settings: Settings) -> Mapping[str, Range]:
     """Return the features of a node's registration."""
-    features = {**ADVERTISED_FEATURES, **protection_features(settings)}
+    features = dict(ADVERTISED_FEATURES)
+    if settings.membership.is_clustered:
+        from rafka.core.metadata.configs.protections import protection_features
+
+        features |= protection_features(settings)
     if not uses_encryption(settings.given):
         return features
     keys = (_KEY_FEATURE + key_id for key_id in keyring_of(settings).ids.values())
@@ -121,6 +124,8 @@ def tenant_key_records(
 
 
 def _key_of_topic(topic: str, asked: str, context: ControllerContext) -> str | Refusal:
+    from rafka.core.metadata.configs.protections import default_key
+
     image = context.image
     if topic in INTERNAL_TOPICS:
         return _invalid("An internal topic cannot be encrypted.") if asked else ""

@@ -57,8 +57,7 @@ class _NodeProtections:
 
 def protection_features(settings: Settings) -> dict[str, Range]:
     """Return the features that a node in a cluster registers for its settings."""
-    values = _own(settings).values if settings.membership.is_clustered else {}
-    return {f"{_FEATURE}{name}={text}": (0, 1) for name, text in values.items()}
+    return {f"{_FEATURE}{name}={text}": (0, 1) for name, text in _own(settings).values.items()}
 
 
 def protection_gaps(image: Image, settings: Settings) -> Iterator[ProtectionGap]:

@@ -5,14 +5,12 @@ from typing import Final
 
 from rafka.core.message import Message
 from rafka.core.metadata.image import Image
-from rafka.core.metadata.opaque_records import EntityKey, config_key
+from rafka.core.metadata.opaque_records import USER, EntityKey, config_key
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.delegation_token_record import DelegationTokenRecord
 from rafka.core.stored.remove_delegation_token_record import RemoveDelegationTokenRecord
 from rafka.core.stored.user_scram_credential_record import UserScramCredentialRecord
 
-USER: Final = 125
-"""The resource type of users, which is Rafka's own."""
 REVOKED_AT: Final = "revoked.at.ms"
 
 
@@ -35,11 +33,6 @@ def revoked_at_ms(image: Image, principal: str) -> int:
     """Return the wall time of a user's last revocation; 0: it has none."""
     found = image.carried.get(revocation_key(principal))
     return int(found.value or 0) if isinstance(found, ConfigRecord) else 0
-
-
-def has_revocations(image: Image) -> bool:
-    """Whether any user has a revocation."""
-    return any(isinstance(one, ConfigRecord) and one.resource_type == USER for one in image.carried.values())
 
 
 def scram_credential(image: Image, name: str, mechanism: int) -> UserScramCredentialRecord | None:

@@ -14,9 +14,10 @@ from rafka.core.config.setting import ConfigType, Setting, table
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.capabilities import REVOCATIONS, capability_refusal
-from rafka.core.metadata.credentials.lookup import REVOKED_AT, USER, revoked_at_ms, token_removals
+from rafka.core.metadata.credentials.lookup import REVOKED_AT, revoked_at_ms, token_removals
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.image import Image
+from rafka.core.metadata.opaque_records import USER
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.tenant.names import prefix_of_principal
 

@@ -20,6 +20,7 @@ from rafka.core.message.base import replaced
 from rafka.core.message.field import fields_of
 from rafka.core.node.quota.manager import QuotaManager
 from rafka.core.node.quota.mutes import MutedConnections
+from rafka.core.node.quota.reads import asks_for_records, request_time
 from rafka.core.node.security.peer_requests import PeerRequests
 from rafka.core.node.security.stages import RequestStages
 from rafka.core.plain_produce import PRODUCE, PlainProduce
@@ -109,7 +110,7 @@ class QuotaStage:
             return request
         quotas = self._quotas_of(request.conn, client)
         key = _QUOTA_KEYS.get(request.api_key) or (
-            CONSUMER_BYTE_RATE if cost.asks_for_records(request) else REQUEST_PERCENTAGE
+            CONSUMER_BYTE_RATE if asks_for_records(request) else REQUEST_PERCENTAGE
         )
         own, time = quotas.limits[key], quotas.limits[REQUEST_PERCENTAGE]
         if not (own or time) or self.peers.is_from_node(request, client):
@@ -125,7 +126,7 @@ class QuotaStage:
             size_bytes, time_s = cost.produce_cost(body)
             self.mutes.mute(request.conn, charge(own, size_bytes, now.mono), now)
         else:
-            time_s = cost.request_time(body) if time else 0.0
+            time_s = request_time(body) if time else 0.0
         self.mutes.mute(request.conn, charge(time, time_s, now.mono), now)
         if key == CONSUMER_BYTE_RATE and own and hasattr(body, "max_bytes"):
             body.max_bytes = min(body.max_bytes, *map(_fetch_bytes_max, own))

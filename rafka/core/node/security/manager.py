@@ -18,8 +18,6 @@ from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.router import Router
-from rafka.core.node.security.protection_monitor import ProtectionMonitor
-from rafka.core.node.security.sessions import OpenSessions
 from rafka.core.node.security.stages import StageOrder
 from rafka.core.node.tenants.publisher import TenantPublisher
 from rafka.core.types import ConnId, Now
@@ -28,6 +26,8 @@ if TYPE_CHECKING:
     from rafka.core.node.audit.stage import AuditStage
     from rafka.core.node.security.authentication import Authentication
     from rafka.core.node.security.authorization.stage import AuthorizationStage
+    from rafka.core.node.security.protection_monitor import ProtectionMonitor
+    from rafka.core.node.security.sessions import OpenSessions
 
 
 class SecurityManager:
@@ -45,17 +45,25 @@ class SecurityManager:
         resume: Callable[[Requested, Now], None],
     ) -> None:
         self._router = router
+        self._control = control
         self.authorization: AuthorizationStage | None = None
         if settings.authorization.is_enabled:
             self.authorization = _authorization(settings, router, control, produces, fetches)
         self.tenants = TenantPublisher(control, router, coordinators)
         self.quotas = QuotaPublisher(router.stages, control, resume)
-        self.protections = ProtectionMonitor(control.out, control.image, settings)
-        self.sessions = OpenSessions(control.out, control.image, router)
+        self.protections = _protections(settings, control) if settings.membership.is_clustered else None
+        self._sessions: OpenSessions | None = None
         self.authentication = (
-            _authentication(settings, self.sessions, entropy) if settings.uses_sasl else None
+            _authentication(settings, self._open_sessions(), entropy) if settings.uses_sasl else None
         )
         self.audit = self._audit(settings, coordinators, entropy) if is_audited(settings.given) else None
+
+    def _open_sessions(self) -> "OpenSessions":
+        if self._sessions is None:
+            from rafka.core.node.security.sessions import OpenSessions
+
+            self._sessions = OpenSessions(self._control.out, self._control.image, self._router)
+        return self._sessions
 
     def _audit(self, settings: Settings, coordinators: Coordinators, entropy: Entropy) -> "AuditStage":
         from rafka.core.node.audit.stage import AuditStage
@@ -88,7 +96,7 @@ class SecurityManager:
         """Count a new connection against the quotas, and begin the session of its certificate."""
         client = self._router.clients[conn]
         if client.principal != ANONYMOUS:
-            self.sessions.opened(conn, client.principal)
+            self._open_sessions().opened(conn, client.principal)
             if self.audit is not None:
                 self.audit.logged_in(client, "SSL", now)
         if self.quotas.stage is not None:
@@ -96,7 +104,8 @@ class SecurityManager:
 
     def disconnected(self, conn: ConnId) -> None:
         """Forget a connection's session, and the deadline of its login."""
-        self.sessions.disconnected(conn)
+        if self._sessions is not None:
+            self._sessions.disconnected(conn)
         if self.authentication is not None:
             self.authentication.clear_alarm(conn)
 
@@ -107,13 +116,15 @@ class SecurityManager:
 
     def quorum_changed(self, now: Now) -> None:
         """Apply the ACLs and revocations that the quorum has just committed."""
-        self.sessions.metadata_changed()
+        if self._sessions is not None:
+            self._sessions.metadata_changed()
         if self.authorization is not None:
             self.authorization.metadata_changed(now)
 
     def publish(self, now: Now) -> None:
         """Apply the image's quotas and tenants, and compare the settings of its nodes."""
-        self.protections.publish()
+        if self.protections is not None:
+            self.protections.publish()
         self.quotas.publish(now)
         self.tenants.publish(now)
 
@@ -135,7 +146,13 @@ def _authorization(
     return stage
 
 
-def _authentication(settings: Settings, sessions: OpenSessions, entropy: Entropy) -> "Authentication":
+def _protections(settings: Settings, control: ControllerRuntime) -> "ProtectionMonitor":
+    from rafka.core.node.security.protection_monitor import ProtectionMonitor
+
+    return ProtectionMonitor(control.out, control.image, settings)
+
+
+def _authentication(settings: Settings, sessions: "OpenSessions", entropy: Entropy) -> "Authentication":
     from rafka.core.node.security.authentication import Authentication
 
     return Authentication(settings, sessions, entropy)

@@ -10,11 +10,12 @@ from rafka.core.client_identity import ClientIdentity
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
 from rafka.core.events import Requested
 from rafka.core.node.coordinators.table import Coordinators
+from rafka.core.node.quota.reads import asks_for_records
 from rafka.core.node.security.stages import RequestStages
 from rafka.core.node.tenants.meter import TenantAccount, UsageMeter
 from rafka.core.node.tenants.refusals import TenantRefusals
 from rafka.core.plain_produce import PlainProduce
-from rafka.core.quota.cost import asks_for_records, produce_cost
+from rafka.core.quota.cost import produce_cost
 from rafka.core.shape import mutable
 from rafka.core.tenant.image import TENANT
 from rafka.core.tenant.usage import GROUPS, REQUESTS, STORAGE, usage_entries

@@ -17,7 +17,7 @@ from rafka.core.errors import LoginRefused
 from rafka.core.events import Connected, KeysFetched, Requested
 from rafka.core.message import encode
 from rafka.core.metadata.capabilities import lacks_required
-from rafka.core.metadata.credentials.lookup import USER
+from rafka.core.metadata.opaque_records import USER
 from rafka.core.security.sasl.client import RevocationGuard, SaslCredentials, SaslLogin
 from rafka.core.stored.register_controller_record import RegisterControllerRecord
 from rafka.sim.authentication.issuer import SimIssuer
