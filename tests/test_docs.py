@@ -38,6 +38,8 @@ from tests.cli.process import rafka, until
 
 ROOT = Path(__file__).parents[1]
 PAGES = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
+RUNBOOKS = ROOT / "docs/runbooks.md"
+"""tests/docs/test_runbooks.py follows each of its sections on a new cluster."""
 FENCE = re.compile(r"^```([\w ]*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 READY = re.compile(r"^Rafka is ready: bootstrap\.servers=(\S+)$", re.MULTILINE)
 DOCUMENTED = "127.0.0.1:9092"
@@ -196,7 +198,9 @@ def uses_a_broker(page):
     )
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+@pytest.mark.parametrize(
+    "page", [page for page in PAGES if page != RUNBOOKS], ids=lambda page: str(page.relative_to(ROOT))
+)
 def test_the_examples_of_a_page_print_what_it_shows(page, reader):
     if uses_a_broker(page):
         reader.serve("exec rafka run --data-dir data")

@@ -14,6 +14,7 @@ from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.errors import check
 from rafka.cli.network.retry import START_S, RetryTimer, answer_ms, at_most, until_ready
 from rafka.cli.network.scripts import run
+from rafka.cli.node.voters import rewrite
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import show_json, show_rows, uuid_text
 from rafka.client.errors import meaning
@@ -51,6 +52,9 @@ _nodes = click.argument("nodes", nargs=-1, required=True, type=click.IntRange(mi
 )
 def quorum() -> None:
     """Show and change the voters of the metadata quorum (KRaft)."""
+
+
+quorum.add_command(rewrite)
 
 
 @quorum.command(

@@ -215,7 +215,7 @@ PROFILES: Mapping[str, Profile] = {
     ),
     "operator": Profile(
         "operator",
-        _swarm(*ALL, "operator", without=FAILING + DAMAGING + LYING) | {"node.blank": HEAVY},
+        _swarm(*ALL, "operator", without=FAILING + DAMAGING + LYING) | {"operator.renumber": HEAVY},
         flush_os=0.0,
     ),
     "outage": Profile(

@@ -54,6 +54,7 @@ from rafka.core.node.restart.clean_shutdown import NO_EPOCH, take_clean_shutdown
 from rafka.core.node.restart.epochs import LeaderEpochs
 from rafka.core.node.restart.incarnations import add_incarnation, read_incarnations
 from rafka.core.node.script_pool import ScriptPool
+from rafka.core.raft.forced import generation_of
 from rafka.core.raft.raft import PersistentState
 from rafka.core.script import Script, StartedScript, run
 from rafka.core.shape import field, mutable
@@ -299,7 +300,7 @@ class Startup:
             elif topic_id is None or topic_id == ZERO_UUID:
                 self.partitions.unowned[directory] = None
                 self.out.note("warning", UNOWNED, directory=directory)
-            elif topic_id in known and _is_needless(directory, known[topic_id]):
+            elif topic_id in known and self._may_discard(directory, known[topic_id]):
                 self.out.note("info", "replica removed", log=directory)
                 yield from discard(directory, topic_id)
             else:
@@ -307,6 +308,11 @@ class Startup:
                 self.out.note("warning", "log put aside", log=directory, directory=aside)
         except StorageError as error:
             self.out.note("warning", "log not removed", log=directory, reason=str(error))
+
+    def _may_discard(self, directory: File, topic: TopicImage | None) -> bool:
+        """Whether a log is needless, and no metadata that a forced quorum has lost can have placed it here."""
+        is_forced_since = generation_of(self.control.image.offset) > generation_of(self.last_epoch)
+        return _is_needless(directory, topic) and (topic is None or not is_forced_since)
 
     def _load(self, now: Now) -> None:
         self.stage = Stage.LOADING

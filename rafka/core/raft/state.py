@@ -22,6 +22,7 @@ from rafka.core.raft.effects import (
     Snapshot,
     TicketResolved,
 )
+from rafka.core.raft.forced import is_superseded
 from rafka.core.raft.log import RaftLog
 from rafka.core.raft.messages import NO_LEADER, RaftMessage
 from rafka.core.raft.roles import (
@@ -105,8 +106,11 @@ class Replica:
 
     @property
     def may_stand(self) -> bool:
-        """Whether this replica may start an election. Any other looks for the leader, as an observer does."""
-        return self.is_voter and self.has_listener
+        """Whether this replica may start an election. Any other looks for the leader, as an observer does.
+
+        Voters that were given up for lost must not win the next epoch of the quorum that has replaced them.
+        """
+        return self.is_voter and self.has_listener and not is_superseded(self.log.last_epoch, self.epoch)
 
     @property
     def is_alone(self) -> bool:

@@ -59,6 +59,7 @@ PROMISES = {
     "SP1": "Retention, a trim or a deletion frees space on every full disk, and records are taken again",
     "SP2": "A single broker with a full disk ends a transaction",
     "QU1": "A greedy client gets its quota within 10 %",
+    "QV1": "No lost disk, and no address at which it does not answer, makes a node a voter",
     "AC1": "A broker returns or appends records only by a right that its metadata grants",
     "AC2": "A broker denies no right that its metadata grants",
     "AC3": "Every unfenced broker applies a change of the ACLs within two sessions",

@@ -40,7 +40,7 @@ from rafka.core.node.cluster.controller_registration import ControllerRegistrati
 from rafka.core.node.cluster.forwarder import Forwarder
 from rafka.core.node.cluster.network_isolation import IsolationDetector
 from rafka.core.node.partitions import Partitions
-from rafka.core.node.quorum.raft_manager import RaftManager
+from rafka.core.node.quorum.raft_manager import SUPERSEDED, RaftManager
 from rafka.core.node.replicas.directory_assignments import DirectoryAssignments
 from rafka.core.node.replicas.log_ends import LeaderlessLogs
 from rafka.core.node.replicas.offline_replicas import OfflineReplicas
@@ -192,6 +192,8 @@ class ClusterMembership:
         """Return why the node must stop, in one sentence; None: it need not."""
         if self.quorum.mismatch.is_confirmed:
             return FATAL_ERRORS[ErrorCode.INCONSISTENT_CLUSTER_ID].format(cluster=self.controller.cluster_id)
+        if self.quorum.broken == SUPERSEDED:
+            return SUPERSEDED
         if self.quorum.broken is not None:
             return f"{self.quorum.broken}: repair the disk, then start it again"
         return None if self.lifecycle is None else self.lifecycle.failed

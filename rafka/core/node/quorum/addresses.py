@@ -5,12 +5,14 @@ request for a vote that fails therefore also goes to the bootstrap servers. It n
 only that replica answers it without an error. Once there is a leader, UpdateRaftVoter stores the new addresses.
 """
 
+from rafka.core.effects import Unlink
 from rafka.core.errors import ErrorCode
-from rafka.core.machine import Address
-from rafka.core.node.quorum.config import QuorumConfig
+from rafka.core.machine import Address, Outbox
+from rafka.core.node.quorum.config import DIRECTORY, QuorumConfig
+from rafka.core.raft.storage.moves import MOVES, Moves
 from rafka.core.raft.voters import VoterSet
 from rafka.core.shape import field, mutable
-from rafka.core.types import Token
+from rafka.core.types import File, Token
 
 
 @mutable(repr=False)
@@ -22,6 +24,14 @@ class PeerAddresses:
     """Addresses from peers' messages, which may be newer than the local voter set."""
     votes: dict[Token, tuple[Address, bool]] = field(factory=dict)
     """The address of each unanswered request for a vote, and whether it is a guess."""
+    moves: Moves = field(factory=dict)
+
+    def begin(self, moves: Moves, voters: VoterSet, out: Outbox) -> None:
+        """Take the stored moves. Remove their file once the voter set has caught up with it."""
+        if any(_stored(node_id, voters) == old != new for node_id, (old, new) in moves.items()):
+            self.moves = moves
+        elif moves:
+            out.effects.append(Unlink(File(f"{DIRECTORY}/{MOVES}")))
 
     def of(self, node_id: int, voters: VoterSet) -> Address | None:
         """Return the address to dial; None: not known."""
@@ -32,10 +42,9 @@ class PeerAddresses:
             return config.bootstrap[-2 - node_id]
         if node_id in self.learned:
             return self.learned[node_id]
-        voter = voters.voters.get(node_id)
-        if voter is None or not voter.endpoints:
-            return None
-        return voter.endpoints[0].host, voter.endpoints[0].port
+        stored = _stored(node_id, voters)
+        old, new = self.moves.get(node_id, (None, None))
+        return new if stored == old else stored
 
     def answered(
         self, token: Token, node_id: int, error: ErrorCode | None, voters: VoterSet
@@ -62,3 +71,10 @@ class PeerAddresses:
         """
         others = [] if is_taken else [self.of(one, voters) for one in voters.voters]
         return [one for one in self.config.bootstrap if one != tried and one not in others]
+
+
+def _stored(node_id: int, voters: VoterSet) -> Address | None:
+    voter = voters.voters.get(node_id)
+    if voter is None or not voter.endpoints:
+        return None
+    return voter.endpoints[0].host, voter.endpoints[0].port

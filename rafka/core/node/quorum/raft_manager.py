@@ -37,6 +37,7 @@ from rafka.core.node.quorum.config import (
 from rafka.core.raft import effects as raft_effects
 from rafka.core.raft import messages
 from rafka.core.raft.batch import DATA, RaftBatch
+from rafka.core.raft.forced import generation_of
 from rafka.core.raft.messages import UNKNOWN_OFFSET, SnapshotId
 from rafka.core.raft.raft import PersistentState, Raft
 from rafka.core.raft.roles import NEVER, Follower, Leader
@@ -51,6 +52,7 @@ from rafka.core.types import ConnId, MonoNs, Now, Token
 
 MS: Final = 1_000_000
 SNAPSHOT_RETRY_NS: Final = 60_000 * MS
+SUPERSEDED: Final = "`rafka quorum rewrite` has replaced the metadata that this node had: start it again"
 _FOR_LEADERS: Final = (API_KEYS["Fetch"], API_KEYS["FetchSnapshot"], API_KEYS["UpdateRaftVoter"])
 
 
@@ -193,6 +195,7 @@ class RaftManager:
         """Join the quorum."""
         self.is_open = True
         self.raft.open(stored, now.mono)
+        self.addresses.begin(self.files.moves, self.raft.voters, self.out)
         self.tick(now)
 
     def resign(self, now: Now) -> None:
@@ -483,7 +486,10 @@ class RaftManager:
         """Replace the image with a snapshot's content."""
         from rafka.core.node.quorum.image_snapshot import restore_image
 
-        snapshot = effect.snapshot
+        snapshot, offset = effect.snapshot, self.image.offset
+        if offset >= 0 and generation_of(offset) != generation_of(snapshot.id.end_offset):
+            self._break(SUPERSEDED, ErrorCode.NOT_CONTROLLER, now)  # what the snapshot lacks was not deleted
+            return
         try:
             self._contained_ms = restore_image(self.image, snapshot.id, snapshot.data)
         except CorruptRecord as error:

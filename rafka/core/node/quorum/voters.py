@@ -29,7 +29,7 @@ from rafka.core.message import Message
 from rafka.core.node.quorum.raft_manager import MS, RaftManager
 from rafka.core.node.quorum.voter_probe import VoterProbe
 from rafka.core.raft import description, membership
-from rafka.core.raft.voters import ReplicaKey, Voter, VoterEndpoint, VoterSet
+from rafka.core.raft.voters import ReplicaKey, Voter, VoterEndpoint
 from rafka.core.raft.wire.requests import only_partition
 from rafka.core.types import ZERO_UUID, Now, Uuid
 
@@ -91,7 +91,7 @@ class _VoterChange:
             error = (
                 membership.add_refusal(raft, key, now.mono) if body.listeners else ErrorCode.INVALID_REQUEST
             )
-        probed = bind(self._probed, raft.voters)
+        probed = bind(self._probed, tuple(raft.voters.keys))
         if error is not ErrorCode.NONE:
             self.lost(error, now)
         elif isinstance(body, AddRaftVoterRequest):
@@ -101,7 +101,7 @@ class _VoterChange:
             others = {one: quorum.address_of(one.id) for one in rest.keys if one != raft.key}
             VoterProbe(quorum, rest.majority - rest.has(raft.key), probed).send(others, now)
 
-    def _probed(self, voters: VoterSet, failed: dict[int, ErrorCode], now: Now) -> None:
+    def _probed(self, voters: tuple[ReplicaKey, ...], failed: dict[int, ErrorCode], now: Now) -> None:
         quorum, body = self._quorum, self._event.body
         assert isinstance(body, AddRaftVoterRequest | RemoveRaftVoterRequest)
         key = ReplicaKey(body.voter_id, body.voter_directory_id)
@@ -109,7 +109,7 @@ class _VoterChange:
             self.lost(ErrorCode.NOT_CONTROLLER, now)
         elif failed:
             self._answer(ErrorCode.REQUEST_TIMED_OUT, _unproven(body, failed))
-        elif quorum.raft.voters != voters:
+        elif tuple(quorum.raft.voters.keys) != voters:
             self.lost(ErrorCode.REQUEST_TIMED_OUT, now)
         elif isinstance(body, RemoveRaftVoterRequest):
             quorum.change_voters(lambda raft, ticket: raft.remove_voter(key, ticket, now.mono), self)

@@ -1,6 +1,7 @@
 """The Raft machine's two stores as files, in the directory of the metadata log:
 
     quorum-state                                   the election, replaced whole
+    voter-addresses                                the voters' new addresses, after a move (`moves.py`)
     <base offset>.log and its auxiliary files      the log (rafka.core.log)
     <end offset>-<epoch>.checkpoint                a snapshot; that of offset 0 names the first voters (KIP-853)
 
@@ -33,6 +34,7 @@ from rafka.core.raft.effects import (
     TruncateLog,
 )
 from rafka.core.raft.messages import SnapshotId
+from rafka.core.raft.storage.moves import Moves
 from rafka.core.raft.storage.quorum_state import NAME, election_text
 from rafka.core.record.batch import Header
 from rafka.core.script import Script, run_inline
@@ -79,6 +81,7 @@ class RaftStorage:
     on_full: Callable[[int], int | None] = lambda end_offset: None  # noqa: ARG005
     snapshots: dict[tuple[int, int], None] = field(factory=dict)
     """End offset and epoch of each durable snapshot."""
+    moves: Moves = field(factory=dict)
     _election: SaveElection | None = None
     """The newest election state that waits to be written."""
     _is_electing: bool = False

@@ -19,6 +19,7 @@ from rafka.core.raft.effects import ElectionState, Snapshot
 from rafka.core.raft.messages import SnapshotId
 from rafka.core.raft.raft import PersistentState
 from rafka.core.raft.storage.files import RaftStorage, snapshot_file, snapshot_named
+from rafka.core.raft.storage.moves import MOVES, Moves, moves_in
 from rafka.core.raft.storage.quorum_state import NAME, election_in
 from rafka.core.raft.storage.records import decoded, read_snapshot
 from rafka.core.raft.voters import VoterSet
@@ -45,6 +46,7 @@ def load(files: RaftStorage, voters: VoterSet) -> Script[PersistentState | str]:
         if log.is_offline:
             return f"{log.directory} cannot be opened"
         election = yield from _election(log, entries)
+        files.moves = yield from _moves(log, entries)
         first, snapshot = yield from _snapshots(files, entries)
         batches = yield from _batches(log)
         if snapshot is not None and log.log_end_offset < snapshot.id.end_offset:
@@ -69,6 +71,17 @@ def _election(log: Log, entries: list[Entry]) -> Script[ElectionState]:
     if election is None:
         raise CorruptRecord(0, f"{file} is not an election")
     return election
+
+
+def _moves(log: Log, entries: list[Entry]) -> Script[Moves]:
+    size = next((entry.size for entry in entries if entry.name == MOVES), None)
+    if size is None:
+        return {}
+    file = File(f"{log.directory}/{MOVES}")
+    moves = moves_in((yield from content(file, size)))
+    if moves is None:
+        raise CorruptRecord(0, f"{file} is damaged: remove it, and repeat `rafka quorum rewrite`")
+    return moves
 
 
 def _snapshots(files: RaftStorage, entries: list[Entry]) -> Script[tuple[VoterSet | None, Snapshot | None]]:

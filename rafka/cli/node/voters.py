@@ -1,0 +1,211 @@
+"""`rafka quorum rewrite`: change the voters that a stopped node has stored, after a move or a lost majority."""
+
+import socket
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from rafka.cli.command import Command
+from rafka.cli.options import with_json
+from rafka.cli.terminal.output import show_json
+from rafka.core.errors import RafkaError
+from rafka.formats.address import join_address, split_address
+from rafka.formats.timestamps import iso
+
+if TYPE_CHECKING:
+    from rafka.core.node.quorum.raft_manager import RaftManager
+    from rafka.io.storage.datadir import DataDir
+
+Addresses = dict[int, tuple[str, int]]
+CONNECT_S = 2.0
+NAMED_MAX = 10
+"""The most partitions that a line names; --json has all."""
+
+
+def _read_voters(_ctx: click.Context, _param: click.Parameter, text: str | None) -> Addresses | None:
+    if text is None:
+        return None
+    voters: Addresses = {}
+    for one in map(str.strip, text.split(",")):
+        node, _, address = one.partition("@")
+        try:
+            node_id, (host, port) = int(node), split_address(address)
+        except ValueError:
+            raise click.BadParameter(f"{one!r} is not id@host:port") from None
+        if not port or host in ("0.0.0.0", "::"):  # noqa: S104
+            raise click.BadParameter(f"{one!r} has no address that others can dial")
+        if node_id in voters or (host, port) in voters.values():
+            raise click.BadParameter(f"{one!r} repeats an id or an address")
+        voters[node_id] = host, port
+    return voters
+
+
+@click.command(
+    cls=Command,
+    short_help="Rewrite the voters of a stopped node, after a move or a lost majority.",
+    examples=[
+        "rafka quorum rewrite --data-dir ./data",
+        "rafka quorum rewrite --data-dir ./data --voters 1@10.1.0.1:9093,2@10.1.0.2:9093,3@10.1.0.3:9093",
+        "rafka quorum rewrite --data-dir ./data --voters 1@10.0.0.1:9093",
+    ],
+)
+@click.option(
+    "--data-dir",
+    envvar="RAFKA_DATA_DIR",
+    show_envvar=True,
+    default="./data",
+    show_default=True,
+    metavar="DIR",
+    help="The data directory of the stopped node.",
+)
+@click.option(
+    "--voters",
+    metavar="ID@HOST:PORT,…",
+    callback=_read_voters,
+    help="All voters with their new addresses, or this node alone. [default: only show what is stored]",
+)
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@with_json
+def rewrite(*, data_dir: str, voters: Addresses | None, yes: bool, as_json: bool) -> None:
+    """Rewrite the voters that a stopped node has stored, when there is no leader to change them.
+
+    With all voters, the node dials them at the new addresses. Do this on every node; nothing is lost.
+
+    With this node alone, it becomes the only voter, and metadata that only the others had is lost. Do this on one
+    node, and only if a majority of the voters will never return.
+
+    The command shows its plan and asks for confirmation. It exits with 1 if there is none.
+    """
+    from rafka.core.node.quorum import rewrite as offline
+    from rafka.io.storage.datadir import META, open_data_dir
+    from rafka.io.storage.script_runner import ReadWriteRunner
+
+    if not Path(data_dir, META).exists():
+        raise RafkaError(f"{data_dir} is not a data directory: give the node's own with --data-dir")
+    with closing(open_data_dir(data_dir, None)) as directory:
+        files, quorum = ReadWriteRunner(directory.path), _quorum_of(directory)
+        files.run(offline.read(quorum))
+        stored = _stored_voters(quorum)
+        plan = _plan(quorum, stored, voters)
+        for line in _lines(quorum, stored, voters, plan):
+            click.echo(line, err=as_json)
+        is_done = plan != "none" and (yes or (sys.stdin.isatty() and click.confirm("Rewrite?", err=True)))
+        told = _as_json(quorum, stored) | {"plan": plan, "done": is_done}
+        if is_done and voters is not None:
+            address, wall_ms = voters.get(directory.node_id, ("", 0)), int(time.time() * 1000)
+            files.run(
+                offline.move(quorum, voters) if plan == "move" else offline.force(quorum, address, wall_ms)
+            )
+            click.echo(f"rewritten; voters: {_text(voters)}", err=as_json)
+    if as_json:
+        show_json(told)
+    if plan != "none" and not is_done:
+        raise RafkaError("nothing was changed: add --yes to confirm")
+
+
+def _quorum_of(directory: "DataDir") -> "RaftManager":
+    from rafka.core.machine import Outbox
+    from rafka.core.metadata.image import Image
+    from rafka.core.node.quorum.config import QuorumConfig
+    from rafka.core.node.quorum.raft_manager import RaftManager
+    from rafka.core.raft.voters import ReplicaKey
+    from rafka.core.types import NodeId
+    from rafka.io.entropy import SystemEntropy
+
+    config = QuorumConfig(directory.cluster_id, ReplicaKey(directory.node_id, directory.directory_id))
+    return RaftManager(
+        Outbox(), Image(NodeId(directory.node_id), {}, directory.path), config, SystemEntropy()
+    )
+
+
+def _stored_voters(quorum: "RaftManager") -> Addresses:
+    """Return where the node dials the voters. Raises RafkaError if it knows none."""
+    found = {one: address for one in quorum.voter_ids if (address := quorum.address_of(one)) is not None}
+    if not found:
+        raise RafkaError(
+            f"node {quorum.config.key.id} has stored no voters: it runs alone, or its disk is new. "
+            "Run this on a node that has been part of the cluster"
+        )
+    return found
+
+
+def _plan(quorum: "RaftManager", stored: Addresses, voters: Addresses | None) -> str:
+    """Return "none", "move" or "force". Raises RafkaError for any other change, and for an unsafe one."""
+    node_id = quorum.config.key.id
+    is_forced = voters is not None and list(voters) == [node_id] and not quorum.is_alone
+    if voters is None or (voters == stored and not is_forced):
+        return "none"
+    if not is_forced:
+        if voters.keys() == stored.keys():
+            return "move"
+        raise RafkaError(
+            f"this is node {node_id}, and its voters are {_text(stored)}: name all of them to change their "
+            "addresses, or only this node if the majority is lost. Further voters join by `rafka quorum add`"
+        )
+    if not quorum.image.features:
+        raise RafkaError(f"node {node_id} has no metadata: run this on a node that has kept its disk")
+    for other, address in stored.items():
+        if other != node_id and _listens(address):
+            raise RafkaError(
+                f"voter {other} still listens at {join_address(*address)}. If a majority runs, use "
+                "`rafka quorum remove`; otherwise stop all nodes first"
+            )
+    return "force"
+
+
+def _listens(address: tuple[str, int]) -> bool:
+    try:
+        socket.create_connection(address, CONNECT_S).close()
+    except (OSError, UnicodeError):
+        return False
+    return True
+
+
+def _lines(quorum: "RaftManager", stored: Addresses, voters: Addresses | None, plan: str) -> Iterator[str]:
+    """Describe what is stored, and what the plan may lose."""
+    node_id, log = quorum.config.key.id, quorum.raft.log
+    written = f", written at {iso(quorum.dated_ms)}" if quorum.dated_ms else ""
+    yield f"node {node_id} has the metadata up to epoch {log.last_epoch}, offset {log.end_offset}{written}"
+    yield f"its voters: {_text(stored)}"
+    if plan == "none" and voters is not None:
+        yield "nothing to change"
+    elif plan == "move":
+        yield "only their addresses change, and nothing is lost"
+    elif plan == "force":
+        yield f"node {node_id} becomes the only voter. Do this on no other node. What may be lost:"
+        yield "- every later change of topics, settings, users and ACLs; logs of unknown topics are put aside"
+        yield "- records that no surviving broker has copied"
+        if behind := _not_in_sync(quorum):
+            more = f" and {len(behind) - NAMED_MAX} more" if len(behind) > NAMED_MAX else ""
+            yield f"- unless another broker has them, records of {', '.join(behind[:NAMED_MAX])}{more}"
+
+
+def _not_in_sync(quorum: "RaftManager") -> list[str]:
+    """Return the partitions of which this node had no complete replica, as far as it knows."""
+    node_id = quorum.config.key.id
+    return [
+        f"{topic.name}-{one.index}"
+        for topic in quorum.image.topics.values()
+        for one in topic.partitions
+        if node_id not in (*one.isr, *one.elr)
+    ]
+
+
+def _as_json(quorum: "RaftManager", stored: Addresses) -> dict[str, object]:
+    return {
+        "node": quorum.config.key.id,
+        "epoch": quorum.raft.log.last_epoch,
+        "end_offset": quorum.raft.log.end_offset,
+        "written": iso(quorum.dated_ms) if quorum.dated_ms else None,
+        "voters": [{"node": one, "address": join_address(*address)} for one, address in stored.items()],
+        "not_in_sync": _not_in_sync(quorum),
+    }
+
+
+def _text(voters: Addresses) -> str:
+    return ",".join(f"{one}@{join_address(*address)}" for one, address in sorted(voters.items()))

@@ -1,0 +1,98 @@
+"""Changes the stored voters of a stopped node, when no leader exists to change them.
+
+    all voters, at other addresses    `move` notes the addresses beside the log, and nothing is lost
+    this node alone                   `force` writes one snapshot, which supersedes the log (`raft/forced.py`)
+
+Each is the atomic replacement of one file. A forced snapshot has the node's whole log, committed or not, as after an
+election that it had won. The brokers' logs may still be newer than that. So the snapshot fences all brokers, skips the
+numbers that the lost voters may have given out, and trusts no ISR. docs/decisions/0069-force-a-quorum-by-a-snapshot.md
+has the reasoning.
+"""
+
+from collections.abc import Mapping
+
+from rafka.core.config.setting import INT32_MAX
+from rafka.core.errors import RafkaError
+from rafka.core.log.formats.checkpoint import replace
+from rafka.core.machine import Address
+from rafka.core.metadata.draft import Draft
+from rafka.core.metadata.image import Image
+from rafka.core.metadata.nodes.broker_transitions import fence
+from rafka.core.metadata.records import decode
+from rafka.core.node.quorum.config import DIRECTORY
+from rafka.core.node.quorum.image_snapshot import encode_image, restore_image
+from rafka.core.node.quorum.raft_manager import RaftManager
+from rafka.core.node.restart.restore_records import restore_records
+from rafka.core.raft.batch import DATA
+from rafka.core.raft.forced import EPOCH_GAP, forced_after
+from rafka.core.raft.storage.files import snapshot_file
+from rafka.core.raft.storage.moves import MOVES, moves_text
+from rafka.core.raft.voters import Voter, VoterEndpoint, VoterSet
+from rafka.core.record.builder import records_of
+from rafka.core.script import Script
+from rafka.core.stored.partition_record import PartitionRecord
+from rafka.core.stored.producer_ids_record import ProducerIdsRecord
+from rafka.core.types import File
+
+
+def read(quorum: RaftManager) -> Script[None]:
+    """Load the stored state into a new manager, which is never opened, and its image. Raises RafkaError."""
+    stored = yield from quorum.load()
+    if isinstance(stored, str):
+        raise RafkaError(stored)
+    raft, image = quorum.raft, quorum.image
+    raft.open(stored, 0)
+    quorum.addresses.moves = quorum.files.moves
+    if stored.snapshot is not None:
+        quorum.dated_ms = restore_image(image, stored.snapshot.id, stored.snapshot.data)
+    for batch in raft.log.batches:
+        assert batch.data is not None
+        for record in records_of(batch.data) if batch.kind == DATA else ():
+            if record.value is not None and (message := decode(record.value)) is not None:
+                image.apply(message, record.offset)
+            quorum.dated_ms = record.timestamp or quorum.dated_ms
+
+
+def move(quorum: RaftManager, addresses: Mapping[int, Address]) -> Script[None]:
+    """Let the node dial the voters at other addresses. Raises StorageError."""
+    voters = quorum.raft.voters.voters
+    stored = {one: (voter.endpoints[0].host, voter.endpoints[0].port) for one, voter in voters.items()}
+    text = moves_text({one: (stored[one], address) for one, address in addresses.items()})
+    yield from replace(File(f"{DIRECTORY}/{MOVES}"), text, quorum.files.log.attempt())
+
+
+def force(quorum: RaftManager, address: Address, wall_ms: int) -> Script[None]:
+    """Make the node the only voter. Raises RafkaError."""
+    raft, image = quorum.raft, quorum.image
+    snapshot = forced_after(raft.log.end_offset, raft.epoch)
+    if snapshot.epoch > INT32_MAX - EPOCH_GAP:
+        raise RafkaError("the quorum has no epochs left to skip")
+    _fence_all(image, raft.voters)
+    _skip_numbers(image, max(0, wall_ms - quorum.dated_ms), wall_ms)
+    listener = next(iter(raft.voters.voters.values())).endpoints[0].name
+    alone = VoterSet([Voter(raft.key, (VoterEndpoint(listener, *address),))])
+    data = encode_image(image, snapshot.epoch, alone, contained_ms=wall_ms, wall_ms=wall_ms)
+    yield from replace(snapshot_file(DIRECTORY, snapshot), data, quorum.files.log.attempt())
+
+
+def _fence_all(image: Image, voters: VoterSet) -> None:
+    """Fence the other voters first and this node last: where logs are not compared, the last of an ISR must return."""
+    draft = Draft(image)
+    for node_id in sorted(image.brokers, key=lambda one: (one == image.node_id, one not in voters.voters)):
+        if not image.brokers[node_id].fenced:
+            fence(draft, image.brokers[node_id])
+    for record in draft.records:
+        image.apply(record, image.offset)
+
+
+def _skip_numbers(image: Image, age_ms: int, wall_ms: int) -> None:
+    """Skip leader epochs and producer ids as after a restore, and let every election wait for all replicas' logs."""
+    draft = Draft(image)
+    for record in restore_records(image, age_ms, wall_ms):
+        if isinstance(record, ProducerIdsRecord):
+            record.broker_epoch = 1  # unlike a backup's, this metadata admits brokers that stopped later
+        elif isinstance(record, PartitionRecord):
+            topic = image.topics_by_id[record.topic_id]
+            if draft.compares_logs(topic.partitions[record.partition_id]):
+                record.isr, record.eligible_leader_replicas, record.last_known_elr = [], None, None
+        image.apply(record, image.offset)
