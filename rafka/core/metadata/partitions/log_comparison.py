@@ -42,11 +42,23 @@ def compare_logs(
         if topic is None or not 0 <= reported.partition_index < len(topic.partitions):
             continue
         partition = draft.partition(topic, reported.partition_index)
-        if partition.leader != NO_LEADER or not draft.compares_logs(partition):
+        if not draft.compares_logs(partition):
+            continue
+        if partition.leader != NO_LEADER:
+            _give_up_corrupt(draft, topic, partition, request.broker_id, reported)
             continue
         logs = context.log_reports.of(draft.image, topic.topic_id, partition)
         if logs and not _awaits_others(partition, logs, context, sessions, now):
             elect_by_logs(draft, topic, partition, logs, is_forced=draft.allows_unclean(topic))
+
+
+def _give_up_corrupt(
+    draft: Draft, topic: TopicImage, partition: PartitionImage, node_id: int, log: LogEnd
+) -> None:
+    """Take a corrupt replica out of the ELR of a partition with a leader, so that its broker may copy it anew."""
+    is_current = log.leader_epoch == partition.leader_epoch
+    if is_current and log.end_offset == UNREADABLE and node_id in partition.elr:
+        PartitionChange(draft, topic, partition, lost=(node_id,), erased=(node_id,)).decide()
 
 
 def _awaits_others(

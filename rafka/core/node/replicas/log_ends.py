@@ -1,4 +1,7 @@
-"""Where a broker's logs of partitions without a leader end. Its heartbeats say so, and the controller compares them."""
+"""Where a broker's logs of partitions without a leader end. Its heartbeats say so, and the controller compares them.
+
+They also name a corrupt log that is still eligible to lead: it can be copied anew only once it is not.
+"""
 
 from rafka.core.api.broker_heartbeat_request import LogEnd
 from rafka.core.metadata.capabilities import LOG_COMPARISON, node_without
@@ -12,11 +15,11 @@ from rafka.core.types import TopicIdPartition, Uuid
 
 @mutable(repr=False)
 class LeaderlessLogs:
-    """The local replicas whose partitions have no leader."""
+    """The local replicas whose partitions have no leader, or that are in the ELR."""
 
     image: Image
     partitions: Partitions
-    _leaderless: dict[TopicIdPartition, None] = field(factory=dict)
+    _watched: dict[TopicIdPartition, None] = field(factory=dict)
 
     def begin(self) -> None:
         """Look at the whole image, now that all logs are open."""
@@ -25,35 +28,39 @@ class LeaderlessLogs:
 
     def learned(self, topic_id: Uuid, index: int) -> bool:
         """Follow a change of a partition. Return whether there is something to report."""
-        if self._without_leader(topic_id, index) is None:
+        state = self._state_of(topic_id, index)
+        if state is None:
             return False
-        self._leaderless[topic_id, index] = None
-        return node_without(LOG_COMPARISON, self.image) is None
+        self._watched[topic_id, index] = None
+        return state.leader == NO_LEADER and node_without(LOG_COMPARISON, self.image) is None
 
     def reports(self) -> list[LogEnd]:
         """Return the ends of the logs that will not change before the next election."""
         found = []
-        for topic_id, index in list(self._leaderless):
-            state = self._without_leader(topic_id, index)
+        for topic_id, index in list(self._watched):
+            state = self._state_of(topic_id, index)
             partition = (self.partitions.by_id(topic_id) or {}).get(index)
             if state is None:
-                del self._leaderless[topic_id, index]
+                del self._watched[topic_id, index]
             elif partition is not None and _is_at_rest(partition, state):
                 found.append(_end_of(partition))
         return found if found and node_without(LOG_COMPARISON, self.image) is None else []
 
-    def _without_leader(self, topic_id: Uuid, index: int) -> PartitionImage | None:
+    def _state_of(self, topic_id: Uuid, index: int) -> PartitionImage | None:
         topic = self.image.topic_by_id(topic_id)
         state = None if topic is None else topic.partitions[index]
-        is_ours = state is not None and self.image.node_id in state.replicas and len(state.replicas) > 1
-        return state if state is not None and is_ours and state.leader == NO_LEADER else None
+        me = self.image.node_id
+        if state is None or me not in state.replicas or len(state.replicas) == 1:
+            return None
+        return state if state.leader == NO_LEADER or me in state.elr else None
 
 
 def _is_at_rest(partition: Partition, state: PartitionImage) -> bool:
-    """Whether a log follows nobody in the present epoch, and is not about to be opened again."""
+    """Whether a log is corrupt, or follows nobody in the present epoch and is not about to be opened again."""
     log = partition.log
-    has_stopped = partition.following is not None and partition.leader_epoch == state.leader_epoch
-    return has_stopped and not log.is_truncating and (log.is_damaged or not log.is_offline)
+    if partition.following is None or partition.leader_epoch != state.leader_epoch or log.is_truncating:
+        return False
+    return log.is_damaged or (state.leader == NO_LEADER and not log.is_offline)
 
 
 def _end_of(partition: Partition) -> LogEnd:

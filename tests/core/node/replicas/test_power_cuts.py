@@ -278,3 +278,13 @@ def test_a_torn_entry_does_not_hide_later_starts():
         site.serve()
         assert not site.notes(1, "data directory is outdated")
         site.cut_power(1)
+
+
+def test_a_corrupt_replica_is_copied_anew_although_its_loss_leaves_too_few_in_sync():
+    site = Site(replicas=(1, 2), min_insync_replicas="2")
+    site.write(3)
+    first = site.state.leader
+    site.replica(first).log.mark_damaged()
+    site.until(lambda: site.notes(first, "replica begun anew") and len(site.state.isr) == 2)
+    site.write()
+    site.until(lambda: site.serves(4))
