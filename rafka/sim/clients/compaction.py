@@ -72,7 +72,7 @@ class CompactedTopic:
             "segment.ms": "200",
         }
         pairs = [CreatableTopicConfig(name=name, value=text) for name, text in configs.items()]
-        return CreatableTopic(name=self.name, num_partitions=PARTITIONS, replication_factor=1, configs=pairs)
+        return CreatableTopic(name=self.name, num_partitions=PARTITIONS, replication_factor=-1, configs=pairs)
 
     def book(self, place: TopicPartition) -> KeyedPartition:
         """Return the known state of a partition."""
@@ -202,7 +202,7 @@ class KeyedProducer:
         ledger = self.shared.ledger
         for place, record, delivery in done:
             if delivery.error is not None:
-                if not ledger.is_damaged(str(place)):
+                if not ledger.may_be_corrupt(str(place)):
                     raise Violation("LB1", f"{place}: {record} of {self.name}: {delivery.error}")
             elif delivery.offset >= 0:
                 self.keyed.acknowledged(place, delivery.offset, record)
@@ -263,7 +263,7 @@ class KeyedReader:
             try:
                 records = machine.poll(client.now)
             except ClientError as error:
-                if not self.shared.ledger.damaged:
+                if not self.shared.ledger.has_damage:
                     raise Violation("LB2", f"{self.name}: {error}") from error
                 records = []
             for record in records:

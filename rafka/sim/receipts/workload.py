@@ -244,7 +244,9 @@ class ReceiptWorkload:
                 if self._world.time_ns > until:
                     oracle.wrong("RE4", key, why)
                     break
-                yield from self._switch(route, "on")  # a request of the operator that timed out may arrive late
+                yield from self._switch(
+                    route, "on"
+                )  # a request of the operator that timed out may arrive late
                 yield Wait(500)
         while not isinstance(keys := (yield from self._ask(route, "", ProofKind.KEYS)), dict):
             yield Wait(RETRY_MS)

@@ -5,7 +5,7 @@ follow leaders. The ledger records the clients' responses. The oracles (`oracles
 turn of a node, after every crash, and while a core of hosts must make progress alone.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from zlib import crc32
 
 import attrs
@@ -81,9 +81,15 @@ class ClusterLedger(Ledger):
 
     replication: ReplicationOracle
     hosts: list[Host]
+    compacted: Collection[str] = ()
+    """The partitions of the compacted topic, which the replication oracle does not watch."""
+    has_lost_files = False
+    """Whether a disk was replaced or put back, or the power has failed with flush=os."""
 
     def may_lose(self, key: str) -> bool:
         """Return whether a partition is allowed to have lost records."""
+        if key in self.compacted:
+            return self.has_lost_files or self.has_damage
         return super().may_lose(key) or self.replication.partition(key).is_excused
 
     def durable_end(self, book: object, wanted: int) -> int:
@@ -139,9 +145,6 @@ class ReplicatedRun(MultiHostRun):
         return attrs.evolve(  # type: ignore[misc]  # a value is an attrs class
             knobs,
             library_share=1.0,
-            retention_ms=-1,
-            retention_bytes=-1,
-            compacts=False,
             session_ms=max(knobs.session_ms, 1200),
         )
 
@@ -229,9 +232,10 @@ class ReplicatedRun(MultiHostRun):
         return world
 
     def _build_ledger(self) -> Ledger:
-        ledger = ClusterLedger(
+        ledger = self._ledger = ClusterLedger(
             self.world.disk,
             {},
+            deletes=self.knobs.retention_ms >= 0 or self.knobs.retention_bytes >= 0,
             expires=self.knobs.offsets_retention_minutes < SOON_MINUTES,
             regroups=self.knobs.offsets_check_ms < 60_000,
         )
@@ -283,6 +287,7 @@ class ReplicatedRun(MultiHostRun):
 
     def _crashed(self, host: Host, how: str) -> None:
         lied = self._lost_by_lies(host) if how == "power" else []
+        self._ledger.has_lost_files |= how == "power" and self.knobs.flush_os
         keys = [
             topic.key(index) for topic in self.shared.topics.values() for index in range(topic.partitions)
         ]
@@ -324,12 +329,14 @@ class ReplicatedRun(MultiHostRun):
         key = ReplicaKey(host.number, directory)
         self._replicas[host.number] = attrs.evolve(before, key=key)  # type: ignore[misc]  # a value is an attrs class
         self.nemesis.budget.joining[host] = None
+        self._ledger.has_lost_files = True
         self.monitor.replication.replaced(host.number)
 
     def _may_forget(self, host: Host) -> bool:
         return self._is_serving(host) and self._may_blank(host)
 
     def _forgot(self, host: Host, is_hidden: bool) -> None:
+        self._ledger.has_lost_files = True
         self.monitor.replication.replaced(host.number, is_new=False, is_hidden=is_hidden)
 
     def _renumbered(self) -> None:
@@ -362,6 +369,7 @@ class ReplicatedRun(MultiHostRun):
         self.shared.bootstrap = ",".join(
             f"{host.name if by_name else host.address}:{PORT}" for host in self.world.hosts
         )
+        self._ledger.compacted = [] if self.keyed is None else [str(one) for one in self.keyed.places]
         self.shared.out_of_sync_ends = self.monitor.replication.out_of_sync_ends
         self.shared.has_former_leader = self.monitor.replication.has_former_leader
         self.shared.has_former_coordinator = self.monitor.has_former_coordinator
