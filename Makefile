@@ -86,7 +86,7 @@ test: setup
 	@$(MAKE) --no-print-directory sim SEEDS=150
 	$(BIN)/rafka sim --seeds 1..20 --nodes 3 --time 1000 --jobs 2
 
-WORKLOADS := transactions consumer-groups share streams pipeline authentication acls quotas tenants audit encryption native receipts space
+WORKLOADS := transactions consumer-groups share streams pipeline authentication acls quotas tenants audit encryption native receipts space restore
 test-sim: setup
 	$(BIN)/python -m pytest -n 2 --dist worksteal -m 'simulator and not ($(SEPARATE))'
 	$(BIN)/rafka sim --seeds 21..60 --nodes 3 --time 1000 --jobs 2

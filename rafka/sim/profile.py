@@ -20,6 +20,7 @@
     receipts       default, with hash trees and disks that damage bytes: see receipts/oracle.py
     outage         default, with blackouts and hosts that return with less data: see chaos/outages.py
     space          default, and then disks that fill up until files are deleted: see space/workload.py
+    restore        default, and all nodes go back to a backup: see restore/oracle.py
     exhaustive     every crash of a small run, with every resulting disk state: see runs/crash_enumeration.py
 
 A TOML file may start from one of these:
@@ -236,6 +237,7 @@ PROFILES: Mapping[str, Profile] = {
             "has_admin": False,
         },
     ),
+    "restore": Profile("restore", SURVIVABLE, flush_os=0.0, knobs={"restores": True}),
     "exhaustive": Profile("exhaustive", {EVERYWHERE: HEAVY}, time_ms=300, flush_os=0.0),
 }
 

@@ -61,6 +61,7 @@ Profiles:
   operator         replaced disks, mistyped commands and new addresses
   outage           power cuts of all nodes, emptied and older disks
   space            disks that fill up until files are deleted
+  restore          all nodes go back to a backup, under running producers
   FILE.toml        your own profile
 """
 OF_ONE = ("only", "history_file", "timeline", "out", "shrink", "curve")
