@@ -1,4 +1,4 @@
-"""Fuzzes key stores, certificate subjects and principal mapping rules: each is read, or refused with a reason."""
+"""Fuzzes key stores, revocation lists, subjects and principal mapping rules: each is read, or refused with a reason."""
 
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -12,8 +12,10 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from rafka.core.config.security.principal_rules import mapped_name, parse_rules
 from rafka.core.errors import RafkaError
 from rafka.tls.authority import as_pem
+from rafka.tls.certificates import read_certificate
 from rafka.tls.contexts import server_context
 from rafka.tls.names import subject_of
+from rafka.tls.revocation import RevocationLists
 from rafka.tls.stores import KEYSTORE, KeyPair, StoreContent, Stores
 from rafka.tls.validity import validity_of
 
@@ -28,6 +30,16 @@ def key_pair() -> KeyPair:
     day = datetime(2020, 1, 1, tzinfo=UTC)
     builder = x509.CertificateBuilder().subject_name(name).issuer_name(name).public_key(key.public_key())
     return KeyPair(key, [builder.serial_number(1).not_valid_before(day).not_valid_after(day).sign(key, None)])
+
+
+@cache
+def revocation_list() -> bytes:
+    key, (own,) = key_pair()
+    assert isinstance(key, Ed25519PrivateKey)
+    day = own.not_valid_before_utc
+    entries = [x509.RevokedCertificateBuilder(2, day).build()]
+    builder = x509.CertificateRevocationListBuilder(own.subject, day, day, [], entries)
+    return builder.add_extension(x509.CRLNumber(1), critical=False).sign(key, None).public_bytes(Encoding.DER)
 
 
 def damaged(rng: Random, data: bytes) -> bytes:
@@ -48,6 +60,11 @@ def attack(seed: int) -> None:
     with suppress(RafkaError):
         server_context({}, stores := Stores(store, store, rng.choice([store, None])))
         validity_of(stores, {})
+    with suppress(RafkaError):
+        authority = read_certificate(key_pair().chain[0].public_bytes(Encoding.DER))
+        RevocationLists(
+            StoreContent("ssl.crl.location", "file", damaged(rng, revocation_list())), [authority]
+        )
     pattern, replacement = ("".join(rng.choices(RULE_PARTS, k=rng.randrange(4))) for _ in range(2))
     try:
         rules = parse_rules(f"RULE:{pattern}/{replacement}/")

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from cryptography import x509
+from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
@@ -51,6 +52,11 @@ class TlsDirectory(NamedTuple):
     def server(self) -> Path:
         """The brokers' key and certificate."""
         return self.path / f"{SERVER_NAME}.pem"
+
+    @property
+    def crl(self) -> Path:
+        """The authority's revocation list, which `revoke` writes."""
+        return self.path / "crl.pem"
 
     def client(self, name: str = "client") -> Path:
         """Return the file with a client's key and certificate."""
@@ -129,6 +135,46 @@ def _missing_files(
                 continue
         contents[path] = as_pem(issue(authority, f"CN={name}", [*known, *hosts], days))
     return contents
+
+
+def revoke(files: TlsDirectory, certificates: Sequence[Path]) -> int:
+    """Add the certificates in PEM files to the authority's list, and return its length. Raises RafkaError.
+
+    The list is due only when the authority expires, since nothing would renew it.
+    """
+    authority = _existing(files.ca_key)
+    if authority is None or not isinstance(authority.key, ec.EllipticCurvePrivateKey):
+        raise RafkaError(f"{files.path} has no authority of `rafka tls init`; name its directory with --dir")
+    own, now = authority.chain[0], datetime.now(UTC)
+    try:
+        dates = {one.serial_number: one.revocation_date_utc for one in _revoked_in(files.crl)}
+        dates = {_serial_of(path, own): now for path in certificates} | dates
+        entries = [x509.RevokedCertificateBuilder(*one).build() for one in dates.items()]
+        builder = x509.CertificateRevocationListBuilder(
+            own.subject, now, own.not_valid_after_utc, [], entries
+        )
+        replace_file(files.crl, builder.sign(authority.key, SHA256()).public_bytes(Encoding.PEM), 0o644)
+    except OSError as error:
+        raise RafkaError(f"cannot revoke certificates: {error.filename}: {error.strerror}") from error
+    return len(dates)
+
+
+def _revoked_in(path: Path) -> list[x509.RevokedCertificate]:
+    try:
+        return list(x509.load_pem_x509_crl(path.read_bytes())) if path.exists() else []
+    except ValueError:
+        raise RafkaError(f"{path} is damaged: restore it, or remove it and revoke all again") from None
+
+
+def _serial_of(path: Path, authority: x509.Certificate) -> int:
+    try:
+        certificate = x509.load_pem_x509_certificate(path.read_bytes())
+        certificate.verify_directly_issued_by(authority)
+    except (ValueError, TypeError, InvalidSignature, x509.InvalidVersion):
+        raise RafkaError(f"{path} has no PEM certificate of this authority") from None
+    if certificate == authority:
+        raise RafkaError(f"{path} is the authority itself: remove it from the trust stores instead")
+    return certificate.serial_number
 
 
 def _existing(path: Path) -> KeyPair | None:

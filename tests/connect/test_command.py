@@ -4,14 +4,17 @@ import re
 import sqlite3
 import time
 from contextlib import closing
-from urllib.request import urlopen
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
 
+import pytest
 from click.testing import CliRunner
 from prometheus_client.parser import text_string_to_metric_families
 
 import rafka.testing
 from rafka.cli.main import rafka as command
 from rafka.client.reports.pipelines import STATUS_TOPIC, ConnectorStatus
+from rafka.net.http import LOGIN_VARIABLE, basic_authorization
 from tests.connect.services import wait_until
 from tests.connect.support import Run, committed, unique, values
 from tests.web.console.support import console_of
@@ -80,11 +83,16 @@ def test_a_connector_that_crashes_or_swells_is_restarted_and_its_secret_never_sh
     (path := tmp_path / f"{name}.toml").write_text(
         'memory = "140MiB"\nsource = { type = "trouble.py:Trouble", token.env = "TOKEN" }\nsink.type = "topic"'
     )
-    with Run(broker, path, "--metrics-listen", "127.0.0.1:0", environment={"TOKEN": secret}) as run:
+    with Run(
+        broker, path, "--metrics-listen", "127.0.0.1:0", environment={"TOKEN": secret, LOGIN_VARIABLE: "a:b"}
+    ) as run:
         address = wait_until(lambda: re.search(r"http://\S+", run.log))[0]
+        with pytest.raises(HTTPError, match="401") as refusal:
+            urlopen(address)
+        refusal.value.close()
 
         def metrics():
-            with urlopen(address) as response:
+            with urlopen(Request(address, headers={"Authorization": basic_authorization("a:b")})) as response:
                 families = text_string_to_metric_families(response.read().decode())
             return {
                 (one.name, one.labels.get("state")): one.value for each in families for one in each.samples

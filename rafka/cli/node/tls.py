@@ -96,3 +96,40 @@ def init(
         shlex.quote(str(Path(directory, f"{name}.properties"))) for name in (SERVER_NAME, clients[0])
     )
     click.echo(f"\nNext:\n  rafka run --config {server}\n  rafka topic list --command-config {client}")
+
+
+@tls.command(
+    short_help="Revoke certificates of that authority.",
+    examples=[
+        "rafka tls revoke",
+        "rafka tls revoke tls/alice.pem",
+        "rafka tls revoke --dir certs certs/bob.pem",
+    ],
+)
+@click.argument("certificates", metavar="[FILE]...", nargs=-1, type=click.Path(exists=True, dir_okay=False))
+@click.option(
+    "--dir",
+    "directory",
+    type=click.Path(file_okay=False),
+    default="tls",
+    show_default=True,
+    help="The directory of `rafka tls init`.",
+)
+@with_json
+def revoke(*, certificates: tuple[str, ...], directory: str, as_json: bool) -> None:
+    """Add the certificate in each FILE to the authority's revocation list, crl.pem.
+
+    Without a FILE it only writes the list, so that nodes can start with it as their ssl.crl.location.
+    """
+    from pathlib import Path
+
+    from rafka.tls import authority
+
+    files = authority.TlsDirectory(Path(directory))
+    count = authority.revoke(files, list(map(Path, certificates)))
+    if as_json:
+        show_json({"file": str(files.crl), "revoked": count})
+    else:
+        click.echo(
+            f"{files.crl} revokes {count} certificate(s), on the nodes that have it as ssl.crl.location"
+        )

@@ -1,18 +1,21 @@
 """Whom a listener's revocation lists exclude, and what it does about a list that is wrong."""
 
 import contextlib
+import json
 import ssl
 import time
 
 import pytest
+from click.testing import CliRunner
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from rafka.cli.node.tls import revoke
 from rafka.core.config.settings import Settings
-from rafka.core.errors import ConfigError
+from rafka.core.errors import ConfigError, RafkaError
 from rafka.io.tls.listeners import TlsListener
 from rafka.io.tls.stores import DAY_S
-from rafka.tls.authority import LOCAL_HOSTS, as_pem, issue, new_authority
+from rafka.tls.authority import LOCAL_HOSTS, as_pem, init_directory, issue, new_authority
 from rafka.tls.contexts import client_context
 from tests.tls.support import (
     ALICE,
@@ -167,3 +170,25 @@ def test_a_node_reports_its_own_revocation_and_takes_no_revoked_certificate(tmp_
     assert list(logged(listener)) == ["own certificate is revoked"]
     (tmp_path / "node").write_bytes(as_pem(other))
     assert "is revoked" in logged(listener)["certificates not reloaded"]["why"]
+
+
+def test_the_development_authority_revokes_its_own_certificates_and_forgets_none(tmp_path):
+    files, names = init_directory(tmp_path / "tls", clients=["a", "b", "c"]), "abc"
+    (tmp_path / "foreign").write_bytes(as_pem(ALICE))
+
+    def run(*paths):
+        return (
+            CliRunner()
+            .invoke(revoke, ["--dir", *map(str, (files.path, *paths))], catch_exceptions=False)
+            .output
+        )
+
+    assert [json.loads(run(files.client(name), "--json"))["revoked"] for name in "aab"] == [1, 1, 2]
+    for wrong in (tmp_path / "foreign", files.ca):
+        with pytest.raises(RafkaError, match="authority"):
+            run(files.client("c"), wrong)
+    given = files.server_settings() | {"ssl.client.auth": "required", "ssl.crl.location": str(files.crl)}
+    listener = TlsListener(Settings.from_pairs(given), "SSL", accepts=True, dials=False)
+    sessions = [connected(client_context(files.client_settings(name)), listener)[1] for name in names]
+    assert [bool(listener.refusal_of(listener.chain_of(one))) for one in sessions] == [True, True, False]
+    assert logged(listener) == {}
