@@ -294,7 +294,8 @@ class Startup:
         try:
             entries = (yield from entries_of(directory)) or []
             topic_id = yield from owner_of(directory, entries)
-            if topic_id is None and [entry.name for entry in entries] == [IDENTITY]:
+            is_empty_log = not entries and directory.rpartition("-")[2].isdecimal()
+            if is_empty_log or (topic_id is None and [entry.name for entry in entries] == [IDENTITY]):
                 self.out.note("info", "replica removed", log=directory)  # a crash interrupted its creation
                 yield from remove(directory)
             elif topic_id is None or topic_id == ZERO_UUID:

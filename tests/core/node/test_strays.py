@@ -3,7 +3,7 @@
 from random import Random
 
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
-from rafka.core.effects import MakeDir, Unlink, Write
+from rafka.core.effects import MakeDir, SyncDir, Unlink, Write
 from rafka.core.log.directory import IDENTITY, identity_text
 from rafka.core.node.startup import Stage
 from rafka.core.raft.voters import ReplicaKey, Voter, VoterSet
@@ -65,6 +65,15 @@ def test_a_start_removes_a_directory_whose_creation_was_interrupted() -> None:
     world.restart()
     assert left(world) == {"t-2"}
     assert world.notes.count(("warning", "directory of no topic")) == 1
+
+
+def test_a_start_removes_the_empty_directory_of_a_log_and_no_other() -> None:
+    world = World()
+    for name in ("t-0", "lost+found"):
+        world.disk.perform(MakeDir(File(name)))
+    world.disk.perform(SyncDir(File("")))
+    world.restart()
+    assert ("t-0" in world.disk.files, "lost+found" in world.disk.files) == (False, True)
 
 
 def test_a_replica_moved_to_an_absent_broker_is_kept() -> None:
