@@ -3,22 +3,23 @@
 `cut-<leader epoch>-<first offset>` holds whole batches, as a segment does. A segment that goes entirely is renamed.
 """
 
-from rafka.core.effects import Read, Rename, Sync, SyncDir, Unlink, Write
+from rafka.core.effects import MakeDir, Read, Rename, Sync, SyncDir, Unlink, Write
 from rafka.core.errors import StorageError
 from rafka.core.events import Loaded
 from rafka.core.log import file_deletion
-from rafka.core.log.directory import ensure
+from rafka.core.log.directory import ROOT, ensure, entries_of, name_aside
 from rafka.core.log.segment import BatchLocation, Segment, file_name
 from rafka.core.log.state import LogState
 from rafka.core.script import Script
 from rafka.core.types import NO_ANSWER, File
 
+CUT = "cut-"
 COPY_BYTES = 1 << 20
 
 
 def cut_prefix(log: LogState, leader_epoch: int) -> str:
     """Return the beginning of the paths of the copies that are made in a leader epoch."""
-    return f"{log.directory}/cut-{leader_epoch}-"
+    return f"{log.directory}/{CUT}{leader_epoch}-"
 
 
 def copy_from(log: LogState, location: BatchLocation, prefix: str) -> Script[None]:
@@ -45,3 +46,17 @@ def remove_segments(log: LogState, gone: list[Segment], prefix: str | None) -> S
             yield from file_deletion.sync_names(log)
             ensure((yield Rename(segment.file, File(prefix + file_name(segment.base_offset, "")))))
         yield from file_deletion.remove_segments(log, [segment])
+
+
+def rescue(log: LogState) -> Script[None]:
+    """Move the copies to a stray directory, because the log's is about to be deleted. Raises StorageError."""
+    names = [one.name for one in (yield from entries_of(log.directory)) or [] if one.name.startswith(CUT)]
+    if not names:
+        return
+    aside = name_aside(log.directory, log.identity[0])
+    ensure((yield MakeDir(aside)))
+    ensure((yield SyncDir(ROOT)))
+    for name in names:
+        ensure((yield Rename(File(f"{log.directory}/{name}"), File(f"{aside}/{name}"))))
+    ensure((yield SyncDir(aside)))
+    log.out.note("warning", "log cut: copies moved", log=log.directory, directory=aside)

@@ -2,6 +2,7 @@
 
 from rafka.core.effects import Sync, SyncDir, Unlink
 from rafka.core.errors import StorageError
+from rafka.core.log import cut_files
 from rafka.core.log.compaction import swap
 from rafka.core.log.directory import discard, ensure
 from rafka.core.log.recovery import recovery_point
@@ -49,16 +50,19 @@ def release(log: LogState) -> Script[None]:
             yield Sync(segment.file, NO_ANSWER)
 
 
-def destroy(log: LogState) -> Script[None]:
+def destroy(log: LogState, *, keeps_copies: bool = False) -> Script[None]:
     """Delete the log of a deleted topic. The directory's name is free once it has been renamed.
 
     `directory.leftovers` finds the remains of a crash or an error at the next start. A Write in flight may recreate
     its file in the directory of the next log, so an Unlink is queued behind it.
+    keeps_copies: the replica stays, so its copies of truncated records do too.
     """
     _retire(log)
     late = [segment.file for segment in log.segments if log.end_of(segment) > log.written_offset]
     log.out.effects += map(Unlink, late)
     try:
+        if keeps_copies:
+            yield from cut_files.rescue(log)
         yield from discard(log.directory, log.identity[0])
     except StorageError as error:
         log.out.note("warning", "log not removed", log=log.directory, reason=str(error))

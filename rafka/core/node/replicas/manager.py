@@ -209,7 +209,7 @@ class ReplicaManager:
             "warning", "replica begun anew" if is_copied else "replica opened again", log=log.directory
         )
         self._renewing[partition.topic_id, partition.index] = None if is_copied else log
-        script = log.destroy() if is_copied else log.release()
+        script = log.destroy(keeps_copies=True) if is_copied else log.release()
         return self._leave(partition, script, bind(self._open_again, partition))
 
     def _open_again(self, former: Partition, _result: None, now: Now) -> None:

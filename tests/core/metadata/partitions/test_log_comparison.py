@@ -4,8 +4,10 @@ import pytest
 
 from rafka.core.api.broker_heartbeat_request import LogEnd
 from rafka.core.metadata.image import RECOVERED, RECOVERING
+from rafka.core.metadata.nodes.directories import LOST
 from rafka.core.metadata.partitions.log_reports import UNREADABLE
 from tests.core.metadata.cluster import SESSION_MS, Cluster, directory_of
+from tests.core.metadata.nodes.test_assign_directories import assign
 from tests.core.metadata.partitions.test_alter_partition import alter, elr_of
 
 INTERVAL_MS = 2_000
@@ -52,6 +54,13 @@ def test_a_replica_is_known_to_be_complete_until_a_leader_confirms_enough_others
     assert elr_of(cluster) == ((1,), (2,), (3,))
     alter(cluster, [1, 2])
     assert elr_of(cluster) == ((1, 2), (), ())
+
+
+def test_a_failed_replica_is_no_candidate_once_another_leads():
+    cluster = Cluster([1, 2, 3], elr=True)
+    cluster.topic("t", [1, 2, 3])
+    assert assign(cluster, LOST, (None, 0)) == (0, [0])
+    assert elr_of(cluster) == ((2, 3), (), ()), "its log may be deleted and copied again"
 
 
 @pytest.mark.parametrize(

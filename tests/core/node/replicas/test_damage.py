@@ -8,6 +8,7 @@ from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.log import Log
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.replication.follower import whole_batches
+from rafka.sim.world.disk import Inode
 from tests.core.node.brokers import Cluster
 from tests.core.node.replicas.test_manager import Producer, fetched
 from tests.core.node.replicas.test_offline_replicas import Sick
@@ -45,6 +46,22 @@ def test_a_leader_whose_batch_no_follower_takes_looks_at_it_and_leaves_the_lead(
     assert sick.place() == cluster.image().directory_of(1)
     assert sorted(cluster.image().isr) == [1, 2, 3]
     assert cluster[1].values() == cluster[2].values() == cluster[3].values()
+
+
+@pytest.mark.pure
+def test_copies_of_truncated_records_outlive_a_damaged_log():
+    cluster, _ = three_have(b"a")
+    sick, broker = Sick(cluster, 2), cluster[2]
+    copy = Inode()
+    copy.apply(0, b"batches")
+    broker.disk.plant("t-0/cut-1-0", copy)
+    broker.partition().log.mark_damaged()
+    cluster.wait(8_000)
+    assert ("warning", "replica begun anew") in broker.notes
+    assert sick.place() == cluster.image().directory_of(2)
+    assert [name for name in broker.disk.files if "/cut-" in name] == [
+        f"t-0.{broker.partition().topic_id.hex()}-stray/cut-1-0"
+    ]
 
 
 @pytest.mark.pure
