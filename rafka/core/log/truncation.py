@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import cast
 
 from rafka.core.effects import Sync, SyncDir, Truncate
-from rafka.core.errors import CorruptRecord, ErrorCode, StorageError
+from rafka.core.errors import DISK_FULL, CorruptRecord, ErrorCode, StorageError
 from rafka.core.events import DiskEvent
 from rafka.core.log import cut_files, file_deletion, log_start
 from rafka.core.log.compaction import swap
@@ -32,9 +32,12 @@ NOT_COPIED = ErrorCode.REPLICA_NOT_AVAILABLE
 """The result of a truncation whose copy the disk did not take. The log is unchanged."""
 
 
-def truncate_to(log: LogState, offset: int, copies: str | None = None) -> Script[ErrorCode | None]:
+def truncate_to(
+    log: LogState, offset: int, copies: str | None = None, *, needs_copy: bool = True
+) -> Script[ErrorCode | None]:
     """Remove the batch that holds `offset` and all later batches. copies: their prefix, if they are to be kept.
 
+    Without `needs_copy` a full disk does not stop it, since space may come back only after this replica has caught up.
     No write may be queued or in flight, and the log takes no append until the script ends.
     """
     assert offset >= log.log_start_offset
@@ -42,7 +45,7 @@ def truncate_to(log: LogState, offset: int, copies: str | None = None) -> Script
     assert not log.in_flight
     log.is_truncating = True  # set before the first read, so that no other removal starts
     try:
-        return (yield from _while_online(log, _truncate_to(log, offset, copies)))
+        return (yield from _while_online(log, _truncate_to(log, offset, copies, needs_copy=needs_copy)))
     finally:
         log.is_truncating = False
 
@@ -67,7 +70,9 @@ def restart_at(log: LogState, offset: int, copies: str | None = None) -> Script[
     return refused
 
 
-def _truncate_to(log: LogState, offset: int, copies: str | None) -> Script[ErrorCode | None]:
+def _truncate_to(
+    log: LogState, offset: int, copies: str | None, *, needs_copy: bool
+) -> Script[ErrorCode | None]:
     location: BatchLocation | None = None
     while (
         location is None
@@ -87,7 +92,9 @@ def _truncate_to(log: LogState, offset: int, copies: str | None) -> Script[Error
             try:
                 yield from cut_files.copy_from(log, location, copies)
             except StorageError as error:
-                if offsets.is_current(log, location):
+                if error.errno in DISK_FULL and not needs_copy:
+                    log.out.note("error", "cut records not kept", log=log.directory, reason=str(error))
+                elif offsets.is_current(log, location):
                     log.out.note("error", "log not cut", log=log.directory, reason=str(error))
                     return ErrorCode.KAFKA_STORAGE_ERROR if error.op == "read" else NOT_COPIED
     retry_at, log.retry_at = log.retry_at, NEVER

@@ -1,4 +1,4 @@
-"""Fills every disk once the other faults have ended, and then follows the manual to get space back.
+"""Fills the disks of a topic once the other faults have ended, and then follows the manual to get space back.
 
     SP1   retention, a trim or a deletion frees a topic's space on every full disk, and records are taken again
     SP2   a single broker with a full disk ends a transaction
@@ -90,7 +90,7 @@ class SpaceWorkload:
         abort = yield from self._open_transaction(route)
         for _ in range(8):  # more than anything else can have taken of the reserve
             yield from self._insist(route, BULK, _produce(BULK, _RECORD_BYTES), 12, "LV")
-        for host in world.hosts:
+        for host in filter(_bulk_bytes, world.hosts):
             host.disk.limit(chance.one_of(1, 4, 8) * _RECORD_BYTES)
         yield from self._fill(route, acks=chance.one_of(-1, 1))
         if chance.happens(0.5):

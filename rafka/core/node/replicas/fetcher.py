@@ -471,8 +471,10 @@ class ReplicaFetcher:
     ) -> None:
         """Truncate the log, restart it or reject the response, as the follower has decided."""
         if isinstance(outcome, TruncateTo):
+            copies = announce_cut(self.out, partition, outcome.offset)
+            is_committed = outcome.offset < partition.once_committed
             run(
-                partition.log.truncate_to(outcome.offset, announce_cut(self.out, partition, outcome.offset)),
+                partition.log.truncate_to(outcome.offset, copies, needs_copy=is_committed),
                 self.out,
                 bind(self.on_truncated, Truncation(partition, is_restart=False)),
             )

@@ -11,6 +11,7 @@ from rafka.core.record.builder import Record, build_batch, records_of
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, build_marker
 from rafka.core.replication.follower import whole_batches
 from tests.core.node.brokers import MS, Cluster
+from tests.core.node.replicas.test_manager import deletion
 
 COPIED_ANEW = ("warning", "tombstones or markers missed")
 
@@ -23,7 +24,7 @@ class Compacted(Cluster):
         self.topic(
             "t",
             [1, 2, 3],
-            cleanup_policy="compact",
+            cleanup_policy="compact,delete",
             min_cleanable_dirty_ratio="0",
             segment_ms="1",
             delete_retention_ms=str(delete_retention_ms),
@@ -160,6 +161,37 @@ def test_the_cleaner_keeps_a_tombstone_ahead_of_a_follower_that_is_copying():
     cluster.wait(3_000)
     cluster.compact()
     assert b"deleted" not in cluster.stored_keys(1)
+
+
+def test_a_replica_forgets_a_transaction_whose_marker_was_trimmed():
+    cluster = Compacted(delete_retention_ms=60_000)
+    cluster.begin(b"aborted", 0)
+    cluster.lose(3)
+    cluster.end(1, is_commit=False)
+    cluster.begin(b"kept", 1)
+    cluster.end(2, is_commit=True)
+    cluster[1].connect().send(deletion(2))
+    cluster.wait(1_000)
+    cluster.bring_back(3)
+    assert (cluster[3].ends()[0], cluster.keys(3)) == (2, {b"kept"})
+
+
+def test_an_empty_replica_forgets_a_transaction_whose_marker_was_compacted():
+    cluster = Compacted()
+    cluster.begin(b"aborted", 0)
+    cluster[1].connect().send(deletion(1))
+    cluster.wait(1_000)
+    assert cluster[3].ends() == (1, 1, 1)
+    cluster.cuts.add((3, 1))
+    cluster.controlled.fence(3)
+    cluster.cuts.add((3, 0))
+    cluster.end(1, is_commit=False)
+    cluster.write(b"kept", b"v", producer_id=7, producer_epoch=1, base_sequence=0)
+    cluster.compact()
+    assert not any(header.is_control for _, header in cluster.batches(1))
+    cluster.cuts.clear()
+    cluster.wait(3_000)
+    assert cluster.keys(3) == {b"kept"}
 
 
 def test_nothing_is_kept_for_a_replica_that_stays_away():

@@ -1,0 +1,27 @@
+"""Replicas on full disks get to the point at which space is freed."""
+
+from rafka.core.node.restart.high_watermarks import HIGH_WATERMARKS
+from tests.core.node.replicas.test_outdated_logs import Compacted
+from tests.core.node.replicas.test_power_cuts import Site, lose_two_records
+
+
+def test_a_follower_without_room_for_a_copy_cuts_records_that_it_did_not_know_to_be_committed():
+    site = Site(replicas=(1, 2))
+    lose_two_records(site)
+    site.hosts[2].disk.inode(HIGH_WATERMARKS).flip(9, 0)
+    site.hosts[2].disk.limit(0)
+    site.start(2)
+    site.until(lambda: site.replica(2) and site.replica(2).log.log_end_offset == 1)
+    assert len(site.notes(2, "cut records not kept")) == 1
+
+
+def test_compaction_frees_a_full_disk():
+    cluster = Compacted()
+    leader = cluster[1]
+    leader.partition().log.replays += 1  # keeps the cleaner away
+    cluster.compact()
+    leader.disk.limit(0)
+    leader.partition().log.replays -= 1
+    before = leader.partition().log.size_bytes
+    cluster.wait(1_000)
+    assert leader.partition().log.size_bytes < before / 2
