@@ -47,7 +47,7 @@ def _read_voters(_ctx: click.Context, _param: click.Parameter, text: str | None)
 
 @click.command(
     cls=Command,
-    short_help="Rewrite the voters of a stopped node, after a move or a lost majority.",
+    short_help="Rewrite the voters of a stopped node.",
     examples=[
         "rafka quorum rewrite --data-dir ./data",
         "rafka quorum rewrite --data-dir ./data --voters 1@10.1.0.1:9093,2@10.1.0.2:9093,3@10.1.0.3:9093",
