@@ -23,7 +23,7 @@ AT_BLACKOUT = 40.0
 COPY_SHARE = 0.05
 """The probability that a tick takes a new copy of a disk."""
 
-Files = dict[str, bytes | None]
+DiskCopy = dict[str, bytes | None]
 
 
 class Outages:
@@ -49,7 +49,7 @@ class Outages:
         self._on_forget = on_forget
         self._blackout = nemesis.world.book.source("outage.blackout", "nodes")
         self._amnesia = nemesis.world.book.source("outage.amnesia", "nodes")
-        self._copies: dict[tuple[Host, int], Files] = {}
+        self._copies: dict[tuple[Host, int], DiskCopy] = {}
         """By host and the number of its disk."""
 
     def begin(self) -> None:
@@ -103,5 +103,5 @@ class Outages:
         self._on_forget(host, is_hidden)
 
 
-def _files_of(host: Host) -> Files:
+def _files_of(host: Host) -> DiskCopy:
     return {name: None if inode is None else bytes(inode.data) for name, inode in host.disk.files.items()}
