@@ -17,7 +17,7 @@ from rafka.core.record.builder import records_of
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.transactions.oracle import SimulatedTransaction, TransactionOracle
 
-Files = Mapping[str, bytes | None]
+DiskCopy = Mapping[str, bytes | None]
 """The content of a disk by name; None for a directory."""
 
 
@@ -38,7 +38,7 @@ class StoredLog:
     epochs: dict[int, int] = attrs.field(factory=dict)
 
 
-def stored_log(files: Files, key: str) -> StoredLog:
+def stored_log(files: DiskCopy, key: str) -> StoredLog:
     """Read the segments of a partition, up to a torn batch."""
     names = sorted(name for name in files if name.startswith(f"{key}/") and name.endswith(".log"))
     data, at, log = b"".join(files[name] or b"" for name in names), 0, StoredLog()

@@ -20,7 +20,7 @@ from rafka.sim.clients.scripted_client import Wait, WorkloadScript
 from rafka.sim.knobs import Knobs
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
-from rafka.sim.restore.oracle import Era, Files, RestoreOracle, StoredLog, stored_log
+from rafka.sim.restore.oracle import DiskCopy, Era, RestoreOracle, StoredLog, stored_log
 from rafka.sim.restore.writer import EVENTS, write_events
 from rafka.sim.runs.cluster import MonitoredBroker, ReplicatedRun
 from rafka.sim.runs.multi_host import STEP_MS
@@ -176,9 +176,9 @@ class RestoreRun(ReplicatedRun):
         ).script()
 
 
-def _files_of(disk: SimDisk) -> Files:
+def _files_of(disk: SimDisk) -> DiskCopy:
     return {name: None if inode is None else bytes(inode.data) for name, inode in disk.files.items() if name}
 
 
-def _replicas(disks: list[Files], key: str) -> list[StoredLog]:
+def _replicas(disks: list[DiskCopy], key: str) -> list[StoredLog]:
     return [stored_log(files, key) for files in disks if key in files]
