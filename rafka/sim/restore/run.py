@@ -46,7 +46,10 @@ class RestoreRun(ReplicatedRun):
     """A run with a backup and its restore."""
 
     def _adjust_knobs(self, knobs: Knobs) -> Knobs:
-        return super()._adjust_knobs(attrs.evolve(knobs, flush_os=False, probes=False))  # type: ignore[misc]  # attrs
+        """Keep every record, since the oracle reads the logs only at the end."""
+        return attrs.evolve(  # type: ignore[misc]  # a value is an attrs class
+            super()._adjust_knobs(knobs), flush_os=False, probes=False, retention_ms=-1, retention_bytes=-1
+        )
 
     def _optional_workloads(self) -> list[OptionalWorkload]:
         return []

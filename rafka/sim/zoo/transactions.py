@@ -17,10 +17,12 @@ from rafka.core.log.log import Log
 from rafka.core.log.recovery import transaction_files
 from rafka.core.log.transactions import LogTransactions
 from rafka.core.node.requests import produce
+from rafka.core.node.restart import restore_records
 from rafka.core.node.transactions.verifier import TransactionVerifier
 from rafka.core.node.validation import repeats
 from rafka.core.record.marker import ProducerIdAndEpoch
 from rafka.core.shape import evolve
+from rafka.core.stored.producer_ids_record import ProducerIdsRecord
 from rafka.sim.zoo.registry import Plant, family
 
 BUGS, bug = family("transactions", "transactions")
@@ -278,3 +280,32 @@ def _trusts_sequences(plant: Plant) -> None:
 
     plant.replace_result(produce, "reuses_sequence", lambda *_: False)
     plant.patch(repeats, "same_records", same_records)
+
+
+# ---- restores ----------------------------------------------------------------------------------------
+
+
+@bug("T51", "here", "a restore skips leader epochs, but not producer ids", "RS1", "TX2", restores=True)
+def _restore_keeps_ids(plant: Plant) -> None:
+    plant.replace_result(
+        restore_records,
+        "restore_records",
+        lambda records, *_: [one for one in records if not isinstance(one, ProducerIdsRecord)],
+    )
+
+
+@bug(
+    "T52",
+    "here",
+    "a restored coordinator gives out the original's epochs again",
+    "TX2",
+    "TX4",
+    restores=True,
+)
+def _restore_keeps_producers(plant: Plant) -> None:
+    plant.replace_result(TransactionShard, "_predates_restore", lambda *_: False)
+
+
+@bug("T53", "here", "a restore skips producer ids, but not leader epochs", "RS3", restores=True)
+def _restore_keeps_leader_epochs(plant: Plant) -> None:
+    plant.replace_result(restore_records, "restore_records", lambda records, *_: records[:1])
