@@ -24,7 +24,7 @@ help:
 	@echo "make test-fast   make fast, then tests and simulations on the compiled modules"
 	@echo "make test-peers  tests with Java, Go, Node.js, Rust, databases, kcat and Chromium, and installations by pip, uv and pipx"
 	@echo "make test-engines  the recipes for PyFlink and Spark, which download about a gigabyte"
-	@echo "make test-long   the tests that take too long for CI"
+	@echo "make test-long   the tests that take too long for CI, with the nemesis and a soak (SOAK_MINUTES=30)"
 	@echo "make test-sdks   build, lint and test the SDKs in Rust, Java and JavaScript, and run the conformance kit on all"
 	@echo "make test-python PYTHON=python3.15   a broker, a simulation and the core's tests on another Python"
 
