@@ -120,7 +120,7 @@ def _truncate(log: LogState, location: BatchLocation, offset: int, copies: str |
         end = max(min(before, offset), log.log_start_offset)
     if log.first_dirty_offset > end:
         yield from _reset_cleaner_offset(log)
-    yield from log.removals.truncate(log.directory, end, log.attempt())
+    yield from log.removals.truncate(log.directory, end, log.attempt)
     idle = _idle_producers(log, end)
     yield from _reopen_transactions(log, end)
     if kept:
@@ -171,7 +171,7 @@ def _restart(log: LogState, offset: int, copies: str | None) -> Script[None]:
     if not is_above:  # old segments at or above the new start offset must go before the checkpoint is written
         yield from file_deletion.delete_pending(log)  # those files would be part of a log that starts earlier
         yield from cut_files.remove_segments(log, gone, copies)
-    yield from log.removals.truncate(log.directory, offset, log.attempt())
+    yield from log.removals.truncate(log.directory, offset, log.attempt)
     start = File(f"{log.directory}/{LOG_START}")
     yield from replace(start, log_start_text(log.directory, offset), log.attempt())
     log.start_checkpoint.offset = offset

@@ -256,7 +256,7 @@ class _Cleaner:
     def _save_removal_offset(self, group: Sequence[Segment]) -> Script[None]:
         log = self.log
         if not log.removals.is_saved(self._removal_offset):
-            yield from log.removals.save(log.directory, self._removal_offset, log.attempt())
+            yield from log.removals.save(log.directory, self._removal_offset, log.attempt)
             self.check(group)
 
     def _permit_swap(self, group: Sequence[Segment]) -> None:

@@ -11,6 +11,7 @@ Only committed records are compacted, so an in-sync replica is never below it. `
 before a swap or a recovery point, and recovery finds the gaps in the batches that it reads.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 from rafka.core.effects import SyncDir
@@ -94,14 +95,14 @@ class Removals:
         """Return whether a restart would find at least this offset."""
         return offset <= self._saved_offset
 
-    def save(self, directory: File, offset: int, attempt: int) -> Script[None]:
+    def save(self, directory: File, offset: int, attempt: Callable[[], int]) -> Script[None]:
         """Raise the checkpoint to an offset, durably. Raises StorageError."""
         while self._is_saving:  # two renames have no order
             yield SyncDir(directory)
         if not self.is_saved(offset):
             yield from self._write(directory, offset, attempt)
 
-    def truncate(self, directory: File, end_offset: int, attempt: int) -> Script[None]:
+    def truncate(self, directory: File, end_offset: int, attempt: Callable[[], int]) -> Script[None]:
         """Lower the offset to the end of a log that loses committed records. Raises StorageError."""
         self.offset = min(self.offset, end_offset)
         while self._is_saving:
@@ -109,11 +110,11 @@ class Removals:
         if self._saved_offset > end_offset:
             yield from self._write(directory, end_offset, attempt)
 
-    def _write(self, directory: File, offset: int, attempt: int) -> Script[None]:
+    def _write(self, directory: File, offset: int, attempt: Callable[[], int]) -> Script[None]:
         self._is_saving = True
         try:
             yield from replace(
-                File(f"{directory}/{REMOVED_UP_TO}"), log_start_text(directory, offset), attempt
+                File(f"{directory}/{REMOVED_UP_TO}"), log_start_text(directory, offset), attempt()
             )
         finally:
             self._is_saving = False

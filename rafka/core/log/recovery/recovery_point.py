@@ -192,7 +192,7 @@ def _save(log: LogState, point: RecoveryPoint, snapshot: bytes | None, *, durabl
     if log.points.saved_epochs != log.epochs.entries and (durably or needs_epoch_file(log)):
         yield from _save_epochs(log, durably=durably)
     if not log.removals.is_saved(removal_offset := min(log.removals.offset, point.end_offset)):
-        yield from log.removals.save(log.directory, removal_offset, log.attempt())
+        yield from log.removals.save(log.directory, removal_offset, log.attempt)
     yield from transaction_files.save_index(log, point)
     link = yield from _save_indexes(log, point)
     at = segment.links_saved
