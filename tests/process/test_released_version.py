@@ -237,7 +237,6 @@ def test_a_released_recording_replays_and_forks_from_its_start(released, tmp_pat
     assert new["fork"]["events"] > 0
 
 
-@pytest.mark.parametrize("released", [FIRST], indirect=True)
 def test_a_released_recording_replays_and_forks_from_a_snapshot(released, tmp_path):
     flight = record_produces(released, tmp_path, 60, 500_000)
     min(flight.glob("*.flight")).unlink()

@@ -48,7 +48,7 @@ from rafka.net.assembly import limits_of, peers_of, protocol_of
 from rafka.net.compression import Compression
 from rafka.net.kafka.session import KafkaProtocol
 from rafka.net.server import Server
-from rafka.sim.snapshots.migration import RELEASED_SOURCE, migrate
+from rafka.sim.snapshots.migration import RELEASED_SOURCE, SECOND_SOURCE, migrate
 from rafka.sim.world.broker import CheckedBroker
 
 HEADER_BYTES_MAX = 4 << 20
@@ -339,14 +339,16 @@ class Replay:
 
     def _restore(self, snapshot: memoryview, source: str) -> None:
         FINDER.require_pure("loading a snapshot")
-        load = migrate if source == RELEASED_SOURCE else thaw
-        server = load(snapshot, self.chance)
+        # A snapshot hides the secrets of its settings.
+        recorded = None if self.chain.cipher is None else Settings.from_pairs(self.chain.header.settings)
+        if source in (RELEASED_SOURCE, SECOND_SOURCE):
+            server = migrate(snapshot, self.chance, source, recorded)
+        else:
+            server = thaw(snapshot, self.chance)
         if not isinstance(server, Server) or not isinstance(server.node, Node):
             raise RecordingError("not a broker")
-        if self.chain.cipher is not None:  # a snapshot hides the secrets of its settings
-            object.__setattr__(
-                server.node.settings, "secrets", Settings.from_pairs(self.chain.header.settings).secrets
-            )
+        if recorded is not None:
+            object.__setattr__(server.node.settings, "secrets", recorded.secrets)
         self.broker = _checked(server, server.node)
         self._lent = _lent_by(server)
 

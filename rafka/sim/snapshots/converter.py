@@ -27,6 +27,8 @@ PARTS = ("rafka.core.node.", "rafka.core.machine", "rafka.core.metadata.")
 """The modules of the objects that a node's constructor connects with each other."""
 
 AddedFields = Mapping[type, Callable[[], dict[str, object]]]
+Renames = Mapping[str, Any]
+"""The tables `names`, `fields` and `methods` for one release."""
 
 
 class Converter:
@@ -35,19 +37,20 @@ class Converter:
     objects: the result for each stand-in that has fields.
     """
 
-    def __init__(self, added: AddedFields) -> None:
+    def __init__(self, added: AddedFields, renames: Renames = RENAMES) -> None:
         self.objects: dict[StandIn, Any] = {}
         self._added = added
+        self._renames = renames
         self._converted: dict[int, Any] = {}
         self._unfilled: deque[StandIn] = deque()
 
     def adopt(self, old: StandIn, new: object) -> None:
         """Let a constructed object and its parts receive the state of `old`. Their other fields keep their values."""
         self._register(old, new)
-        for path, value in _renamed_fields(old):
+        for path, value in _renamed_fields(old, self._renames):
             if isinstance(value, StandIn) and id(value) not in self._converted:
                 part = _follow(new, path)
-                if _is_part(part) and type(part) is resolve(value.name):
+                if _is_part(part) and type(part) is resolve(value.name, self._renames):
                     self.adopt(value, part)
 
     def convert(self, old: object) -> Any:
@@ -73,7 +76,7 @@ class Converter:
         if isinstance(old, StandIn):
             new = self._object(old)
         elif isinstance(old, type) and issubclass(old, StandIn):
-            new = resolve(old.name)
+            new = resolve(old.name, self._renames)
         elif isinstance(old, dict):
             new = type(old)({self._value(key): self._value(value) for key, value in old.items()})
         elif isinstance(old, deque):
@@ -86,20 +89,20 @@ class Converter:
         return new
 
     def _object(self, old: StandIn) -> object:
-        kind = resolve(old.name)
+        kind = resolve(old.name, self._renames)
         if kind is method_of:
             return self._method(*old.arguments)
         arguments = map(self._value, old.arguments)
         new = kind(*arguments) if old.is_call else kind.__new__(kind, *arguments)
         if old.fields:
             for name, value in (_defaults(kind) | self._added.get(kind, dict)()).items():
-                setattr(new, name, value)
+                object.__setattr__(new, name, value)
             self._register(old, new)
         return new
 
     def _method(self, old_owner: StandIn, old_name: str) -> object:
         owner = self._value(old_owner)
-        name = RENAMES["methods"].get(old_owner.name, {}).get(old_name, old_name)
+        name = self._renames["methods"].get(old_owner.name, {}).get(old_name, old_name)
         if not hasattr(owner, name):
             raise _unknown(f"method {name}", f'methods."{old_owner.name}"')
         return method_of(owner, name)
@@ -109,17 +112,16 @@ class Converter:
         self._unfilled.append(old)
 
     def _fill(self, old: StandIn) -> None:
-        for path, value in _renamed_fields(old):
+        for path, value in _renamed_fields(old, self._renames):
             owner = _follow(self.objects[old], path[:-1])
             if path[-1] not in declared_fields(owner.__class__):
                 raise _unknown(f"field {'.'.join(path)}", f'fields."{old.name}"')
-            setattr(owner, path[-1], self._value(value))
+            object.__setattr__(owner, path[-1], self._value(value))
 
 
-@cache
-def resolve(old_name: str) -> Any:
+def resolve(old_name: str, renames: Renames = RENAMES) -> Any:
     """Return today's class or function for a name in a snapshot. Raises: RecordingError."""
-    module, _, name = RENAMES["names"].get(old_name, old_name).rpartition(".")
+    module, _, name = renames["names"].get(old_name, old_name).rpartition(".")
     try:
         return SnapshotUnpickler(b"", None).find_class(f"rafka.{module}", name)
     except (AttributeError, ImportError, RecordingError) as error:
@@ -156,9 +158,9 @@ def _follow(owner: object, path: list[str]) -> Any:
     return owner
 
 
-def _renamed_fields(old: StandIn) -> list[tuple[list[str], object]]:
+def _renamed_fields(old: StandIn, tables: Renames) -> list[tuple[list[str], object]]:
     """Return today's path and the value of each field that is kept."""
-    renames = RENAMES["fields"].get(old.name, {})
+    renames = tables["fields"].get(old.name, {})
     return [
         (path.split("."), value) for name, value in old.fields.items() if (path := renames.get(name, name))
     ]

@@ -1,9 +1,9 @@
-"""Migrates a broker snapshot of release d79be88 to today's classes, for `rafka replay --any-code`.
+"""Migrates a broker snapshot of release d79be88 or cd8a2fb to today's classes, for `rafka replay --any-code`.
 
     1  read the snapshot as stand-ins
     2  construct a node with the recorded settings, which has today's parts, routes and callbacks
     3  copy the recorded state into that node, under the names in `renames.toml`
-    4  translate the state whose shape has changed
+    4  translate the state whose shape has changed, which only d79be88 needs
     5  check that every object has all of today's fields
 
 A new field needs nothing here if it has an attrs default, or if the node's constructor builds its object. Any other
@@ -14,11 +14,13 @@ from collections import deque
 from collections.abc import Hashable
 from typing import Any
 
+from rafka.core.api import APIS
 from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest
 from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
 from rafka.core.api.broker_registration_response import BrokerRegistrationResponse
 from rafka.core.client_identity import FORWARDED_CLIENT, ClientIdentity
 from rafka.core.config.broker import AUTO_UPGRADE
+from rafka.core.config.settings import Settings
 from rafka.core.coordinator.shard import ShardDecision
 from rafka.core.counters import Histogram
 from rafka.core.log.compaction.removals import Removals
@@ -32,6 +34,7 @@ from rafka.core.node.cluster.controller_registration import ControllerRegistrati
 from rafka.core.node.coordinators.fan_out import SplitRequest
 from rafka.core.node.coordinators.runtime import _Continuation, _Load, _StableRead, _Write
 from rafka.core.node.node import Node
+from rafka.core.node.quota.stage import _QUOTA_KEYS, _OpenRequest
 from rafka.core.node.replicas.directory_assignments import DirectoryAssignments
 from rafka.core.node.replicas.fetcher import ReplicaFetcher
 from rafka.core.node.replicas.offline_replicas import OfflineReplicas
@@ -39,6 +42,7 @@ from rafka.core.node.requests.delayed_fetch import DelayedFetch
 from rafka.core.node.requests.partition_queries import DelayedDeleteRecords
 from rafka.core.node.requests.produce import DelayedProduce, PartitionAppend
 from rafka.core.node.requests.produce_fast_path import Cohort
+from rafka.core.quota.entity import CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE
 from rafka.core.record.encryption import NO_KEYS
 from rafka.core.recording.format import RecordingError
 from rafka.core.recording.frozen import BROKEN
@@ -48,11 +52,13 @@ from rafka.net.kafka.client_session import ClientSession
 from rafka.net.kafka.request_order import WRITES
 from rafka.net.kafka.session import KafkaSession, _PlainSlot
 from rafka.sim.random_streams import RandomStream
-from rafka.sim.snapshots.converter import AddedFields, Converter
+from rafka.sim.snapshots.converter import RENAMES, AddedFields, Converter
 from rafka.sim.snapshots.stand_ins import StandIn, read_stand_ins
 
 RELEASED_SOURCE = "00630aa9a074c476b4e1f18a5e69093c"
 """The source hash in the recordings of release d79be88."""
+SECOND_SOURCE = "f02781eae3d8c40f0a4a6db1bae6705b"
+"""The same for cd8a2fb."""
 
 ADDED: AddedFields = {
     BrokerHeartbeatRequest: lambda: {"log_ends": []},
@@ -88,26 +94,55 @@ ADDED: AddedFields = {
 }
 
 
-def migrate(data: bytes | memoryview, entropy: Entropy) -> Machine:
-    """Like `thaw`, for a snapshot of the release. Raises: RecordingError."""
+def migrate(
+    data: bytes | memoryview,
+    entropy: Entropy,
+    source: str = RELEASED_SOURCE,
+    recorded: Settings | None = None,
+) -> Machine:
+    """Like `thaw`, for a snapshot of the release with this source hash. Raises: RecordingError.
+
+    recorded: settings with the secrets that the snapshot hides.
+    """
     try:
-        return _migrate(read_stand_ins(data, entropy))
+        server = read_stand_ins(data, entropy)
+        return _migrate_first(server) if source == RELEASED_SOURCE else _migrate_second(server, recorded)
     except (*BROKEN, AssertionError, RecursionError) as error:
         raise RecordingError(f"incompatible state: {error}") from error
 
 
-def _migrate(server: StandIn) -> Machine:
-    converter = Converter(ADDED)
+def _converted(server: StandIn, converter: Converter, quorum_config: str) -> tuple[Machine, Node]:
+    """Copy a snapshot into a new node. quorum_config: the release's name for that field of the quorum."""
     old = server.fields["node"].fields
     node = Node(
         converter.convert(old["settings"]),
         converter.convert(old["identity"]),
         RandomStream(0, "discarded"),  # the recorded state replaces the stream and its draws
         converter.convert(old["produces"].fields["codecs"]),
-        converter.convert(old["quorum"].fields["constitution"]),
+        converter.convert(old["quorum"].fields[quorum_config]),
     )
     converter.adopt(server.fields["node"], node)
-    machine: Machine = converter.convert(server)
+    return converter.convert(server), node
+
+
+def _migrate_second(server: StandIn, recorded: Settings | None) -> Machine:
+    converter = Converter(ADDED, RENAMES["cd8a2fb"])
+    if recorded is not None:
+        settings = converter.convert(server.fields["node"].fields["settings"])
+        object.__setattr__(settings, "secrets", recorded.secrets)
+    machine, _ = _converted(server, converter, "config")
+    for new in converter.objects.values():
+        if isinstance(new, _OpenRequest):
+            is_fetch = APIS[new.api_key].name in ("Fetch", "ShareFetch")
+            new.key = CONSUMER_BYTE_RATE if is_fetch else _QUOTA_KEYS.get(new.api_key, REQUEST_PERCENTAGE)
+    converter.check()
+    return machine
+
+
+def _migrate_first(server: StandIn) -> Machine:
+    converter = Converter(ADDED)
+    old = server.fields["node"].fields
+    machine, node = _converted(server, converter, "constitution")
     if any(isinstance(one, StartedScript) for one in node.out.moved):
         raise RecordingError("it was taken between the end of a disk script and the use of its result")
     for stand_in, new in converter.objects.items():

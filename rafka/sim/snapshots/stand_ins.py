@@ -32,8 +32,14 @@ class StandIn:
             self.fields.update(part or {})
 
 
+_COMPILED: dict[str, object] = {"instance_of": StandIn.__new__, "set_fields": StandIn.__setstate__}
+"""The two steps in which a snapshot of the compiled build makes an object."""
+
+
 class _StandInUnpickler(SnapshotUnpickler):
     def find_class(self, module: str, name: str, /) -> object:
+        if name in _COMPILED and module == SnapshotUnpickler.__module__:
+            return _COMPILED[name]
         path = f"{module.removeprefix('rafka.')}.{name}"
         return CONTAINERS.get((module, name)) or type(name, (StandIn,), {"name": path})
 

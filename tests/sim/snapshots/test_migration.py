@@ -6,9 +6,11 @@ import subprocess
 import sys
 from collections import Counter
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from rafka.core.config.security.secret import Secret
 from rafka.core.effects import Send, Write
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.recording.digest import digests
@@ -18,13 +20,14 @@ from rafka.core.types import FileSlice
 from rafka.net.server import Server
 from rafka.sim.replay.replayer import Chain, Replay, ReplayEntropy, life_in
 from rafka.sim.snapshots.converter import RENAMES, Converter, declared_fields, resolve
-from rafka.sim.snapshots.migration import ADDED, migrate
+from rafka.sim.snapshots.migration import ADDED, SECOND_SOURCE, migrate
 from rafka.sim.snapshots.stand_ins import read_stand_ins
 from tests.cli.process import ENVIRONMENT, ROOT
-from tests.process.test_released_version import FIRST, source_of
+from tests.process.test_released_version import FIRST, SECOND, source_of
 from tests.sim.snapshots import stable_read
 
 ALTER_REASSIGNMENTS = 45
+PARTS = ("Outbox", "Image", "Partitions", "Controller", "Raft", "Purgatory", "Settings")
 HERE = Path(__file__).parent
 SCENARIOS = ("1:default:1", "1:default:2", "1:default:3", "3:default:1", "3:network:2")
 
@@ -87,12 +90,47 @@ def test_migrated_snapshots_have_todays_fields_and_one_of_each_part(segments):
         unpickler = SnapshotUnpickler(freeze(migrate(snapshot_of(segment), entropy), entropy), entropy)
         node = unpickler.load().node  # refuses any stand-in that is left
         counts = Counter(type(one).__name__ for one in unpickler.memo.copy().values())
-        parts = ("Outbox", "Image", "Partitions", "Controller", "Raft", "Purgatory", "Settings")
-        assert {name: counts[name] for name in parts} == dict.fromkeys(parts, 1), "extend converter.PARTS"
+        assert {name: counts[name] for name in PARTS} == dict.fromkeys(PARTS, 1), "extend converter.PARTS"
         seen |= set(counts) | {"producer state" for one in node.partitions if one.log.producers._states}
     assert seen >= {
         *("producer state", "PendingWrite", "Cohort", "DelayedProduce", "DelayedFetch", "_Session"),
         *("ReplyAddress", "_Write", "_Load", "LeaderState", "FollowerState", "ReplicaFetcher", "_Forwarded"),
+    }
+
+
+@pytest.mark.simulator
+def test_snapshots_of_the_second_release_have_todays_fields(tmp_path_factory, tmp_path):
+    profiles = (
+        "transactions",
+        "tenants",
+        "receipts",
+        "encryption",
+        "authentication",
+        "acls",
+        "audit",
+        "share",
+    )
+    scenarios = ["1:default:1", *(f"3:{one}:1" for one in (*profiles, "native", "quotas"))]
+    source = source_of(SECOND, tmp_path_factory.getbasetemp())
+    run_released(source, HERE / "second_freezer.py", tmp_path, *scenarios)
+    entropy, seen = ReplayEntropy(), set()
+    for path in tmp_path.iterdir():
+        data, secrets = pickle.loads(path.read_bytes())
+        recorded = SimpleNamespace(secrets={name: Secret(text) for name, text in secrets.items()})
+        unpickler = SnapshotUnpickler(
+            freeze(migrate(data, entropy, SECOND_SOURCE, recorded), entropy), entropy
+        )
+        unpickler.load()  # refuses any stand-in that is left
+        counts = Counter(type(one).__name__ for one in unpickler.memo.copy().values())
+        assert {name: counts[name] for name in PARTS} == dict.fromkeys(PARTS, 1), "extend converter.PARTS"
+        seen |= set(counts)
+    assert seen >= {
+        "_OpenRequest",
+        "DelayedFetch",
+        "LeaderState",
+        "ReplicaFetcher",
+        "HashTree",
+        "NativeSession",
     }
 
 
@@ -173,7 +211,6 @@ print(json.dumps({name: getattr(one, "__slots__", ()) for name, one in found.ite
 )
 def test_a_missing_entry_is_an_error_that_names_its_table(segments, monkeypatch, table, key, advice):
     monkeypatch.delitem(table, key)
-    resolve.cache_clear()
     with pytest.raises(RecordingError, match=r"cannot load .* Run `rafka replay") as error:
         next(Replay(Chain(segments[:1])).turns())
     assert advice in str(error.value)
