@@ -48,6 +48,7 @@ from rafka.core.recording.format import RecordingError
 from rafka.core.recording.frozen import BROKEN
 from rafka.core.replication.partition import Partition
 from rafka.core.script import StartedScript
+from rafka.core.security.sasl.client import SaslLogin
 from rafka.net.kafka.client_session import ClientSession
 from rafka.net.kafka.request_order import WRITES
 from rafka.net.kafka.session import KafkaSession, _PlainSlot
@@ -85,6 +86,7 @@ ADDED: AddedFields = {
     },
     Partition: lambda: {"once_committed": 0},
     StartedScript: lambda: {"on_done": None},  # it was delivered or cancelled
+    SaslLogin: lambda: {"_guard": None},
     Segment: lambda: {"dense": None, "is_probed": False, "spans": None},
     _PlainSlot: lambda: {
         "base_offset": -1,

@@ -16,6 +16,7 @@ from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.recording.digest import digests
 from rafka.core.recording.format import RecordingError
 from rafka.core.recording.frozen import SnapshotUnpickler, freeze
+from rafka.core.replication.leader import LeaderState
 from rafka.core.types import FileSlice
 from rafka.net.server import Server
 from rafka.sim.replay.replayer import Chain, Replay, ReplayEntropy, life_in
@@ -110,7 +111,7 @@ def test_snapshots_of_the_second_release_have_todays_fields(tmp_path_factory, tm
         "audit",
         "share",
     )
-    scenarios = ["1:default:1", *(f"3:{one}:1" for one in (*profiles, "native", "quotas"))]
+    scenarios = [f"3:{one}:1" for one in (*profiles, "native")] + [f"1:quotas:{seed}" for seed in range(1, 6)]
     source = source_of(SECOND, tmp_path_factory.getbasetemp())
     run_released(source, HERE / "second_freezer.py", tmp_path, *scenarios)
     entropy, seen = ReplayEntropy(), set()
@@ -150,6 +151,9 @@ def test_a_replay_continues_with_the_recorded_effects_but_for_deliberate_changes
 
     # The release retried a parked fetch at every change, and each retry rounded its timeout up to a millisecond.
     monkeypatch.setattr(FetchHandler, "moved", FetchHandler.wake)
+    # It committed nothing while too few replicas were in sync, not even what all of them had.
+    advance = LeaderState.advance
+    monkeypatch.setattr(LeaderState, "advance", lambda state: state.has_enough and advance(state))
     monkeypatch.setattr(Server, "_answer", watch_answer)
     monkeypatch.setattr(Replay, "_compare", lambda *_: None)
     identical = Counter()
