@@ -18,8 +18,8 @@ from rafka.cli.acl.arguments import (
     with_registries,
     word_of,
 )
-from rafka.cli.acl.explanation import broker_settings, check_principal, explain_right
-from rafka.cli.acl.scope import acl_scope
+from rafka.cli.acl.explanation import broker_settings, check_principal, doubts_about, explain_right
+from rafka.cli.acl.scope import acl_scope, acl_scopes
 from rafka.cli.command import CommandGroup
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.options import refuse_idle, with_broker
@@ -45,8 +45,13 @@ F = TypeVar("F", bound=Callable[..., None])
 Words = tuple[str, ...]
 _HOUR_MS = 3_600_000
 
-_for_user = click.option(
-    "--for", "user", required=True, metavar="USER", help="A user's name, Group:NAME, or '*' for all."
+_for_users = click.option(
+    "--for",
+    "users",
+    required=True,
+    multiple=True,
+    metavar="USER",
+    help="A user's name, Group:NAME, or '*' for all. Repeatable.",
 )
 
 
@@ -103,13 +108,21 @@ def acl() -> None:
         "rafka acl add --for Group:finance read,write subject:ledger-value",
     ],
 )
-@_for_user
+@_for_users
 @_with_action(required=True)
 @_with_scope
 @with_tenant
 @with_broker
 def add(
-    *, prefix: bool, hosts: Words, deny: bool, tenant: str | None, bootstrap: str, as_json: bool, **words: Any
+    *,
+    users: Words,
+    prefix: bool,
+    hosts: Words,
+    deny: bool,
+    tenant: str | None,
+    bootstrap: str,
+    as_json: bool,
+    **words: Any,
 ) -> None:
     """Add ACLs, and show them once the brokers have them. Those that exist already stay as they are.
 
@@ -120,14 +133,20 @@ def add(
     RESOURCE is a topic, cluster, group:NAME, transactional-id:NAME, user:NAME, delegation-token:ID, or
     subject:NAME in the schema registry. The name '*' stands for all of its type.
     """
-    acls = _scoped(acls_of(**words), list(map(host_of, hosts)), prefix=prefix, deny=deny)
-    for one in acls:
-        check_effective(one, is_prefix=prefix)
-    acls = acls if deny else with_registries(acls)
-    with acl_scope(bootstrap, tenant, acls[0].principal) as scope:
-        check_principal(scope, acls[0].principal)
-        scope.create(acls)
-    _show(acls, as_json=as_json)
+    wanted: dict[str, list[Acl]] = {}
+    for user in users:
+        acls = _scoped(acls_of(user, **words), list(map(host_of, hosts)), prefix=prefix, deny=deny)
+        for one in acls:
+            check_effective(one, is_prefix=prefix)
+        wanted[principal_in(user)] = acls if deny else with_registries(acls)
+    with acl_scopes(bootstrap, tenant, wanted) as scopes:
+        for principal, scope in scopes.items():
+            check_principal(scope, principal)
+        for principal, scope in scopes.items():
+            scope.create(wanted[principal])
+            for doubt in doubts_about(scope, wanted[principal]):
+                click.echo(printable(f"warning: {doubt}"), err=True)
+    _show((one for acls in wanted.values() for one in acls), as_json=as_json)
 
 
 @acl.command(
@@ -156,15 +175,16 @@ def list_(
     short_help="Remove ACLs.",
     examples=["rafka acl remove --for alice produce orders", "rafka acl remove --for alice --all --dry-run"],
 )
-@_for_user
+@_for_users
 @_with_action(required=False)
 @_with_scope
 @click.option("--all", "everything", is_flag=True, help="Remove every ACL of the user, denials too.")
 @click.option("--dry-run", is_flag=True, help="Show the ACLs, and remove none.")
 @with_tenant
 @with_broker
-def remove(
+def remove(  # noqa: PLR0913 – the command's options
     *,
+    users: Words,
     prefix: bool,
     hosts: Words,
     deny: bool,
@@ -183,20 +203,28 @@ def remove(
         raise click.UsageError("give either ACTION and RESOURCE, or --all")
     if everything:
         refuse_idle(click.get_current_context(), ("groups", "ids", "prefix", "hosts", "deny"), "an ACTION")
-    named = [] if everything else _scoped(acls_of(**words), hosts, prefix=prefix, deny=deny)
-    filters = [AclFilter(*one) for one in named] or [AclFilter(principal_in(words["user"]))]
-    principal = principal_in(words["user"])
-    if words["user"] != principal and ":" in words["user"]:  # another tool may have stored it without a type
-        filters += [one._replace(principal=words["user"]) for one in filters]
-    with acl_scope(bootstrap, tenant, principal) as scope:
-        found = scope.describe(filters) if dry_run else scope.delete(filters)
+    typed = {principal_in(user): user for user in users}
+    found, absent = [], []
+    named = {
+        principal: [] if everything else _scoped(acls_of(user, **words), hosts, prefix=prefix, deny=deny)
+        for principal, user in typed.items()
+    }
+    with acl_scopes(bootstrap, tenant, typed) as scopes:
+        for principal, scope in scopes.items():
+            filters = [AclFilter(*one) for one in named[principal]] or [AclFilter(principal)]
+            if (user := typed[principal]) != principal and ":" in user:  # it may be stored without a type
+                filters += [one._replace(principal=user) for one in filters]
+            own = scope.describe(filters) if dry_run else scope.delete(filters)
+            lacking = set(named[principal]) - {one._replace(principal=principal) for one in own}
+            if lacking or not own:
+                absent.append(f'"{min(lacking)}"' if lacking else f"for {principal}")
+            found += own
     if found:
         _show(found, as_json=as_json)
     if dry_run and not as_json:
         click.echo("dry run: nothing was changed")
-    if (absent := sorted(set(named) - {one._replace(principal=principal) for one in found})) or not found:
-        which = f'"{absent[0]}"' if absent else f"for {principal}"
-        raise RafkaError(printable(f"there is no ACL {which}: `rafka acl list` shows those that exist"))
+    if absent:
+        raise RafkaError(printable(f"there is no ACL {absent[0]}: `rafka acl list` shows those that exist"))
 
 
 @acl.command(

@@ -1,11 +1,12 @@
 """Decides a request as a broker would, from the ACLs and the settings that it describes."""
 
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
 
 import click
 
-from rafka.cli.acl.arguments import command_for, registry_of, resource_text, word_of
+from rafka.cli.acl.arguments import command_for, operations_of, registry_of, resource_text, word_of
 from rafka.cli.acl.scope import AclScope
 from rafka.cli.terminal.text import printable
 from rafka.client.admin import BROKER
@@ -17,7 +18,8 @@ from rafka.core.config.security.authorization import (
     AuthorizationSettings,
     authorization_settings,
 )
-from rafka.core.security.acl.authorizer import Authorizer, governs, host_matches
+from rafka.core.errors import RafkaError
+from rafka.core.security.acl.authorizer import Authorizer, governs, host_matches, network_of
 from rafka.core.security.acl.decision import DefaultRule
 from rafka.core.security.acl.index import AclIndex
 from rafka.core.security.acl.model import (
@@ -69,6 +71,29 @@ def check_principal(scope: AclScope, principal: str) -> None:
     if broker_settings(scope.admin) is not None:
         raise click.UsageError(printable(why))
     click.echo(printable(f"warning: unless the brokers have a plug-in for it, {why}"), err=True)
+
+
+def doubts_about(scope: AclScope, added: list[Acl]) -> Iterator[str]:
+    """Yield why new ACLs of one principal may not do what their author means."""
+    principal = added[0].principal
+    if "," in principal and "=" not in principal:
+        yield f"{principal} is one name: for several, repeat --for"
+    # What overrides a denial does so for all names of its kind, so one of each is enough.
+    denials = {
+        (registry_of(one), one.resource_type, one.operation): one
+        for one in added
+        if one.permission == AclPermission.DENY
+    }
+    with suppress(RafkaError):  # a denial may have taken the client's right to ask
+        settings = broker_settings(scope.admin) if denials else None
+        for acl in denials.values():
+            network = network_of(acl.host)
+            operation = operations_of(acl)[0] if acl.operation is AclOperation.ALL else acl.operation
+            host = "" if network is None else str(network.network_address)
+            if (found := explain_right(scope, settings, acl._replace(operation=operation), host)).allowed:
+                why = "; ".join((found.rule, *found.notes[:1] * (registry_of(acl) is not None)))
+                yield f"{principal} may still {found.operation} {found.resource}: {why}"
+                return
 
 
 def explain_right(

@@ -1,6 +1,6 @@
 """The ACLs of a cluster, or those of one tenant as an operator manages them from outside."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 
 from rafka.cli.network.admin import admin_of
@@ -89,3 +89,12 @@ def acl_scope(bootstrap: str, tenant: str | None, principal: str | None) -> Iter
     """Open the scope of `--tenant`, or that of a user. Raises RafkaError."""
     with explained_errors(), admin_of(bootstrap) as admin:
         yield AclScope(bootstrap, admin, chosen_tenant(bootstrap, tenant, principal))
+
+
+@contextmanager
+def acl_scopes(
+    bootstrap: str, tenant: str | None, principals: Iterable[str]
+) -> Iterator[dict[str, AclScope]]:
+    """Like `acl_scope`, for several users, who may be of different tenants."""
+    with explained_errors(), admin_of(bootstrap) as admin:
+        yield {one: AclScope(bootstrap, admin, chosen_tenant(bootstrap, tenant, one)) for one in principals}

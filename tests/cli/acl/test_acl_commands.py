@@ -94,6 +94,25 @@ def test_a_name_with_colons_is_a_users_and_a_rule_for_nobody_is_pointed_out(cli)
     assert len(cli.json(f"acl remove --for {name} --all")) == 2
 
 
+def test_each_of_several_users_gets_and_loses_the_acl(cli):
+    words = "--for fay --for Group:temps consume minutes --deny"
+    added = cli.json(f"acl add {words}")
+    assert [one["principal"] for one in cli.json("acl list minutes")] == ["Group:temps", "User:fay"]
+    assert cli.json(f"acl remove {words}") == added
+    cli("acl add --for fay --for svc-* consume minutes", 2)
+    assert cli.json("acl list minutes") == []
+    assert "repeat --for" in cli("acl add --for fay,gus consume minutes --deny").stderr
+    assert "no ACL for User:fay" in cli("acl remove --for fay --for fay,gus --all", 1).stderr
+    assert cli.json("acl list minutes") == []
+
+
+def test_a_denial_without_effect_is_pointed_out(cli):
+    assert "super user" in cli("acl add --for ANONYMOUS all memo --deny --host 10.0.0.0/8").stderr
+    assert not cli("acl add --for hal all subject:pay memo --deny").stderr
+    cli("acl add --for hal consume _schemas")
+    assert "may still read subject:pay" in cli("acl add --for hal all subject:pay memo --deny").stderr
+
+
 def test_explain_applies_the_rules_of_the_given_groups(cli):
     cli("acl add --for group:staff consume wiki")
     cli("acl add --for Group:interns consume wiki --deny")
