@@ -54,7 +54,7 @@ def _read_keys(_ctx: click.Context, _param: click.Parameter, keys: tuple[str, ..
     "--tenant-id",
     type=click.IntRange(0),
     metavar="N",
-    help="Accept only this tenant's topics; 0: no tenant's.",
+    help="Accept only this tenant's topics; 0: no tenant's. By default, that of --keys.",
 )
 @with_json
 def verify(
@@ -80,7 +80,10 @@ def verify(
     if key_file is not None:
         listed = read_document(key_file)
         found = trusted_keys(listed)
-        keys = keys | found if listed["cluster"] == heads[0]["cluster"] else keys
+        if listed["cluster"] == heads[0]["cluster"]:
+            keys = keys | found
+            if topic_id is None and tenant_id is None:
+                _check_tenant(file, heads[0], listed)
     signers = [one["key"] for one in heads]
     try:
         statement = _checked(document, heads, signers)
@@ -100,6 +103,15 @@ def verify(
             click.echo(f"the topic's id is {heads[0]['topic_id']}; --topic-id demands one", err=True)
     if untrusted:
         raise click.exceptions.Exit(UNTRUSTED)
+
+
+def _check_tenant(file: str, head: ProofDocument, keys: ProofDocument) -> None:
+    """Refuse another tenant's topic than that of whoever has fetched the keys. Older lists name none."""
+    try:
+        verify_topic(head, tenant_id=keys.get("tenant_id"))
+    except InvalidProof as error:
+        advice = f"if you mean that topic, give --tenant-id {tenant_of(head)}"
+        raise InvalidProof(f"{file} is not valid with these keys: {error}; {advice}") from None
 
 
 def _checked(document: ProofDocument, heads: list[ProofDocument], keys: list[str]) -> str:

@@ -110,6 +110,8 @@ def parse_document(text: str | bytes) -> ProofDocument:
 def trusted_keys(document: Mapping[str, Any]) -> set[str]:
     """Return the public keys in a list of keys. Raises MalformedProof."""
     _check_document(document, "keys")
+    if not _NUMBER[1](document.get("tenant_id", 0)):
+        raise MalformedProof(f"the tenant_id of the keys must be {_NUMBER[0]}")
     for entry in document["keys"]:
         _check_fields(entry, "key")
     return {entry["key"] for entry in document["keys"]}

@@ -208,7 +208,9 @@ SHAPES: dict[str, JsonObject] = {
         record=_object(timestamp=_LONG, key=_BYTES, value=_BYTES, headers=_array(_array(_nullable(_TEXT)))),
     ),
     "Consistency": _document("consistency", size=_LONG, root=_HEX, path=_PATH, head=shape("Head")),
-    "ReceiptKeys": _document("keys", cluster=_TEXT, keys=_array(_object(broker=_INT, key=_HEX))),
+    "ReceiptKeys": _document(
+        "keys", cluster=_TEXT, tenant_id=_INT, keys=_array(_object(broker=_INT, key=_HEX))
+    ),
 }
 
 HEAD_QUERY: dict[str, JsonObject] = {

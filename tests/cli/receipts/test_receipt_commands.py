@@ -84,6 +84,20 @@ def test_the_verdict_tells_topics_of_one_name_apart(verify, documents):
         assert verify(f"- --key {key.public} {demand}", signed).exit_code == 1
 
 
+def test_a_list_of_keys_stands_for_the_topics_of_its_own_tenant(verify, documents, tmp_path):
+    key = SigningKey(bytes(32))
+    head = documents["head"] | {"topic_id": uuid_text(owned_topic_id(bytes(16), 7)), "key": key.public}
+    (tmp_path / "guest").write_text(json.dumps(head | {"signature": key.sign(head_statement(head))}))
+    operators = documents["keys"] | {"keys": [{"broker": 1, "key": key.public}]}
+    refused = verify("guest --keys -", json.dumps(operators))
+    assert (refused.exit_code, "--tenant-id 7" in refused.stderr) == (1, True)
+    for demand in ("--tenant-id 7", f"--topic-id {head['topic_id']}"):
+        assert verify(f"guest --keys - {demand}", json.dumps(operators)).exit_code == 0
+    older = {name: one for name, one in operators.items() if name != "tenant_id"}
+    for keys, code in ((older, 0), (older | {"tenant_id": 7}, 0), (older | {"tenant_id": None}, 1)):
+        assert verify("guest --keys -", json.dumps(keys)).exit_code == code
+
+
 @pytest.mark.parametrize("change", [other, lambda _: 1.5, lambda _: "\ud800"])
 def test_no_signed_field_of_a_receipt_can_be_changed(verify, documents, change):
     for path in paths(documents["receipt"]):

@@ -36,7 +36,7 @@ from rafka.core.replication.partition import Partition
 from rafka.core.script import run
 from rafka.core.shape import value
 from rafka.core.sweep import Sweep
-from rafka.core.tenant.names import visible_name
+from rafka.core.tenant.names import tenant_id, visible_name
 from rafka.core.types import MonoNs, Now, TopicIdPartition
 
 IDLE_NS: Final = SECOND
@@ -126,7 +126,8 @@ class ReceiptService:
         if body.proof_kind == ProofKind.KEYS:
             keys = [{"broker": node_id, "key": key} for node_id, key in public_keys(self._node.image)]
             cluster = self._node.control.controller.cluster_id
-            self._reply(event, {"type": "keys", "version": VERSION, "cluster": cluster, "keys": keys})
+            scope = {"cluster": cluster, "tenant_id": tenant_id(client.tenant) if client.tenant else 0}
+            self._reply(event, {"type": "keys", "version": VERSION, **scope, "keys": keys})
             return
         if body.proof_kind == ProofKind.INCIDENTS:
             self._reply(event, json.dumps([] if client.tenant else self._incidents()).encode())

@@ -1,6 +1,6 @@
 """Who gets which document: ACLs and tenants."""
 
-from rafka.client.receipts import trusted_keys, verify_receipt
+from rafka.client.receipts import tenant_of, trusted_keys, verify_receipt
 from rafka.core.api.incremental_alter_configs_request import IncrementalAlterConfigsRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.configs.receipts import key_proposal
@@ -45,6 +45,8 @@ def test_a_tenant_gets_receipts_under_its_own_names_only():
     found = ask(alpha, ProofKind.RECEIPT, offset=0)
     verify_receipt(found, trusted_keys(ask(alpha, ProofKind.KEYS)))
     assert found["head"]["topic"] == "t"
+    tenants = [ask(one, ProofKind.KEYS)["tenant_id"] for one in (alpha, beta)]
+    assert 0 != tenant_of(found["head"]) == tenants[0] != tenants[1]
     assert ask(beta, ProofKind.HEAD)[0] is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     assert ask(alpha, ProofKind.REPLICA)[0] is ErrorCode.INVALID_REQUEST
     assert (
