@@ -70,6 +70,7 @@ def _oauth(name: str, kind: ConfigType, default: str | None, text: str, **bounds
 
 
 _STRING, _LONG, _BOOLEAN = ConfigType.STRING, ConfigType.LONG, ConfigType.BOOLEAN
+GROUP_DELIMITERS: Final = {"none": "", "comma": ",", "semicolon": ";", "space": " "}
 _BUILT_IN: Final = "Accepted if it names Kafka's own class."
 
 SASL_ROWS: Final = (
@@ -147,6 +148,13 @@ SASL_ROWS: Final = (
     _oauth("sub.claim.name", _STRING, "sub", "The claim that holds the user's name."),
     _oauth(
         "groups.claim.name", _STRING, "groups", "The claim that lists the user's groups, or a path with dots."
+    ),
+    _oauth(
+        "groups.claim.delimiter",
+        _STRING,
+        "none",
+        "What separates the groups if that claim is one text.",
+        choices=tuple(GROUP_DELIMITERS),
     ),
     _oauth("clock.skew.seconds", ConfigType.INT, "30", "The tolerance for the times in a token.", low=0),
     _oauth("token.endpoint.url", _STRING, None, "The source of this node's own token.", check=_url),

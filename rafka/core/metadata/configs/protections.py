@@ -32,6 +32,7 @@ _NEEDED_ON: Final = {
     **dict.fromkeys((DEFAULT_KEY, AUDIT_RETENTION, "delete.topic.enable"), CONTROLLER),
     **dict.fromkeys((TENANT_LISTENERS, "auto.create.topics.enable", "connections.max.reauth.ms"), BROKER),
     "sasl.oauthbearer.groups.claim.name": BROKER,
+    "sasl.oauthbearer.groups.claim.delimiter": BROKER,
 }
 """The role that obeys each setting. The protocol of a listener is needed on the nodes that have the listener."""
 _LISTENER: Final = "listener "

@@ -118,13 +118,13 @@ class JwtValidator:
         return Subject(
             f"User:{name}",
             expires_ms=expires_ms if expires_ms > now.wall else expires_ms + skew_ms,
-            groups=_groups(claims, settings.groups_claim),
+            groups=_groups(claims, settings.groups_claim, settings.groups_delimiter),
             issued_ms=_time_ms(claims, "iat"),
         )
 
 
-def _groups(claims: Mapping[str, Any], claim: str) -> UserGroups:
-    """Read the claim of this name, or else at this path with dots. It is a list of names, or one name."""
+def _groups(claims: Mapping[str, Any], claim: str, delimiter: str) -> UserGroups:
+    """Read the claim of this name, or else at this path with dots. It is a list of names, or a text."""
     path = [claim] if claim in claims else claim.split(".")
     elsewhere = claims.get("_claim_names")  # OpenID Connect Core, section 5.6.2
     if not claim or (isinstance(elsewhere, dict) and (claim in elsewhere or path[0] in elsewhere)):
@@ -135,11 +135,24 @@ def _groups(claims: Mapping[str, Any], claim: str) -> UserGroups:
             return None
         if (found := found.get(step)) is None:
             return None if claim == "groups" and claims.get("hasgroups") else ()  # Entra ID's "too many"
-    names = found if isinstance(found, list) else [found]
-    if len(names) > GROUPS_MAX or not all(type(one) is str and len(one) <= GROUP_CHARS_MAX for one in names):
+    names = _split(found, delimiter) if isinstance(found, str) else found
+    if not isinstance(names, list) or len(names) > GROUPS_MAX:
+        return None
+    if not all(type(one) is str and len(one) <= GROUP_CHARS_MAX for one in names):
         return None
     # No ACL can name the others, and one with a tenant's prefix would pass for a group of that tenant.
     return tuple(sorted({f"Group:{one}" for one in names if not (prefix_of(one) or _SURROGATE.search(one))}))
+
+
+def _split(text: str, delimiter: str) -> list[str] | None:
+    """Return the names in a text; None if it may be a list in another form, whose denials would be missed."""
+    if text.lstrip().startswith("["):
+        return None
+    if delimiter:
+        return [name for part in text.split(delimiter) if (name := part.strip())]
+    parts = re.split(r"(?<!\\),", text)
+    is_ldap_name = all("=" in one for one in parts) and text.upper().count("CN=") <= 1
+    return [text] if ";" not in text and (len(parts) == 1 or is_ldap_name) else None
 
 
 def _is_signed_by(signed: jws.CompactSignature, key: jwk.Key) -> bool:

@@ -10,7 +10,7 @@ import attrs
 from rafka.core.config.quorum import BROKER
 from rafka.core.config.security import sasl as names
 from rafka.core.config.security.listeners import BROKER_PEER, CONTROLLER_PEER, override_name
-from rafka.core.config.security.sasl import JAAS_CONFIG, OAUTH, OAUTHBEARER, PLAIN
+from rafka.core.config.security.sasl import GROUP_DELIMITERS, JAAS_CONFIG, OAUTH, OAUTHBEARER, PLAIN
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.config.setting import entries
 from rafka.core.config.settings import Settings
@@ -38,6 +38,7 @@ class JwtSettings:
     subject_claim: str
     skew_s: int
     groups_claim: str = "groups"
+    groups_delimiter: str = ""
 
 
 @attrs.frozen
@@ -205,4 +206,5 @@ def _jwt(scope: MechanismScope) -> JwtSettings:
         scope.text(f"{OAUTH}sub.claim.name"),
         int(scope.text(f"{OAUTH}clock.skew.seconds")),
         scope.text(f"{OAUTH}groups.claim.name"),
+        GROUP_DELIMITERS[scope.text(f"{OAUTH}groups.claim.delimiter")],
     )

@@ -85,6 +85,13 @@ def test_a_login_that_does_not_tell_its_groups_is_held_to_all_their_denials(deni
         assert topics_of(world.dial(credentials)) == topics
 
 
+@pytest.mark.parametrize("settings", [{}, {"sasl.oauthbearer.groups.claim.delimiter": "comma"}])
+def test_groups_in_one_text_do_not_evade_a_denial(settings):
+    world = started(SaslWorld, acl("dave", "Topic.Read", "t"), INTERNS, **settings)
+    assert topics_of(world.dial(bearer(groups="staff,interns"))) == []
+    assert topics_of(world.dial(bearer(groups="staff,other"))) == ["t"] * len(settings)
+
+
 def test_a_tenant_has_its_own_acls_for_groups():
     prefix = prefix_for("acme", 1)
     world = started(SaslWorld, STAFF._replace(name="*", principal="Group:operators"))

@@ -40,7 +40,9 @@ def test_the_key_id_chooses_the_key():
         token(rsa, "RS256", {"x5c": ["A" * 2000]}),
         token(rsa, "PS512", aud=["web", "kafka"]),
     ):
-        assert validator_of(KEY, rsa).validate(signed, NOW) == Subject("User:alice", expires_ms=1_100_000)
+        assert validator_of(KEY, rsa).validate(signed, NOW) == Subject(
+            "User:alice", expires_ms=1_100_000, issued_ms=900_000
+        )
 
 
 def test_a_token_that_has_just_expired_lasts_for_the_rest_of_the_tolerance():
@@ -131,6 +133,8 @@ def test_a_name_may_have_the_spaces_and_joiners_of_any_script(name):
         ("groups", {}, ()),
         ("groups", {"groups": ["b", "a, c", "b"]}, ("Group:a, c", "Group:b")),
         ("groups", {"groups": "Domain Users"}, ("Group:Domain Users",)),
+        ("groups", {"groups": "CN=a,OU=b,DC=c"}, ("Group:CN=a,OU=b,DC=c",)),
+        *(("groups", {"groups": one}, None) for one in ("a,b", "a;b", '["a"]', "CN=a,DC=c,CN=b,DC=c", 7)),
         ("groups", {"groups": ["_tenant.acme.1.admins", "a"]}, ("Group:a",)),
         ("realm_access.roles", {"realm_access": {"roles": ["a"]}}, ("Group:a",)),
         ("realm_access.roles", {"realm_access": {}}, ()),
@@ -147,6 +151,13 @@ def test_groups_are_read_from_a_claim_or_are_unknown(claim, claims, groups):
     validator = JwtValidator(JwtSettings("issuer", (), "email", 30, claim))
     validator.update(jwks(KEY), NOW)
     assert validator.validate(token(**claims), NOW).groups == groups
+
+
+@pytest.mark.parametrize(("delimiter", "claim"), [(",", "b, a,"), (" ", "a  b"), (";", ["a", "b"])])
+def test_a_delimiter_splits_a_text_of_groups(delimiter, claim):
+    validator = JwtValidator(JwtSettings("issuer", (), "email", 30, "groups", delimiter))
+    validator.update(jwks(KEY), NOW)
+    assert validator.validate(token(groups=claim), NOW).groups == ("Group:a", "Group:b")
 
 
 def test_an_unknown_key_id_waits_for_one_fetch():

@@ -218,6 +218,8 @@ class AuthorizationStage:
         }
         if (key := tuple(fields.values())) not in self._logged:
             self._logged[key] = None
+            if (groups := denial.client.groups) != ():
+                fields["groups"] = "unknown" if groups is None else ", ".join(groups)[:_LOGGED_LENGTH_MAX]
             if self._checking is not None:
                 fields["request"] = request_id(self._checking.conn, self._checking.correlation)
             self._stages.out.note("info", "access denied", api=denial.api, **fields)
