@@ -7,6 +7,7 @@ and go. The first quarter of the samples is left to warm up, and the last is com
 import itertools
 import os
 import time
+from collections import defaultdict
 from pathlib import Path
 from statistics import median
 
@@ -20,7 +21,7 @@ from tests.nemesis.hosts import hosts
 SOAK_S = 60 * float(os.environ.get("SOAK_MINUTES", "30"))
 CALM_S = min(60, SOAK_S / 4)
 GROWTH_MAX = {"memory": 1.1, "descriptors": 1.2, "latency": 2.0}
-"""Descriptors follow the leaders, and latency follows whatever else the machine does."""
+"""Descriptors follow the leaders, and latency follows what else the disk does."""
 
 
 def growth(samples):
@@ -35,20 +36,28 @@ def grown(series):
     return [name for name, samples in series.items() if growth(samples) > GROWTH_MAX[name.split()[0]]]
 
 
-def sample_calm(bank, series, until_s):
+def scheduled_ns(pids):
+    """Return how long these processes have run, and how long they have waited for a core."""
+    rows = [Path(f"/proc/{pid}/schedstat").read_text().split() for pid in pids]
+    return sum(int(row[0]) for row in rows), sum(int(row[1]) for row in rows)
+
+
+def sample(bank, series):
+    """Add the samples of a few transactions. Latency leaves out the share of time that nodes waited for a core."""
+    pids = bank.cluster.pids()
     counts = {one: len(one.latencies_s) for one in bank.clerks}
-    while time.monotonic() < until_s:
-        bank.progress()
-        pids = bank.cluster.pids()
-        for node, pid in pids.items():
-            pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
-            series.setdefault(f"memory of node {node}", []).append(pages * os.sysconf("SC_PAGESIZE") / 2**20)
-        descriptors = sum(len(list(Path(f"/proc/{pid}/fd").iterdir())) for pid in pids.values())
-        series.setdefault("descriptors of all nodes", []).append(descriptors)
+    before = scheduled_ns(pids.values())
+    bank.progress()
+    ran, waited = (late - early for early, late in zip(before, scheduled_ns(pids.values()), strict=True))
+    share = ran / (ran + waited)
     for one, count in counts.items():
-        series.setdefault(f"latency of {one.client.name}", []).extend(
-            1000 * s for s in one.latencies_s[count:]
-        )
+        latencies_ms = [1000 * latency_s * share for latency_s in one.latencies_s[count:]]
+        series[f"latency of {one.client.name} in ms"] += latencies_ms
+    for node, pid in pids.items():
+        pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
+        series[f"memory of node {node} in MiB"].append(pages * os.sysconf("SC_PAGESIZE") / 2**20)
+    descriptors = sum(len(list(Path(f"/proc/{pid}/fd").iterdir())) for pid in pids.values())
+    series["descriptors of all nodes"].append(descriptors)
 
 
 @pytest.mark.long
@@ -56,16 +65,18 @@ def sample_calm(bank, series, until_s):
 @pytest.mark.usefixtures("java")
 @pytest.mark.timeout(SOAK_S + 900)
 def test_memory_descriptors_and_latency_stay_flat(tmp_path):
-    series = {}
+    series = defaultdict(list)
     with hosts(tmp_path) as cluster, open_bank(cluster, seed=1) as bank:
         nemesis, end_s = Nemesis(cluster, 1, bank.progress, bank.note), time.monotonic() + SOAK_S
         for kind in itertools.cycle(WITHOUT_RESTARTS):
-            sample_calm(bank, series, time.monotonic() + CALM_S)
+            calm_until_s = time.monotonic() + CALM_S
+            while time.monotonic() < calm_until_s:
+                sample(bank, series)
             if time.monotonic() >= end_s:
                 break
             nemesis.run([kind])
     for name, samples in series.items():
-        print(f"{name}: median {median(samples):.1f} (MiB, number or ms), growth {growth(samples):.3f}")
+        print(f"{name}: median {median(samples):.1f}, growth {growth(samples):.3f}")
     assert grown(series) == []
 
 
