@@ -108,7 +108,7 @@ class Removals:
         while self._is_saving:
             yield SyncDir(directory)
         if self._saved_offset > end_offset:
-            yield from self._write(directory, end_offset, attempt())
+            yield from self._write(directory, end_offset, attempt)
 
     def _write(self, directory: File, offset: int, attempt: Callable[[], int]) -> Script[None]:
         self._is_saving = True
