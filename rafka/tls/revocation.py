@@ -32,10 +32,21 @@ class CertificateId(NamedTuple):
     serial: int
 
 
+class PeerChain(NamedTuple):
+    """A peer's certificates, its own first. end: when the first of them expires, in epoch seconds."""
+
+    ids: tuple[CertificateId, ...]
+    end: float
+
+
 class RevocationList(NamedTuple):
-    """issuer: `comparable`; authority: the same for showing. issued, due: its two dates, in epoch seconds."""
+    """issuer: `comparable`; authority: the same for showing. issued, due: its two dates, in epoch seconds.
+
+    scope: its issuing distribution point, which tells apart the lists into which an authority splits its revocations.
+    """
 
     issuer: str
+    scope: bytes
     authority: str
     issued: float
     due: float
@@ -47,17 +58,23 @@ class RevocationLists:
     """The lists of one file. authorities: the certificates that may have signed them. Raises ConfigError.
 
     A list of an unknown authority cannot be verified. It applies all the same, since it can only keep peers out.
+    old: the lists in use. Those that the file lacks are `kept`, so that a failed download undoes no revocation.
     """
 
-    def __init__(self, store: StoreContent, authorities: Sequence[Certificate]) -> None:
+    def __init__(
+        self, store: StoreContent, authorities: Sequence[Certificate], old: "RevocationLists | None" = None
+    ) -> None:
         self.store = store
         self.lists = [_read_list(store, one, authorities) for one in _encoded_lists(store)]
         if not any(one.is_verified for one in self.lists):
             why = f"is from {self.lists[0].authority}, which is no authority of the trust store or the key store"
             raise store.error(why, "name another list, or add that certificate to the trust store")
-        self._revoked = frozenset[CertificateId]().union(*(one.revoked for one in self.lists))
-        self.newest = {one.issuer: one for one in sorted(self.lists, key=lambda one: one.issued)}
         self._authorities = {one.name for one in authorities}
+        self.kept = [] if old is None else self._missing_from(old)
+        applied = sorted([*self.lists, *self.kept], key=lambda one: one.issued)
+        self._revoked = frozenset[CertificateId]().union(*(one.revoked for one in applied))
+        self._applied = applied
+        self._newest = {(one.issuer, one.scope): one for one in applied}
         self._withdrawn = self._authorities - {
             one.name for one in authorities if id_of(one) not in self._revoked
         }
@@ -69,18 +86,26 @@ class RevocationLists:
 
     @property
     def first_due(self) -> RevocationList:
-        """Of the newest list of each authority, the one that must be replaced first."""
-        return min(self.newest.values(), key=lambda one: one.due)
+        """Of the newest list of each authority and scope, the one that must be replaced first."""
+        return min(self._newest.values(), key=lambda one: one.due)
 
-    def check_succeeds(self, old: "RevocationLists") -> None:
-        """Raise ConfigError if these lists would undo the revocations of an authority that is still trusted."""
-        newest = self.newest
-        for issuer, one in old.newest.items():
-            if issuer not in newest and issuer in self._authorities:
+    def _missing_from(self, old: "RevocationLists") -> list[RevocationList]:
+        """Return the old lists that must stay. Raises ConfigError for an older list, or none of a trusted authority."""
+        issued = {
+            (one.issuer, one.scope): one.issued for one in sorted(self.lists, key=lambda one: one.issued)
+        }
+        issuers = {one.issuer for one in self.lists}
+        missing = []
+        for one in old._applied:  # noqa: SLF001 – of the same class
+            if one.issuer not in issuers and one.issuer in self._authorities:
                 raise self.store.error(f"no longer has a list of {one.authority}", "a restart takes it")
-            if issuer in newest and newest[issuer].issued < one.issued:
+            if issued.get((one.issuer, one.scope), one.issued) < one.issued:
                 why = f"has an older list of {one.authority} than the one in use"
                 raise self.store.error(why, "a restart takes it")
+            is_retired = one.is_verified and one.issuer not in self._authorities
+            if one.revoked and (one.issuer, one.scope) not in issued and not is_retired:
+                missing.append(one)
+        return missing
 
     def without_list(self, certificates: Iterable[Certificate]) -> list[Certificate]:
         """Return those of some authorities that have no list."""
@@ -102,20 +127,21 @@ def id_of(certificate: Certificate) -> CertificateId:
     return CertificateId(certificate.issuer, certificate.serial)
 
 
-def peer_chain_of(session: ssl.SSLObject) -> tuple[CertificateId, ...]:
-    """Return the verified chain of a complete handshake; empty if the peer has no certificate. Raises RafkaError."""
+def peer_chain_of(session: ssl.SSLObject) -> PeerChain | None:
+    """Return the verified chain of a complete handshake; None if the peer has no certificate. Raises RafkaError."""
     own = session.getpeercert(binary_form=True)
     if own is None:
-        return ()
+        return None
     inner = cast("Any", session)._sslobj  # noqa: SLF001 – these methods are public only from Python 3.13
-    chain = (
-        inner.get_verified_chain() or inner.get_unverified_chain() or ()
-    )  # a resumed session verifies nothing
+    verified = inner.get_verified_chain()  # a resumed session verifies nothing
+    chain = verified or inner.get_unverified_chain() or ()
     encoded = dict.fromkeys([own, *(one.public_bytes(_DER) for one in chain)])
     try:
-        return tuple(id_of(read_certificate(one)) for one in encoded)
+        found = [read_certificate(one) for one in encoded]
     except ValueError:
         raise RafkaError("the certificate is malformed") from None
+    # An unverified chain may have an expired issuer that nobody needs.
+    return PeerChain(tuple(map(id_of, found)), min(one.end for one in (found if verified else found[:1])))
 
 
 def _encoded_lists(store: StoreContent) -> list[bytes]:
@@ -136,6 +162,10 @@ def _read_list(store: StoreContent, encoded: bytes, authorities: Sequence[Certif
         issuer, authority = comparable(name), name_text(name)
         revoked = frozenset(CertificateId(issuer, one.serial_number) for one in parsed)
         is_partial = any(map(_is_unsupported, parsed.extensions))
+        points = (
+            one.value for one in parsed.extensions if isinstance(one.value, x509.IssuingDistributionPoint)
+        )
+        scope = b"".join(one.public_bytes() for one in points)
     except (ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
         raise store.error("has a damaged revocation list, or is something else") from None
     if is_partial:
@@ -144,7 +174,8 @@ def _read_list(store: StoreContent, encoded: bytes, authorities: Sequence[Certif
     if signers and not any(_is_signed(parsed, one) for one in signers):
         raise store.error(f"has a list that names {authority} and lacks its signature")
     due = (parsed.next_update_utc or parsed.last_update_utc).timestamp()  # RFC 5280 requires nextUpdate
-    return RevocationList(issuer, authority, parsed.last_update_utc.timestamp(), due, bool(signers), revoked)
+    issued = parsed.last_update_utc.timestamp()
+    return RevocationList(issuer, scope, authority, issued, due, bool(signers), revoked)
 
 
 def _is_unsupported(extension: "x509.Extension[x509.ExtensionType]") -> bool:

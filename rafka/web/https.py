@@ -19,7 +19,7 @@ from rafka.tls.authority import AUTHORITY_DAYS, as_pem, issue, new_authority
 from rafka.tls.certificates import Certificate
 from rafka.tls.contexts import client_context, pinned
 from rafka.tls.renewal import DelegatingContext, Renewal
-from rafka.tls.revocation import CertificateId
+from rafka.tls.revocation import PeerChain
 
 RELOAD_S = 5.0
 LISTENER: Final = "https"
@@ -39,7 +39,7 @@ class HttpsContext(DelegatingContext):
         self._asks = CLIENT_AUTH in properties
         self._log_output = log_output
         self._warnings = ClientWarnings()
-        self._chains: dict[asyncio.Transport, tuple[CertificateId, ...]] = {}
+        self._chains: dict[asyncio.Transport, PeerChain | None] = {}
         self._own_client: tuple[str, bytes] | None = None
         """The key store and the certificate with which this process calls its own sites."""
         self._admits_own: ssl.SSLContext | None = None

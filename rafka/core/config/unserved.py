@@ -84,7 +84,7 @@ _HARMLESS = {
     "the scope of a token grants nothing": """
     sasl.oauthbearer.scope.claim.name
     """,
-    "key stores are reloaded when their files change, whatever subject the new certificate has": """
+    "key stores are reloaded when their files change, with any subject that leaves the node a super user": """
     ssl.allow.dn.changes
     """,
     "one thread does this work here": """

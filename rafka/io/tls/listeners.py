@@ -4,9 +4,11 @@ Source: KIP-684 (client certificates on SASL_SSL).
 """
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 
 from rafka.core.config.quorum import EVERYWHERE, address_of, static_voters
+from rafka.core.config.security.authorization import AUTHORIZER
 from rafka.core.config.security.listeners import BROKER_PEER, CONTROLLER_PEER, METRICS_LISTENER, override_name
 from rafka.core.config.security.principal_rules import mapped_name, parse_rules
 from rafka.core.config.security.tls import (
@@ -17,10 +19,11 @@ from rafka.core.config.security.tls import (
     RELOAD_INTERVAL,
 )
 from rafka.core.config.settings import Settings
+from rafka.core.effects import Note
 from rafka.core.errors import ConfigError, RafkaError
 from rafka.core.tenant.names import RESERVED_USER, prefix_of
 from rafka.io.log_output import LogOutput
-from rafka.io.tls.stores import ListenerStores, watch
+from rafka.io.tls.stores import ListenerContexts, ListenerStores, watch
 from rafka.tls.names import subject_of
 from rafka.tls.stores import listener_properties
 
@@ -34,6 +37,8 @@ class TlsListener(ListenerStores):
         if self._has_sasl and override_name(CLIENT_AUTH, name) not in settings.given:
             properties[CLIENT_AUTH] = "none"
         self._rules = parse_rules(properties[MAPPING_RULES])
+        self._super_users = settings.authorization.super_users
+        self._has_authorizer = bool(settings.given.get(AUTHORIZER))
         try:
             super().__init__(name, properties, _hosts_of(settings, name), accepts=accepts, dials=dials)
         except ConfigError as error:
@@ -52,6 +57,27 @@ class TlsListener(ListenerStores):
         if prefix_of(name):
             raise RafkaError(RESERVED_USER)
         return f"User:{name}"
+
+    def _loss(self, old: ListenerContexts, new: ListenerContexts) -> str:
+        if why := super()._loss(old, new):
+            return why
+        if (
+            self._own_principal(old) in self._super_users
+            and self._own_principal(new) not in self._super_users
+        ):
+            return "its principal is not in super.users, as that of the old certificate is"
+        return ""
+
+    def _changes(self, old: ListenerContexts, new: ListenerContexts) -> Iterator[Note]:
+        yield from super()._changes(old, new)
+        if self._has_authorizer and (principal := self._own_principal(new)) != self._own_principal(old):
+            yield self._note("warning", "certificate has another principal", principal=principal)
+
+    def _own_principal(self, contexts: ListenerContexts) -> str:
+        """Return whom a node with the same settings takes this one for by its certificate, or ""."""
+        with suppress(RafkaError):
+            return self.principal_of(contexts.path[0].encoded) if self._dials and contexts.path else ""
+        return ""
 
 
 class TlsListeners:

@@ -9,6 +9,7 @@ Revocation lists are reloaded apart from the other stores, so that a mistake in 
 Sources: Kafka's `SslFactory`; KIP-226.
 """
 
+import math
 import ssl
 import threading
 import time
@@ -25,7 +26,7 @@ from rafka.tls.certificates import Certificate, hosts_in
 from rafka.tls.contexts import client_context, server_context
 from rafka.tls.failures import explain
 from rafka.tls.names import name_text
-from rafka.tls.revocation import CertificateId, RevocationLists, id_of, peer_chain_of
+from rafka.tls.revocation import PeerChain, RevocationLists, id_of, peer_chain_of
 from rafka.tls.stores import StoreContent, Stores, authorities_of, read_store, read_stores
 from rafka.tls.trials import EXPIRED, CertificateTrial, failure_between, verify_code_of
 from rafka.tls.validity import Validity, validity_of
@@ -50,6 +51,11 @@ class ListenerContexts(NamedTuple):
         """The listener's own certificate and its issuers."""
         return [] if self.validity is None else self.validity.path
 
+    def trusts(self, chain: PeerChain) -> bool:
+        """Whether the trust store has a certificate of a chain, or an issuer of one."""
+        issuers = {one.issuer for one in chain.ids}
+        return any(one.name in issuers or id_of(one) in chain.ids for one in self.trusted)
+
 
 class ListenerStores:
     """properties: the ssl.* settings. hosts: the names under which peers dial it. Raises ConfigError."""
@@ -67,6 +73,10 @@ class ListenerStores:
         self._seen_lists: StoreContent | None = None
         self._errors: dict[str, str] = {}
         self._warn_at = self._warn_of_lists_at = 0.0
+        self._once_trusted: set[str] = set()
+        self._first_end = math.inf
+        """When the first chain expires that `refusal_of` has accepted since the last `recheck`."""
+        self._must_recheck = False
         self._use(self._contexts_of(read_stores(properties)))
         self._findings = list(self._doubts_about_certificate())
         """What the start has found, for the first check to log."""
@@ -74,13 +84,33 @@ class ListenerStores:
             self._use_lists(self._lists_of(read_store(CRL_LOCATION, properties[CRL_LOCATION])))
             self._findings += self._doubts_about_lists()
 
-    def chain_of(self, session: ssl.SSLObject) -> tuple[CertificateId, ...]:
+    def chain_of(self, session: ssl.SSLObject) -> PeerChain | None:
         """Return what `refusal_of` needs of a complete handshake. Raises RafkaError."""
-        return () if self.lists is None else peer_chain_of(session)
+        return None if self.lists is None else peer_chain_of(session)
 
-    def refusal_of(self, chain: Iterable[CertificateId]) -> str:
-        """Return why the revocation lists exclude a peer, or ""."""
-        return "" if self.lists is None else self.lists.refusal_of(chain)
+    def refusal_of(self, chain: PeerChain | None) -> str:
+        """Return why a listener with revocation lists excludes a peer, or "".
+
+        No list names a certificate that has expired, or one whose authority is gone, so those count as revoked.
+        """
+        if self.lists is None or chain is None:
+            return ""
+        if why := self.lists.refusal_of(chain.ids):
+            return why
+        issuers, serial = {one.issuer for one in chain.ids}, chain.ids[0].serial
+        if chain.end < time.time():
+            return f"the certificate with serial {serial:X}, or its issuer, has expired"
+        if issuers & self._once_trusted and not self.contexts.trusts(chain):
+            return f"the authority of the certificate with serial {serial:X} is no longer trusted"
+        self._first_end = min(self._first_end, chain.end)
+        return ""
+
+    def recheck(self, now: float) -> bool:
+        """Return whether `refusal_of` must be asked again for each open connection."""
+        if not self._must_recheck and now <= self._first_end:
+            return False
+        self._must_recheck, self._first_end = False, math.inf
+        return True
 
     def check(self, now: float) -> Iterator[Note]:
         """Do all that is periodic, and yield the lines to log. now: seconds since the epoch."""
@@ -131,8 +161,17 @@ class ListenerStores:
         if stores.chain is not None and new.path != old.path and (why := self._loss(old, new)):
             raise stores.chain.error(why)
         self._use(new)
+        if self.lists is not None and new.trusted != old.trusted:
+            self._once_trusted = self._once_trusted | {
+                name for one in old.trusted for name in (one.name, one.issuer)
+            }
+            self._must_recheck = True
         yield self._note("info", "certificates reloaded")
         yield from self._doubts_about_certificate()
+        yield from self._changes(old, new)
+
+    def _changes(self, old: ListenerContexts, new: ListenerContexts) -> Iterator[Note]:
+        """Yield what some peers may miss in a certificate that has been taken."""
         if self._accepts and (lost := sorted(hosts_in(old.path[0]) - hosts_in(new.path[0]))):
             yield self._note("warning", "certificate has lost names", names=_some(lost))
 
@@ -159,7 +198,7 @@ class ListenerStores:
 
     def _loss(self, old: ListenerContexts, new: ListenerContexts) -> str:
         """Return why a peer that accepts the old certificate would reject the new one, or ""."""
-        if why := self.refusal_of(map(id_of, new.path)):
+        if why := self._revocation_of(new):
             return why
         if not self._accepts:
             failure = self._as_client(new) if self._asks and not self._as_client(old) else None
@@ -174,6 +213,9 @@ class ListenerStores:
         )
         lost = [host for host in needed if before.names(host) and not after.names(host)]
         return f"is not valid for {_some(lost)}, as the old certificate is" if lost else ""
+
+    def _revocation_of(self, own: ListenerContexts) -> str:
+        return "" if self.lists is None else self.lists.refusal_of(map(id_of, own.path))
 
     def _as_client(self, contexts: ListenerContexts) -> ssl.SSLError | None:
         """Return why a listener with the same settings would reject the certificate from a client."""
@@ -215,13 +257,13 @@ class ListenerStores:
         if store == self.lists.store or store != before:
             return
         lists = self._lists_of(store)
-        lists.check_succeeds(self.lists)
         self._use_lists(lists)
+        self._must_recheck = True
         yield self._note("info", "revocation lists reloaded", revoked=lists.count)
         yield from self._doubts_about_lists()
 
     def _lists_of(self, store: StoreContent) -> RevocationLists:
-        return RevocationLists(store, [*self.contexts.trusted, *self.contexts.path[1:]])
+        return RevocationLists(store, [*self.contexts.trusted, *self.contexts.path[1:]], self.lists)
 
     def _use_lists(self, lists: RevocationLists) -> None:
         self.lists = lists
@@ -233,10 +275,13 @@ class ListenerStores:
         if unknown := [one.authority for one in self.lists.lists if not one.is_verified]:
             why = "its authority is in neither store; it applies without a check of its signature"
             yield self._note("warning", "revocation list not verified", authority=_some(unknown), why=why)
+        if kept := sorted({one.authority for one in self.lists.kept}):
+            why = "the file no longer has it; the one in use applies until a restart"
+            yield self._note("warning", "revocation list is missing", authority=_some(kept), why=why)
         if bare := [name_text(one.subject) for one in self.lists.without_list(self.contexts.trusted)]:
             why = "all its certificates are accepted"
             yield self._note("warning", "authority has no revocation list", authority=_some(bare), why=why)
-        if why := self.refusal_of(map(id_of, self.contexts.path)):
+        if why := self._revocation_of(self.contexts):
             yield self._note("error", "own certificate is revoked", why=why)
 
     def _note(self, level: str, name: str, **fields: object) -> Note:
@@ -255,10 +300,9 @@ def watch(
     def run() -> None:
         while not stopped.is_set():
             for listener in listeners:
-                lists = listener.lists
                 for note in listener.check(time.time()):
                     log_output(note)
-                if listener.lists is not lists:
+                if listener.recheck(time.time()):
                     lists_changed()
             stopped.wait(interval_s)
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from rafka.core.types import Buffer
 from rafka.tls.failures import explain
-from rafka.tls.revocation import CertificateId
+from rafka.tls.revocation import PeerChain
 
 CHUNK_BYTES: Final = 64 << 10
 CHUNKS_A_RECEIVE: Final = 4
@@ -50,7 +50,7 @@ class TlsStream:
     ) -> None:
         self._sock = sock
         self.listener = listener
-        self.peer_chain: tuple[CertificateId, ...] = ()
+        self.peer_chain: PeerChain | None = None
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self.session = context.wrap_bio(self._incoming, self._outgoing, host is None, host)
         self.has_more = False

@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from rafka.core.config.security.authorization import AUTHORIZER, STANDARD_AUTHORIZER
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError
 from rafka.io.tls.listeners import TlsListener
@@ -185,3 +186,26 @@ def test_sasl_ssl_asks_for_certificates_only_by_its_own_setting_and_takes_no_pri
         ssl.CERT_REQUIRED,
     )
     assert own.principal_of(ssl.PEM_cert_to_DER_cert(certificate_text(SERVER))) == ""
+
+
+@pytest.mark.parametrize(
+    ("settings", "subject"),
+    [
+        ({"super.users": "User:CN=server"}, "server"),
+        ({"super.users": "User:CN=server;User:CN=newer"}, "newer"),
+        ({"super.users": "User:node", "ssl.principal.mapping.rules": "RULE:^CN=.*$/node/"}, "newer"),
+        ({"super.users": "User:admin"}, "newer"),
+    ],
+)
+def test_a_renewal_leaves_the_node_a_super_user(settings, subject, tmp_path):
+    write(tmp_path, SERVER, SERVER)
+    listener = listener_of(inline() | files_in(tmp_path) | settings)
+    write(tmp_path, NEWER, NEWER)
+    assert ("super.users" in checked(listener)[0], served(listener)) == (subject == "server", subject)
+
+
+def test_another_principal_is_logged_where_acls_may_name_the_old_one(tmp_path):
+    write(tmp_path, SERVER, SERVER)
+    listener = listener_of(inline() | files_in(tmp_path) | {AUTHORIZER: STANDARD_AUTHORIZER})
+    write(tmp_path, NEWER, NEWER)
+    assert checked(listener) == ["certificates reloaded", "certificate has another principal"]

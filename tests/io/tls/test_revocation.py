@@ -192,3 +192,64 @@ def test_the_development_authority_revokes_its_own_certificates_and_forgets_none
     sessions = [connected(client_context(files.client_settings(name)), listener)[1] for name in names]
     assert [bool(listener.refusal_of(listener.chain_of(one))) for one in sessions] == [True, True, False]
     assert logged(listener) == {}
+
+
+def part(number, *revoked, days=(-1, 7)):
+    names = [x509.UniformResourceIdentifier(f"http://ca.test/{number}.crl")]
+    point = x509.IssuingDistributionPoint(names, None, False, False, None, False, False)
+    return revocation_list(AUTHORITY, *revoked, days=days, extension=point)
+
+
+@pytest.mark.parametrize(
+    ("second", "emptied", "left"),
+    [
+        (revocation_list(ISSUING, CAROL), revocation_list(ISSUING, days=(0, 7)), "bob"),
+        (part(2, BOB), part(2, days=(0, 7)), "carol"),
+    ],
+    ids=["of an intermediate", "a part"],
+)
+def test_a_list_that_is_missing_from_a_new_file_stays_until_it_is_renewed(second, emptied, left, tmp_path):
+    listener = listener_with(tmp_path, part(1) + second)
+    for _ in range(2):
+        (tmp_path / "crl").write_bytes(part(1, ALICE))
+        assert "revocation list is missing" in logged(listener)
+        assert admitted(listener) == left
+    (tmp_path / "crl").write_bytes(part(1, ALICE) + emptied)
+    assert "revocation list is missing" not in logged(listener)
+    assert admitted(listener) == "bob carol"
+
+
+def test_each_part_of_a_split_list_has_its_own_dates(tmp_path):
+    listener = listener_with(tmp_path, part(1) + part(2, BOB, days=(-9, -2)))
+    assert "revocation list is overdue" in logged(listener)
+    (tmp_path / "crl").write_bytes(part(1) + part(2, days=(-20, -13)))
+    assert "an older list" in logged(listener)["revocation lists not reloaded"]["why"]
+
+
+def test_an_open_connection_ends_when_its_certificate_expires(tmp_path, monkeypatch):
+    listener = listener_with(tmp_path, WITHOUT_ALICE)
+    clients = client_of(issue(AUTHORITY, "CN=brief", days=1)), client_of(BOB)
+    chains = [listener.chain_of(connected(one, listener)[1]) for one in clients]
+    assert [listener.refusal_of(one) for one in chains] == ["", ""]
+    later = time.time() + 2 * DAY_S
+    assert [listener.recheck(now) for now in (time.time(), later, later)] == [False, True, False]
+    monkeypatch.setattr(time, "time", lambda: later)
+    assert ["has expired" in listener.refusal_of(one) for one in chains] == [True, False]
+
+
+def test_an_open_connection_ends_when_its_authority_is_no_longer_trusted(tmp_path):
+    (tmp_path / "crl").write_bytes(WITHOUT_ALICE)
+    (tmp_path / "node").write_bytes(as_pem(SERVER))
+    (tmp_path / "trust").write_text(certificate_text(AUTHORITY, STRANGER))
+    files = {"keystore": "node", "truststore": "trust", "crl": "crl"}
+    given = {f"ssl.{kind}.location": str(tmp_path / name) for kind, name in files.items()}
+    listener = TlsListener(
+        Settings.from_pairs(given | {"ssl.client.auth": "required"}), "SSL", accepts=True, dials=False
+    )
+    clients = client_of(issue(STRANGER, "CN=guest")), client_of(CAROL, ISSUING)
+    chains = [listener.chain_of(connected(one, listener)[1]) for one in clients]
+    for trusted, ended in (([AUTHORITY], [True, False]), ([AUTHORITY, STRANGER], [False, False])):
+        (tmp_path / "trust").write_text(certificate_text(*trusted))
+        assert "certificates reloaded" in logged(listener)
+        assert listener.recheck(time.time())
+        assert ["no longer trusted" in listener.refusal_of(one) for one in chains] == ended
