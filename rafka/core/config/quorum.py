@@ -11,6 +11,7 @@ Source: `KRaftConfigs`, `QuorumConfig` and `KafkaConfig.validateValues` of Kafka
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple, Protocol
 
+from rafka.core.config.security.audit import is_audited
 from rafka.core.config.security.listeners import PROTOCOLS
 from rafka.core.config.setting import ConfigType, Setting, entries
 from rafka.core.errors import ConfigError
@@ -116,7 +117,8 @@ ROWS: Final = (
         INTER_BROKER,
         ConfigType.STRING,
         None,
-        "The listener for replication; unset: the first that is not a controller listener.",
+        "The listener for replication; unset: the first that is not a controller listener. A pure controller "
+        "sends its audit entries there.",
     ),
     Setting(
         "controller.quorum.election.timeout.ms",
@@ -334,8 +336,9 @@ def _check_roles(
 def _inter_broker(
     given: Mapping[str, str], roles: Sequence[str], names: Sequence[str], listeners: Sequence[ListenerAddress]
 ) -> str:
-    if BROKER not in roles:
-        return ""
+    if BROKER not in roles:  # it sends brokers nothing but probes and the entries of its audit log
+        wanted = (given.get(INTER_BROKER) or given.get(INTER_BROKER_PROTOCOL, "")).upper()
+        return wanted if is_audited(given) and wanted not in names else ""
     mine = [one.name for one in listeners if one.name not in names]
     wanted = given.get(INTER_BROKER, "").upper()
     if not wanted:

@@ -251,7 +251,7 @@ class Settings:
         )
 
     def peer_listener(self, kind: str) -> str:
-        """Return the name of the listener that an `Ask` or `Dial` goes to; "" for a pure controller's probe."""
+        """Return the name of the listener that an `Ask` or `Dial` goes to; "" if a pure controller names none."""
         if kind == CONTROLLER_PEER:
             return next(iter(self.membership.controller_names), "")
         return self.membership.inter_broker
@@ -388,7 +388,7 @@ def _check_listener_security(settings: Settings) -> None:
             why = f"{override.listener.upper()} is not in listener.security.protocol.map"
             raise ConfigError(key, text, why, nearest(override.listener.upper(), protocols))
     wanted, listener = given.get(INTER_BROKER_PROTOCOL), settings.membership.inter_broker
-    if wanted and listener and protocols[listener] != wanted:
+    if wanted and BROKER in settings.membership.roles and protocols[listener] != wanted:
         why = f"the listener for replication, {listener}, has the protocol {protocols[listener]}"
         raise ConfigError(INTER_BROKER_PROTOCOL, wanted, why, f"set only {INTER_BROKER}")
 

@@ -30,6 +30,9 @@ QUEUE_BYTES_MAX: Final = 8 << 20
 BATCH_BYTES: Final = 64 << 10
 _WARNING_NS: Final = 30_000_000_000
 _LOGGED_MAX: Final = 1_000
+_NO_LISTENER: Final = (
+    "give this controller the brokers' inter.broker.listener.name, with its settings of TLS and SASL"
+)
 
 
 @mutable(repr=False)
@@ -114,14 +117,18 @@ class AuditSender:
         self._in_flight = len(entries)
         if leader == image.node_id:
             self.appender.append(entries, f"node {leader}", self._appended, now)
-        elif leader in image.brokers and (address := image.brokers[leader].address(self.brokers.listener)):
+        elif (broker := image.brokers.get(leader)) is None or not (
+            address := broker.address(self.brokers.listener)
+        ):
+            self._retry("the topic has no leader", now)
+        elif not self.brokers.listener and broker.endpoints[0].security_protocol:
+            self._retry(_NO_LISTENER, now)
+        else:
             data = PartitionProduceData(index=0, records=bytes(build_batch(entries, timestamp=now.wall)))
             topics = [TopicProduceData(name=AUDIT_TOPIC, topic_id=topic.topic_id, partition_data=[data])]
             channels.AUDIT.send(
                 self.brokers.out, self, address, ProduceRequest(acks=CHAINED_ACKS, topic_data=topics)
             )
-        else:
-            self._retry("the topic has no leader", now)
 
     def _next_batch(self) -> list[bytes]:
         entries, size_bytes = [], 0

@@ -8,7 +8,7 @@ session, as in Kafka. A new controller sees a broker's metadata fetches before i
 connection until then.
 
 The probe of a TLS listener can also fail because of the controller: its certificate may be rejected, and a pure
-controller probes without TLS. Only a refused connection counts there, or a reset if the probe had TLS.
+controller may probe without TLS. Only a refused connection counts there, or a reset if the probe had TLS.
 
 A controller that has just become active probes all brokers, because the previous quorum leader may have died.
 

@@ -122,9 +122,7 @@ def peer_scopes(settings: Settings) -> dict[str, MechanismScope]:
     """Return the listeners at which this node logs in, by the kind of peer. Raises ConfigError."""
     if not settings.membership.is_clustered:
         return {}
-    kinds = {CONTROLLER_PEER: names.CONTROLLER_MECHANISM}
-    if BROKER in settings.membership.roles:
-        kinds[BROKER_PEER] = names.BROKER_MECHANISM
+    kinds = {CONTROLLER_PEER: names.CONTROLLER_MECHANISM, BROKER_PEER: names.BROKER_MECHANISM}
     scopes = {}
     for kind, setting in kinds.items():
         listener = settings.peer_listener(kind)
@@ -134,8 +132,18 @@ def peer_scopes(settings: Settings) -> dict[str, MechanismScope]:
             if mechanism not in offered and any(one.name == listener for one in settings.listeners):
                 why = f"the listener {listener} does not offer it"
                 raise ConfigError(setting, mechanism, why, f"add it to {names.ENABLED_MECHANISMS}")
-            scopes[kind] = MechanismScope(settings, listener, mechanism)
+            scope = MechanismScope(settings, listener, mechanism)
+            if kind == CONTROLLER_PEER or BROKER in settings.membership.roles or _has_login(scope):
+                scopes[kind] = scope
     return scopes
+
+
+def _has_login(scope: MechanismScope) -> bool:
+    try:
+        _credentials(scope)
+    except ConfigError:
+        return False
+    return True
 
 
 def peer_credentials(settings: Settings) -> dict[str, SaslCredentials]:

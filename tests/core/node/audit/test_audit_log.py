@@ -29,6 +29,7 @@ from rafka.core.effects import Write
 from rafka.core.errors import ConfigError
 from rafka.core.events import Connected, Failed, Requested, Terminated
 from rafka.core.metadata.topics.names import AUDIT_TOPIC
+from rafka.core.node import channels
 from rafka.core.node.audit import sender
 from rafka.core.node.audit.stage import ADMINISTRATION, HOUR_MS
 from rafka.core.node.audit.summary import SUMMARY_MAX, outcomes, request_summary
@@ -39,6 +40,7 @@ from rafka.core.security.acl.model import Acl, AclOperation, ResourceType
 from rafka.core.security.audit.entry import AuditEntry, parse_entry
 from rafka.core.security.audit.verifier import AuditVerifier
 from rafka.core.security.sasl.client import SaslCredentials
+from rafka.core.security.sasl.settings import peer_credentials
 from rafka.sim.protocol.requests import RequestBuilder
 from rafka.sim.random_streams import RandomStream
 from tests.core.node.authentication.world import ALICE, BOB, SaslWorld, token_login, upsertion
@@ -334,3 +336,44 @@ def test_all_nodes_write_one_chain_through_a_change_of_leader():
         ("User:eve", AUDIT_TOPIC)
     }
     assert len([one for one in entries(other, event="request") if AUDIT_TOPIC in one.request]) == 0
+
+
+def controller_settings(pairs):
+    own = {
+        "node.id": "1",
+        "process.roles": "controller",
+        "listeners": "C://h:1",
+        "controller.listener.names": "C",
+        "listener.security.protocol.map": "C:PLAINTEXT,B:SASL_SSL",
+        "inter.broker.listener.name": "B",
+        "ssl.truststore.location": "ca.pem",
+        "sasl.mechanism.inter.broker.protocol": "PLAIN",
+    }
+    return Settings.from_pairs(own | SETTINGS | pairs)
+
+
+def test_a_pure_controller_reaches_brokers_with_tls_and_its_login():
+    jaas = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="n" password="p";'
+    login = {"listener.name.b.plain.sasl.jaas.config": jaas}
+    settings = controller_settings(ON | login)
+    assert settings.tls_listeners() == ([], ["B"])
+    assert peer_credentials(settings) == {channels.AUDIT.listener: SaslCredentials("PLAIN", "n", "p")}
+    assert peer_credentials(controller_settings(ON)) == {}, "it starts without a login"
+    assert controller_settings(login).tls_listeners() == ([], []), "and needs none without the audit log"
+
+
+def test_a_pure_controller_sends_no_entry_in_plain_to_a_listener_with_tls():
+    fleet = Fleet(1)
+    controller = fleet.found(1, "controller", **SETTINGS | {"offsets.topic.replication.factor": "1"}, **ON)
+    tls = {
+        "listener.security.protocol.map": "PLAINTEXT:SSL,CONTROLLER:PLAINTEXT",
+        "ssl.keystore.location": "k",
+    }
+    broker = fleet.add(2, "broker", **SETTINGS, **ON, **tls)
+    fleet.serve()
+    fleet.wait(35_000)
+    assert {one.node for one in entries(broker, event="start")} == {2}
+    (reason,) = [
+        dict(fields)["reason"] for name, fields in controller.notes if name == "audit log unavailable"
+    ]
+    assert "inter.broker.listener.name" in reason
