@@ -1,28 +1,52 @@
 """Recognises a data directory that was restored from a copy, so that the node skips the original's numbers.
 
-The lock file holds the status-change time of meta.properties, which no copying tool can preserve. A change of owner
-looks like a copy too, which loses nothing. A rolled-back snapshot of the file system does not: there the operator
-creates the marker.
+The lock file holds two lines that no copying tool can keep true. The directory is a copy if neither is:
+
+    the status-change time of meta.properties     a change of owner or mode alters it too
+    the inode and birth time of `.started`        that empty file is created anew with each stamp, so a backup that
+                                                  is written over the old files names an earlier one
+
+Without birth times, as on some network file systems, the first line decides. A rolled-back snapshot of the file system
+keeps both: there the operator creates the marker.
 """
 
 import contextlib
+import ctypes
 import os
+from struct import Struct
 
 from rafka.core.node.restart.markers import RESTORED
 
-STAMP_BYTES = 21
+STARTED = ".started"
+LINE_BYTES = 21
+STAMP_BYTES = 3 * LINE_BYTES
+AT_FDCWD, STATX_BTIME = -100, 0x800
+_STATX = Struct("=I28xQ40xqI164x")
+"""stx_mask, stx_ino and stx_btime of statx(2)."""
 
 
 def mark_if_copied(path: str, meta: str, lock: int) -> None:
     """Create the marker if the directory is a copy. meta: path of meta.properties; lock: the open lock file."""
+    started = f"{path}/{STARTED}"
     with contextlib.suppress(OSError):  # on a full disk the old stamp stays for the next start
-        stamp = b"%020d\n" % os.stat(meta).st_ctime_ns
+        changed = b"%020d\n" % os.stat(meta).st_ctime_ns
         os.lseek(lock, 0, os.SEEK_SET)
         found = os.read(lock, STAMP_BYTES)
-        if found == stamp:
-            return
-        if found:
+        if found and found[:LINE_BYTES] != changed and found[LINE_BYTES:] != _birth_of(started):
             with open(f"{path}/{RESTORED}", "wb") as marker:
                 os.fsync(marker.fileno())
+        with contextlib.suppress(OSError):
+            os.close(os.open(f"{started}.tmp", os.O_RDONLY | os.O_CREAT, 0o666))
+            os.replace(f"{started}.tmp", started)
         os.lseek(lock, 0, os.SEEK_SET)
-        os.write(lock, stamp)
+        os.write(lock, changed + (_birth_of(started) or b""))
+
+
+def _birth_of(path: str) -> bytes | None:
+    """Return the stamp's second line for a file; None if the file or its birth time is missing."""
+    statx = getattr(ctypes.CDLL(None), "statx", None)
+    status = ctypes.create_string_buffer(_STATX.size)
+    if statx is None or statx(AT_FDCWD, os.fsencode(path), 0, STATX_BTIME, status):
+        return None
+    mask, inode, seconds, nanoseconds = _STATX.unpack(status.raw)
+    return b"%020d %020d\n" % (inode, seconds * 10**9 + nanoseconds) if mask & STATX_BTIME else None

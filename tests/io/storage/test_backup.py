@@ -1,4 +1,4 @@
-"""A consumer that has read beyond the end of a restored or repaired log goes back and misses no new record."""
+"""A restored data directory is recognised, and a consumer that has read beyond its end misses no new record."""
 
 import os
 import shutil
@@ -6,6 +6,9 @@ import shutil
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 
+from rafka.core.node.restart.markers import RESTORED
+from rafka.io.storage import backup as stamps
+from rafka.io.storage.datadir import LOCK, META, open_data_dir
 from tests.cli.command import in_process
 from tests.cli.process import running, until
 from tests.io.brokers import Sender
@@ -43,3 +46,48 @@ def test_a_consumer_ahead_of_a_shortened_log_reads_all_new_records(tmp_path, los
             assert (first.error(), first.offset()) == (None, 5)
         finally:
             consumer.close()
+
+
+def is_taken_for_a_copy(data):
+    directory = open_data_dir(str(data), None)
+    directory.mark_if_copied()
+    directory.close()
+    return (data / RESTORED).exists()
+
+
+def change_status(data):
+    """Do to the files what `chown -R` does, at a later tick of the file system's clock."""
+    before = (data / META).stat().st_ctime_ns
+
+    def has_changed():
+        for file in data.iterdir():
+            os.chown(file, -1, os.getegid())
+        return (data / META).stat().st_ctime_ns != before
+
+    until(has_changed, "the clock ticks")
+
+
+def test_a_change_of_owner_and_a_renamed_directory_are_no_copies(tmp_path):
+    data = tmp_path / "data"
+    assert not is_taken_for_a_copy(data)
+    change_status(data)
+    has_birth_times = stamps._birth_of(str(data / stamps.STARTED)) is not None
+    assert is_taken_for_a_copy(data.rename(tmp_path / "moved")) != has_birth_times
+
+
+@pytest.mark.parametrize("has_birth_times", [True, False])
+@pytest.mark.parametrize("how", ["into an empty directory", "over the old files", "without the lock file"])
+def test_a_copy_is_recognised_by_its_lock_file(tmp_path, monkeypatch, how, has_birth_times):
+    if not has_birth_times:
+        monkeypatch.setattr(stamps, "STATX_BTIME", 0)
+    data, backup = tmp_path / "data", tmp_path / "backup"
+    assert not is_taken_for_a_copy(data)
+    shutil.copytree(data, backup)
+    assert not is_taken_for_a_copy(data)
+    change_status(data)
+    if how != "over the old files":
+        shutil.rmtree(data)
+    if how == "without the lock file":
+        (backup / LOCK).unlink()
+    shutil.copytree(backup, data, dirs_exist_ok=True)
+    assert is_taken_for_a_copy(data) == (how != "without the lock file")
