@@ -94,7 +94,7 @@ class ClusterMembership:
             self.out, self.quorum.image, self.partitions, self.quorum, self.controller.directory
         )
         self.log_ends = LeaderlessLogs(self.quorum.image, self.partitions)
-        self.high_watermarks = HighWatermarks(self.out, self.partitions)
+        self.high_watermarks = HighWatermarks(self.out, self.partitions, shortened=self.log_ends.shortened)
         self.clock = ClusterClock(self.out)
 
     @property
@@ -219,13 +219,13 @@ class ClusterMembership:
         """Ask to be unfenced and start reporting, now that the logs are open."""
         if self.lifecycle is not None:
             assert self.isolation is not None
+            self.high_watermarks.begin(now)  # before a heartbeat reports the logs
             self.report_cordon(now)
             self.lifecycle.request_unfence(now)
             self.isolation.tick(now)
             self.assignments.tick(now)
             self.offline_replicas.begin()
             self.log_ends.begin()
-            self.high_watermarks.begin(now)
 
     def partition_changed(self, topic_id: Uuid, index: int, now: Now) -> None:
         """Report what a change of a partition's leader or replicas calls for."""

@@ -20,6 +20,8 @@ class LeaderlessLogs:
     image: Image
     partitions: Partitions
     _watched: dict[TopicIdPartition, None] = field(factory=dict)
+    shortened: dict[TopicIdPartition, int] = field(factory=dict)
+    """The logs that have lost committed records; shared with `HighWatermarks`."""
 
     def begin(self) -> None:
         """Look at the whole image, now that all logs are open."""
@@ -28,6 +30,10 @@ class LeaderlessLogs:
 
     def learned(self, topic_id: Uuid, index: int) -> bool:
         """Follow a change of a partition. Return whether there is something to report."""
+        if (topic_id, index) in self.shortened:
+            topic = self.image.topic_by_id(topic_id)
+            if topic is None or self.image.node_id in topic.partitions[index].isr:
+                del self.shortened[topic_id, index]
         state = self._state_of(topic_id, index)
         if state is None:
             return False
@@ -43,7 +49,7 @@ class LeaderlessLogs:
             if state is None:
                 del self._watched[topic_id, index]
             elif partition is not None and _is_at_rest(partition, state):
-                found.append(_end_of(partition))
+                found.append(_end_of(partition, is_shortened=(topic_id, index) in self.shortened))
         return found if found and node_without(LOG_COMPARISON, self.image) is None else []
 
     def _state_of(self, topic_id: Uuid, index: int) -> PartitionImage | None:
@@ -63,7 +69,7 @@ def _is_at_rest(partition: Partition, state: PartitionImage) -> bool:
     return log.is_damaged or (state.leader == NO_LEADER and not log.is_offline)
 
 
-def _end_of(partition: Partition) -> LogEnd:
+def _end_of(partition: Partition, *, is_shortened: bool) -> LogEnd:
     log = partition.log
     start, end = log.log_start_offset, log.durable_offset
     return LogEnd(
@@ -73,5 +79,5 @@ def _end_of(partition: Partition) -> LogEnd:
         start_offset=start,
         end_offset=UNREADABLE if log.is_damaged else end,
         last_epoch=log.epochs.at(end - 1) if end > start else -1,
-        is_synced=log.config.flush_fsync,
+        is_synced=log.config.flush_fsync and not is_shortened,
     )

@@ -30,6 +30,7 @@ from rafka.core.types import Now
 
 RETRY_NS: Final = 3_000_000_000
 """A failed attempt blocks the metadata log for a second; deletions need the time in between."""
+CHANGED: Final = "a log does not end where the last shutdown left it: its files were removed, replaced or cut"
 
 
 @mutable(repr=False)
@@ -63,8 +64,11 @@ class LeaderEpochs:
         if self._has_ended:
             return
         is_restored = self.control.restored.is_pending
-        if is_restored or self._log_ends != digest_of(self.partitions):
+        digest = digest_of(self.partitions)
+        if is_restored or self._log_ends != digest:
             self._held = list(self.partitions)
+        if self._held and not is_restored and len(self._log_ends) == len(digest):
+            self.out.note("warning", "log ends changed", reason=CHANGED)
         for partition in self._held:
             partition.log.hold_appends(is_held=True)
         self.is_pending = is_restored or bool(self._held) or self.control.boot_error is not None

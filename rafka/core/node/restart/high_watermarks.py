@@ -1,7 +1,8 @@
-"""The file `.high-watermarks`, by which a follower knows after a restart that a truncation removes committed records.
+"""The file `.high-watermarks`, by which a broker knows after a restart what its logs had committed.
 
-It is a checksum, and then the topic id, index and high watermark of each replicated partition. It lags by up to
-INTERVAL_NS, and a torn one is ignored. It decides only how a truncation is reported, and never what consumers see.
+It is a checksum, and then the topic id, index and high watermark of each partition. It lags by up to INTERVAL_NS, and
+a torn one is ignored. It never decides what consumers see. It tells that a truncation removes committed records, and
+that a log has lost some, as when its files were removed: such a log does not pass for complete in an election.
 """
 
 from collections.abc import Iterable
@@ -16,15 +17,19 @@ from rafka.core.events import Entry
 from rafka.core.log.directory import ROOT, content, ensure
 from rafka.core.machine import Outbox
 from rafka.core.node.partitions import Partitions
+from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run
-from rafka.core.shape import mutable
-from rafka.core.types import NO_ANSWER, File, MonoNs, Now, Uuid
+from rafka.core.shape import field, mutable
+from rafka.core.types import NO_ANSWER, File, MonoNs, Now, TopicIdPartition, Uuid
 
 HIGH_WATERMARKS: Final = File(".high-watermarks")
 INTERVAL_NS: Final = 5_000_000_000
 _HEAD: Final = Struct(">II")
 """The length and the CRC of the entries."""
 _ENTRY: Final = Struct(">16siq")
+SHORTENED: Final = (
+    "the log ends before records that it had committed: its files were removed, cut or not synced"
+)
 
 
 @mutable(repr=False)
@@ -35,6 +40,8 @@ class HighWatermarks:
     partitions: Partitions
     _saved: bytes = b""
     """The entries in the file."""
+    shortened: dict[TopicIdPartition, int] = field(factory=dict)
+    """The saved high watermarks that logs did not reach at the start. Each stays until its replica is in the ISR."""
 
     def read(self, entries: Iterable[Entry]) -> Script[None]:
         """Read the file, if a listing of the data directory has it."""
@@ -50,18 +57,30 @@ class HighWatermarks:
         """Tell the open partitions what was committed, and start saving."""
         for topic_id, index, offset in _ENTRY.iter_unpack(self._saved):
             partition = (self.partitions.by_id(Uuid(topic_id)) or {}).get(index)
-            if partition is not None:
-                partition.once_committed = min(offset, partition.log.log_end_offset)
+            if partition is None:
+                continue
+            log = partition.log
+            end = log.log_end_offset
+            partition.once_committed = min(offset, end)
+            if end < offset and not (log.is_offline or log.is_damaged):
+                self.out.note(
+                    "error", "log shortened", log=log.directory, end=end, was=offset, reason=SHORTENED
+                )
+                self.shortened[partition.topic_id, index] = offset
         self._rest(None, now)
+
+    def _committed(self, partition: Partition) -> int:
+        known = min(max(partition.high_watermark, partition.once_committed), partition.log.durable_offset)
+        return max(known, self.shortened.get((partition.topic_id, partition.index), 0))
 
     def _rest(self, _result: None, now: Now) -> None:
         self.out.alarms.set(self._save, MonoNs(now.mono + INTERVAL_NS))
 
     def _save(self, now: Now) -> None:
         found = b"".join(
-            _ENTRY.pack(one.topic_id, one.index, max(one.role.high_watermark, one.once_committed))
+            _ENTRY.pack(one.topic_id, one.index, offset)
             for one in self.partitions
-            if one.role is not None and one.log.log_end_offset
+            if (offset := self._committed(one))
         )
         if found == self._saved:
             self._rest(None, now)

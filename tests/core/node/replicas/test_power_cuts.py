@@ -288,3 +288,48 @@ def test_a_corrupt_replica_is_copied_anew_although_its_loss_leaves_too_few_in_sy
     site.until(lambda: site.notes(first, "replica begun anew") and len(site.state.isr) == 2)
     site.write()
     site.until(lambda: site.serves(4))
+
+
+def remove_partition(site, node_id):
+    site.put_back(node_id, {name: data for name, data in site.files(node_id).items() if "t-0" not in name})
+
+
+@pytest.mark.parametrize("restarts", [1, 2])
+def test_a_replica_whose_directory_was_removed_waits_for_a_complete_one(restarts):
+    site = Site(replicas=(1, 2))
+    site.write(3)
+    site.wait(6_000)
+    site.cut_power()
+    remove_partition(site, 1)
+    site.start(3)
+    for _ in range(restarts):
+        site.cut_power(1)
+        site.start(1)
+        site.wait(20_000)
+        assert site.state.leader == -1
+    note = site.notes(1, "log shortened")[0]
+    assert (note["log"], note["end"], note["was"]) == ("t-0", 0, 3)
+    site.start(2)
+    site.until(lambda: site.serves(3) and len(site.state.isr) == 2)
+    site.cut_power()
+    site.start(1, 3)
+    site.until(lambda: site.serves(3), PROMISED_MS)
+
+
+@pytest.mark.parametrize("replicas", [(1,), (1, 2)])
+def test_a_partition_that_was_removed_everywhere_begins_anew_with_one_error(replicas):
+    site = Site(replicas=replicas)
+    site.write(3)
+    site.wait(6_000)
+    site.cut_power()
+    for one in replicas:
+        remove_partition(site, one)
+    site.start(1, 2, 3)
+    site.until(lambda: site.notes(1, "log shortened"))
+    site.wait(15_000)
+    site.write()
+    site.cut_power(1)
+    site.hosts[1].notes.clear()
+    site.start(1)
+    site.serve()
+    assert not site.notes(1, "log shortened")

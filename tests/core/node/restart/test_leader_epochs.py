@@ -131,3 +131,19 @@ def test_a_changed_registration_waits_for_space_without_stopping_the_start():
     del topic.world.perform
     topic.world.wait(5_000)
     assert topic.world.node.image.brokers[1].rack == "new"
+
+
+def test_a_log_that_was_removed_after_a_clean_shutdown_is_reported():
+    topic = Topic()
+    topic.write(*FIVE)
+    start(topic)
+    stop(topic)
+    start(topic)
+    stop(topic)
+    assert "log ends changed" not in repr(topic.world.notes)
+    disk = topic.world.disk
+    kept = {name: inode for name, inode in disk.files.items() if not name.startswith("t-0")}
+    assert len(kept) < len(disk.files)
+    disk.hold({name: None if inode is None else bytes(inode.data) for name, inode in kept.items()})
+    start(topic)
+    assert "log ends changed" in repr(topic.world.notes)
