@@ -15,7 +15,6 @@ from enum import Enum
 from typing import Final
 
 from rafka.core.coordinator.shard import ShardRecord
-from rafka.core.coordinator.transaction.metadata import is_outcome
 from rafka.core.effects import Write
 from rafka.core.log.compaction.swap import CLEANED
 from rafka.core.log.directory import RECEIPTS_PREFIX
@@ -100,7 +99,11 @@ def purpose_of(write: Write) -> Purpose | None:
 
 def are_outcomes(topic: str, records: Iterable[ShardRecord]) -> bool:
     """Return whether a coordinator's records all decide or complete transactions."""
-    return topic == TRANSACTION_STATE and all(map(is_outcome, records))
+    if topic != TRANSACTION_STATE:
+        return False
+    from rafka.core.coordinator.transaction.metadata import is_outcome
+
+    return all(map(is_outcome, records))
 
 
 def _ends_transaction(topic: str, batch: Buffer) -> bool:

@@ -52,7 +52,6 @@ from rafka.core.node.quorum.config import DIRECTORY as METADATA_DIRECTORY
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.restart.clean_shutdown import NO_EPOCH, take_clean_shutdown
 from rafka.core.node.restart.epochs import LeaderEpochs
-from rafka.core.node.restart.incarnations import add_incarnation, read_incarnations
 from rafka.core.node.script_pool import ScriptPool
 from rafka.core.raft.forced import generation_of
 from rafka.core.raft.raft import PersistentState
@@ -200,6 +199,8 @@ class Startup:
 
     def _note_start(self, member: "ClusterMembership", entries: list[Entry]) -> Script[None]:
         """Read the earlier incarnations, and add this one. A full disk must not prevent the start."""
+        from rafka.core.node.restart.incarnations import add_incarnation, read_incarnations
+
         member.earlier_incarnations = yield from read_incarnations(entries)
         try:
             yield from add_incarnation(entries, member.incarnation)

@@ -13,6 +13,7 @@ from rafka.core.node.restart.incarnations import INCARNATIONS
 from rafka.sim.chaos.nemesis import NEMESIS_MS, Nemesis
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.broker import METADATA
+from rafka.sim.world.disk import DiskCopy
 from rafka.sim.world.host import Host
 from rafka.sim.world.process import MS
 
@@ -22,8 +23,6 @@ AT_BLACKOUT = 40.0
 """The factor on the rate of amnesia at a blackout."""
 COPY_SHARE = 0.05
 """The probability that a tick takes a new copy of a disk."""
-
-DiskCopy = dict[str, bytes | None]
 
 
 class Outages:
@@ -65,7 +64,7 @@ class Outages:
         self.begin()
         host = self._chance.one_of(*nemesis.world.hosts)
         if self._amnesia is not None and self._chance.happens(COPY_SHARE * len(nemesis.world.hosts)):
-            self._copies[host, host.disks] = _files_of(host)
+            self._copies[host, host.disks] = host.disk.copy()
         victim = self._chance.one_of(*nemesis.world.hosts)
         blackout = 0.0 if self._blackout is None else self._blackout.strikes()
         amnesia = 0.0 if self._amnesia is None else self._amnesia.strikes(AT_BLACKOUT if blackout else 1.0)
@@ -88,7 +87,7 @@ class Outages:
                 budget.dead[host] = None
 
     def _forget(self, host: Host, *, is_emptied: bool) -> None:
-        present = _files_of(host)
+        present = host.disk.copy()
         older = {} if is_emptied else self._copies.get((host, host.disks), {})
         is_hidden = older.get(INCARNATIONS) == present.get(INCARNATIONS)
 
@@ -101,7 +100,3 @@ class Outages:
         files = {name: data for name, data in older.items() if not stays(name)}
         host.disk.hold(files | {name: data for name, data in present.items() if stays(name)})
         self._on_forget(host, is_hidden)
-
-
-def _files_of(host: Host) -> DiskCopy:
-    return {name: None if inode is None else bytes(inode.data) for name, inode in host.disk.files.items()}

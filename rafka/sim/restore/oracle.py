@@ -16,9 +16,7 @@ from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.record.builder import records_of
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.transactions.oracle import SimulatedTransaction, TransactionOracle
-
-DiskCopy = Mapping[str, bytes | None]
-"""The content of a disk by name; None for a directory."""
+from rafka.sim.world.disk import DiskCopy
 
 
 class Era(Enum):

@@ -20,7 +20,7 @@ from rafka.sim.clients.scripted_client import Wait, WorkloadScript
 from rafka.sim.knobs import Knobs
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
-from rafka.sim.restore.oracle import DiskCopy, Era, RestoreOracle, StoredLog, stored_log
+from rafka.sim.restore.oracle import Era, RestoreOracle, StoredLog, stored_log
 from rafka.sim.restore.writer import EVENTS, write_events
 from rafka.sim.runs.cluster import MonitoredBroker, ReplicatedRun
 from rafka.sim.runs.multi_host import STEP_MS
@@ -28,7 +28,7 @@ from rafka.sim.runs.single_node import SETTLE_EVENTS, SETTLE_MS, OptionalWorkloa
 from rafka.sim.transactions.oracle import JOURNAL
 from rafka.sim.transactions.producer import ScriptedTransactor
 from rafka.sim.world.broker import broker
-from rafka.sim.world.disk import SimDisk
+from rafka.sim.world.disk import DiskCopy
 from rafka.sim.world.host import Host
 from rafka.sim.world.process import MS, Boot
 
@@ -82,10 +82,10 @@ class RestoreRun(ReplicatedRun):
         hosts = self.world.hosts
         self._live(Era.BEFORE_BACKUP)
         self._stop_all(is_clean=self.chance.fork("backup").happens(0.7))
-        backups = [_files_of(host.disk) for host in hosts]
+        backups = [host.disk.copy() for host in hosts]
         self._live(Era.LOST)
         self._stop_all(is_clean=False)
-        discarded = [_files_of(host.disk) for host in hosts]
+        discarded = [host.disk.copy() for host in hosts]
         for key in KEYS:
             self._oracle.restored(key, _replicas(backups, key), _replicas(discarded, key))
         for host, files in zip(hosts, backups, strict=True):
@@ -151,7 +151,7 @@ class RestoreRun(ReplicatedRun):
 
     def _settled_logs(self) -> dict[str, StoredLog] | None:
         """Return the log of each partition, once its replicas are equal and have no open transaction."""
-        disks, logs = [_files_of(host.disk) for host in self.world.hosts], {}
+        disks, logs = [host.disk.copy() for host in self.world.hosts], {}
         for key in KEYS:
             first, *others = _replicas(disks, key) or [StoredLog()]
             if first.open or any(other != first for other in others):
@@ -177,10 +177,6 @@ class RestoreRun(ReplicatedRun):
         return ScriptedTransactor(
             name, key, protocol, PARTITIONS, route, self.shared, self._oracle, chance
         ).script()
-
-
-def _files_of(disk: SimDisk) -> DiskCopy:
-    return {name: None if inode is None else bytes(inode.data) for name, inode in disk.files.items() if name}
 
 
 def _replicas(disks: list[DiskCopy], key: str) -> list[StoredLog]:

@@ -29,6 +29,8 @@ from rafka.sim.world.volume import Volume, blocks_bytes
 
 SECTOR_BYTES = 512
 PAGE_BYTES = 4096
+DiskCopy = Mapping[str, bytes | None]
+"""Files by name; None: a directory."""
 VOLUME_BYTES = 1 << 40
 
 OPS = {
@@ -196,7 +198,13 @@ class SimDisk:
         disk.hold(files)
         return disk
 
-    def hold(self, files: Mapping[str, bytes | None]) -> None:
+    def copy(self) -> DiskCopy:
+        """Return the present content, for `hold`."""
+        return {
+            name: None if inode is None else bytes(inode.data) for name, inode in self.files.items() if name
+        }
+
+    def hold(self, files: DiskCopy) -> None:
         """Replace the disk's content with the files, durably."""
         self.wipe()
         for name in sorted(files):

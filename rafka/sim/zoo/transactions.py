@@ -16,7 +16,6 @@ from rafka.core.log.formats.txn_index import AbortIndex
 from rafka.core.log.log import Log
 from rafka.core.log.recovery import transaction_files
 from rafka.core.log.transactions import LogTransactions
-from rafka.core.node.requests import produce
 from rafka.core.node.restart import restore_records
 from rafka.core.node.transactions.verifier import TransactionVerifier
 from rafka.core.node.validation import repeats
@@ -278,7 +277,7 @@ def _trusts_sequences(plant: Plant) -> None:
             plant.hit()
         return True
 
-    plant.replace_result(produce, "reuses_sequence", lambda *_: False)
+    plant.replace_result(repeats, "reuses_sequence", lambda *_: False)
     plant.patch(repeats, "same_records", same_records)
 
 

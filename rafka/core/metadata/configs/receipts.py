@@ -16,7 +16,6 @@ from rafka.core.message import Message
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.image import BROKER, RECEIPT_FACTS, TOPIC, Image, TopicImage
 from rafka.core.metadata.opaque_records import config_key
-from rafka.core.metadata.security_support import security_refusal
 from rafka.core.metadata.topics.names import INTERNAL_TOPICS
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.types import Uuid
@@ -96,6 +95,8 @@ def refusal_of_receipts(topic: str, own: Mapping[str, str], context: ControllerC
         return None
     if topic in INTERNAL_TOPICS:
         return Refusal(ErrorCode.INVALID_CONFIG, "An internal topic cannot have receipts.")
+    from rafka.core.metadata.security_support import security_refusal
+
     return security_refusal(context, RECEIPTS)
 
 

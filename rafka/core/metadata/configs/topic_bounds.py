@@ -18,7 +18,6 @@ from rafka.core.config.security.topic_bounds import (
 )
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.errors import ConfigError, ErrorCode
-from rafka.core.metadata.capabilities import TOPIC_BOUNDS, capability_refusal
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
@@ -76,6 +75,8 @@ def refusal_of_bounds(
     before: Mapping[str, str], after: Mapping[str, str], context: ControllerContext
 ) -> Refusal | None:
     """Refuse bounds in new settings of the cluster or a tenant that contradict each other, or would be ignored."""
+    from rafka.core.metadata.capabilities import TOPIC_BOUNDS, capability_refusal
+
     try:
         check_bounds(after)
     except ConfigError as error:

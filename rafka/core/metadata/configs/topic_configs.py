@@ -12,7 +12,6 @@ from rafka.core.metadata.configs.encryption import with_encryption
 from rafka.core.metadata.configs.receipts import refusal_of_receipts
 from rafka.core.metadata.configs.topic_bounds import bounded_configs
 from rafka.core.metadata.decision import ControllerContext, Refusal
-from rafka.core.metadata.security_support import security_refusal
 
 
 def checked(topic: str, given: Mapping[str, str], context: ControllerContext) -> dict[str, str] | Refusal:
@@ -25,9 +24,12 @@ def checked(topic: str, given: Mapping[str, str], context: ControllerContext) ->
         check_together(own, effective(own, context.image.layers()))
     except ConfigError as error:
         return refused(error)
-    checks_schemas = any(own.get(name) == "true" for name in SCHEMA_VALIDATION)
-    refusal = security_refusal(context, "checks of schema ids") if checks_schemas else None
-    return refusal or refusal_of_receipts(topic, own, context) or with_encryption(topic, own, context)
+    if any(own.get(name) == "true" for name in SCHEMA_VALIDATION):
+        from rafka.core.metadata.security_support import security_refusal
+
+        if refusal := security_refusal(context, "checks of schema ids"):
+            return refusal
+    return refusal_of_receipts(topic, own, context) or with_encryption(topic, own, context)
 
 
 def parsed(

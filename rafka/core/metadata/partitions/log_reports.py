@@ -4,10 +4,16 @@ A log does not change while its partition has no leader. A report therefore hold
 the broker's incarnation do. Each heartbeat replaces its broker's reports.
 """
 
-from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest, LogEnd
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
 from rafka.core.metadata.image import Image, PartitionImage
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, TopicIdPartition, Uuid
+
+if TYPE_CHECKING:
+    from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest, LogEnd
 
 UNREADABLE = -1
 """The end offset of a corrupt log."""

@@ -36,7 +36,6 @@ from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import Address, Outbox, bind
 from rafka.core.node.channels import Channel
 from rafka.core.node.partitions import Partitions
-from rafka.core.node.replicas.truncations import announce_cut
 from rafka.core.record.batch import HEADER_BYTES, size_at
 from rafka.core.replication.follower import (
     FollowerAction,
@@ -470,6 +469,8 @@ class ReplicaFetcher:
         self, partition: Partition, outcome: FollowerAction, now: Now, given: FetchedRecords | None = None
     ) -> None:
         """Truncate the log, restart it or reject the response, as the follower has decided."""
+        from rafka.core.node.replicas.truncations import announce_cut
+
         if isinstance(outcome, TruncateTo):
             copies = announce_cut(self.out, partition, outcome.offset)
             is_committed = outcome.offset < partition.once_committed

@@ -10,7 +10,6 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
-from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.client_identity import ClientIdentity
@@ -173,7 +172,7 @@ class ControllerRuntime:
         """
         controller = self.controller
         if not self.restored.is_pending:
-            if isinstance(request, BrokerRegistrationRequest) and not self.restored.admits(request):
+            if controller.image.restored_offset > 0 and not self.restored.admits(request):
                 return Decision([], controller.refused(decision, ErrorCode.STALE_BROKER_EPOCH))
             return decision
         if controller.settings.membership.is_clustered:

@@ -46,7 +46,6 @@ from rafka.core.log.segment import BatchLocation
 from rafka.core.machine import Outbox, bind
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
-from rafka.core.node.replicas.outdated_logs import outdated_refusal
 from rafka.core.node.requests.delayed_fetch import IDS_FROM, DelayedFetch, FetchAttempt
 from rafka.core.node.requests.fetch_results import (
     PartitionRead,
@@ -419,9 +418,11 @@ class FetchHandler:
         refusal = refusal or _refusal(partition, wanted)
         if refusal is not None:
             return refused_partition(wanted.partition, refusal)
-        is_behind = wanted.fetch_offset < max(leading.high_watermark, partition.log.removals.offset)
-        if is_behind and (told := outdated_refusal(fetch, partition, wanted, self.hints.image, taken.at)):
-            return told
+        if wanted.fetch_offset < max(leading.high_watermark, partition.log.removals.offset):
+            from rafka.core.node.replicas.outdated_logs import outdated_refusal
+
+            if told := outdated_refusal(fetch, partition, wanted, self.hints.image, taken.at):
+                return told
         if now is not None:
             node_id, start = fetch.replica_id, wanted.log_start_offset
             if wanted.fetch_offset > leading.copies[node_id].end_offset:

@@ -59,7 +59,6 @@ from rafka.core.node.requests.leader_hints import LeaderHints
 from rafka.core.node.requests.time_lookups import TimeLookups, TimestampLookupResult
 from rafka.core.record.compression import Codecs
 from rafka.core.replication.partition import Partition
-from rafka.core.replication.refusals import refusal_of
 from rafka.core.script import Script, run, run_inline
 from rafka.core.shape import field, mutable
 from rafka.core.types import Now, Ticket
@@ -419,6 +418,8 @@ class PartitionQueries:
 
 def _described(partition: Partition, now: Now) -> DescribeLogDirsPartition:
     """Return a replica's size, its lag behind the leader's high watermark, and why it refuses appends."""
+    from rafka.core.replication.refusals import refusal_of
+
     log, following = partition.log, partition.following
     lag = 0 if following is None else max(0, following.leaders_watermark - log.log_end_offset)
     return DescribeLogDirsPartition(

@@ -40,7 +40,6 @@ from rafka.core.node.requests.produce_fast_path import ProduceFastPath
 from rafka.core.node.requests.produce_messages import accepted, produce_response, topic_results
 from rafka.core.node.validation.acceptance import accept
 from rafka.core.node.validation.backlog import Backlog
-from rafka.core.node.validation.repeats import NEEDS_NEW_EPOCH, PendingRepeat, RepeatChecker, reuses_sequence
 from rafka.core.node.validation.validator import IDS_FROM, Validated, Validator
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.record.batch import LOG_APPEND_TIME, Batch
@@ -52,6 +51,7 @@ from rafka.core.types import ConnId, Now, Ticket
 
 if TYPE_CHECKING:
     from rafka.core.node.security.authorization.stage import AuthorizationStage
+    from rafka.core.node.validation.repeats import RepeatChecker
     from rafka.core.node.validation.schema_check import SchemaCheck
 
 HINTS_FROM = 10
@@ -135,10 +135,9 @@ class ProduceHandler:
     """Opens the logs that a request is about to need. None unless some wait for their turn."""
     backlog: Backlog = field(init=False)
     fast_path: ProduceFastPath = field(init=False)
-    _checker: RepeatChecker = field(init=False)
+    _checker: "RepeatChecker | None" = None
 
     def __attrs_post_init__(self) -> None:
-        self._checker = RepeatChecker(self.out, self.partitions, self.codecs)
         self.backlog = Backlog(
             Validator(self.partitions, self.codecs, self.schema_check), self.out.alarms, self.resume
         )
@@ -300,9 +299,12 @@ class ProduceHandler:
         log, header = partition.log, batch[1]
         end = log.log_end_offset
         duplicate = log.producers.check(header) if header.producer_id >= 0 else None
-        if duplicate is not None and reuses_sequence(log, header, duplicate):
-            self._refuse(result, NEEDS_NEW_EPOCH, partition)
-            return
+        if duplicate is not None:
+            from rafka.core.node.validation.repeats import NEEDS_NEW_EPOCH, reuses_sequence
+
+            if reuses_sequence(log, header, duplicate):
+                self._refuse(result, NEEDS_NEW_EPOCH, partition)
+                return
         if isinstance(duplicate, ErrorCode):
             self._refuse_sequence(part, duplicate, event, now)
             return
@@ -338,6 +340,9 @@ class ProduceHandler:
         if event.conn in self.repeats:  # a native session compares the records itself, with their times
             self.repeats[event.conn].add(event.correlation)
         elif acks:
+            from rafka.core.node.validation.repeats import PendingRepeat, RepeatChecker
+
+            self._checker = self._checker or RepeatChecker(self.out, self.partitions, self.codecs)
             on_verdict = bind(self._compared, part)
             waiter = PendingRepeat(
                 self._checker, partition, partition.leader_epoch, batch, offset, on_verdict

@@ -9,7 +9,7 @@ names another is refused, so that an old copy does not lead and make the newer o
 has no better copies deletes that file, and the broker then counts as crashed.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from rafka.core.effects import Unlink
 from rafka.core.machine import Outbox
@@ -18,9 +18,6 @@ from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.restart.markers import RESTORED
 from rafka.core.shape import field, mutable
 from rafka.core.types import Now, Uuid
-
-if TYPE_CHECKING:
-    from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
 
 NOT_STOPPED: Final = (
     "its directory was not left by a clean stop, so it may be of another time than the metadata"
@@ -60,8 +57,12 @@ class RestoredCopy:
             self.is_pending = False
             self.out.effects.append(Unlink(RESTORED))
 
-    def admits(self, request: "BrokerRegistrationRequest") -> bool:
-        """Whether a broker's directory may belong to the restored metadata. A doubt is logged once."""
+    def admits(self, request: object) -> bool:
+        """Whether a request is not the registration of a directory from another time. A doubt is logged once."""
+        from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
+
+        if not isinstance(request, BrokerRegistrationRequest):
+            return True
         image, node_id, stopped_in = self.quorum.image, request.broker_id, request.previous_broker_epoch
         known = image.brokers.get(node_id)
         if (
