@@ -32,7 +32,7 @@ from rafka.core.metadata.bootstrap_records import boot_records, cluster_records,
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.nodes.heartbeats import Heartbeats
-from rafka.core.metadata.partitions.log_reports import LogReports
+from rafka.core.metadata.nodes.log_reports import LogReports
 from rafka.core.metadata.producer_ids import ProducerIds
 from rafka.core.metadata.topics.auto_creation import describe_automatic
 from rafka.core.metadata.topics.descriptions import metadata

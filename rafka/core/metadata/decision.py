@@ -9,7 +9,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.machine import Entropy
 from rafka.core.message import Message
 from rafka.core.metadata.image import Image
-from rafka.core.metadata.partitions.log_reports import LogReports
+from rafka.core.metadata.nodes.log_reports import LogReports
 from rafka.core.shape import field, mutable, value
 from rafka.core.types import NodeId
 

@@ -20,8 +20,8 @@ from rafka.core.metadata.decision import ControllerContext, ControllerResult, Re
 from rafka.core.metadata.draft import Draft
 from rafka.core.metadata.image import NO_LEADER, PartitionImage, TopicImage
 from rafka.core.metadata.nodes.directories import is_reserved
+from rafka.core.metadata.nodes.log_reports import LogReports
 from rafka.core.metadata.partitions.log_comparison import elect_by_logs
-from rafka.core.metadata.partitions.log_reports import LogReports
 from rafka.core.metadata.partitions.partition_change import ElectionType, PartitionChange
 
 AT_ONCE: Final = 100

@@ -21,7 +21,7 @@ from rafka.core.metadata.decision import ControllerContext
 from rafka.core.metadata.draft import Draft
 from rafka.core.metadata.image import NO_LEADER, PartitionImage, TopicImage
 from rafka.core.metadata.nodes.heartbeats import Heartbeats
-from rafka.core.metadata.partitions.log_reports import UNREADABLE
+from rafka.core.metadata.nodes.log_reports import UNREADABLE
 from rafka.core.metadata.partitions.partition_change import PartitionChange
 from rafka.core.types import MonoNs
 

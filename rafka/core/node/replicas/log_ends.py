@@ -6,7 +6,7 @@ They also name a corrupt log that is still eligible to lead: it can be copied an
 from rafka.core.api.broker_heartbeat_request import LogEnd
 from rafka.core.metadata.capabilities import LOG_COMPARISON, node_without
 from rafka.core.metadata.image import NO_LEADER, Image, PartitionImage
-from rafka.core.metadata.partitions.log_reports import UNREADABLE
+from rafka.core.metadata.nodes.log_reports import UNREADABLE
 from rafka.core.node.partitions import Partitions
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
