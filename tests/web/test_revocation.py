@@ -8,6 +8,8 @@ from click.testing import CliRunner
 import rafka.testing
 from rafka.cli.main import rafka as command
 from rafka.client import ClientSecurity
+from rafka.core.metadata import capabilities
+from rafka.core.metadata.credentials import scram_users
 from rafka.web.clients import ClusterAccess
 from rafka.web.rest.app import rest_app
 from tests.cli.process import until
@@ -68,3 +70,16 @@ def test_a_stream_ends_before_the_next_record(broker, access, run, verb):
 def test_an_administrator_revokes_itself_and_forgets_it(run):
     assert run("user revoke User:admin").endswith("revoked User:admin\n")
     assert json.loads(run("user revoke admin --forget --json")) == {"user": "admin", "revoked": False}
+
+
+def test_a_deletion_names_what_older_nodes_leave_of_the_user(broker, run, monkeypatch):
+    for name in ("first", "second"):
+        run(f"user create {name} --generate")
+    run("user token create --owner first")
+    assert run("user delete first") == "deleted first\n"
+    token = json.loads(run("user token create --owner second --json"))["id"]
+    monkeypatch.setattr(scram_users, "token_removals", lambda *_: [])
+    monkeypatch.setattr(capabilities, "REVOCATIONS", capabilities.Capability("revocations", 10**4))
+    output = run("user delete second")
+    assert "broker 1 keeps open connections" in output
+    assert f"token {token} is still valid" in output

@@ -9,8 +9,6 @@ from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import explained_errors
 from rafka.cli.tenant.membership import chosen_tenant
 from rafka.client.blocking import Admin
-from rafka.core.api.api_versions_request import ApiVersionsRequest
-from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_acls_request import DescribeAclsRequest
 from rafka.core.api.describe_acls_response import DescribeAclsResponse
 from rafka.core.errors import RafkaError
@@ -45,15 +43,7 @@ class AclScope:
     def broker_without_groups(self) -> int | None:
         """Return a broker that answers, and whose version ignores ACLs for groups."""
         with ConnectionPool(self.bootstrap, []) as cluster:
-            for node in cluster.nodes:
-                with suppress(RafkaError):
-                    request = ApiVersionsRequest(client_software_name="rafka", client_software_version="0")
-                    features = cluster.node(node).call(request, ApiVersionsResponse).supported_features
-                    if not GROUP_ACLS.is_in(
-                        {one.name: (one.min_version, one.max_version) for one in features}
-                    ):
-                        return node
-        return None
+            return next(cluster.brokers_without(GROUP_ACLS), None)
 
     def describe(self, filters: Sequence[AclFilter]) -> list[Acl]:
         """Return the ACLs that match any filter."""

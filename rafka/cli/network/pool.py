@@ -1,17 +1,22 @@
 """A command's view of a cluster: its topology, and one connection to each broker in use."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from types import TracebackType
-from typing import Self, TypeVar
+from typing import TYPE_CHECKING, Self, TypeVar
 
 from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.errors import Unavailable, check
 from rafka.cli.network.retry import CREATION_S, START_S, RetryTimer, at_most, persist, until_ready
 from rafka.client.network.topology import Topology, metadata_request
+from rafka.core.api.api_versions_request import ApiVersionsRequest
+from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.formats.address import join_address
+
+if TYPE_CHECKING:
+    from rafka.core.metadata.capabilities import Capability
 
 T = TypeVar("T")
 
@@ -62,6 +67,15 @@ class ConnectionPool:
             with suppress(Unavailable):
                 while not has_change(node) and timer.wait(f"broker {node} does not have the change yet"):
                     pass
+
+    def brokers_without(self, capability: "Capability") -> Iterator[int]:
+        """Yield the brokers that answer, and whose version lacks a capability."""
+        request = ApiVersionsRequest(client_software_name="rafka", client_software_version="0")
+        for node in self.nodes:
+            with suppress(RafkaError):
+                features = self.node(node).call(request, ApiVersionsResponse).supported_features
+                if not capability.is_in({one.name: (one.min_version, one.max_version) for one in features}):
+                    yield node
 
     def learn(self) -> None:
         """Fetch the metadata again, on new connections. Raises RafkaError."""

@@ -168,11 +168,28 @@ def delete(*, names: tuple[str, ...], mechanisms: tuple[str, ...], bootstrap: st
             for mechanism in mechanisms or known:
                 cluster.persist(partial(_alter, cluster, users.deletion(name, mechanism)))
             _await_brokers(cluster, name, known - set(mechanisms or known))
+        _warn_of_survivors(
+            cluster, [name for name, known in found.items() if known == set(mechanisms or known)]
+        )
     if as_json:
         show_json({"deleted": list(found)})
     else:
         part = f"{' and '.join(mechanisms)} of " if mechanisms else ""
         click.echo(f"deleted {part}{printable(', '.join(found))}")
+
+
+def _warn_of_survivors(cluster: ConnectionPool, deleted: list[str]) -> None:
+    """Name what Apache Kafka's nodes and those of Rafka 0.1.0 leave of deleted users."""
+    from rafka.cli.user.tokens import tokens_owned_by
+    from rafka.core.metadata.capabilities import REVOCATIONS
+
+    for node in cluster.brokers_without(REVOCATIONS):
+        click.echo(
+            f"warning: broker {node} keeps open connections of deleted users until its restart", err=True
+        )
+    for token_id in tokens_owned_by(cluster, deleted):
+        why = "is still valid: once all nodes run Rafka 0.2.0, `rafka user revoke` removes it"
+        click.echo(f"warning: the delegation token {printable(token_id)} {why}", err=True)
 
 
 def _set_password(

@@ -1,6 +1,7 @@
 """`rafka user token`: delegation tokens (KIP-48). Commands take a token's id, and look its HMAC up."""
 
 from base64 import b64encode
+from collections.abc import Collection
 from contextlib import ExitStack
 
 import click
@@ -162,6 +163,14 @@ def _tokens(cluster: ConnectionPool, node: int | None = None) -> dict[str, Descr
     )
     _check(response.error_code)
     return {one.token_id: one for one in response.tokens}
+
+
+def tokens_owned_by(cluster: ConnectionPool, names: Collection[str]) -> list[str]:
+    """Return the ids of some users' tokens, as far as the caller may see them."""
+    try:
+        return [token_id for token_id, one in _tokens(cluster).items() if one.principal_name in names]
+    except RafkaError:  # such as a cluster without tokens
+        return []
 
 
 def _hmac_of(cluster: ConnectionPool, token_id: str) -> bytes:

@@ -1,7 +1,8 @@
 """Compares the security settings that protect a cluster only if all nodes of a role have the same value.
 
 A node registers each one that differs from its default as a feature `rafka.setting.NAME=VALUE`, which is never
-finalized. None of them is a secret. Nodes that do not register them are left out of the comparison.
+finalized. None of them is a secret. Nodes that do not register them are left out of the comparison. Such a
+controller is named if it ignores a protection that is in use.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -20,8 +21,8 @@ from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.setting import entries
 from rafka.core.config.settings import Listener, Settings
 from rafka.core.grouping import grouped
-from rafka.core.metadata.capabilities import SETTING_COMPARISON
-from rafka.core.metadata.features import Range
+from rafka.core.metadata.capabilities import CAPABILITIES, SETTING_COMPARISON, TOPIC_BOUNDS
+from rafka.core.metadata.features import Range, release_text
 from rafka.core.metadata.image import BrokerImage, ControllerImage, Image
 from rafka.core.shape import value
 
@@ -75,6 +76,21 @@ def protection_gaps(image: Image, settings: Settings) -> Iterator[ProtectionGap]
             listed = "; ".join(f"{text or 'unset'} on node {', '.join(ids)}" for text, ids in values.items())
             whom = "node that has it" if role == name else role
             yield ProtectionGap(name, listed, f"give every {whom} the same value, and restart it")
+    has_bounds = any(name in node.values for node in nodes.values() for name in BOUND_SETTINGS)
+    yield from _ignored(image, has_bounds=has_bounds)
+
+
+def _ignored(image: Image, *, has_bounds: bool) -> Iterator[ProtectionGap]:
+    """Yield what an older controller ignores. Nothing keeps it out. has_bounds: in the settings of a node."""
+    for one in CAPABILITIES:
+        older = [
+            str(node_id)
+            for node_id, node in sorted(image.controllers.items())
+            if node_id != image.node_id and not one.is_in(node.features)
+        ]
+        if older and ((one is TOPIC_BOUNDS and has_bounds) or (one.is_required and one.is_required(image))):
+            remedy = f"upgrade it to Rafka {release_text(one.since)} or later"
+            yield ProtectionGap(one.subject, f"ignored by node {', '.join(older)}", remedy)
 
 
 def has_unguarded_controller(image: Image) -> bool:

@@ -114,3 +114,12 @@ def test_super_users_are_compared_in_any_order_and_number(count):
 
 def test_a_node_that_registers_no_settings_is_not_compared():
     assert gaps(controller(1, **SETTINGS), {"metadata.version": (7, 33)}) == {}
+
+
+def test_an_older_controller_is_named_for_each_protection_that_it_ignores():
+    older, ignored = {"metadata.version": (7, 33)}, {"ceilings and floors of topics": "ignored by node 2"}
+    assert gaps(controller(1, topic_ceilings="partitions:3"), older) == ignored
+    image = Image(1, {}, "/data")
+    image.controllers[2] = ControllerImage(2, ZERO_UUID, (), older)
+    image.broker_configs[""] = {"topic.floors": "segment.ms:9"}
+    assert {one.setting: one.values for one in protection_gaps(image, controller(1))} == ignored
