@@ -1,8 +1,9 @@
 """The references to secrets in a node's settings, which are resolved before anything else reads those."""
 
-from collections.abc import Mapping
+import re
+from collections.abc import Iterator, Mapping
 
-from rafka.core.config.settings import setting_of
+from rafka.core.config.settings import SECRETS, setting_of
 from rafka.core.errors import ConfigError
 
 
@@ -26,3 +27,14 @@ def with_references_resolved(settings: Mapping[str, str]) -> dict[str, str]:
             why = "what it refers to is no valid value of this setting"
             raise ConfigError(name, setting.shown(settings[name]), why) from None
     return found
+
+
+def exposed_secrets(settings: Mapping[str, str], found: Mapping[str, str]) -> Iterator[str]:
+    """Yield a sentence for each setting that is shown in plain and refers to what is named like a secret."""
+    for name, text in found.items():
+        setting = setting_of(name)
+        if text == settings[name] or setting is None or setting.is_secret:
+            continue
+        keys = re.findall(r":([^{}:]*)\}", settings[name].lower())
+        if any(part in key for key in keys for part in (*SECRETS, "token", "credential")):
+            yield f"{name} seems to refer to a secret, but is no password: its value is described and recorded in plain"

@@ -144,3 +144,15 @@ def test_a_password_that_a_user_types_into_a_web_server_is_no_reference():
     typed = {"sasl.password": "${env:APP_SECRET}"}
     for callers in (ClientSecurity(own, typed), ClientSecurity(own.properties | typed)):
         assert callers.properties["sasl.password"] == "${env:APP_SECRET}"
+
+
+def test_a_secret_in_a_setting_that_is_no_password_gets_a_warning(monkeypatch):
+    monkeypatch.setenv("RACK", "r1")
+    pairs = {
+        "broker.rack": "${env:RACK}",
+        "metrics.password": "${env:APP_SECRET}",
+        "encryption.key.provider": "vault-keys --login ${env:APP_SECRET}",
+    }
+    read_settings([], (PROVIDERS | pairs).items(), (warnings := []).append)
+    assert [one.partition(" ")[0] for one in warnings] == ["encryption.key.provider"]
+    assert SECRET not in warnings[0]

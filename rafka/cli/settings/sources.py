@@ -34,7 +34,7 @@ def read_settings(
 ) -> dict[str, str]:
     """Merge all sources, whichever of its names a setting has in each, and resolve references. Raises ConfigError."""
     from rafka.core.config.settings import ALIASES
-    from rafka.tls.references import with_references_resolved
+    from rafka.tls.references import exposed_secrets, with_references_resolved
 
     merged: dict[str, str] = {}
     for layer in [*(_read(source, warn) for source in sources), dict(pairs)]:
@@ -42,6 +42,8 @@ def read_settings(
         merged = {name: text for name, text in merged.items() if ALIASES.get(name, name) not in named} | layer
     found = with_references_resolved(merged)
     warn_of_references(merged, warn)
+    for sentence in exposed_secrets(merged, found):
+        warn(sentence)
     for name in (one for one in FREE_TEXT if found.get(one) and found[one] == merged[one]):
         text = merged[name].strip()
         if advice := next((why for sign, why in MISTAKES.items() if re.search(sign, text)), None):
