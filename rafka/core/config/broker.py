@@ -10,7 +10,7 @@ Sources: `SocketServerConfigs`, `ServerLogConfigs`, `CleanerConfig` and `GroupCo
 from rafka.core.config.coordinators import COORDINATOR_ROWS
 from rafka.core.config.cordoned import CORDONED
 from rafka.core.config.group_protocols import GROUP_PROTOCOL_SETTINGS
-from rafka.core.config.log import UNPACK_BYTES, UNPACK_LIMIT
+from rafka.core.config.log import UNPACK_BYTES, UNPACK_BYTES_HIGH, UNPACK_LIMIT
 from rafka.core.config.observability import OBSERVABILITY_ROWS
 from rafka.core.config.quorum import ROWS, address_of
 from rafka.core.config.security.audit import AUDIT_ROWS
@@ -160,9 +160,10 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         ConfigType.INT,
         str(UNPACK_BYTES),
         "The largest record in a compressed batch that the broker reads, and the size to which compression.type may "
-        "grow a batch, whatever a topic's settings allow. Rafka's own.",
+        "grow a batch, whatever a topic's settings allow. Unset, it is at least 32 times the message.max.bytes "
+        "of the start, up to its maximum. Rafka's own.",
         low=1 << 20,
-        high=256 << 20,
+        high=UNPACK_BYTES_HIGH,
     ),
     Setting(
         "queued.max.request.bytes",

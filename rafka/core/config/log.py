@@ -10,7 +10,9 @@ DECOMPRESSED_BYTES_MAX = 2_147_483_639
 """The default of max.decompressed.message.bytes, which stands for no limit."""
 UNPACK_LIMIT = "batch.unpack.max.bytes"
 UNPACK_BYTES = 64 << 20
-"""The default of UNPACK_LIMIT."""
+"""The default of UNPACK_LIMIT, unless UNPACK_RATIO times the message.max.bytes of the start is more."""
+UNPACK_RATIO = 32
+UNPACK_BYTES_HIGH = 256 << 20
 INDEX_BYTES = 10 << 20
 
 

@@ -12,7 +12,14 @@ from collections.abc import Mapping
 from functools import lru_cache
 
 from rafka.core.config.broker import BROKER_SETTINGS
-from rafka.core.config.log import INDEX_BYTES, UNPACK_BYTES, UNPACK_LIMIT, LogConfig
+from rafka.core.config.log import (
+    INDEX_BYTES,
+    UNPACK_BYTES,
+    UNPACK_BYTES_HIGH,
+    UNPACK_LIMIT,
+    UNPACK_RATIO,
+    LogConfig,
+)
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.setting import Setting, entries
 from rafka.core.config.throttled import (
@@ -131,6 +138,12 @@ def syncs(own: Mapping[str, str], values: Mapping[str, str]) -> bool:
     return bounded or values["flush"] == "fsync"
 
 
+def _unpack_bytes_max(static: Mapping[str, str]) -> int:
+    """Return UNPACK_LIMIT. An operator who starts a broker for large messages need not set it too."""
+    implied = max(UNPACK_BYTES, UNPACK_RATIO * int(static.get("message.max.bytes", 0)))
+    return int(static.get(UNPACK_LIMIT, min(implied, UNPACK_BYTES_HIGH)))
+
+
 def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
     """Return the configuration of a topic's logs. own: the topic's overrides."""
     values = effective(own, layers)
@@ -168,7 +181,7 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
         value_schema_validation=checks_values,
         encryption_key_ids=entries(values[KEY_IDS]),
         receipts=values[RECEIPTS] == "on",
-        unpack_bytes_max=int(layers.static.get(UNPACK_LIMIT, UNPACK_BYTES)),
+        unpack_bytes_max=_unpack_bytes_max(layers.static),
         compression_type=values["compression.type"],
         compression_gzip_level=number("compression.gzip.level"),
         compression_lz4_level=number("compression.lz4.level"),

@@ -322,7 +322,15 @@ class _Cleaner:
             left = discard(batch, header, codecs, now, retention_ms, is_needed=keep, is_held=is_held)
         else:
             left = yield from compact(
-                batch, header, self.offsets, codecs, now, retention_ms, is_needed=keep, is_held=is_held
+                batch,
+                header,
+                self.offsets,
+                codecs,
+                now,
+                retention_ms,
+                is_needed=keep,
+                is_held=is_held,
+                bytes_max=self.log.config.unpack_bytes_max,
             )
         if is_due and not is_held and (left is None or Header(left).count < header.count):
             self._removal_offset = header.last_offset + 1

@@ -27,7 +27,7 @@ from collections.abc import Iterator
 from operator import itemgetter
 from struct import Struct
 
-from rafka.core.config.log import INT64_MAX, UNPACK_BYTES
+from rafka.core.config.log import INT64_MAX, UNPACK_BYTES, UNPACK_LIMIT
 from rafka.core.errors import CorruptRecord
 from rafka.core.record.batch import (
     CODEC_MASK,
@@ -86,7 +86,7 @@ class OffsetMap:
         return True
 
 
-def compact(
+def compact(  # noqa: PLR0913 – the last three are options
     batch: memoryview,
     header: Header,
     offsets: OffsetMap,
@@ -96,10 +96,12 @@ def compact(
     *,
     is_needed: bool,
     is_held: bool = False,
+    bytes_max: int = UNPACK_BYTES,
 ) -> CpuSteps[Buffer | None]:
     """Return the remainder of one checked batch: the batch itself, a smaller one, or None.
 
     is_needed: the producer state depends on the batch (`Producers.needs`).
+    Raises TooLarge if the remainder grows beyond `bytes_max`: to keep the whole batch could bring deleted keys back.
     """
     if header.is_control or header.base_offset >= offsets.end_offset:
         return batch
@@ -130,8 +132,8 @@ def compact(
             yield b"".join([_retimed(data, one, shift) if shift else data[one[0] : one[2]] for one in kept])
 
     # The producer may have compressed far better, and new timestamps can nearly triple tiny records.
-    limit = max(UNPACK_BYTES, 3 * len(batch))
-    why = f"the rest of the batch at offset {header.base_offset} takes more than {limit} bytes"
+    limit = max(bytes_max, 3 * len(batch))
+    why = f"the rest of the batch at offset {header.base_offset} takes more than {limit} bytes: raise {UNPACK_LIMIT}"
     body = yield from compressed(remaining, header.codec, codecs, limit, why=why)
     if header.is_log_append_time or newest > max(header.max_timestamp, now):
         newest = header.max_timestamp  # a future timestamp that was never validated must not stop retention

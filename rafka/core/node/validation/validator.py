@@ -37,6 +37,7 @@ IDS_FROM = 13
 ZSTD_FROM = 7
 SMALL_BYTES = 16 << 10
 """Up to this size a batch may be validated without steps."""
+_WARNING_NS = 60_000_000_000
 _OUTGROWN = f"compression.type has grown the request's earlier batches by {UNPACK_LIMIT}: send this one again"
 """Goes with an error that every producer retries."""
 
@@ -53,6 +54,7 @@ class Validator:
     make_schema_check: "Callable[[], SchemaCheck]"
     sampler: Sampler = field(factory=Sampler)
     _schemas: "SchemaCheck | None" = None
+    _warn_at: int = 0
 
     def validate(self, event: Requested, now: Now, results: list[Validated]) -> CpuSteps[None]:
         """Add a result for each partition of a request to `results`, in the request's order."""
@@ -123,6 +125,8 @@ class Validator:
             batch, config, self.codecs, now.wall, bounds_of(config), partition.topic
         )
         if isinstance(result, BatchRejection):
+            if result.error_code == ErrorCode.MESSAGE_TOO_LARGE:
+                self._warn_of_limit(partition.topic, result, now)
             return result
         if result[1].max_timestamp != batch[1].max_timestamp:
             self.sampler.suspect(conn)
@@ -133,6 +137,13 @@ class Validator:
             if refused is not None:
                 return refused
         return result
+
+    def _warn_of_limit(self, topic: str, rejection: BatchRejection, now: Now) -> None:
+        """Tell the operator, since most producers show only the code, which suggests max.message.bytes."""
+        if now.mono >= self._warn_at:
+            self._warn_at = now.mono + _WARNING_NS
+            why = f"{rejection.message}; what the broker unpacks follows its {UNPACK_LIMIT}"
+            self.partitions.out.note("warning", "batch too large to unpack", topic=topic, reason=why)
 
     def _sample(
         self, conn: ConnId, partition: Partition, batch: Batch, now: Now

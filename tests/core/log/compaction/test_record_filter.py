@@ -1,14 +1,17 @@
 """Compaction batch by batch, against a model of ten lines: last value per key, tombstones, offsets unmoved."""
 
+from random import Random
+
 import attrs
 import pytest
+import zstandard
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from rafka.core.log.compaction.record_filter import ENTRY_BYTES, OffsetMap, compact
-from rafka.core.record.batch import Header, check
+from rafka.core.record.batch import HEADER_BYTES, Header, check
 from rafka.core.record.builder import Record, build_batch, records_of
-from rafka.core.record.compression import ZSTD
+from rafka.core.record.compression import ZSTD, TooLarge
 from rafka.core.record.stream import finish
 from rafka.core.record.varint import write_varint
 from rafka.core.types import WallMs
@@ -190,3 +193,19 @@ def test_a_batch_with_more_keys_than_the_map_holds_is_compacted_in_several_clean
         assert last_values(world.read()) == last_values(world.sent)
     assert len(ends) > 1
     assert world.read() == world.sent[4000:]
+
+
+def test_the_rest_of_a_batch_that_was_compressed_far_better_grows_only_to_the_limit():
+    block = Random(1).randbytes(3 << 20)  # its repeats are too far apart for the cleaner's window
+    (plain,) = log_of([[Record(key, block) for key in (b"a", b"a", b"b", b"c", b"d")]])
+    wide = zstandard.ZstdCompressionParameters(window_log=24, enable_ldm=True)
+    body = zstandard.ZstdCompressor(compression_params=wide).compress(plain[HEADER_BYTES:])
+    view, offsets = memoryview(with_body(body, 5, ZSTD)), OffsetMap(1 << 20)
+    finish(offsets.add(view, check(view), CODECS))
+
+    def rest(limit):
+        return finish(compact(view, check(view), offsets, CODECS, NOW, DAY, is_needed=False, bytes_max=limit))
+
+    with pytest.raises(TooLarge, match=r"raise batch\.unpack\.max\.bytes"):
+        rest(10 << 20)
+    assert [one.key for one in read([rest(13 << 20)])] == [b"a", b"b", b"c", b"d"]

@@ -69,3 +69,24 @@ def test_the_level_of_zstd_does_not_widen_its_window():
     frame = b"".join(Compression().compress_pieces(ZSTD, [bytes(MIB)] * 9, 9 * MIB, 22))
     parameters = zstandard.get_frame_parameters(frame)
     assert (parameters.window_size, parameters.content_size) == (2 * MIB, 9 * MIB)
+
+
+@pytest.mark.parametrize(
+    ("static", "limit"),
+    [
+        ({"message.max.bytes": str(2 * MIB)}, 64),
+        ({"message.max.bytes": str(3 * MIB)}, 96),
+        ({"message.max.bytes": str(100 * MIB)}, 256),
+        ({"message.max.bytes": str(100 * MIB), "batch.unpack.max.bytes": str(MIB)}, 1),
+    ],
+)
+def test_a_broker_that_is_started_for_large_messages_unpacks_them(static, limit):
+    assert Settings.from_pairs(static).log_config().unpack_bytes_max == limit * MIB
+
+
+def test_the_operator_is_told_of_refusals_once_a_minute():
+    world = World(batch_unpack_max_bytes=str(MIB))
+    topic, client = world.create("t", **GREEDY), world.connect()
+    for _ in range(2):
+        client.ask(producing(topic, zeros(1, 2 * MIB)))
+    assert world.notes.count(("warning", "batch too large to unpack")) == 1
