@@ -48,3 +48,13 @@ def ensure_topic(admin: Admin, name: str, partitions: int, configs: Mapping[str,
         except BrokerError as error:
             if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
                 raise
+
+
+def ensure_state_topic(admin: Admin, name: str, configs: Mapping[str, str]) -> None:
+    """Create a topic for the connectors' own state. Its sizes and times give way to an operator's bounds."""
+    try:
+        ensure_topic(admin, name, 1, configs)
+    except BrokerError as error:
+        if error.code != ErrorCode.POLICY_VIOLATION:
+            raise
+        ensure_topic(admin, name, 1, {"cleanup.policy": configs["cleanup.policy"]})

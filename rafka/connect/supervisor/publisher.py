@@ -9,7 +9,7 @@ import attrs
 from rafka.client.blocking import Producer
 from rafka.client.errors import ClientError
 from rafka.client.reports.pipelines import REPEAT_MS, STATUS_TOPIC, ConnectorStatus
-from rafka.connect.cluster import ConnectCluster, ensure_topic
+from rafka.connect.cluster import ConnectCluster, ensure_state_topic
 
 LOOK_S = 1.0
 RETRY_S = 10.0
@@ -43,7 +43,7 @@ class StatusPublisher:
         while True:
             try:
                 with self._cluster.admin() as admin:
-                    ensure_topic(admin, STATUS_TOPIC, 1, CONFIGS)
+                    ensure_state_topic(admin, STATUS_TOPIC, CONFIGS)
                 with self._cluster.producer(allow_auto_create_topics=False) as producer:
                     while not self._closing.wait(LOOK_S):
                         self._publish(producer)

@@ -14,7 +14,7 @@ from typing import Any
 from rafka.client.blocking import Consumer, Producer
 from rafka.client.errors import ClientError, NotThere
 from rafka.client.offsets import LATEST, TopicPartition
-from rafka.connect.cluster import ConnectCluster, ensure_topic
+from rafka.connect.cluster import ConnectCluster, ensure_state_topic, ensure_topic
 from rafka.connect.errors import FatalError, RetriableError
 from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions, to_bytes
 from rafka.connect.worker.ports import OffsetLookup
@@ -92,7 +92,7 @@ class KafkaOutput:
 
     def take_over(self) -> SourcePositions:
         place, admin = self._place, self._writer.admin
-        ensure_topic(admin, place.topic, 1, POSITIONS_TOPIC)
+        ensure_state_topic(admin, place.topic, POSITIONS_TOPIC)
         self._writer.fence()
         end = admin.list_offsets({place: LATEST})[place].offset  # past the stable offset, if markers are late
         stored: dict[bytes | None, bytes | None] = {}

@@ -70,8 +70,10 @@ def plan_topic(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan 
     placed = _manual(wanted, context.image) if wanted.assignments else _automatic(wanted, context)
     if isinstance(placed, Refusal):
         return placed
+    # Registries and connectors keep their state in one compacted partition, whatever floor there is.
+    is_state = len(placed) == 1 and "compact" in configs.get("cleanup.policy", "")
     if refusal := (
-        refusal_of_count(wanted.name, PARTITIONS, len(placed), context.image)
+        (None if is_state else refusal_of_count(wanted.name, PARTITIONS, len(placed), context.image))
         or refusal_of_count(wanted.name, REPLICAS, len(placed[0]), context.image)
         or reserve_partitions(wanted.name, len(placed), context)
     ):

@@ -176,3 +176,10 @@ def test_bounds_are_consistent_shared_by_all_brokers_and_known_to_all_nodes(worl
     world.node.image.apply(RegisterControllerRecord(controller_id=7))
     assert "Node 7 runs a version" in alter(client, "", BROKER, topic_floors="partitions:2")
     assert "Node 7 runs a version" in world.change("alpha", {"topic.floors": "partitions:2"}).error_message
+
+
+def test_a_floor_on_partitions_leaves_registries_and_connectors_their_one():
+    client, compacted = TenantWorld(topic_floors="partitions:3").connect(), {"cleanup.policy": "compact"}
+    assert create(client, "_schemas", compacted, num_partitions=1) is None
+    assert "at least 3" in create(client, "a", compacted, num_partitions=2)
+    assert "at least 3" in create(client, "b", num_partitions=1)
