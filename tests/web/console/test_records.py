@@ -6,6 +6,8 @@ import msgpack
 import pytest
 
 from rafka.client import Admin, Producer
+from rafka.web.console.records import content
+from rafka.web.schemas.errors import RegistryCode, RegistryError
 from tests.web.console.support import MARKUP, console_of, reject_all
 
 START_MS = 1_700_000_000_000
@@ -165,6 +167,31 @@ def test_no_page_filter_or_download_reveals_a_masked_field(broker, topic):
             assert ("public" in text, "secret" in text) == (True, False)
         assert console.go(f"/topics/{topic}", filter="secr").rows == []
         assert console.go(f"/topics/{topic}/produce", partition=0, offset=0).status == 403
+
+
+def test_a_large_record_is_masked_and_filtered_outside_the_servers_process(broker, topic, monkeypatch):
+    broker.produce(topic, json.dumps({"email": "secret", "n": "public", "samples": [1.5] * 100_000}))
+    monkeypatch.setattr(content, "_masked", None)  # a worker has its own
+    with console_of(broker, masks=["email"]) as console:
+        for path in ("", "/0/0", "/0/0/download"):
+            text = console.client.get(f"/topics/{topic}{path}").text
+            assert ("public" in text, "secret" in text) == (True, False)
+        filters = "$.samples[-1] == 1.5", "$.samples[0] > 2", "secr"
+        assert [len(console.go(f"/topics/{topic}", filter=one).rows) for one in filters] == [1, 0, 0]
+        assert json.loads(console.client.get(f"/topics/{topic}/download").text)["key"] is None
+
+
+def test_a_record_past_a_workers_limits_is_neither_revealed_nor_skipped(broker, topic, monkeypatch):
+    async def overloaded(*_):
+        raise RegistryError(RegistryCode.TOO_LARGE, "")
+
+    broker.produce(topic, json.dumps({"email": "secret", "samples": [1.5] * 100_000}))
+    monkeypatch.setattr(content, "in_worker", overloaded)
+    with console_of(broker, masks=["email"]) as console:
+        assert "secret" not in console.client.get(f"/topics/{topic}/0/0").text
+        assert "search before or after it" in console.go(f"/topics/{topic}", filter="x").text
+    with console_of(broker) as console:
+        assert "Not decoded: the record needs over" in console.client.get(f"/topics/{topic}/0/0").text
 
 
 def test_a_dead_letter_has_the_masks_of_its_origin(broker, topic):

@@ -151,7 +151,7 @@ def _decoded(row: RecordRow, record: ShownRecord) -> RecordRow:
 
 def _as_shown(record: ShownRecord) -> RecordRow:
     def bytes_of(content: RecordContent) -> bytes | None:
-        return None if content is NULL else content.text.encode(errors="backslashreplace")
+        return None if content == NULL else content.text.encode(errors="backslashreplace")
 
     headers = tuple((name, bytes_of(one)) for name, one in record.headers)
     return bytes_of(record.key), bytes_of(record.value), headers, record.timestamp, record.offset

@@ -3,6 +3,7 @@
 Filters, pages and downloads see a record only in this form, so none of them can reveal a masked field.
 """
 
+import asyncio
 import html
 import json
 import re
@@ -15,6 +16,8 @@ from rafka.client.reports.dead_letters import EXCEPTION_TEXT
 from rafka.core.errors import RafkaError
 from rafka.core.record.reader import RecordRow
 from rafka.core.record.schema_id import schema_id_of
+from rafka.web.schemas.errors import RegistryError
+from rafka.web.schemas.worker import CPU_S, MEMORY_BYTES, in_worker
 
 FORMATS = {
     "auto": "Detect",
@@ -33,6 +36,10 @@ MSGPACK_CONTAINERS = frozenset((*range(0x80, 0xA0), *range(0xDC, 0xE0)))
 PROTOBUF_DEPTH_MAX = 16
 ESCAPE = re.compile(r"\\++(?:u([0-9a-fA-F]{4}))?")
 ESCAPE_DEPTH_MAX = 6
+QUICK_BYTES = 16 << 10
+"""Before a larger record, other requests get a turn."""
+LARGE_BYTES = 256 << 10
+"""A larger record is decoded, masked and filtered in a worker."""
 
 
 class RecordContent(NamedTuple):
@@ -57,6 +64,7 @@ class ShownRecord(NamedTuple):
 
 
 SchemaDecoder = Callable[[bytes], Awaitable[RecordContent]]
+RecordFilter = Callable[[ShownRecord], bool]
 NULL = RecordContent("null", "", None)
 MASKED = RecordContent("masked", MASK, MASK)
 
@@ -70,35 +78,106 @@ class ContentDecoder:
         self.masks = masks
         self._by_schema = by_schema
         # Other formats would show the bytes of a masked field without its name.
-        self._key_format, self._value_format = ("auto", "auto") if masks else (key_format, value_format)
+        self._formats = ("auto", "auto", "auto") if masks else (key_format, value_format, "text")
 
     async def record(self, partition: int, row: RecordRow) -> ShownRecord:
-        key, value, headers, timestamp, offset = row
-        shown = [(name, await self._header(name, data)) for name, data in headers]
-        contents = await self.key(key), await self._content(value, self._value_format)
-        return ShownRecord(partition, offset, timestamp, *contents, shown, len(key or "") + len(value or ""))
+        """Decode a record. The contents of a large one have their text, but no `data`."""
+        record = await self.select(partition, row, None)
+        assert record is not None
+        return record
 
     async def key(self, data: bytes | None) -> RecordContent:
-        return await self._content(data, self._key_format)
+        return (await self.record(0, (data, None, (), 0, 0))).key
 
-    async def _header(self, name: str, data: bytes | None) -> RecordContent:
-        if not self.masks:
-            return await self._content(data, "text")
-        if name.casefold() in self.masks or EXCEPTION_TEXT.fullmatch(name):
-            return MASKED
-        return await self._content(data, "auto")
+    async def select(self, partition: int, row: RecordRow, wanted: RecordFilter | None) -> ShownRecord | None:
+        """Like `record`, if it passes a filter that can be pickled. Raises RafkaError."""
+        key_format, value_format, header_format = self._formats
+        parts = [await self._part(row[0], key_format), await self._part(row[1], value_format)]
+        for name, data in row[2]:
+            is_masked = self.masks and (name.casefold() in self.masks or EXCEPTION_TEXT.fullmatch(name))
+            parts.append(None if is_masked else await self._part(data, header_format))
+        size = sum(len(one.text if isinstance(one, RecordContent) else one.data) for one in parts if one)
+        names = [name for name, _ in row[2]]
+        empty = ShownRecord(partition, row[4], row[3], NULL, NULL, [], len(row[0] or "") + len(row[1] or ""))
+        if size <= LARGE_BYTES:
+            if size > QUICK_BYTES:
+                await asyncio.sleep(0)  # one compressed batch may hold many
+            return _shown(empty, names, parts, self.masks, wanted)
+        try:
+            return await in_worker(_shown_as_text, empty, names, parts, self.masks, wanted)
+        except RegistryError as error:
+            why = f"needs over {CPU_S:g} s or {MEMORY_BYTES >> 20} MiB to decode"
+            if wanted is not None:
+                place = f"offset {empty.offset} of partition {partition}"
+                raise RafkaError(f"The record at {place} {why}: search before or after it.") from error
+            plain: list[_Part] = [
+                None if self.masks else _undecoded(one, f"the record {why}") for one in parts
+            ]
+            return _shown(empty, names, plain, (), None)
 
-    async def _content(self, data: bytes | None, form: str) -> RecordContent:
+    async def _part(self, data: bytes | None, form: str) -> "_Part":
+        """Decode only what needs the registry."""
         if data is None:
             return NULL
+        if form != "schema" and not (form == "auto" and schema_id_of(data)):
+            return _Encoded(data, form)
         try:
-            if form == "schema" or (form == "auto" and schema_id_of(data)):
-                content = await self._by_schema(data)
-            else:
-                content = _DECODERS[form](data)
+            return await self._by_schema(data)
         except (ValueError, RecursionError, RafkaError) as error:
-            content = _plain(data)._replace(problem=str(error) or "the bytes are not in this format")
-        return _masked(content, self.masks) if self.masks else content
+            return _undecoded(_Encoded(data, form), str(error))
+
+
+class _Encoded(NamedTuple):
+    data: bytes
+    form: str
+
+
+_Part = RecordContent | _Encoded | None
+"""A key, a value or a header on its way to be shown; None: it is hidden whole."""
+
+
+def _shown(
+    empty: ShownRecord,
+    names: list[str],
+    parts: list[_Part],
+    masks: Collection[str],
+    wanted: RecordFilter | None,
+) -> ShownRecord | None:
+    key, value, *headers = (_content(one, masks) for one in parts)
+    record = empty._replace(key=key, value=value, headers=list(zip(names, headers, strict=True)))
+    return record if wanted is None or wanted(record) else None
+
+
+def _shown_as_text(
+    empty: ShownRecord,
+    names: list[str],
+    parts: list[_Part],
+    masks: Collection[str],
+    wanted: RecordFilter | None,
+) -> ShownRecord | None:
+    """Run in a worker. Parsed values would take as long to copy back as to parse."""
+    if (record := _shown(empty, names, parts, masks, wanted)) is None:
+        return None
+    key, value = (one._replace(data=None) for one in (record.key, record.value))
+    headers = [(name, one._replace(data=None)) for name, one in record.headers]
+    return record._replace(key=key, value=value, headers=headers)
+
+
+def _content(part: _Part, masks: Collection[str]) -> RecordContent:
+    if part is None:
+        return MASKED
+    if isinstance(part, _Encoded):
+        try:
+            part = _DECODERS[part.form](part.data)
+        except (ValueError, RecursionError) as error:
+            part = _undecoded(part, str(error))
+    return _masked(part, masks) if masks and part.kind != NULL.kind else part
+
+
+def _undecoded(part: _Part, problem: str) -> RecordContent:
+    if isinstance(part, _Encoded):
+        return _plain(part.data)._replace(problem=problem or "the bytes are not in this format")
+    return part or MASKED
 
 
 def structured(kind: str, data: object) -> RecordContent:

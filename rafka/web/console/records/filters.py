@@ -18,9 +18,7 @@ from typing import Any
 
 from rafka.core.errors import RafkaError
 from rafka.core.regex.pattern import Pattern
-from rafka.web.console.records.content import ShownRecord
-
-RecordFilter = Callable[[ShownRecord], bool]
+from rafka.web.console.records.content import RecordFilter, ShownRecord
 
 LENGTH_MAX = 1000
 DEPTH_MAX = 32
@@ -50,7 +48,21 @@ def parse_filter(text: str) -> RecordFilter:
     """Compile a filter. Raises RafkaError, which names the place of the mistake."""
     if len(text) > LENGTH_MAX:
         raise RafkaError(f"The filter is longer than {LENGTH_MAX} characters.")
-    return _Parser(text).parse() if EXPRESSION.match(text) else _search(text)
+    return _CompiledFilter(text)
+
+
+class _CompiledFilter:
+    """It reaches a worker as its text."""
+
+    def __init__(self, text: str) -> None:
+        self._text = text
+        self._holds = _Parser(text).parse() if EXPRESSION.match(text) else _search(text)
+
+    def __call__(self, record: ShownRecord) -> bool:
+        return self._holds(record)
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return _CompiledFilter, (self._text,)
 
 
 class _Parser:

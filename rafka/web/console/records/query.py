@@ -116,8 +116,7 @@ class RecordQuery:
         decoder = self.decoder(row)
         if self._key and (await decoder.key(row[0])).text != self._key:
             return None
-        record = await decoder.record(partition, row)
-        return record if self._filter is None or self._filter(record) else None
+        return await decoder.select(partition, row, self._filter)
 
     async def _offsets(self, indexes: list[int], timestamp: int) -> dict[int, int]:
         wanted = {TopicPartition(self.topic, index): timestamp for index in indexes}
