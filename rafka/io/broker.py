@@ -72,12 +72,13 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
     record_bytes: int = 1 << 30,
     about: Mapping[str, str] | None = None,
     on_ready: Callable[[str], None] | None = None,
+    on_tls: "Callable[[TlsListeners], None] | None" = None,
 ) -> int:
     """Serve until told to stop; return the exit code.
 
     settings: Kafka's names and their text; the other arguments are the options of `rafka run`. record: a directory
     for a flight recording of at most `record_bytes`; about: the versions that it names (`recorder.begin`).
-    on_ready: called with the bootstrap address before that is announced.
+    on_ready: called with the bootstrap address before that is announced; on_tls: with the TLS listeners, if any.
     Raises: RafkaError, in one sentence, when it cannot start; nothing was touched then.
     """
     obeyed = settings_of(_with_root_level(settings, log_level), data_dir, listen, advertise, node_id)
@@ -87,7 +88,8 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
         notes(Note("warning", "setting", {"what": warning}))
     _check_codecs()
     _check_tracing(obeyed)
-    tls = tls_of(obeyed)
+    if (tls := tls_of(obeyed)) is not None and on_tls is not None:
+        on_tls(tls)
     _check_cordon(obeyed, os.path.abspath(obeyed.log_dirs or data_dir))
     _check_not_running(obeyed, obeyed.log_dirs or data_dir)
     _check_ready_file(ready_file)

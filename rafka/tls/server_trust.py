@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from rafka.core.errors import ConfigError
 from rafka.tls.certificates import Certificate
-from rafka.tls.stores import KEYSTORE, authorities_of, key_entry_of, read_stores
+from rafka.tls.stores import KEYSTORE, Stores, authorities_of, key_entry_of, read_stores
 from rafka.tls.trials import CertificateTrial
 from rafka.tls.validity import path_of
 
@@ -26,9 +26,14 @@ class ServerTrust(NamedTuple):
     trial: CertificateTrial
 
 
-def server_trust_of(properties: dict[str, str], others: Iterable[Certificate] = ()) -> ServerTrust:
-    """Examine a listener's stores. others: further certificates that may be its issuers. Raises ConfigError."""
-    stores = read_stores(properties)
+def server_trust_of(
+    properties: dict[str, str], others: Iterable[Certificate] = (), stores: Stores | None = None
+) -> ServerTrust:
+    """Examine a listener's stores, by default as they are on disk. Raises ConfigError.
+
+    others: further certificates that may be its issuers.
+    """
+    stores = read_stores(properties) if stores is None else stores
     entry = key_entry_of(stores, properties)
     if entry is None:
         raise ConfigError(KEYSTORE, "", "a TLS listener needs a key and a certificate")

@@ -8,6 +8,7 @@ from rafka.cli.web.broker_trust import BrokerTrust
 from rafka.connect.connectors.endpoints import TlsFiles
 from rafka.core.config.settings import Settings
 from rafka.io.secure_setup import SecureSetup
+from rafka.io.tls.listeners import TlsListeners
 from rafka.tls.authority import LOCAL_HOSTS, as_pem, issue, new_authority
 from rafka.tls.contexts import client_context, renewed_client_context, server_context
 from tests.tls.support import AUTHORITY, SERVER, certificate_text, handshake, inline
@@ -68,6 +69,15 @@ def test_the_console_trusts_its_broker_through_a_renewal_and_no_client(clients, 
     later = trust.properties | {"ssl.truststore.certificates": first + trust.news()}
     assert [accepts(later, one) for one in (SERVER, newer, STRANGER)] == [True, True, False]
     assert trust.news() == ""
+
+
+@pytest.mark.parametrize("renewal", [b"half writ", as_pem(STRANGER)], ids=["damaged", "of another issuer"])
+def test_the_console_trusts_what_its_broker_serves_while_a_renewal_is_refused(renewal, tmp_path):
+    given = {"listeners": "SSL://localhost:1"} | key_store(tmp_path, SERVER)
+    served = TlsListeners(settings := Settings.from_pairs(given)).by_name["SSL"].contexts.stores
+    (tmp_path / "node.pem").write_bytes(renewal)
+    trust = BrokerTrust(settings, "SSL", "localhost", lambda: served)
+    assert accepts(trust.properties | {"ssl.truststore.certificates": trust.news()}, SERVER)
 
 
 @pytest.mark.parametrize(

@@ -46,6 +46,7 @@ class BrokerLauncher(Protocol):
         record_bytes: int,
         about: Mapping[str, str] | None,
         on_ready: Callable[[str], None] | None = None,
+        on_tls: Callable[[Any], None] | None = None,
     ) -> int:
         """Serve until told to stop. Raises RafkaError when it cannot start."""
 
@@ -225,7 +226,7 @@ def run(  # noqa: PLR0913 – one parameter for each option
             record=record,
             record_bytes=record_bytes,
             about=None if record is None else about(),
-            on_ready=partial(_announce, [console_of(settings, given), on_ready]),
+            **_callbacks(settings, given, on_ready),
         )
     ctx.exit(code)
 
@@ -234,6 +235,15 @@ def _check_addresses(listen: str, advertise: str | None) -> None:
     check_address("--listen", listen, needs_host=False)
     if advertise is not None:
         check_address("--advertise", advertise)
+
+
+def _callbacks(
+    settings: dict[str, str], given: dict[str, Any], on_ready: Callable[[str], None] | None
+) -> dict[str, Any]:
+    """Return the launcher's arguments that start the console, and then call `on_ready`."""
+    if (console := console_of(settings, given)) is None:
+        return {"on_ready": on_ready}
+    return {"on_ready": partial(_announce, [console.start, on_ready]), "on_tls": console.follow}
 
 
 def _announce(listeners: Iterable[Callable[[str], None] | None], address: str) -> None:

@@ -102,9 +102,10 @@ class Workers:
         record_bytes: int,
         about: Mapping[str, str] | None,
         on_ready: Callable[[str], None] | None = None,
+        on_tls: object = None,
     ) -> int:
         """Serve until told to stop; return the exit code. Raises: RafkaError when that cannot begin."""
-        del record_bytes, about
+        del record_bytes, about, on_tls  # the listeners are in other processes
         if record is not None:
             raise click.UsageError("--record covers a single broker: run it without --workers")
         base = settings_of(settings, data_dir, listen, advertise, node_id)

@@ -30,6 +30,7 @@ from rafka.io.log_output import RECENT_LINES, LogOutput
 
 if TYPE_CHECKING:
     from rafka.cli.web.broker_trust import BrokerTrust
+    from rafka.io.tls.listeners import TlsListeners
 
 FORWARD_S = 0.5
 REFUSAL_S = 2.0
@@ -57,6 +58,7 @@ class ConsoleActivator:
         self._notes = notes
         self._is_automatic = is_automatic
         self._log_format = log_format
+        self._tls: TlsListeners | None = None
         self._sockets: dict[str, socket.socket] = {}
         for name, address in addresses.items():
             try:
@@ -66,6 +68,10 @@ class ConsoleActivator:
                 raise RafkaError(
                     f"the {name} cannot listen at {where}: {error.strerror}; choose another"
                 ) from error
+
+    def follow(self, tls: "TlsListeners") -> None:
+        """Trust the certificates that these listeners serve."""
+        self._tls = tls
 
     def start(self, bootstrap: str) -> None:
         """Name the addresses, and wait for connections. The broker runs on whatever fails here."""
@@ -104,7 +110,7 @@ class ConsoleActivator:
         from subprocess import PIPE, Popen
 
         descriptors = {name: sock.fileno() for name, sock in self._sockets.items()}
-        access, trust = _access(self._settings(), bootstrap)
+        access, trust = _access(self._settings(), bootstrap, self._tls)
         orders = {"sockets": descriptors, "words": self._words, "log_format": self._log_format, **access}
         command = [sys.executable, "-c", "from rafka.cli.web.activated import begin; begin()"]
         variables = os.environ | same_import_path()
@@ -147,7 +153,9 @@ def client_listener(settings: Settings) -> Listener:
     return next(one for one in settings.listeners if one.name not in settings.membership.controller_names)
 
 
-def _access(settings: Settings, bootstrap: str) -> "tuple[dict[str, object], BrokerTrust | None]":
+def _access(
+    settings: Settings, bootstrap: str, tls: "TlsListeners | None"
+) -> "tuple[dict[str, object], BrokerTrust | None]":
     """Return the address and client properties for the broker's listener. They hold none of the broker's identities."""
     listener = client_listener(settings)
     security = {"security.protocol": listener.protocol}
@@ -158,7 +166,8 @@ def _access(settings: Settings, bootstrap: str) -> "tuple[dict[str, object], Bro
         for one in settings.advertised_listeners:
             if one.name == listener.name and one.host and one.port:  # the name in the certificate
                 bootstrap = join_address(one.host, one.port)
-        trust = BrokerTrust(settings, listener.name, split_address(bootstrap.split(",")[0])[0])
+        served = None if tls is None else lambda: tls.by_name[listener.name].contexts.stores
+        trust = BrokerTrust(settings, listener.name, split_address(bootstrap.split(",")[0])[0], served)
         security |= trust.properties
     if "SASL" in listener.protocol:
         enabled = entries((settings.of_listener(listener.name, ENABLED_MECHANISMS) or "").upper())

@@ -1,6 +1,8 @@
 """How the console of `rafka run` comes to trust its broker, without being given the broker's key."""
 
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 from rafka.core.config.security.tls import HOST_CHECK
 from rafka.core.config.settings import Settings
@@ -15,14 +17,20 @@ class BrokerTrust:
 
     The console takes the listener's trust store if that accepts the broker. Otherwise it trusts the certificates from
     `news`: the broker's issuers, or only its own certificate where that does not name the host.
+
+    served: returns the stores that the listener uses. They differ from the files while it refuses a renewal.
     """
 
-    def __init__(self, settings: Settings, listener: str, host: str) -> None:
+    def __init__(
+        self, settings: Settings, listener: str, host: str, served: Callable[[], Stores] | None = None
+    ) -> None:
         self._listener = listener_properties(settings.revealed(), listener)
         self._has_peers = settings.membership.is_clustered
-        self._stores: Stores | None = None
+        on_disk = partial(read_stores, self._listener)
+        self._sources: list[Callable[[], Stores]] = [served, on_disk] if served else [on_disk]
+        self._stores: dict[int, Stores] = {}
         self._told: set[bytes] = set()
-        trust = server_trust_of(self._listener)
+        trust = server_trust_of(self._listener, stores=self._sources[0]())
         self._is_pinned = not self._has_peers and not trust.trial.names(host)
         self._takes_store = trust.is_covered and not self._is_pinned
         self.properties = {HOST_CHECK: ""} if self._is_pinned else {}
@@ -31,13 +39,14 @@ class BrokerTrust:
 
     def news(self) -> str:
         """Return in PEM the certificates to trust that no earlier call has returned. A renewal may bring some."""
-        with suppress(ConfigError):  # the broker reports it
-            if not self._takes_store and (stores := read_stores(self._listener)) != self._stores:
-                self._stores = stores
-                new = self._wanted(server_trust_of(self._listener)) - self._told
-                self._told |= new
-                return pem_text(sorted(new))
-        return ""
+        new: set[bytes] = set()
+        for index, source in enumerate(() if self._takes_store else self._sources):
+            with suppress(ConfigError):  # the broker reports it
+                if (stores := source()) != self._stores.get(index):
+                    self._stores[index] = stores
+                    new |= self._wanted(server_trust_of(self._listener, stores=stores)) - self._told
+        self._told |= new
+        return pem_text(sorted(new)) if new else ""
 
     def _wanted(self, trust: ServerTrust) -> set[bytes]:
         others = [] if self._is_pinned else [*trust.issuers, *(trust.trusted if self._has_peers else ())]

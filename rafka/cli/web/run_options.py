@@ -1,7 +1,7 @@
 """The options of `rafka run` for its console."""
 
 import select
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -10,6 +10,7 @@ import click
 from rafka.cli.web import options
 
 if TYPE_CHECKING:
+    from rafka.cli.web.activation import ConsoleActivator
     from rafka.io.log_output import LogOutput
 
 
@@ -30,8 +31,8 @@ def with_console(command: options.CommandFunction) -> options.CommandFunction:
     return address(words(options.with_services(command)))
 
 
-def console_of(settings: Mapping[str, str], given: Mapping[str, Any]) -> Callable[[str], None] | None:
-    """Return the function that starts the console once the broker serves. given: the options of `rafka run`."""
+def console_of(settings: Mapping[str, str], given: Mapping[str, Any]) -> "ConsoleActivator | None":
+    """Return the console, to be started once the broker serves. given: the options of `rafka run`."""
     from rafka.cli.web.activation import ConsoleActivator, client_listener
     from rafka.io.broker import settings_of
     from rafka.io.log_output import open_log_output
@@ -55,7 +56,7 @@ def console_of(settings: Mapping[str, str], given: Mapping[str, Any]) -> Callabl
     text = given["console_options"] or ""
     words = _checked(text, addresses, client_listener(read()).protocol, notes) if text or addresses else []
     form = given["log_format"]
-    return ConsoleActivator(addresses, words, read, notes, is_automatic=is_automatic, log_format=form).start
+    return ConsoleActivator(addresses, words, read, notes, is_automatic=is_automatic, log_format=form)
 
 
 def _checked(
