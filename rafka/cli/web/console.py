@@ -17,7 +17,6 @@ from rafka.core.errors import RafkaError
 
 if TYPE_CHECKING:
     import socket
-    import ssl
 
     from rafka.web.clients import ClusterAccess
     from rafka.web.console.settings import OidcSettings
@@ -114,7 +113,7 @@ class ConsoleOptions(NamedTuple):
                 forwards_login=forwards,
                 has_subject_acls=self.subject_acls,
                 connect_url=self.connect,
-                connect_tls=_trusting(self.connect_ca),
+                connect_tls=options.trusting(self.connect_ca, "--connect-ca"),
                 log_lines=log_lines,
             )
             sites[options.CONSOLE] = self.listener.site(console_app(settings), sock)
@@ -126,15 +125,9 @@ class ConsoleOptions(NamedTuple):
         if not self.oidc_issuer:
             return None
         client = self.oidc_client_id, os.environ.get("RAFKA_OIDC_CLIENT_SECRET"), self.oidc_scope
-        return OidcSettings(self.oidc_issuer, *client, _trusting(self.oidc_ca), self.oidc_proxy)
-
-
-def _trusting(authority: str | None) -> "ssl.SSLContext | None":
-    if authority is None:
-        return None
-    from rafka.tls.contexts import renewed_client_context
-
-    return renewed_client_context({"ssl.truststore.location": authority})
+        return OidcSettings(
+            self.oidc_issuer, *client, options.trusting(self.oidc_ca, "--oidc-ca"), self.oidc_proxy
+        )
 
 
 def _read_masks(_ctx: click.Context, _param: click.Parameter, masks: tuple[str, ...]) -> tuple[str, ...]:

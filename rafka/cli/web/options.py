@@ -158,15 +158,26 @@ def with_registry(command: CommandFunction) -> CommandFunction:
     )
 
 
+def trusting(authority: str | None, option: str) -> "ssl.SSLContext | None":
+    """Return a client's context for the file of authorities that an option names. Raises ConfigError."""
+    if authority is None:
+        return None
+    from rafka.core.errors import ConfigError
+    from rafka.tls.contexts import renewed_client_context
+
+    try:
+        return renewed_client_context({"ssl.truststore.location": authority})
+    except ConfigError as error:
+        raise ConfigError(option, error.value, error.why, error.hint) from None
+
+
 def registry_login(url: str | None, authority: str | None) -> "tuple[str, ssl.SSLContext | None]":
     """Return the token and the TLS context for the values of `with_registry`."""
     tls = None
     if authority:
-        from rafka.tls.contexts import renewed_client_context
-
         if not (url or "").lower().startswith("https:"):
             raise click.UsageError("--registry-ca goes with an https URL in --registry")
-        tls = renewed_client_context({"ssl.truststore.location": authority})
+        tls = trusting(authority, "--registry-ca")
     return os.environ.get("RAFKA_REGISTRY_TOKEN", "").strip(), tls
 
 

@@ -34,9 +34,10 @@ async def request_json(
     except (httpx2.HTTPError, httpx2.InvalidURL) as error:
         why = str(error).rstrip(".") or type(error).__name__
         is_distrusted = "CERTIFICATE_VERIFY_FAILED" in why
-        advice = (
-            f"Name its authority with {ca_option}" if is_distrusted else "Check its URL, and that it runs"
+        check = (
+            "Check its URL and the proxy's, and that both run" if proxy else "Check its URL, and that it runs"
         )
+        advice = f"Name its authority with {ca_option}" if is_distrusted else check
         raise PageError(f"{service} does not answer: {why}. {advice}.", 503) from error
     try:
         body = response.json() if response.content else None
