@@ -26,6 +26,7 @@ from rafka.core.quota.entity import (
     stored_entity,
     wrong_quota,
 )
+from rafka.core.security.acl.names import why_no_user
 from rafka.formats.units import without_unit
 
 F = TypeVar("F", bound=Callable[..., None])
@@ -162,6 +163,8 @@ def _entity(options: Mapping[str, str | bool | None], *, is_required: bool = Tru
         if is_default or name == "<default>":
             entity[kind] = None
         elif isinstance(name, str):
+            if kind == USER and (why := why_no_user(name)):
+                click.echo(f"warning: {why}", err=True)
             entity[kind] = name.removeprefix("User:") if kind == USER else name
     if IP in entity and len(entity) > 1:
         raise click.UsageError("an address cannot be combined with a user or a client id")

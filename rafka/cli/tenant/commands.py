@@ -22,7 +22,7 @@ from rafka.core.config.security.tenants import wrong_with_tenant
 from rafka.core.config.setting import nearest
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.metadata.tenants.settings import NEW_ID, TENANT_SETTINGS, TTL
-from rafka.core.security.acl.names import principal_of
+from rafka.core.security.acl.names import principal_of, why_no_user
 from rafka.core.tenant.image import TENANT, principals_text
 from rafka.core.tenant.usage import LIMITED, TOTALS, describe_request
 from rafka.formats.timestamps import iso
@@ -44,6 +44,8 @@ def _read_ttl(ctx: click.Context, param: click.Parameter, text: str | None) -> c
 
 
 def _read_users(_ctx: click.Context, _param: click.Parameter, names: Iterable[str]) -> list[str]:
+    for why in filter(None, map(why_no_user, names)):
+        click.echo(f"warning: {why}", err=True)
     return list(map(principal_of, names))
 
 

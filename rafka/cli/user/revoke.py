@@ -13,6 +13,7 @@ from rafka.cli.terminal.text import printable
 from rafka.core.metadata.credentials.lookup import REVOKED_AT
 from rafka.core.metadata.credentials.revocations import NOW
 from rafka.core.metadata.opaque_records import USER
+from rafka.core.security.acl.names import principal_of, why_no_user
 
 
 @click.command(
@@ -29,7 +30,10 @@ def revoke(*, name: str, forget: bool, bootstrap: str, as_json: bool) -> None:
     NAME may have logged in by any mechanism or by a certificate. It can log in again with a credential that still
     holds, so change or delete that first.
     """
-    target = configs.ConfigTarget(USER, f"User:{name.removeprefix('User:')}")
+    if not forget and (why := why_no_user(name)):
+        raise click.UsageError(printable(f"{why}; if a user has exactly this name, put User: before it"))
+    principal = principal_of(name)
+    target = configs.ConfigTarget(USER, principal if principal.startswith("User:") else f"User:{name}")
     with ConnectionPool(bootstrap, []) as cluster:
         before = _revoked_at_ms(cluster.any, target)
 

@@ -6,6 +6,7 @@ from rafka import testing
 from rafka.cli.acl.learning import least_rights
 from rafka.client import Acl, AclOperation, Admin, Consumer, NotAuthorized, Producer, ResourceType
 from rafka.core.config.properties import write_properties
+from rafka.core.config.security.authorization import authorization_warnings
 from rafka.core.metadata.topics.names import AUDIT_TOPIC
 from rafka.core.security.audit.entry import AuditEntry
 from rafka.testing.ports import steady_ports
@@ -104,6 +105,19 @@ def test_each_of_several_users_gets_and_loses_the_acl(cli):
     assert "repeat --for" in cli("acl add --for fay,gus consume minutes --deny").stderr
     assert "no ACL for User:fay" in cli("acl remove --for fay --for fay,gus --all", 1).stderr
     assert cli.json("acl list minutes") == []
+
+
+@pytest.mark.parametrize("name", ["Group:temps", "svc-*"])
+def test_a_group_or_a_pattern_is_pointed_out_where_one_user_is_meant(cli, name):
+    assert "one user's name" in cli(f"user revoke {name}", 2).stderr
+    assert "one user's name" in cli(f"quota set --user {name} producer_byte_rate=1000").stderr
+    cli(f"user revoke User:{name}")
+    cli(f"user revoke {name} --forget")
+
+
+def test_a_group_among_the_super_users_is_pointed_out():
+    (warning,) = authorization_warnings(SETTINGS | {"super.users": "User:a;Group:admins"})
+    assert warning.startswith("Group:admins ")
 
 
 def test_a_denial_without_effect_is_pointed_out(cli):

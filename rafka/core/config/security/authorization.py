@@ -73,9 +73,14 @@ def authorization_settings(given: Mapping[str, str]) -> AuthorizationSettings:
 
 def authorization_warnings(given: Mapping[str, str]) -> tuple[str, ...]:
     """Warn of settings that suggest a protection that is off."""
-    idle = () if given.get(AUTHORIZER) else (SUPER_USERS, ALLOW_EVERYONE)
+    if given.get(AUTHORIZER):
+        return tuple(
+            f"{one} in {SUPER_USERS} stands for nobody: only a principal that begins with User: counts there"
+            for one in _principals(given.get(SUPER_USERS, ""))
+            if not one.startswith("User:")
+        )
     return tuple(
         f"{name} does nothing: without {AUTHORIZER} every client may do everything"
-        for name in idle
+        for name in (SUPER_USERS, ALLOW_EVERYONE)
         if given.get(name)
     )

@@ -44,6 +44,15 @@ def why_unmatched(principal: str) -> str | None:
     return None
 
 
+def why_no_user(text: str) -> str | None:
+    """Return why a text, where one user is meant, probably names nobody. `User:NAME` is taken at its word."""
+    if text.startswith("User:"):
+        return None
+    if (principal := principal_of(text)).startswith(USER_GROUP) or WILDCARD in _WILDCARD_HOST.sub("", text):
+        return f"{text!r} is taken for one user's name: groups and patterns do not count here"
+    return why_unmatched(principal)
+
+
 def subject_resource(topic: str, subject: str) -> str:
     """Return the topic name by which ACLs name a subject of the registry in `topic`. No topic can have it."""
     return f"{topic}:{subject}"
