@@ -129,6 +129,11 @@ def test_a_cluster_with_transactions_and_security_is_upgraded_and_rolled_back_un
         for change in SECURITY_CHANGES:
             command_of(released, *change.split(), *at)
         for step, node in roll(cluster, directory, ROOT, released):
+            if (step, node) == (0, 1):
+                for address in cluster.addresses().values():
+                    assert (
+                        "0.2.0 or later" in in_process("user", "revoke", "a", "--bootstrap", address).stderr
+                    )
             written.append(f"{step}-{node}")
             command_of(ROOT, "produce", "ledger", written[-1], "--transactional-id", "t", *at)
             trial.go_on()

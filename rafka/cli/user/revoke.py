@@ -1,5 +1,8 @@
 """`rafka user revoke`: end a user's sessions and tokens."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 import click
 
 from rafka.cli.broker import configs
@@ -10,6 +13,7 @@ from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.text import printable
+from rafka.core.errors import RafkaError
 from rafka.core.metadata.credentials.lookup import REVOKED_AT
 from rafka.core.metadata.credentials.revocations import NOW
 from rafka.core.metadata.opaque_records import USER
@@ -34,7 +38,7 @@ def revoke(*, name: str, forget: bool, bootstrap: str, as_json: bool) -> None:
         raise click.UsageError(printable(f"{why}; if a user has exactly this name, put User: before it"))
     principal = principal_of(name)
     target = configs.ConfigTarget(USER, principal if principal.startswith("User:") else f"User:{name}")
-    with ConnectionPool(bootstrap, []) as cluster:
+    with ConnectionPool(bootstrap, []) as cluster, _naming_older_nodes():
         before = _revoked_at_ms(cluster.any, target)
 
         def alter() -> None:
@@ -51,6 +55,17 @@ def revoke(*, name: str, forget: bool, bootstrap: str, as_json: bool) -> None:
         show_json({"user": name, "revoked": not forget})
     else:
         click.echo(f"{'forgot the revocation of' if forget else 'revoked'} {printable(name)}")
+
+
+@contextmanager
+def _naming_older_nodes() -> Iterator[None]:
+    """Explain the refusal of a broker or controller that does not know users as a resource."""
+    try:
+        yield
+    except RafkaError as error:
+        if "resource type" not in str(error).lower():
+            raise
+        raise RafkaError(f"revocations need Rafka 0.2.0 or later on all nodes ({error})") from error
 
 
 def _revoked_at_ms(wire: BrokerConnection, target: configs.ConfigTarget) -> int:
