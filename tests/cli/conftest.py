@@ -51,6 +51,7 @@ class ScriptedBroker:
     def __init__(self):
         self.answers = {}
         self.lacking = ()
+        self.features = []
         self.asked = []
         self.socket = socket.create_server(("127.0.0.1", 0))
         self.bootstrap = f"127.0.0.1:{self.socket.getsockname()[1]}"
@@ -87,7 +88,7 @@ class ScriptedBroker:
                 for key, a in APIS.items()
                 if key not in self.lacking
             ]
-            response = ApiVersionsResponse(api_keys=versions)
+            response = ApiVersionsResponse(api_keys=versions, supported_features=self.features)
         else:
             self.asked.append(request)
             response = self.answers.get(type(request).__name__)

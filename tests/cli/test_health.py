@@ -7,6 +7,7 @@ from click.testing import CliRunner
 
 from rafka.cli.main import rafka
 from rafka.client.reports.problems import DOWN_REMEDY
+from rafka.core.api.api_versions_response import SupportedFeatureKey
 from rafka.core.api.describe_cluster_response import DescribeClusterBroker, DescribeClusterResponse
 from rafka.core.api.describe_configs_response import (
     DescribeConfigsResourceResult,
@@ -40,6 +41,7 @@ from rafka.core.api.metadata_response import (
     MetadataResponseTopic,
 )
 from rafka.core.errors import ErrorCode
+from rafka.core.metadata.features import RELEASE, RELEASE_FEATURE
 from tests.cli import process
 from tests.cli.test_quorum import described, state
 
@@ -157,6 +159,14 @@ def test_one_line_and_few_requests_if_all_is_well(cluster):
     assert told["healthy"] is True
     assert told["problems"] == []
     assert told["quorum"] == {"leader": 1, "voters": [1, 2, 3], "silent": [], "late": []}
+
+
+def test_an_empty_disk_may_be_started_where_elections_compare_logs(cluster):
+    cluster.scripted.features = [SupportedFeatureKey(name=RELEASE_FEATURE, max_version=RELEASE)]
+    del cluster.addresses[3]
+    cluster.partitions = [("c", 0, -1, [])]
+    cluster.eligible = {("c", 0): [3]}
+    assert "start broker 3 on the old disk; if that is lost, on a new one" in cluster.ask(code=1)
 
 
 def test_a_broker_that_is_down_and_what_comes_of_it(cluster):

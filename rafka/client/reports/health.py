@@ -24,6 +24,7 @@ from rafka.core.api.metadata_response import (
     MetadataResponse,
     MetadataResponseTopic,
 )
+from rafka.core.metadata.features import RELEASE_FEATURE
 from rafka.core.shape import field, value
 
 CONTROLLER_MS = 5_000
@@ -37,7 +38,8 @@ class ClusterHealth:
     down: brokers that are registered or hold replicas, but do not run; unreachable: running brokers that do not answer,
     with their addresses; offline_replicas: those on failed disks of running brokers, by broker id; receipts: the
     incidents of hash trees; faults: what the leaders and coordinators say; unchecked: the reason for each thing that
-    could not be checked, which leaves the cluster healthy.
+    could not be checked, which leaves the cluster healthy; compares_logs: whether the running brokers are of a release
+    whose elections do.
     """
 
     cluster_id: str
@@ -54,6 +56,7 @@ class ClusterHealth:
     receipts: Sequence[ReceiptIncident] = ()
     faults: ServiceFaults = field(factory=ServiceFaults)
     unchecked: Mapping[str, str] = field(factory=dict)
+    compares_logs: bool = False
 
     @property
     def is_healthy(self) -> bool:
@@ -74,7 +77,7 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
     brokers = yield from describe_brokers(metadata)
     prober = BrokerProber(topology)
     request = ApiVersionsRequest(client_software_name="rafka", client_software_version="unknown")
-    yield from prober.ask(dict.fromkeys(up, request), ApiVersionsResponse)
+    versions = yield from prober.ask(dict.fromkeys(up, request), ApiVersionsResponse)
     unhealthy = yield from _unhealthy(prober, metadata, adding)
     incidents, silent = yield from receipt_incidents(prober.brokers, metadata.topics)
     prober.silent.update(silent)
@@ -97,7 +100,13 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         receipts=incidents,
         faults=faults,
         unchecked=prober.unchecked,
+        compares_logs=bool(versions) and all(map(_reports_logs, versions.values())),
     )
+
+
+def _reports_logs(broker: ApiVersionsResponse) -> bool:
+    """Whether a broker tells its release, as all do that report their logs for elections."""
+    return any(one.name == RELEASE_FEATURE for one in broker.supported_features)
 
 
 def _quorum(metadata: MetadataResponse) -> Steps[tuple[bool, QuorumStatus | None]]:

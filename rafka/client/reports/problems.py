@@ -133,8 +133,14 @@ def _lead(unhealthy: Sequence[UnhealthyPartition], found: ClusterHealth) -> str:
     """Return the remedy that gives these partitions a leader with all records."""
     fit = {node for one in unhealthy for node in one.eligible or one.in_sync or one.replicas}
     if away := fit.intersection([*found.down, *found.unreachable]):
+        start = f"start {_names('broker', sorted(away))} on the old disk; if that is lost"
+        if found.compares_logs:
+            return (
+                f"{start}, on a new one, and the longest log is elected; "
+                "unclean.leader.election.enable=true does not wait, and may lose records"
+            )
         return (
-            f"start {_names('broker', sorted(away))} on the old disk; if that is lost, start no empty one before "
+            f"{start}, start no empty one before "
             "unclean.leader.election.enable=true has elected another replica, which may lose records"
         )
     return "no replica is known to be complete; unclean.leader.election.enable=true elects one, and may lose records"
