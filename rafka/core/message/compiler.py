@@ -245,19 +245,18 @@ class _DecodeSource(_Source):
         self.line("size = len(buf)")
         self.line("if t > 127: t, pos = tag_count(buf, pos, t)")
         self.block("for _ in range(t):")
-        for name in ("tag", "end"):
+        for name in ("tag", "stop"):
             self.line(f"if ({name} := buf[pos]) < 128: pos += 1")
             self.line(f"else: {name}, pos = uvarint(buf, pos)")
-        self.line("end += pos")
-        self.line("if end > size: raise truncated()")
-        self.line("stop = end")
+        self.line("stop += pos")
+        self.line("if stop > size: raise truncated()")
         for field in tagged:
-            self.block(f"if tag == {field.tag}:")
+            self.block(f"{'if' if field is tagged[0] else 'elif'} tag == {field.tag}:")
             self.field(field)
             self.flush()
             self.line("if pos != stop: raise bad_length(stop - pos)")
             self.end()
-        self.line("pos = stop")
+        self.line("else: pos = stop")
         self.end()
         self.line("return pos")
 

@@ -66,9 +66,11 @@ def decode(value: Buffer) -> Message | None:
     Raises: CorruptRecord for a known one that does not parse.
     """
     try:
-        frame_version, pos = read_uvarint(value, 0)
-        record_type, pos = read_uvarint(value, pos)
-        version, pos = read_uvarint(value, pos)
+        frame_version, record_type, version, pos = value[0], value[1], value[2], 3
+        if frame_version | record_type | version > 127:
+            frame_version, pos = read_uvarint(value, 0)
+            record_type, pos = read_uvarint(value, pos)
+            version, pos = read_uvarint(value, pos)
         cls = stored_class(METADATA_RECORDS, record_type)
         if frame_version != FRAME_VERSION or cls is None or version not in cls.VERSIONS:
             return None

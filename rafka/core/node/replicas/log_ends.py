@@ -56,9 +56,9 @@ class LeaderlessLogs:
         topic = self.image.topic_by_id(topic_id)
         state = None if topic is None else topic.partitions[index]
         me = self.image.node_id
-        if state is None or me not in state.replicas or len(state.replicas) == 1:
+        if state is None or (state.leader != NO_LEADER and me not in state.elr):
             return None
-        return state if state.leader == NO_LEADER or me in state.elr else None
+        return state if me in state.replicas and len(state.replicas) > 1 else None
 
 
 def _is_at_rest(partition: Partition, state: PartitionImage) -> bool:

@@ -189,9 +189,11 @@ class ReplicaManager:
 
     def _can_discard(self, partition: Partition, image: PartitionImage) -> bool:
         """Whether a corrupt log can be discarded, because another broker leads and no election needs this one."""
+        if not partition.log.is_damaged:
+            return False
         me = self.image.node_id
         is_needed = me in (*image.isr, *image.elr, *image.last_known_elr)
-        return partition.log.is_damaged and not is_needed and image.leader not in (me, NO_NODE)
+        return not is_needed and image.leader not in (me, NO_NODE)
 
     def _may_renew(self, partition: Partition, now: Now) -> bool:
         """Whether a replica may be reopened now. Attempts are spaced out, because the disk may be faulty."""

@@ -104,8 +104,9 @@ class OfflineReplicas:
         This also repairs assignments that reached the controller out of order.
         """
         image = self._image_of(topic_id, index)
-        is_known = (topic_id, index) in self._replicas
-        if image is not None and not is_known and image.directory_of(self.image.node_id) == LOST:
+        if image is None or LOST not in image.directories:
+            return
+        if (topic_id, index) not in self._replicas and image.directory_of(self.image.node_id) == LOST:
             self._replicas[topic_id, index] = _OfflineReplica(MonoNs(-PROBE_NS))
             self.out.alarms.set(self.tick, MonoNs(0))
 
