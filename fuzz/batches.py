@@ -19,7 +19,7 @@ from rafka.core.record.builder import Record, build_batch, records_of
 from rafka.core.record.compression import CODEC_NAMES, ZSTD
 from rafka.core.record.crc32c import crc32c
 from rafka.core.record.stream import Bounds, finish
-from rafka.core.record.validate import EXPANSION, BatchRejection, check_header, check_records
+from rafka.core.record.validate import BatchRejection, check_header, check_records
 from rafka.core.record.varint import write_varint
 from rafka.core.types import Buffer, WallMs
 from rafka.net.compression import Compression
@@ -50,7 +50,8 @@ FIELDS = (
 BITS = {">b": 8, ">h": 16, ">i": 32, ">q": 64}
 BOMB_BYTES = 8 << 20
 MESSAGE_BYTES_MAX = 64 << 10
-BOUNDS = Bounds(EXPANSION * MESSAGE_BYTES_MAX, EXPANSION * MESSAGE_BYTES_MAX)
+UNPACKED_BYTES_MAX = 32 * MESSAGE_BYTES_MAX
+BOUNDS = Bounds(UNPACKED_BYTES_MAX, UNPACKED_BYTES_MAX)
 
 
 class SmallCodecs(Compression):
@@ -207,7 +208,7 @@ def attack(seed: int) -> None:
         data = hurt(data, rng) if len(data) >= HEADER_BYTES else data
     config = a_config(rng)
     is_bomb = make is a_bomb
-    unpacked = EXPANSION * MESSAGE_BYTES_MAX if is_bomb else 0
+    unpacked = UNPACKED_BYTES_MAX if is_bomb else 0
     with bounded(
         FIXED_BYTES + 4 * unpacked + AMPLIFICATION * len(data), f"a produced batch of {len(data):,} bytes"
     ):

@@ -49,6 +49,8 @@ class Silence:
 class Answers:
     """Pages that always succeed."""
 
+    login = None
+
     def answer(self, request: HttpRequest, now: Now, process: object) -> CpuSteps[HttpResponse]:
         del now, process
         assert request.method in ("GET", "HEAD")

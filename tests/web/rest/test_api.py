@@ -415,7 +415,7 @@ def test_large_json_is_parsed_in_a_worker_with_the_same_result(http, broker, top
         record = f'"value":{{"type":{kind},"data":{numbers}}}'
         assert http.post(path, content=f"{{{record}}}").json()["error_code"] == 200
         assert ok(http.post(f"{path}:batch", content=f'{{"entries":[{{"id":"a",{record}}}]}}'))["successes"]
-    assert [value for _, value in broker.records(topic)[:2]] == [numbers.encode()] * 2
+    assert [value for _, value in broker.records(topic)].count(numbers.encode()) == 2
     assert [one["value"]["data"] for one in ok(http.get(path))["data"]] == [json.loads(numbers)] * 4
     assert http.post(path, content=f'{{"value":{numbers[:-1]}}}').json()["error_code"] == 400
     assert http.post(path, json={"headers": [{"name": ""}] * 60_000}).json()["error_code"] == 413

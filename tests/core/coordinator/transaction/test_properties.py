@@ -51,6 +51,7 @@ class Model:
         self.random = Random(seed)
         self.topic = SimpleNamespace(partitions=[SimpleNamespace(leader=one) for one in (1, 2, 2)])
         self.image = SimpleNamespace(
+            first_producer_id=0,
             node_id=1,
             features={"transaction.version": 2},
             topic={"t": self.topic}.get,

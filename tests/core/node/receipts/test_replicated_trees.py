@@ -25,6 +25,7 @@ from rafka.core.api.delete_records_request import (
     DeleteRecordsRequest,
     DeleteRecordsTopic,
 )
+from rafka.core.metadata.draft import Draft
 from rafka.core.node.receipts import keeper
 from rafka.core.node.receipts.copier import DIFFER
 from rafka.core.node.receipts.service import MAY_BE_BROKEN
@@ -193,7 +194,8 @@ def test_an_unclean_election_is_reported_by_both_replicas_and_found_by_the_audit
     assert cluster.document(ProofKind.HEAD)["root"] == proof["head"]["root"]
 
 
-def test_an_unclean_leader_that_was_elected_while_it_was_down_reports_it():
+def test_an_unclean_leader_that_was_elected_while_it_was_down_reports_it(monkeypatch):
+    monkeypatch.setattr(Draft, "compares_logs", lambda *_: False)  # as beside an older node
     cluster = Replicas([2, 3], unclean_leader_election_enable="true", min_insync_replicas="1")
     fleet = cluster.fleet
     fleet.down.add(3)

@@ -79,7 +79,7 @@ def test_a_follower_that_missed_an_unclean_election_while_it_was_down_begins_ane
 
 def test_a_lower_minimum_commits_at_once_what_is_there(monkeypatch) -> None:
     """Without eligible leaders nothing else of the partition changes with it."""
-    monkeypatch.setattr(brokers, "Controlled", lambda racks, elr: Controlled(racks=racks, elr=not elr))
+    monkeypatch.setattr(brokers, "Controlled", lambda elr, **others: Controlled(elr=not elr, **others))
     cluster = Cluster()
     topic = cluster.topic("t", [1, 2, 3], min_insync_replicas="2")
     for node_id in (2, 3):
