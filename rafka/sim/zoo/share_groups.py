@@ -140,6 +140,7 @@ def _drops_letters(plant: Plant) -> None:
     "Q10",
     "KIP-932",
     "a write counts as stored although the coordinator has moved",
+    "SH1",
     "SH2",
     "SH3",
     "LV",

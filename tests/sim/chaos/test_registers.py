@@ -6,7 +6,7 @@ This shows that the faults take effect, and that connections between hosts never
 import pytest
 
 from rafka.sim.chaos.nemesis import Nemesis
-from rafka.sim.faults import CLUSTER, KINDS, NAMED
+from rafka.sim.faults import CLUSTER, KINDS, NAMED, OF_BROKERS
 from tests.sim.chaos.registers import Naive, QuorumRegister, run_register
 
 SEEDS = range(1, 25)
@@ -14,14 +14,15 @@ WITH = {"node.silent": ("proc.kill",), "node.all": ("loss.suffix",)}
 """The other kinds that a kind needs to take effect."""
 DOUBTS = {"node.silent": "gone without a word"}
 """The assumption of the naive register that a kind must also break."""
-OF_CLUSTERS = sorted(kind for kind in KINDS if KINDS[kind].group in CLUSTER and kind not in NAMED)
+GROUPS = [group for group in CLUSTER if group not in OF_BROKERS]
+OF_CLUSTERS = sorted(kind for kind in KINDS if KINDS[kind].group in GROUPS and kind not in NAMED)
 """The kinds that apply to registers, which have no ISR."""
 UNSAFE = ("node.blank",)
 """A disk replacement breaks both registers."""
 EVERYTHING = [
     kind
     for kind, what in KINDS.items()
-    if what.group in ("net", "proc", "client", "loss", "clock", *CLUSTER) and kind not in UNSAFE
+    if what.group in ("net", "proc", "client", "loss", "clock", *GROUPS) and kind not in UNSAFE
 ]
 
 

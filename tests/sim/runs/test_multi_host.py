@@ -181,7 +181,8 @@ def test_kinds_of_several_hosts_are_off_where_there_is_one_and_move_no_other() -
         alone = levels_of(SWARM, RandomStream(seed))
         several = levels_of(SWARM, RandomStream(seed), 3)
         assert all(several[kind] == level for kind, level in alone.items())
-        assert {kind.partition(".")[0] for kind in several.keys() - alone.keys()} == {"part", "node"}
+        groups = {kind.partition(".")[0] for kind in several.keys() - alone.keys()}
+        assert groups == {"part", "node", "operator", "outage"}
 
 
 def test_how_many_nodes_there_are_is_said_in_the_case() -> None:

@@ -8,7 +8,7 @@ from rafka.sim.profile import PROFILES, with_nodes
 from rafka.sim.run import run
 
 
-@pytest.mark.parametrize(("nodes", "seeds"), [(1, range(1, 5)), (3, range(1, 3))])
+@pytest.mark.parametrize(("nodes", "seeds"), [(1, range(1, 5)), (3, (1, 4))])
 def test_share_groups_keep_their_promises_under_faults(nodes, seeds):
     checked = Counter()
     for seed in seeds:
