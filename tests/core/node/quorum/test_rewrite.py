@@ -123,7 +123,7 @@ def test_a_broker_that_stopped_cleanly_after_the_survivor_is_admitted() -> None:
     fleet, one, two, broker = overtaken()
     start(fleet, two, fleet.hosts[3], broker)
     fleet.serve()
-    broker.node.handle(Terminated(15), broker.now)
+    broker.node.handle(Terminated("SIGTERM"), broker.now)
     fleet.until(lambda: broker.stopped == 0)
     fleet.down = {1, 2, 3}
     force(one)
