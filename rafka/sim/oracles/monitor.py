@@ -90,13 +90,15 @@ class ClusterMonitor:
 def stored_end(disk: SimDisk, key: str) -> int:
     """Return the log end that recovery would find: after the last whole batch of the contiguous segments.
 
-    A log without segments starts and ends at its log start checkpoint.
+    A log without segments starts and ends at its log start checkpoint. Below that, a deletion may have left gaps.
     """
+    checkpoint = disk.files.get(f"{key}/{LOG_START}")
+    start = (None if checkpoint is None else log_start_in(bytes(checkpoint.data))) or 0
     end = -1
     for name in disk.names_in(key):
         base = base_offset_of(name.rpartition("/")[2]) if name.endswith(".log") else None
         inode = disk.files.get(name)
-        if base is None or inode is None or (end >= 0 and base > end):
+        if base is None or inode is None or (end >= 0 and base > max(end, start)):
             continue
         at, end, data = 0, max(end, base), inode.data
         while at + HEADER_BYTES <= len(data):
@@ -105,6 +107,4 @@ def stored_end(disk: SimDisk, key: str) -> int:
                 break
             at += header.size_bytes
             end = header.last_offset + 1
-    checkpoint = disk.files.get(f"{key}/{LOG_START}")
-    start = None if checkpoint is None else log_start_in(bytes(checkpoint.data))
-    return max(end, start or 0)
+    return max(end, start)

@@ -3,11 +3,16 @@
 from collections import Counter
 from random import Random
 
+import pytest
+
+from rafka.core.log.formats.checkpoint import LOG_START, log_start_text
+from rafka.core.record.builder import build_batch
 from rafka.core.replication.leader import LeaderState
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.oracles.monitor import ClusterMonitor, stored_end
 from rafka.sim.oracles.node_probe import NodeProbe
 from rafka.sim.oracles.replication import ReplicationOracle
+from rafka.sim.world.disk import SimDisk
 from tests.core.node.brokers import Cluster
 from tests.core.node.replicas.test_manager import Producer
 
@@ -96,6 +101,16 @@ def test_a_leader_that_counts_only_itself_is_found(monkeypatch) -> None:
             rules.append(broken.name)
     assert rules
     assert set(rules) <= {"IS3", "IS5", "IS6", "IS7"}
+
+
+@pytest.mark.parametrize(("start", "end"), [(0, 1), (1, 1), (2, 4)])
+def test_a_gap_ends_a_stored_log_unless_it_lies_below_the_log_start(start, end) -> None:
+    files = {"t-0": None, f"t-0/{LOG_START}": bytes(log_start_text("t-0", start))}
+    for base in (0, 2, 3):
+        files[f"t-0/{base:020}.log"] = base.to_bytes(8, "big") + bytes(build_batch([b"x"], timestamp=1))[8:]
+    disk = SimDisk()
+    disk.hold(files)
+    assert stored_end(disk, "t-0") == end
 
 
 def test_the_stored_end_after_a_crash_matches_recovery() -> None:
