@@ -94,6 +94,8 @@ test-sim: setup
 	set -e; for profile in $(WORKLOADS); do \
 		$(BIN)/rafka sim --seeds 101..112 --profile $$profile --time 2000 --jobs 2; \
 		$(BIN)/rafka sim --seeds 101..104 --nodes 3 --profile $$profile --time 2000 --jobs 2; done
+	set -e; for profile in outage operator; do \
+		$(BIN)/rafka sim --seeds 101..104 --nodes 3 --profile $$profile --time 2000 --jobs 2; done
 	$(BIN)/python -m tools.streams_seeds 1..40 --jobs 2
 
 # Two tests are left out, because they assert which nodes are stopped. Rarely, the end of a stall undoes a test's own SIGSTOP.
