@@ -53,6 +53,7 @@ def test_the_defaults_are_the_documented_ones(start):
         "record_bytes": 1 << 30,
         "about": None,
         "on_ready": ANY,
+        "on_tls": ANY,
     }
 
 

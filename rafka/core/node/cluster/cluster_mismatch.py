@@ -16,8 +16,8 @@ INCONCLUSIVE: Final = (ErrorCode.BROKER_NOT_AVAILABLE, ErrorCode.CORRUPT_MESSAGE
 EXPLANATIONS: Final = {
     ErrorCode.INCONSISTENT_CLUSTER_ID: "it is of another cluster",
     ErrorCode.CORRUPT_MESSAGE: "what it answers cannot be read",
-    ErrorCode.INVALID_VOTER_KEY: "it is not the voter that this address is stored for: has that one moved or lost its "
-    "disk, or did `rafka format` not get the same --initial-controllers everywhere?",
+    ErrorCode.INVALID_VOTER_KEY: "it is not the voter that this address is stored for: did `rafka format` get the "
+    "same --initial-controllers everywhere, or has that voter moved or lost its disk?",
     ErrorCode.UNKNOWN_LEADER_EPOCH: "it has led, and does not know of it, so it has lost its disk; if most controllers "
     "have, stop this broker, move __cluster_metadata-0 out of its data directory, and start it again",
 }
