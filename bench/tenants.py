@@ -18,9 +18,9 @@ from random import Random
 
 from peers import ROOT
 
+from rafka.hosting.ports import steady_ports
 from rafka.sim.tenants.client import creation, produce_request
 from rafka.sim.tenants.listeners import tenant_change
-from rafka.testing.ports import steady_ports
 
 sys.path.insert(0, str(ROOT))
 from tests.jvm.differential.harness import Wire

@@ -33,7 +33,7 @@ import pytest
 
 from rafka.cli.settings.files import read_config
 from rafka.core.config.settings import Settings
-from rafka.testing.ports import steady_ports
+from rafka.hosting.ports import steady_ports
 from tests.cli.process import rafka, until
 
 ROOT = Path(__file__).parents[1]

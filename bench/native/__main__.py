@@ -29,8 +29,8 @@ import traffic
 from peers import Rafka
 
 from rafka.compiled import FINDER
+from rafka.hosting.ports import HOST, steady_ports
 from rafka.native import Client
-from rafka.testing.ports import HOST, steady_ports
 
 LOADS = {
     "a value, 1 in flight": (traffic.Form(is_sdk=False), 1, 500, 1.0),

@@ -22,7 +22,7 @@ from rafka.core.api.create_topics_response import CreateTopicsResponse
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.api.produce_response import ProduceResponse
 from rafka.core.record.builder import build_batch
-from rafka.testing.ports import steady_port
+from rafka.hosting.ports import steady_port
 
 PARTITIONS, BATCH_RECORDS = 10, 1000
 FIRST_MS = int(time.time() - 86_400) * 1000

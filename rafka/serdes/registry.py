@@ -17,13 +17,13 @@ from rafka.serdes.serde import Serde
 try:
     import msgspec
 
+    from rafka.schemas.client import RegistryClient, subject_path
+    from rafka.schemas.errors import RegistryCode, RegistryError
+    from rafka.schemas.source import AVRO, JSON, PROTOBUF, SchemaSource
     from rafka.serdes.schema_data import reader_of, writer_of
-    from rafka.web.registry.client import RegistryClient, subject_path
-    from rafka.web.schemas.errors import RegistryCode, RegistryError
-    from rafka.web.schemas.source import AVRO, JSON, PROTOBUF, SchemaSource
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError(
-        "A schema registry's formats need two extras: pip install 'rafka[streams,web]'", name=error.name
+        "A schema registry's formats need two extras: pip install 'rafka[streams,schemas]'", name=error.name
     ) from None
 
 T = TypeVar("T")

@@ -12,12 +12,12 @@ import fastavro
 import msgspec
 from google.protobuf.json_format import MessageToDict
 
+from rafka.schemas.avro import AvroSchema
+from rafka.schemas.avro_json import json_of_datum
+from rafka.schemas.json_schema import JsonSchema
+from rafka.schemas.protobuf import ProtobufSchema
+from rafka.schemas.source import AVRO, PROTOBUF, SchemaSource
 from rafka.serdes.plain import JSON
-from rafka.web.schemas.avro import AvroSchema
-from rafka.web.schemas.avro_json import json_of_datum
-from rafka.web.schemas.json_schema import JsonSchema
-from rafka.web.schemas.protobuf import ProtobufSchema
-from rafka.web.schemas.source import AVRO, PROTOBUF, SchemaSource
 
 NATIVE_TYPES = (bytes, datetime, date, time, Decimal, UUID)
 

@@ -27,9 +27,9 @@ from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.types import Uuid
+from rafka.hosting.ports import HOST
 from rafka.net.compression import Compression
 from rafka.testing.faults import HELPER_CLIENT_ID
-from rafka.testing.ports import HOST
 from rafka.testing.waits import TIMEOUT_S
 
 if TYPE_CHECKING:

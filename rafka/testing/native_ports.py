@@ -2,8 +2,8 @@
 
 from rafka.core.config.settings import Settings
 from rafka.core.errors import RafkaError
+from rafka.hosting.ports import HOST
 from rafka.io.native_setup import NATIVE, WEBSOCKET, with_native
-from rafka.testing.ports import HOST
 
 
 class NativePorts:

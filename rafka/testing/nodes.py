@@ -18,12 +18,12 @@ from rafka.core.node.node import Node as Core
 from rafka.core.node.quorum.bootstrap import controller_endpoints, formatted
 from rafka.core.raft.voters import ReplicaKey, Voter, VoterSet
 from rafka.core.types import Now
+from rafka.hosting.ports import HOST, steady_ports
 from rafka.io.storage.datadir import format_data_dir, random_uuid, uuid_text
 from rafka.testing.arguments import need_count
 from rafka.testing.deployment import Deployment
 from rafka.testing.faults import FaultTarget, FaultyNode
 from rafka.testing.native_ports import NativePorts, native_ports
-from rafka.testing.ports import HOST, steady_ports
 from rafka.testing.runner import Runner
 from rafka.testing.waits import TIMEOUT_S, WaitTimeout, attempts
 

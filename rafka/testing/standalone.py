@@ -5,10 +5,10 @@ from collections.abc import Mapping
 from functools import partial
 
 from rafka.core.effects import Note
+from rafka.hosting.ports import HOST, steady_port, steady_ports
 from rafka.testing.deployment import Deployment
 from rafka.testing.faults import FaultyNode
 from rafka.testing.native_ports import NativePorts, native_ports
-from rafka.testing.ports import HOST, steady_port, steady_ports
 from rafka.testing.runner import Runner
 
 

@@ -22,7 +22,7 @@ from rafka.client.security.settings import OAUTHBEARER, ClientSecurity
 from rafka.client.settings import ClientOptions
 from rafka.core.errors import ConfigError
 from rafka.core.security.sasl.client import RevocationGuard
-from rafka.web.errors import HttpError
+from rafka.formats.http_error import HttpError
 from rafka.web.rights import CallerRights
 from rafka.web.scripts import ScriptAdmin
 

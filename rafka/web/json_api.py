@@ -1,8 +1,7 @@
 """The parts that the JSON APIs share: routing, reading requests, and errors as {"error_code", "message"}."""
 
 import re
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
-from typing import Any, TypeVar
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from urllib.parse import unquote, unquote_to_bytes
 
 from starlette.applications import Starlette
@@ -22,24 +21,16 @@ from rafka.client.errors import (
 )
 from rafka.core.config.setting import INT32_MAX
 from rafka.core.errors import ConfigError, ErrorCode, RafkaError
+from rafka.formats.http_error import HttpError
+from rafka.formats.json_fields import JsonObject, json_object
+from rafka.formats.strict_json import dump_json, load_json
+from rafka.schemas.worker import REQUESTER
 from rafka.web.clients import Caller, CallerPool
-from rafka.web.errors import HttpError
 from rafka.web.large_json import check_values, off_loop
-from rafka.web.schemas.worker import REQUESTER
-from rafka.web.strict_json import dump_json, load_json
 
-T = TypeVar("T")
-JsonObject = dict[str, Any]
 CallerEndpoint = Callable[[Request, Caller], Awaitable[ASGIApp]]
 PATH_BYTES_MAX = 4096
 STRING_BYTES_MAX = 0x7FFF
-_KINDS = {
-    str: "a string",
-    int: "a 32-bit integer",
-    bool: "true or false",
-    list: "an array",
-    dict: "an object",
-}
 _CODES = {
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: 40403,
     ErrorCode.UNKNOWN_TOPIC_ID: 40403,
@@ -48,7 +39,6 @@ _CODES = {
     ErrorCode.THROTTLING_QUOTA_EXCEEDED: 429,
     ErrorCode.UNKNOWN_SERVER_ERROR: 502,
 }
-_SURROGATE = re.compile("[\ud800-\udfff]")
 
 
 class CallerRoute:
@@ -145,34 +135,6 @@ def _parsed(data: bytes) -> object:
         raise HttpError(400, f"The body is not JSON: {error}.") from error
     check_values(content)
     return content
-
-
-def json_object(content: object, about: str, fields: Collection[str] | None = None) -> JsonObject:
-    """Return a value that is an object and, if fields are given, has no others. Raises HttpError."""
-    if not isinstance(content, dict):
-        raise HttpError(422, f"{about} must be a JSON object.")
-    if fields is not None and (unknown := [name for name in content if name not in fields]):
-        raise HttpError(422, f"{about} cannot have '{unknown[0][:100]}': its fields are {', '.join(fields)}.")
-    return content
-
-
-def optional(body: Mapping[str, Any], name: str, kind: type[T]) -> T | None:
-    """Return a field of an object; None if it is missing or null. Raises HttpError."""
-    found = body.get(name)
-    if found is None:
-        return None
-    if type(found) is not kind or (isinstance(found, int) and abs(found) > INT32_MAX):
-        raise HttpError(422, f"The field {name} must be {_KINDS[kind]}.")
-    if isinstance(found, str) and _SURROGATE.search(found):
-        raise HttpError(422, f"The field {name} has half of a surrogate pair.")
-    return found
-
-
-def required(body: Mapping[str, Any], name: str, kind: type[T]) -> T:
-    """Return a field of an object. Raises HttpError."""
-    if (found := optional(body, name, kind)) is None:
-        raise HttpError(422, f"The field {name} is missing.")
-    return found
 
 
 def short(text: str) -> str:

@@ -19,7 +19,7 @@ from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.message import Message
 from rafka.core.security.acl.model import AclOperation
 from rafka.core.types import ZERO_UUID, Uuid
-from rafka.web.cache import ExpiringCache
+from rafka.schemas.cache import ExpiringCache
 from rafka.web.scripts import ScriptAdmin
 
 R = TypeVar("R", bound=Message)

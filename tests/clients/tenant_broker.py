@@ -2,7 +2,7 @@
 
 from contextlib import contextmanager
 
-from rafka.testing.ports import steady_port
+from rafka.hosting.ports import steady_port
 from tests.cli.command import CommandLine
 from tests.process.restartable_broker import RestartableBroker
 

@@ -22,7 +22,7 @@ from pathlib import Path
 
 import pytest
 
-from rafka.testing.ports import steady_port
+from rafka.hosting.ports import steady_port
 from rafka.testing.waits import attempts
 
 CACHE = Path(__file__).parents[2] / ".peers" / "services"

@@ -10,7 +10,7 @@ from urllib.request import Request, urlopen
 import pytest
 from confluent_kafka import TopicPartition
 
-from rafka.testing.ports import steady_port
+from rafka.hosting.ports import steady_port
 from rafka.web.clients import ClusterAccess
 from tests.clients.support import consumer_of, create, producer_of, until
 from tests.jvm.conftest import SETTINGS

@@ -8,7 +8,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.errors import ErrorCode
-from rafka.testing.ports import steady_ports
+from rafka.hosting.ports import steady_ports
 from tests.cli.members import Member, Members
 from tests.cli.process import rafka
 from tests.clients.support import admin_of, consumer_of, offsets, only, producer_of, read, send, take, until

@@ -15,7 +15,7 @@ from http.client import HTTPConnection
 import pytest
 import yaml
 
-from rafka.testing.ports import steady_ports
+from rafka.hosting.ports import steady_ports
 from tests.cli.process import ROOT, until
 from tests.package.test_install import OUTSIDE, run
 from tests.test_docs import blocks

@@ -5,7 +5,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from rafka.testing.ports import steady_port
+from rafka.hosting.ports import steady_port
 from tests.clients.support import until
 
 

@@ -21,8 +21,8 @@ from rafka.core.api.update_features_request import FeatureUpdateKey, UpdateFeatu
 from rafka.core.api.update_features_response import UpdateFeaturesResponse
 from rafka.core.metadata.features import COORDINATOR_LEVELS, LEVEL_MAX, METADATA_FEATURE
 from rafka.core.record.builder import build_batch
+from rafka.hosting.ports import reserve, steady_port
 from rafka.net.kafka.client_session import ClientSession
-from rafka.testing.ports import reserve, steady_port
 from tests.cli.command import in_process
 from tests.cli.process import ENVIRONMENT, ROOT, rafka, running
 from tests.clients.support import until

@@ -16,6 +16,7 @@ from rafka.core.node.node import Node
 from rafka.core.recording.format import RecordingError
 from rafka.core.security.sasl.client import SaslCredentials
 from rafka.core.security.sasl.scram import SCRAM_MECHANISMS
+from rafka.hosting.ports import steady_port
 from rafka.io.broker import serving
 from rafka.io.recorder import begin
 from rafka.net.compression import Compression
@@ -23,7 +24,6 @@ from rafka.sim.replay.replayer import life_in
 from rafka.sim.world.broker import IDENTITY
 from rafka.sim.world.disk import SimDisk
 from rafka.testing.issuer import Issuer
-from rafka.testing.ports import steady_port
 from tests.cli.process import rafka, running, until
 from tests.core.node.authentication.world import ALICE, SHA256, SaslWorld, token_login, upsertion
 from tests.recording.support import ABOUT, Recorded, replayed

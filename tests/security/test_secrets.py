@@ -20,10 +20,10 @@ from rafka.core.api.describe_configs_request import DescribeConfigsRequest, Desc
 from rafka.core.config.properties import write_properties
 from rafka.core.security.sasl.scram import SCRAM_MECHANISMS
 from rafka.formats.address import split_address
+from rafka.hosting.ports import steady_port
 from rafka.io.entropy import SystemEntropy
 from rafka.net.http import LOGIN_VARIABLE, basic_authorization
 from rafka.testing.issuer import Issuer
-from rafka.testing.ports import steady_port
 from rafka.tls.authority import issue, new_authority
 from tests.cli.process import rafka as run_rafka
 from tests.clients.support import until

@@ -10,9 +10,9 @@ from rafka.client import Admin
 from rafka.core.config.settings import Settings
 from rafka.core.errors import RafkaError
 from rafka.core.tenant.image import TENANT
+from rafka.hosting.ports import steady_ports
 from rafka.io.tls.listeners import TlsListener
 from rafka.testing.issuer import Issuer
-from rafka.testing.ports import steady_ports
 from rafka.tls.authority import init_directory
 from tests.clients.support import PATIENCE
 from tests.security.nodes import ThreadNode

@@ -12,11 +12,11 @@ from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerialize
 from confluent_kafka.serialization import SerializationContext
 
 from rafka import testing
+from rafka.schemas.client import RegistryClient
 from rafka.serdes import RegistryUnavailable, SchemaRegistry, Unreadable, Unwritable
 from rafka.streams import TestDriver, stream, table
 from rafka.web.clients import ClusterAccess
 from rafka.web.registry.app import registry_app
-from rafka.web.registry.client import RegistryClient
 from tests.web.support import served
 
 AT = datetime(2026, 1, 2, 3, 4, 5, 6000, UTC)

@@ -18,7 +18,7 @@ from rafka.cli.node.workers import plan
 from rafka.cli.settings.files import read_config
 from rafka.core.config.settings import Settings
 from rafka.core.errors import RafkaError
-from rafka.testing.ports import steady_port
+from rafka.hosting.ports import steady_port
 from rafka.tls.authority import hosts_of, init_directory
 from rafka.tls.contexts import client_context, server_context
 from tests.cli.process import rafka, running

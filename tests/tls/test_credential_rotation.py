@@ -17,9 +17,9 @@ from confluent_kafka.admin import (
 )
 
 from rafka.core.config.properties import write_properties
+from rafka.hosting.ports import steady_ports
 from rafka.io.storage.datadir import random_uuid, uuid_text
 from rafka.testing.nodes import QUICK
-from rafka.testing.ports import steady_ports
 from rafka.tls.authority import LOCAL_HOSTS, as_pem, issue, new_authority, replace_file
 from rafka.tls.contexts import client_context
 from tests.cli.command import in_process

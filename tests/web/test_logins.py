@@ -14,12 +14,12 @@ import rafka.testing
 from rafka.cli.main import rafka as command
 from rafka.client import Acl, AclOperation, Admin, ClientSecurity, ResourceType
 from rafka.core.security.acl.model import AclPermission
+from rafka.schemas.client import RegistryClient
 from rafka.testing.issuer import Issuer
 from rafka.tls.authority import init_directory
 from rafka.web import clients
 from rafka.web.clients import ClusterAccess
 from rafka.web.registry.app import registry_app
-from rafka.web.registry.client import RegistryClient
 from rafka.web.rest.app import rest_app
 from tests.cli.process import Background
 from tests.web.console.support import console_of

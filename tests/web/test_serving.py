@@ -148,7 +148,7 @@ def test_a_handshake_that_ends_after_the_stop_does_not_delay_it(tmp_path, caplog
 
 SHUTDOWN_WITH_A_SLOW_WATCHER = """
 import asyncio, os, signal, threading
-from rafka.web.schemas.worker import in_worker
+from rafka.schemas.worker import in_worker
 from rafka.web.serving import serve
 
 kill, waitpid, reaped = os.kill, os.waitpid, threading.Event()

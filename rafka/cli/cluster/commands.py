@@ -360,7 +360,7 @@ def toml_of(settings: Mapping[str, object]) -> str:
 
 def _ports(first: int, count: int) -> list[int]:
     """Return ports that are free now: those from `first` on, or any. Raises: RafkaError."""
-    from rafka.testing.ports import HOST, steady_ports
+    from rafka.hosting.ports import HOST, steady_ports
 
     if not first:
         return steady_ports(count)

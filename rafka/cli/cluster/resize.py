@@ -87,8 +87,8 @@ def _prepared(found: "LocalCluster") -> "NodeProcess":
     from rafka.cli.settings.files import read_config
     from rafka.core.node.quorum.bootstrap import formatted
     from rafka.core.raft.voters import NO_VOTERS
+    from rafka.hosting.ports import steady_ports
     from rafka.io.storage.datadir import format_data_dir, random_uuid
-    from rafka.testing.ports import steady_ports
 
     node = NodeProcess(max(one.id for one in found.nodes) + 1, *steady_ports(2))
     while found.data_dir(node).exists():  # left by an interrupted `remove`

@@ -38,12 +38,12 @@ from rafka.core.config.security.listeners import override_name
 from rafka.core.config.setting import entries
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError, RafkaError
+from rafka.hosting.ports import steady_port
 from rafka.io.broker import DEFAULT_DATA_DIR, StartupReporter, remove_ready_file, settings_of
 from rafka.io.log_output import keep_recent, open_log_output
 from rafka.io.signals import handled_signals
 from rafka.io.storage.auto_format import format_node, is_only_controller
 from rafka.io.storage.datadir import META, identity_of, random_uuid, uuid_text
-from rafka.testing.ports import steady_port
 
 OWN_VARIABLES: Final = ("RAFKA_LISTEN", "RAFKA_DATA_DIR", "RAFKA_METRICS_LISTEN")
 """The variables whose values are already part of each worker's settings."""

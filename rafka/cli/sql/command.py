@@ -86,7 +86,7 @@ def sql(
 
         registry = _registry(options["registry_url"], options["registry_ca"])
     except ModuleNotFoundError as error:
-        extras = "sql,web" if options["registry_url"] else "sql"
+        extras = "sql,schemas" if options["registry_url"] else "sql"
         raise RafkaError(f"{error.name} is not installed: run pip install 'rafka[{extras}]'") from error
     bounds = ReadingBounds(*(options[name] for name in ReadingBounds._fields))
     _check_bounds(bounds, follow)

@@ -18,9 +18,9 @@ from rafka.core.errors import RafkaError
 if TYPE_CHECKING:
     import socket
 
+    from rafka.schemas.client import RegistryClient
     from rafka.web.clients import ClusterAccess
     from rafka.web.console.settings import OidcSettings
-    from rafka.web.registry.client import RegistryClient
     from rafka.web.serving import WebSite
 
 LOG_BYTES = 256 << 10

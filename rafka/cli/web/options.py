@@ -16,9 +16,9 @@ if TYPE_CHECKING:
 
     from starlette.applications import Starlette
 
+    from rafka.schemas.client import RegistryClient
     from rafka.web.clients import ClusterAccess
     from rafka.web.https import HttpsContext
-    from rafka.web.registry.client import RegistryClient
     from rafka.web.serving import WebSite
 
 CommandFunction = Callable[..., None]
@@ -46,7 +46,7 @@ class HttpListener(NamedTuple):
 
     def own_registry(self, site: "WebSite") -> "RegistryClient":
         """Return a client for this process's registry. It trusts only our certificate, whatever names that has."""
-        from rafka.web.registry.client import RegistryClient
+        from rafka.schemas.client import RegistryClient
 
         return RegistryClient(site.url, tls=None if site.tls is None else _https_of(self).own_client())
 
@@ -183,7 +183,7 @@ def registry_login(url: str | None, authority: str | None) -> "tuple[str, ssl.SS
 
 def registry_client(url: str | None, authority: str | None) -> "RegistryClient | None":
     """Return the client for the values of `with_registry`."""
-    from rafka.web.registry.client import RegistryClient
+    from rafka.schemas.client import RegistryClient
 
     token, tls = registry_login(url, authority)
     return RegistryClient(url, token=token, tls=tls) if url else None

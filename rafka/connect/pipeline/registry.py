@@ -28,7 +28,7 @@ class RegistrySettings:
         try:
             import_module("rafka.serdes.registry")
         except ModuleNotFoundError as error:
-            raise SettingError("url", "a library is missing: pip install 'rafka[streams,web]'") from error
+            raise SettingError("url", "a library is missing: pip install 'rafka[streams,schemas]'") from error
 
 
 def check_registry(registry: RegistrySettings | None, *formats: str | None) -> None:

@@ -15,8 +15,8 @@ from rafka.client.errors import (
     meaning,
 )
 from rafka.core.errors import ErrorCode
+from rafka.formats.http_error import HttpError
 from rafka.web.console.page import PageError, PageRequest
-from rafka.web.errors import HttpError
 
 TITLES = {403: "Not allowed", 404: "Not found", 501: "Not supported", 503: "Not available"}
 MISSING = (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.TRANSACTIONAL_ID_NOT_FOUND)

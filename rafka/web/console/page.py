@@ -15,15 +15,15 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from rafka.client.errors import check_exists
 from rafka.core.api.metadata_response import MetadataResponseTopic
+from rafka.formats.http_error import HttpError
 from rafka.formats.timestamps import moment_of
-from rafka.web.cache import ExpiringCache
+from rafka.schemas.cache import ExpiringCache
 from rafka.web.console.rendering import TEMPLATES, url
 from rafka.web.console.sessions import ConsoleAdmin, ConsoleSession, SessionStore, remember
 from rafka.web.console.settings import ConsoleSettings
-from rafka.web.errors import HttpError
 
 if TYPE_CHECKING:
-    from rafka.web.registry.client import RegistryClient
+    from rafka.schemas.client import RegistryClient
 
 T = TypeVar("T")
 INT32_MAX, INT64_MAX = (1 << 31) - 1, (1 << 63) - 1

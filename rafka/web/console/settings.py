@@ -10,7 +10,7 @@ import attrs
 from rafka.web.clients import ClusterAccess
 
 if TYPE_CHECKING:
-    from rafka.web.registry.client import RegistryClient
+    from rafka.schemas.client import RegistryClient
 
 
 @attrs.frozen

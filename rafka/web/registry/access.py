@@ -9,10 +9,10 @@ import attrs
 
 from rafka.core.security.acl.model import AclOperation
 from rafka.core.security.acl.names import subject_resource
+from rafka.schemas.client import RECENT_S
+from rafka.schemas.errors import RegistryCode, RegistryError
 from rafka.web.json_api import short
-from rafka.web.registry.client import RECENT_S
 from rafka.web.rights import CallerRights, Grant
-from rafka.web.schemas.errors import RegistryCode, RegistryError
 
 
 def operation_of(method: str, path: str) -> AclOperation | None:

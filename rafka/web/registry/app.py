@@ -10,12 +10,12 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
+from rafka.schemas.source import KINDS
 from rafka.web.clients import Caller, CallerPool, ClusterAccess
 from rafka.web.json_api import CallerRoute, json_app, json_body, json_response
 from rafka.web.registry.delegation import SubjectDelegate
 from rafka.web.registry.endpoints import DECISIONS, QUERIES, RegistryCall
 from rafka.web.registry.store import RegistryStore
-from rafka.web.schemas.source import KINDS
 
 MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
 REQUEST_BYTES_MAX = 2 << 20

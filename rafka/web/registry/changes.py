@@ -5,10 +5,10 @@ from collections.abc import Iterable
 import attrs
 
 from rafka.core.record.builder import Record
-from rafka.web.json_api import JsonObject, optional
+from rafka.formats.json_fields import JsonObject, optional
+from rafka.schemas.errors import RegistryCode, RegistryError
 from rafka.web.registry.image import LATEST, RegistryImage
 from rafka.web.registry.records import SubjectVersion, max_id_record, subject_record
-from rafka.web.schemas.errors import RegistryCode, RegistryError
 
 RegistryChange = tuple[list[Record], object]
 LEVELS = (

@@ -13,16 +13,16 @@ from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.security.acl.model import AclOperation
 from rafka.core.tenant.names import owner_of_topic_id
 from rafka.core.types import ZERO_UUID, Uuid
+from rafka.formats.json_fields import optional
+from rafka.schemas.client import RECENT_S
+from rafka.schemas.content import SchemaContent
+from rafka.schemas.errors import RegistryCode, RegistryError
 from rafka.web.clients import Caller, CallerPool
-from rafka.web.json_api import optional
 from rafka.web.registry.access import SubjectAccess, operation_of
 from rafka.web.registry.changes import RegistryChange
-from rafka.web.registry.client import RECENT_S
 from rafka.web.registry.endpoints import DECISIONS, QUERIES, RegistryCall
 from rafka.web.registry.image import RegistryImage
-from rafka.web.registry.records import SchemaContent
 from rafka.web.registry.store import RegistryStore
-from rafka.web.schemas.errors import RegistryCode, RegistryError
 
 TENANTS_MAX = 64
 """The tenants whose schemas stay in memory."""

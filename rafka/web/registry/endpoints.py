@@ -6,16 +6,18 @@ from typing import TypeVar
 import attrs
 from starlette.requests import Request
 
-from rafka.web.json_api import JsonObject, integer, optional, query_flag
+from rafka.formats.json_fields import JsonObject, optional
+from rafka.schemas import operations
+from rafka.schemas.content import SchemaContent
+from rafka.schemas.errors import RegistryCode, RegistryError
+from rafka.schemas.source import PROTOBUF
+from rafka.schemas.worker import cached_in_worker
+from rafka.web.json_api import integer, query_flag
 from rafka.web.registry import changes
 from rafka.web.registry.changes import RegistryChange
 from rafka.web.registry.image import CONTEXT_PREFIX, LATEST, RegistryImage
-from rafka.web.registry.records import SchemaContent, SubjectVersion
+from rafka.web.registry.records import SubjectVersion
 from rafka.web.registry.registration import SchemaCandidate, source_of
-from rafka.web.schemas import operations
-from rafka.web.schemas.errors import RegistryCode, RegistryError
-from rafka.web.schemas.source import PROTOBUF
-from rafka.web.schemas.worker import cached_in_worker
 
 T = TypeVar("T")
 DEFAULT_CONTEXT = ":.:"

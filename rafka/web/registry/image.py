@@ -6,11 +6,12 @@ from typing import Any
 import attrs
 
 from rafka.core.record.builder import Record
-from rafka.web.errors import HttpError
-from rafka.web.json_api import JsonObject, json_object, optional, required
-from rafka.web.registry.records import SchemaContent, SubjectVersion
-from rafka.web.schemas.errors import RegistryCode, RegistryError
-from rafka.web.strict_json import load_json
+from rafka.formats.http_error import HttpError
+from rafka.formats.json_fields import JsonObject, json_object, optional, required
+from rafka.formats.strict_json import load_json
+from rafka.schemas.content import SchemaContent
+from rafka.schemas.errors import RegistryCode, RegistryError
+from rafka.web.registry.records import SubjectVersion
 
 LATEST = -1
 CONTEXT_PREFIX = ":."

@@ -6,11 +6,11 @@ from urllib.parse import unquote
 
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.core.security.acl.model import AclOperation
+from rafka.schemas.client import RECENT_S, RegistryClient
+from rafka.schemas.errors import RegistryCode, RegistryError
+from rafka.schemas.source import SchemaSource
 from rafka.web.registry.access import SubjectAccess, operation_of
-from rafka.web.registry.client import RECENT_S, RegistryClient
 from rafka.web.rights import CallerRights
-from rafka.web.schemas.errors import RegistryCode, RegistryError
-from rafka.web.schemas.source import SchemaSource
 
 
 class LentRegistry(RegistryClient):

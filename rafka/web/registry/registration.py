@@ -4,14 +4,14 @@ import attrs
 
 from rafka.core.config.setting import INT32_MAX
 from rafka.core.record.builder import Record
+from rafka.schemas import operations
+from rafka.schemas.content import SchemaContent, SchemaReference, resolve
+from rafka.schemas.errors import RegistryCode, RegistryError
+from rafka.schemas.source import AVRO, SchemaSource
+from rafka.schemas.worker import cached_in_worker, in_worker
 from rafka.web.registry.changes import check_writable
 from rafka.web.registry.image import RegistryImage
-from rafka.web.registry.records import SchemaContent, SchemaReference, SubjectVersion
-from rafka.web.registry.references import resolve
-from rafka.web.schemas import operations
-from rafka.web.schemas.errors import RegistryCode, RegistryError
-from rafka.web.schemas.source import AVRO, SchemaSource
-from rafka.web.schemas.worker import cached_in_worker, in_worker
+from rafka.web.registry.records import SubjectVersion
 
 
 async def source_of(image: RegistryImage, content: SchemaContent) -> SchemaSource:

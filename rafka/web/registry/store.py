@@ -18,10 +18,10 @@ from rafka.client.errors import BrokerError, ClientError, TimedOut
 from rafka.core.errors import ErrorCode
 from rafka.core.record.builder import Record
 from rafka.core.types import Uuid
+from rafka.schemas.errors import RegistryCode, RegistryError
 from rafka.web.clients import Caller
 from rafka.web.registry.image import RegistryImage
 from rafka.web.registry.topic import SchemasTopic
-from rafka.web.schemas.errors import RegistryCode, RegistryError
 
 T = TypeVar("T")
 STALE_AFTER_MS = 2000

@@ -18,8 +18,9 @@ from rafka.core.security.acl.model import (
     ResourceType,
 )
 from rafka.core.security.acl.names import why_unmatched
-from rafka.web.errors import HttpError
-from rafka.web.json_api import JsonObject, json_body, required, short
+from rafka.formats.http_error import HttpError
+from rafka.formats.json_fields import JsonObject, required
+from rafka.web.json_api import json_body, short
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.shapes import ACL_FIELDS
 

@@ -10,10 +10,10 @@ from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import ASGIApp
 
+from rafka.formats.http_error import HttpError
+from rafka.schemas.client import RegistryClient
 from rafka.web.clients import Caller, CallerPool, ClusterAccess
-from rafka.web.errors import HttpError
 from rafka.web.json_api import CallerRoute, json_app, json_response
-from rafka.web.registry.client import RegistryClient
 from rafka.web.registry.lending import LentRegistry
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.routes import ROUTES, RestRoute, openapi

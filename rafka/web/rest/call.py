@@ -14,10 +14,11 @@ from rafka.client.script import Steps, call, persist
 from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseBroker
 from rafka.core.message import Message
 from rafka.core.security.acl.model import AclOperation
+from rafka.formats.http_error import HttpError
+from rafka.formats.json_fields import JsonObject
+from rafka.schemas.client import RECENT_S, RegistryClient
 from rafka.web.clients import Caller
-from rafka.web.errors import HttpError
-from rafka.web.json_api import JsonObject, integer
-from rafka.web.registry.client import RECENT_S, RegistryClient
+from rafka.web.json_api import integer
 
 R = TypeVar("R", bound=Message)
 ANY_CLUSTER = "-"

@@ -8,8 +8,8 @@ from rafka.client.reports.descriptions import offline_partitions
 from rafka.client.reports.lag import GroupLag, group_lag
 from rafka.client.script import Steps, persist
 from rafka.core.api.metadata_response import MetadataResponseBroker
-from rafka.web.errors import HttpError
-from rafka.web.json_api import JsonObject
+from rafka.formats.http_error import HttpError
+from rafka.formats.json_fields import JsonObject
 from rafka.web.rest.call import RestCall
 
 

@@ -13,11 +13,12 @@ from rafka.core.api.incremental_alter_configs_request import (
     IncrementalAlterConfigsRequest,
 )
 from rafka.core.api.incremental_alter_configs_response import IncrementalAlterConfigsResponse
-from rafka.web.errors import HttpError
-from rafka.web.json_api import JsonObject, json_body, json_object, optional, required, short
+from rafka.formats.http_error import HttpError
+from rafka.formats.json_fields import JsonObject, json_object, optional, required
+from rafka.formats.strict_json import dump_json
+from rafka.web.json_api import json_body, short
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.shapes import fields_of
-from rafka.web.strict_json import dump_json
 
 _SOURCES = {
     1: "DYNAMIC_TOPIC_CONFIG",

@@ -15,17 +15,18 @@ from rafka.client.consumer.partition import ConsumerRecord
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.descriptions import offline_partitions
 from rafka.core.errors import RafkaError
+from rafka.formats.http_error import HttpError
+from rafka.formats.json_fields import JsonObject
+from rafka.formats.strict_json import dump_json
 from rafka.formats.timestamps import iso
+from rafka.schemas.client import DecodedRecord
 from rafka.web.clients import TIMEOUT_MS
-from rafka.web.errors import HttpError
-from rafka.web.json_api import JsonObject, error_json, integer
-from rafka.web.registry.client import DecodedRecord
+from rafka.web.json_api import error_json, integer
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.cursor import cursor_text, start_offsets
 from rafka.web.rest.payloads import payload_json
 from rafka.web.rest.shapes import QUERY
 from rafka.web.serving import until_shutdown
-from rafka.web.strict_json import dump_json
 
 PAGE_BYTES = 4 << 20
 """A page ends with the record that reaches this size."""

@@ -3,10 +3,10 @@
 from typing import Any
 
 from rafka.formats.documents import Scanner, bytes_of
+from rafka.formats.http_error import HttpError
 from rafka.formats.stream import InputError
-from rafka.web.errors import HttpError
+from rafka.formats.strict_json import JsonText, dump_json, load_json
 from rafka.web.large_json import check_values, is_large
-from rafka.web.strict_json import JsonText, dump_json, load_json
 
 
 def parse_records(data: bytes, is_batch: bool) -> Any:

@@ -3,15 +3,15 @@
 from base64 import b64decode, b64encode
 from contextlib import suppress
 
-from rafka.web.errors import HttpError
-from rafka.web.json_api import JsonObject, json_object, optional, required
+from rafka.formats.http_error import HttpError
+from rafka.formats.json_fields import JsonObject, json_object, optional, required
+from rafka.formats.strict_json import dump_json, is_json
+from rafka.schemas.client import RECENT_S, DecodedRecord, RegistryClient, SchemaValue, subject_path
+from rafka.schemas.errors import RegistryError
+from rafka.schemas.source import AVRO, JSON, PROTOBUF
 from rafka.web.large_json import off_loop
-from rafka.web.registry.client import RECENT_S, DecodedRecord, RegistryClient, SchemaValue, subject_path
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.shapes import PAYLOAD_TYPES, fields_of
-from rafka.web.schemas.errors import RegistryError
-from rafka.web.schemas.source import AVRO, JSON, PROTOBUF
-from rafka.web.strict_json import dump_json, is_json
 
 _KINDS = {"AVRO": AVRO, "JSONSCHEMA": JSON, "PROTOBUF": PROTOBUF}
 _TYPES = {kind: name for name, kind in _KINDS.items()}

@@ -11,18 +11,19 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from rafka.client.aio import Producer
 from rafka.client.producer.batches import Delivery
 from rafka.core.errors import RafkaError
+from rafka.formats.http_error import HttpError
+from rafka.formats.json_fields import JsonObject, json_object, optional, required
+from rafka.formats.strict_json import dump_json
 from rafka.formats.timestamps import iso, ms_of
-from rafka.web.errors import HttpError
-from rafka.web.json_api import JsonObject, error_json, json_object, optional, required
+from rafka.schemas.client import SchemaValue
+from rafka.web.json_api import error_json
 from rafka.web.large_json import is_large, off_loop
-from rafka.web.registry.client import SchemaValue
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.framing import ObjectFramer
 from rafka.web.rest.parsing import parse_records
 from rafka.web.rest.payloads import from_base64, read_payload
 from rafka.web.rest.shapes import fields_of
 from rafka.web.serving import BODY_BYTES_MAX, allow_endless_body, until_shutdown
-from rafka.web.strict_json import dump_json
 
 REPORTS_MAX = 50_000
 """With this many unread reports, the server stops reading records."""

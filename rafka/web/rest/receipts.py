@@ -9,8 +9,9 @@ from rafka.core.config.log import INT64_MAX
 from rafka.core.errors import ErrorCode
 from rafka.core.receipts.documents import ProofKind
 from rafka.core.receipts.requests import proof_request
-from rafka.web.errors import HttpError
-from rafka.web.json_api import JsonObject, integer
+from rafka.formats.http_error import HttpError
+from rafka.formats.json_fields import JsonObject
+from rafka.web.json_api import integer
 from rafka.web.rest.call import RestCall
 
 

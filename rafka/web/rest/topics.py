@@ -21,17 +21,9 @@ from rafka.core.api.create_topics_response import CreateTopicsResponse
 from rafka.core.api.list_partition_reassignments_request import ListPartitionReassignmentsRequest
 from rafka.core.api.list_partition_reassignments_response import ListPartitionReassignmentsResponse
 from rafka.core.api.metadata_response import MetadataResponse
-from rafka.web.errors import HttpError
-from rafka.web.json_api import (
-    JsonObject,
-    integer,
-    json_body,
-    json_object,
-    json_response,
-    optional,
-    required,
-    short,
-)
+from rafka.formats.http_error import HttpError
+from rafka.formats.json_fields import JsonObject, json_object, optional, required
+from rafka.web.json_api import integer, json_body, json_response, short
 from rafka.web.rest.call import RestCall
 from rafka.web.rest.configs import setting_text
 from rafka.web.rest.shapes import fields_of

@@ -9,8 +9,8 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 import rafka.testing
 from rafka.core.config.security.sasl import INITIAL_USERS
+from rafka.hosting.ports import steady_ports
 from rafka.testing.issuer import Issuer
-from rafka.testing.ports import steady_ports
 from rafka.tls.authority import as_pem, issue, new_authority
 from sdk.conformance.expectations import require_equal
 from sdk.conformance.kit import Kit, refused

@@ -9,7 +9,7 @@ from rafka.core.config.properties import write_properties
 from rafka.core.config.security.authorization import authorization_warnings
 from rafka.core.metadata.topics.names import AUDIT_TOPIC
 from rafka.core.security.audit.entry import AuditEntry
-from rafka.testing.ports import steady_ports
+from rafka.hosting.ports import steady_ports
 from tests.cli.command import CommandLine
 from tests.clients.support import until
 from tests.core.node.security.acl_cases import SETTINGS

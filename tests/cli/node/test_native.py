@@ -7,9 +7,9 @@ from base64 import b64encode
 
 import pytest
 
+from rafka.hosting.ports import steady_ports
 from rafka.testing import cluster
 from rafka.testing.client import describe
-from rafka.testing.ports import steady_ports
 from tests.cli.process import PATIENCE_S, Running, rafka, until
 from tests.net.native.world import records, responses
 

@@ -6,7 +6,7 @@ import pytest
 
 from rafka import testing
 from rafka.client import GROUP, Admin, Producer, ShareConsumer, TopicPartition
-from rafka.testing.ports import steady_ports
+from rafka.hosting.ports import steady_ports
 from tests.cli.command import CommandLine
 from tests.cli.process import until
 from tests.core.node.security.acl_cases import SETTINGS

@@ -8,7 +8,7 @@ from confluent_kafka import Consumer, KafkaException, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from rafka import testing
-from rafka.testing.ports import steady_ports
+from rafka.hosting.ports import steady_ports
 from rafka.tls.authority import init_directory
 from tests.cli.command import CommandLine
 from tests.clients.support import PATIENCE, offsets, only, send, take, until

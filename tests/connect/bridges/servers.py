@@ -21,7 +21,7 @@ from rafka.connect import RetriableError
 from rafka.connect.connectors.s3.bucket import BucketSettings, store_errors
 from rafka.connect.pipeline.file import parse_pipeline
 from rafka.connect.settings import SettingsReader
-from rafka.testing.ports import steady_port, steady_ports
+from rafka.hosting.ports import steady_port, steady_ports
 from tests.connect.services import CACHE, Service, wait_until
 from tests.connect.support import unique
 

@@ -17,7 +17,7 @@ from rafka.connect.connectors.http.signatures import is_signed, signing_key
 from rafka.connect.connectors.http.sink import HttpSink, retry_after_s
 from rafka.connect.connectors.http.source import WebhookSource
 from rafka.connect.testing import SinkHarness, SourceHarness, _Killed, check_sink
-from rafka.testing.ports import steady_port
+from rafka.hosting.ports import steady_port
 from tests.connect.bridges.servers import certify, is_listening, task_of, topic
 from tests.connect.services import wait_until
 from tests.connect.support import committed, drain, example, running, unique

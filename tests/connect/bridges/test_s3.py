@@ -21,7 +21,7 @@ from rafka.connect.connectors.s3.parquet import parquet_file, typed_row
 from rafka.connect.connectors.s3.sink import S3Sink
 from rafka.connect.connectors.s3.source import S3Source
 from rafka.connect.testing import SinkHarness, SourceHarness, check_sink, check_source
-from rafka.testing.ports import steady_port
+from rafka.hosting.ports import steady_port
 from tests.connect.bridges.servers import store_of
 from tests.connect.services import MARKS, wait_until
 from tests.connect.support import example, running, unique

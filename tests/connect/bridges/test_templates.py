@@ -15,8 +15,8 @@ from rafka.cli.main import rafka as command
 from rafka.connect import ConnectRecord
 from rafka.connect.connectors.messaging.mqtt import MqttSink, MqttSource
 from rafka.connect.testing import SinkHarness, SourceHarness
+from rafka.hosting.ports import steady_ports
 from rafka.streams import TestDriver
-from rafka.testing.ports import steady_ports
 from tests.cli.process import ENVIRONMENT
 from tests.connect.bridges.servers import PASSWORD, mosquitto
 from tests.connect.bridges.test_s3 import rows

@@ -9,9 +9,9 @@ import pytest
 from rafka.core.effects import Close, Dial, Fill, Send
 from rafka.core.events import Connected, Dialled, Disconnected, Filled, Received
 from rafka.core.types import ConnId
+from rafka.hosting.ports import steady_port
 from rafka.io.drivers.connector import Connector
 from rafka.net.peers import PeerLimits
-from rafka.testing.ports import steady_port
 from tests.clients.support import until
 from tests.io.support import DRIVERS, KIB, MIB, deaf, pattern, play, resolved
 

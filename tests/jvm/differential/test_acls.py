@@ -8,8 +8,8 @@ from rafka.core.api.sasl_authenticate_request import SaslAuthenticateRequest
 from rafka.core.api.sasl_handshake_request import SaslHandshakeRequest
 from rafka.core.security.acl.model import AclFilter, PatternType, ResourceType
 from rafka.core.security.acl.wire import acl_of, filter_fields
+from rafka.hosting.ports import steady_ports
 from rafka.sim.protocol.requests import NAME
-from rafka.testing.ports import steady_ports
 from tests.clients.support import until
 from tests.core.node.security.acl_cases import (
     CASES,

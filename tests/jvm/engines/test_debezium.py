@@ -12,7 +12,7 @@ import psycopg
 import pytest
 from confluent_kafka import TopicPartition
 
-from rafka.testing.ports import steady_port
+from rafka.hosting.ports import steady_port
 from tests.clients.support import consumer_of
 from tests.connect.services import Service
 from tests.jvm.engines.recipes import save, shown, until_killed

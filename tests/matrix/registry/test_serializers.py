@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 import rafka.testing
+from rafka.schemas.client import RegistryClient
 from rafka.web.clients import ClusterAccess
 from rafka.web.registry.app import registry_app
-from rafka.web.registry.client import RegistryClient
 from tests.matrix.support import MARKS, go_program, js_program, needs, polite
 from tests.web.support import served
 

@@ -14,10 +14,10 @@ import pytest
 import rafka.testing
 from rafka.client import ClientSecurity
 from rafka.client.reports.pipelines import STATUS_TOPIC, ConnectorStatus
+from rafka.schemas.client import RegistryClient
 from rafka.web.clients import ClusterAccess
 from rafka.web.console.records import query
 from rafka.web.registry.app import registry_app
-from rafka.web.registry.client import RegistryClient
 from tests.chromium import chromium
 from tests.cli.process import ROOT, until
 from tests.web.console import shop

@@ -14,11 +14,11 @@ from rafka.client import Admin, ClientError, Consumer, Producer
 from rafka.client.admin import GROUP
 from rafka.core.api.streams_group_heartbeat_request import StreamsGroupHeartbeatRequest, Subtopology, Topology
 from rafka.core.api.streams_group_heartbeat_response import StreamsGroupHeartbeatResponse
+from rafka.schemas.client import RegistryClient
+from rafka.schemas.errors import RegistryCode, RegistryError
 from rafka.web.clients import ClusterAccess
 from rafka.web.console.rates import RateHistory, TopicTotals
 from rafka.web.registry.app import registry_app
-from rafka.web.registry.client import RegistryClient
-from rafka.web.schemas.errors import RegistryCode, RegistryError
 from tests.cli.process import until
 from tests.web.console.support import MARKUP, commit, connect_app, console_of
 from tests.web.support import served

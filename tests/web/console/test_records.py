@@ -6,8 +6,8 @@ import msgpack
 import pytest
 
 from rafka.client import Admin, Producer
+from rafka.schemas.errors import RegistryCode, RegistryError
 from rafka.web.console.records import content
-from rafka.web.schemas.errors import RegistryCode, RegistryError
 from tests.web.console.support import MARKUP, console_of, reject_all
 
 START_MS = 1_700_000_000_000

@@ -4,7 +4,7 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 from unittest.mock import patch
 
-from rafka.web.registry.client import subject_path
+from rafka.schemas.client import subject_path
 
 
 def avro(name="Order", /, **fields):

@@ -8,9 +8,10 @@ from rafka.client.errors import Unanswered
 from rafka.client.network.topology import Topology
 from rafka.client.script import Sleep
 from rafka.core.record.builder import build_batch
+from rafka.schemas.content import SchemaContent
 from rafka.web.registry import changes, topic
 from rafka.web.registry.image import RegistryImage
-from rafka.web.registry.records import SchemaContent, SubjectVersion, max_id_record
+from rafka.web.registry.records import SubjectVersion, max_id_record
 from tests.core.node.world import WALL_MS, World
 
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rafka.web.errors import HttpError
+from rafka.formats.http_error import HttpError
 from rafka.web.rest.framing import ObjectFramer
 
 TEXTS = st.text('{}"\\aé\n', max_size=5)

@@ -16,6 +16,7 @@ from rafka.core.record.schema_id import PREFIX_BYTES, schema_id_of
 from rafka.formats.documents import documents, element
 from rafka.formats.envelope import read_envelopes
 from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, split, text_of, without_marks
+from rafka.formats.strict_json import JsonText, load_json
 from rafka.formats.table import TableFormat
 from rafka.formats.units import counted
 from rafka.web.console.errors import explained
@@ -24,7 +25,6 @@ from rafka.web.console.records.query import RecordQuery, linked_record
 from rafka.web.console.rendering import url
 from rafka.web.large_json import is_large, off_loop
 from rafka.web.serving import BODY_BYTES_MAX
-from rafka.web.strict_json import JsonText, load_json
 
 KEY_ENCODINGS = {"text": "Text", "hex": "Hex", "schema": "JSON, encoded by the topic's latest schema"}
 VALUE_ENCODINGS = {
@@ -242,7 +242,7 @@ async def _chunks(
 
 async def _by_schema(page: PageRequest, schema_id: int, entries: list[InputRecord]) -> list[InputRecord]:
     """Encode the values, except null and those that have a schema id already. Raises InputError."""
-    from rafka.web.registry.client import SchemaValue
+    from rafka.schemas.client import SchemaValue
 
     values = {}
     for at, (line, record, _) in enumerate(entries):

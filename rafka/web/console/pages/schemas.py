@@ -8,12 +8,12 @@ from starlette.responses import Response
 
 from rafka.core.security.acl.model import AclOperation
 from rafka.formats.units import counted
+from rafka.schemas.client import subject_path
 from rafka.web.console.page import PageError, PageRequest
 from rafka.web.console.permissions import need_cluster_right
 from rafka.web.console.records.content import SCHEMA_KINDS, RecordContent
 from rafka.web.console.rendering import json_tokens, url
 from rafka.web.registry.changes import LEVELS
-from rafka.web.registry.client import subject_path
 
 DIFF_LINES_MAX = 2000
 """The time of a comparison grows with the square of the lines."""

@@ -16,8 +16,8 @@ from rafka.client.reports.dead_letters import EXCEPTION_TEXT
 from rafka.core.errors import RafkaError
 from rafka.core.record.reader import RecordRow
 from rafka.core.record.schema_id import schema_id_of
-from rafka.web.schemas.errors import RegistryError
-from rafka.web.schemas.worker import CPU_S, MEMORY_BYTES, in_worker
+from rafka.schemas.errors import RegistryError
+from rafka.schemas.worker import CPU_S, MEMORY_BYTES, in_worker
 
 FORMATS = {
     "auto": "Detect",

@@ -9,6 +9,8 @@ from rafka.client.offsets import EARLIEST, LATEST, TopicPartition, ask_leaders
 from rafka.client.reports.dead_letters import origin_of
 from rafka.client.reports.records import FetchedBatch, fetch_batches, next_record
 from rafka.core.record.reader import RecordRow
+from rafka.formats.http_error import HttpError
+from rafka.schemas.errors import RegistryCode
 from rafka.web.console.page import PageError, PageRequest
 from rafka.web.console.records.content import (
     FORMATS,
@@ -20,11 +22,9 @@ from rafka.web.console.records.content import (
 )
 from rafka.web.console.records.filters import parse_filter
 from rafka.web.console.records.scan import CODECS, FETCH_BYTES, RecordPage, RecordScan
-from rafka.web.errors import HttpError
-from rafka.web.schemas.errors import RegistryCode
 
 if TYPE_CHECKING:
-    from rafka.web.registry.client import DecodedRecord
+    from rafka.schemas.client import DecodedRecord
 
 STARTS = {"newest": "Newest", "oldest": "Oldest", "offset": "Offset", "time": "Time"}
 PAGE_RECORDS = 50

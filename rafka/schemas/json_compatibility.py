@@ -13,7 +13,7 @@ from itertools import islice
 from math import inf
 from typing import Any
 
-from rafka.web.schemas.json_node import ALL_TYPES, JsonNode
+from rafka.schemas.json_node import ALL_TYPES, JsonNode
 
 PROBLEMS_MAX = 20
 _TYPES = {type(None): "null", bool: "boolean", str: "string", list: "array", dict: "object"}

@@ -2,7 +2,7 @@
 
 from enum import IntEnum
 
-from rafka.web.errors import HttpError
+from rafka.formats.http_error import HttpError
 
 
 class RegistryCode(IntEnum):

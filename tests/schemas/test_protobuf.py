@@ -2,9 +2,9 @@
 
 import pytest
 
-from rafka.web.schemas import operations
-from rafka.web.schemas.errors import RegistryError
-from rafka.web.schemas.source import SchemaSource
+from rafka.schemas import operations
+from rafka.schemas.errors import RegistryError
+from rafka.schemas.source import SchemaSource
 
 
 def source(text, dependencies=(), head='syntax = "proto3";'):

@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from rafka.testing import ports
+from rafka.hosting import ports
 
 
 def test_a_reserved_port_refuses_clients_and_other_draws_but_takes_a_server(monkeypatch):

@@ -11,9 +11,9 @@ from avro.compatibility import ReaderWriterCompatibilityChecker, SchemaCompatibi
 from avro.name import Names
 from avro.schema import RecordSchema, make_avsc_object
 
-from rafka.web.schemas.avro_json import datum_of, json_of_datum
-from rafka.web.schemas.source import SchemaSource, compact_json
-from rafka.web.strict_json import load_json
+from rafka.formats.strict_json import load_json
+from rafka.schemas.avro_json import datum_of, json_of_datum
+from rafka.schemas.source import SchemaSource, compact_json
 
 
 class AvroSchema:

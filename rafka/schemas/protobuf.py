@@ -15,10 +15,10 @@ from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message_factory import GetMessageClass
 
 from rafka.core.record.varint import read_varint, write_varint
-from rafka.web.schemas.protobuf_compatibility import file_problems
-from rafka.web.schemas.protobuf_text import ProtoPrinter
-from rafka.web.schemas.protoc import ROOT_NAME, built_in_files, compile_proto
-from rafka.web.schemas.source import SchemaSource
+from rafka.schemas.protobuf_compatibility import file_problems
+from rafka.schemas.protobuf_text import ProtoPrinter
+from rafka.schemas.protoc import ROOT_NAME, built_in_files, compile_proto
+from rafka.schemas.source import SchemaSource
 
 _IMPORT = re.compile(r"""\bimport\b[^"';]{0,200}["']([^"'\n]+)["']\s*;""")
 _BASE64 = re.compile(r"[A-Za-z0-9+/]+={0,2}")

@@ -1,4 +1,4 @@
-"""The error that an HTTP API answers with."""
+"""The error that an HTTP server answers with."""
 
 from rafka.core.errors import RafkaError
 

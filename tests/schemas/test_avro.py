@@ -5,9 +5,9 @@ import json
 
 import pytest
 
-from rafka.web.schemas import operations, worker
-from rafka.web.schemas.errors import RegistryError
-from rafka.web.schemas.source import SchemaSource
+from rafka.schemas import operations, worker
+from rafka.schemas.errors import RegistryError
+from rafka.schemas.source import SchemaSource
 from tests.web.registry.support import avro
 
 PART = avro("shop.Part", n=("int", 1))

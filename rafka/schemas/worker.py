@@ -19,8 +19,8 @@ import anyio
 from anyio import to_process
 from anyio.lowlevel import RunVar
 
-from rafka.web.cache import ExpiringCache
-from rafka.web.schemas.errors import RegistryCode, RegistryError
+from rafka.schemas.cache import ExpiringCache
+from rafka.schemas.errors import RegistryCode, RegistryError
 
 T = TypeVar("T")
 K = TypeVar("K")

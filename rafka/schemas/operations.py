@@ -6,9 +6,9 @@ from functools import lru_cache
 from hashlib import sha256
 from typing import Any
 
-from rafka.web.schemas.errors import RegistryCode, RegistryError
-from rafka.web.schemas.source import AVRO, JSON, KINDS, PROTOBUF, ParsedSchema, SchemaSource
-from rafka.web.strict_json import JsonText, load_json
+from rafka.formats.strict_json import JsonText, load_json
+from rafka.schemas.errors import RegistryCode, RegistryError
+from rafka.schemas.source import AVRO, JSON, KINDS, PROTOBUF, ParsedSchema, SchemaSource
 
 MESSAGE_CHARACTERS_MAX = 1000
 PROBLEMS_MAX = 20
@@ -23,7 +23,7 @@ def prepare(source: SchemaSource, normalize: bool) -> tuple[str, bytes]:
 
 def check_defaults(source: SchemaSource) -> None:
     """Check the defaults of an Avro schema."""
-    from rafka.web.schemas.avro import AvroSchema
+    from rafka.schemas.avro import AvroSchema
 
     schema = _parse(source)
     assert isinstance(schema, AvroSchema)
@@ -56,7 +56,7 @@ def decode(source: SchemaSource, data: bytes) -> Any:
 
 def serialized(source: SchemaSource) -> str:
     """Return a Protobuf schema as a FileDescriptorProto in base64."""
-    from rafka.web.schemas.protobuf import ProtobufSchema
+    from rafka.schemas.protobuf import ProtobufSchema
 
     schema = _parse(source)
     assert isinstance(schema, ProtobufSchema)
@@ -67,15 +67,15 @@ def serialized(source: SchemaSource) -> str:
 def _parse(source: SchemaSource) -> ParsedSchema:
     with _refusing(RegistryCode.INVALID_SCHEMA, f"Invalid {source.kind} schema"):
         if source.kind == AVRO:
-            from rafka.web.schemas.avro import AvroSchema
+            from rafka.schemas.avro import AvroSchema
 
             return AvroSchema(source)
         if source.kind == JSON:
-            from rafka.web.schemas.json_schema import JsonSchema
+            from rafka.schemas.json_schema import JsonSchema
 
             return JsonSchema(source)
         if source.kind == PROTOBUF:
-            from rafka.web.schemas.protobuf import ProtobufSchema
+            from rafka.schemas.protobuf import ProtobufSchema
 
             return ProtobufSchema(source)
         raise ValueError(f"the types are {', '.join(KINDS)}")
@@ -88,7 +88,7 @@ def _refusing(code: RegistryCode, summary: str) -> Iterator[None]:
     except (RegistryError, MemoryError, RecursionError):
         raise
     except ImportError as error:
-        raise RegistryError(500, f"The server lacks {error.name}: run pip install 'rafka[web]'.") from error
+        raise RegistryError(500, f"{error.name} is missing: run pip install 'rafka[schemas]'.") from error
     except Exception as error:  # on malformed input the libraries raise errors of every kind
         reason = str(error)[:MESSAGE_CHARACTERS_MAX] or type(error).__name__
         raise RegistryError(code, f"{summary}: {reason}") from error

@@ -9,9 +9,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from jsonschema import Draft7Validator
 
-from rafka.web.schemas import operations
-from rafka.web.schemas.errors import RegistryError
-from rafka.web.schemas.source import SchemaSource
+from rafka.schemas import operations
+from rafka.schemas.errors import RegistryError
+from rafka.schemas.source import SchemaSource
 
 INT, NUMBER, TEXT = ({"type": name} for name in ("integer", "number", "string"))
 DRAFT_2020 = {"$schema": "https://json-schema.org/draft/2020-12/schema"}

@@ -9,10 +9,10 @@ from jsonschema.validators import validator_for
 from jsonschema_specifications import REGISTRY as METASCHEMAS
 from referencing.exceptions import Unresolvable
 
-from rafka.web.schemas.json_compatibility import JsonComparison
-from rafka.web.schemas.json_node import JsonNode, resource_of
-from rafka.web.schemas.source import SchemaSource, compact_json
-from rafka.web.strict_json import dump_json, load_json
+from rafka.formats.strict_json import dump_json, load_json
+from rafka.schemas.json_compatibility import JsonComparison
+from rafka.schemas.json_node import JsonNode, resource_of
+from rafka.schemas.source import SchemaSource, compact_json
 
 
 class JsonSchema:

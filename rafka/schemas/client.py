@@ -13,16 +13,15 @@ import httpx2
 
 from rafka.core.errors import RafkaError
 from rafka.core.record.schema_id import PREFIX_BYTES, schema_id_of, schema_prefix
+from rafka.formats.json_fields import json_object
+from rafka.formats.strict_json import dump_json, load_json
+from rafka.schemas import operations
+from rafka.schemas.cache import ExpiringCache
+from rafka.schemas.content import SchemaContent, SchemaReference, resolve
+from rafka.schemas.errors import RegistryCode, RegistryError
+from rafka.schemas.source import SchemaSource
+from rafka.schemas.worker import batch_in_worker, in_worker
 from rafka.tls.https import default_context_for
-from rafka.web.cache import ExpiringCache
-from rafka.web.json_api import json_object
-from rafka.web.registry.records import SchemaContent, SchemaReference
-from rafka.web.registry.references import resolve
-from rafka.web.schemas import operations
-from rafka.web.schemas.errors import RegistryCode, RegistryError
-from rafka.web.schemas.source import SchemaSource
-from rafka.web.schemas.worker import batch_in_worker, in_worker
-from rafka.web.strict_json import dump_json, load_json
 
 TIMEOUT_S = 35.0
 RESPONSE_BYTES_MAX = 32 << 20
