@@ -19,8 +19,8 @@ CLIENT_DRIVERS = {
     f"rafka/client/{name}.py"
     for name in (
         "aio",
-        "asynchronous",
-        "blocking",
+        *(f"asynchronous/{name}" for name in ("admin", "base", "consumer", "producer")),
+        *(f"blocking/{name}" for name in ("admin", "base", "consumer", "producer")),
         "drivers/base",
         "drivers/oauth",
         "on_trio",
@@ -246,7 +246,8 @@ def test_a_method_without_a_caller_is_found():
 
 PUBLIC_MODULES = {
     "rafka.testing.nodes",
-    *(f"rafka.client.{name}" for name in ("aio", "blocking", "on_trio", "errors", "outputs")),
+    *(f"rafka.client.{name}" for name in ("aio", "on_trio", "errors", "outputs")),
+    *(f"rafka.client.blocking.{name}" for name in ("admin", "consumer", "producer")),
     *(f"rafka.native.{name}" for name in ("aio", "asynchronous", "blocking", "on_trio", "errors", "values")),
 }
 
@@ -277,7 +278,7 @@ def test_a_type_name_means_one_thing(package):
     internal = {name: tree for name, tree in package.items() if name not in PUBLIC_MODULES}
     assert ambiguous_types(internal) == {
         # The first of each pair is an alias that keeps an import of version 0.1.0 working.
-        "Admin": ["rafka.client.admin", "rafka.client.asynchronous"],
+        "Admin": ["rafka.client.admin", "rafka.client.asynchronous.admin"],
         "Ask": ["rafka.client.script", "rafka.core.effects"],
     }
 

@@ -108,8 +108,8 @@ def test_each_record_is_written_once_though_answers_are_lost(interface, b):
 
 
 def test_the_end_of_a_producer_waits_for_as_long_as_records_are_tried(interface, b, monkeypatch):
-    monkeypatch.setattr(asynchronous, "CLOSE_S", 0.05)
-    monkeypatch.setattr(blocking, "CLOSE_S", 0.05)
+    monkeypatch.setattr(asynchronous.base, "CLOSE_S", 0.05)
+    monkeypatch.setattr(blocking.base, "CLOSE_S", 0.05)
     b.slow("Produce", ms=300, times=1)
 
     async def steps():

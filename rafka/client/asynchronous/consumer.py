@@ -1,0 +1,240 @@
+"""The asynchronous consumers: of partitions, and of a share group's queue."""
+
+from collections.abc import Iterable, Mapping
+from inspect import isawaitable
+from typing import TYPE_CHECKING, Any, Self
+
+from rafka.client.asynchronous.base import AsyncClient, AsyncDriver
+from rafka.client.consumer.callbacks import Callbacks, Notice
+from rafka.client.consumer.machine import ConsumerMachine
+from rafka.client.consumer.partition import ConsumerRecord
+from rafka.client.drivers.system import now, seconds_left
+from rafka.client.offsets import OffsetAndTimestamp, TopicPartition
+from rafka.client.outputs import Pending
+from rafka.client.settings import EARLIEST, LATEST
+from rafka.client.share.records import AcknowledgeKind, ShareRecord
+
+if TYPE_CHECKING:
+    from rafka.client.share.machine import ShareConsumerMachine  # noqa: F401 – a base class names it
+
+
+class Consumer(AsyncClient[ConsumerMachine]):
+    """Reads records: `async for record in consumer`, or `poll`."""
+
+    def __init__(
+        self,
+        machine: ConsumerMachine,
+        driver: AsyncDriver,
+        topics: tuple[str, ...],
+        callbacks: Callbacks[Any],
+    ) -> None:
+        super().__init__(machine, driver)
+        self._first_topics = topics
+        self._callbacks = callbacks
+        machine.listener.kinds = tuple(callbacks)
+
+    async def __aenter__(self) -> Self:
+        await super().__aenter__()
+        try:
+            if self._first_topics and self.machine.consuming.group_id is not None:
+                self.subscribe(self._first_topics)
+            elif self._first_topics:
+                places = [place for topic in self._first_topics for place in await self.partitions_for(topic)]
+                self.assign(places)
+        except BaseException:  # __aexit__ does not run if __aenter__ fails
+            await self._driver.stop()
+            raise
+        return self
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> ConsumerRecord:
+        """Return the next record; it counts as processed once the one after it is asked for."""
+        while True:
+            records = await self.poll(None, max_records=1)
+            if records:
+                return records[0]
+
+    async def poll(
+        self, timeout_s: float | None = None, max_records: int | None = None
+    ) -> list[ConsumerRecord]:
+        """Return records, waiting up to timeout_s (None: without limit) for the first.
+
+        The records of earlier polls now count as processed. Rebalance callbacks run in this call.
+        """
+        began, may_wait = now(), True
+        try:
+            while not (records := self.machine.poll(now(), max_records)):
+                if await self._run_callback():
+                    may_wait = True
+                elif may_wait:
+                    await self._wait_until_readable(seconds_left(timeout_s, began))
+                    may_wait = False
+                else:
+                    break
+        finally:
+            self._driver.schedule_turn()
+        return records
+
+    def subscribe(self, topics: Iterable[str]) -> None:
+        """Subscribe to these topics as a member of the group. An empty list leaves the group."""
+        self.machine.subscribe(topics, now())
+        self._driver.schedule_turn()
+
+    def assign(self, partitions: Iterable[TopicPartition]) -> None:
+        """Replace the assignment with these partitions, without joining a group."""
+        self.machine.assign(partitions)
+        self._driver.schedule_turn()
+
+    def assignment(self) -> list[TopicPartition]:
+        """Return the assigned partitions."""
+        return self.machine.assignment()
+
+    def notices(self) -> list[Notice]:
+        """Return the changes of the assignment (Assigned, Revoked, Lost) since the last call."""
+        return self.machine.notices()
+
+    def pause(self, partitions: Iterable[TopicPartition]) -> None:
+        """Stop returning records of these partitions until `resume`."""
+        self.machine.pause(partitions)
+
+    def resume(self, partitions: Iterable[TopicPartition]) -> None:
+        """Resume paused partitions."""
+        self.machine.resume(partitions)
+        self._driver.schedule_turn()
+
+    def seek(self, place: TopicPartition, offset: int) -> None:
+        """Set the offset of the next record to read."""
+        self.machine.seek(place, offset)
+        self._driver.schedule_turn()
+
+    def seek_to_beginning(self, *partitions: TopicPartition) -> None:
+        """Seek to the first offset of these partitions, by default of all assigned ones."""
+        self.machine.seek_to(partitions or self.assignment(), EARLIEST)
+
+    def seek_to_end(self, *partitions: TopicPartition) -> None:
+        """Seek to the end of these partitions, by default of all assigned ones."""
+        self.machine.seek_to(partitions or self.assignment(), LATEST)
+
+    async def position(self, place: TopicPartition) -> int:
+        """Return the offset of the next record that `poll` returns."""
+        return await self._result(self.machine.position(place, now()))
+
+    async def commit(self, offsets: Mapping[TopicPartition, int] | None = None) -> None:
+        """Commit the offsets of the next records to read, by default the current positions. Raises CommitFailed."""
+        await self._result(self.machine.commit(now(), offsets))
+
+    async def committed(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+        """Return the group's committed offsets. Partitions without one are left out."""
+        return await self._result(self.machine.committed(partitions, now()))
+
+    async def offsets_for_times(
+        self, times: Mapping[TopicPartition, int]
+    ) -> dict[TopicPartition, OffsetAndTimestamp]:
+        """Return the first offset at or after each timestamp (ms); -1 if there is none."""
+        return await self._result(self.machine.offsets_for(times, now()))
+
+    async def beginning_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+        """Return the first offset of each partition."""
+        return await self._bounds(partitions, EARLIEST)
+
+    async def end_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+        """Return the end offset of each partition: its high watermark, or with read_committed its stable offset."""
+        return await self._bounds(partitions, LATEST)
+
+    async def partitions_for(self, topic: str) -> list[TopicPartition]:
+        """Return the partitions of a topic. Raises BrokerError if there is no such topic."""
+        return await self._result(self.machine.partitions_for(topic, now()))
+
+    async def _wait_until_readable(self, timeout_s: float | None) -> None:
+        readable = self.machine.readable(now())
+        try:
+            await self._driver.wait(readable, timeout_s)  # type: ignore[arg-type]
+        finally:
+            self.machine.stop_waiting(readable)
+
+    async def _run_callback(self) -> bool:
+        """Run the callback that is due, if any. It may be a plain or an asynchronous function."""
+        notice = self.machine.listener.start()
+        if notice is None:
+            return False
+        self._driver.schedule_turn()
+        try:
+            result = self._callbacks[type(notice)](self, list(notice.partitions))
+            if isawaitable(result):
+                await result
+        finally:
+            self.machine.listener.finish()
+        return True
+
+    async def _end(self, *, is_clean: bool) -> None:
+        is_processed = False
+        try:
+            if is_clean:
+                self.machine.prepare_close()
+                await self._run_callback()
+            is_processed = is_clean
+        finally:
+            await super()._end(is_clean=is_processed)
+
+    async def _bounds(self, partitions: Iterable[TopicPartition], time: int) -> dict[TopicPartition, int]:
+        found = await self.offsets_for_times(dict.fromkeys(partitions, time))
+        return {place: reported.offset for place, reported in found.items()}
+
+    def _start_close(self, *, is_clean: bool) -> Pending[object]:
+        return self.machine.close(now(), is_processed=is_clean)  # type: ignore[return-value]
+
+
+class ShareConsumer(AsyncClient["ShareConsumerMachine"]):
+    """Takes records from the queue of a share group: `async for record in consumer`, or `poll`."""
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> ShareRecord:
+        while True:
+            if records := await self.poll(None, max_records=1):
+                return records[0]
+
+    async def poll(self, timeout_s: float | None = None, max_records: int | None = None) -> list[ShareRecord]:
+        """Return records, waiting up to timeout_s for the first. In implicit mode, accept those of the last poll."""
+        if records := self._do(lambda: self.machine.poll(now(), max_records)):
+            return records
+        readable = self._do(self.machine.readable)
+        try:
+            await self._driver.wait(readable, timeout_s)  # type: ignore[arg-type]
+        finally:
+            self._do(lambda: self.machine.stop_waiting(readable))
+        return self._do(lambda: self.machine.poll(now(), max_records))
+
+    def subscribe(self, topics: Iterable[str]) -> None:
+        """Replace the subscription. An empty list leaves the group."""
+        self._do(lambda: self.machine.subscribe(topics, now()))
+
+    def assignment(self) -> list[TopicPartition]:
+        """Return the partitions that this member fetches from. Other members may have them too."""
+        return self._do(self.machine.assignment)
+
+    def accept(self, record: ShareRecord) -> None:
+        """Mark a record as processed, in the explicit acknowledgement mode."""
+        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.ACCEPT, now()))
+
+    def release(self, record: ShareRecord) -> None:
+        """Give a record back for another delivery, to this or another member."""
+        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.RELEASE, now()))
+
+    def reject(self, record: ShareRecord) -> None:
+        """Mark a record as unprocessable. It is not delivered again."""
+        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.REJECT, now()))
+
+    async def renew(self, record: ShareRecord) -> None:
+        """Restart the time of a record's lock. Raises CommitFailed if the lock is lost."""
+        await self._result(self.machine.acknowledge(record, AcknowledgeKind.RENEW, now()))
+
+    async def commit(self) -> None:
+        """Wait for all acknowledgements; in implicit mode, accept the last poll first. Raises CommitFailed."""
+        await self._result(self.machine.commit(now()))
+
+    def _start_close(self, *, is_clean: bool) -> Pending[object]:
+        return self.machine.close(now(), is_processed=is_clean)  # type: ignore[return-value]

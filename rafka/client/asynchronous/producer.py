@@ -1,0 +1,106 @@
+"""The asynchronous producer."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import TYPE_CHECKING
+
+from rafka.client.asynchronous.base import RECORDS_PER_CHECKPOINT, AsyncClient
+from rafka.client.drivers.system import now
+from rafka.client.errors import BufferFull
+from rafka.client.outputs import Pending
+from rafka.client.producer.batches import Delivery, HeadersArgument
+from rafka.client.producer.machine import ProducerMachine
+
+if TYPE_CHECKING:
+    from rafka.client.asynchronous.consumer import Consumer
+    from rafka.client.producer.transaction import ProducerTransaction
+
+
+class Producer(AsyncClient[ProducerMachine]):
+    """Sends records. `async with` flushes at the end."""
+
+    async def send(
+        self,
+        topic: str,
+        value: bytes | None,
+        *,
+        key: bytes | None = None,
+        headers: HeadersArgument = (),
+        partition: int | None = None,
+        timestamp: int | None = None,
+    ) -> Delivery:
+        """Send a record and wait until it is acknowledged. Raises ClientError if it is not.
+
+        To send many at once, `enqueue` each, then `flush`. timestamp: ms; None for now.
+        """
+        delivery = await self.enqueue(
+            topic, value, key=key, headers=headers, partition=partition, timestamp=timestamp
+        )
+        return await self.confirmed(delivery)
+
+    async def enqueue(
+        self,
+        topic: str,
+        value: bytes | None,
+        *,
+        key: bytes | None = None,
+        headers: HeadersArgument = (),
+        partition: int | None = None,
+        timestamp: int | None = None,
+    ) -> Delivery:
+        """Buffer a record for sending, waiting only while the buffer is full. `confirmed` gives the result."""
+        if self.machine.taken % RECORDS_PER_CHECKPOINT == 0:
+            await self._driver.checkpoint()
+        while True:
+            try:
+                delivery = self.machine.send(
+                    topic, value, now(), key=key, headers=headers, partition=partition, timestamp=timestamp
+                )
+            except BufferFull as full:
+                await self._result(self.machine.room(full.size_bytes))
+                continue
+            self._driver.schedule_turn()
+            return delivery
+
+    async def confirmed(self, delivery: Delivery) -> Delivery:
+        """Wait until a record is acknowledged, and return it with its offset. Raises ClientError if it is not."""
+        await self._result(delivery)
+        return delivery
+
+    async def flush(self) -> None:
+        """Send all buffered records, and wait until each is acknowledged or has failed."""
+        await self._result(self.machine.flush())
+
+    @asynccontextmanager
+    async def transaction(self, consumer: "Consumer | None" = None) -> "AsyncIterator[ProducerTransaction]":
+        """Commit the records sent within the block, or abort them if it raises. Needs a `transactional_id`.
+
+        consumer: its positions are committed too. Without a commit it goes back to read the same records again.
+        Raises: TransactionAborted (try again), CommitUnknown, Fenced (close the producer), TimedOut (nothing began).
+        """
+        manager, transaction = self.machine.transactions, None
+        self._do(manager.check_none_open)  # the consumer's records belong to that transaction
+        if consumer is not None:
+            consumer.machine.check_transactional()
+        try:
+            await self._result(manager.ready(now()))
+            transaction = self._do(manager.begin)
+            yield transaction
+            await self._driver.checkpoint()  # a cancellation that is pending must abort
+            consumed = None if consumer is None else consumer._do(consumer.machine.consumed)  # noqa: SLF001
+            await self._result(manager.commit(transaction, consumed))
+        except BaseException as error:
+            if transaction is not None:
+                outcome = self._do(lambda: manager.abort(transaction))
+                if isinstance(error, Exception):  # after a cancellation it ends in the background
+                    await self._driver.wait(outcome)  # type: ignore[arg-type]
+                if error is transaction.failure:
+                    outcome.result()  # the abort may have shown that the producer is fenced
+            raise
+        finally:
+            if consumer is not None:
+                state = "aborted" if transaction is None else transaction.state
+                consumer._do(lambda: consumer.machine.end_transaction(state))  # noqa: SLF001
+
+    def _start_close(self, *, is_clean: bool) -> Pending[object]:  # noqa: ARG002 – buffered records are sent anyway
+        return self.machine.close()  # type: ignore[return-value]  # the result is unused

@@ -1,0 +1,17 @@
+"""The client without an event loop: methods block, and may be called from any thread.
+
+    with Producer("127.0.0.1:9092") as producer:
+        producer.send("greetings", b"hello")
+    with Consumer("127.0.0.1:9092", "greetings", auto_offset_reset="earliest") as consumer:
+        for record in consumer:
+            ...
+
+Each client has one thread, in `drivers/thread.py`, which owns its connections. A lock guards its machine.
+"""
+
+from rafka.client.blocking.admin import Admin
+from rafka.client.blocking.base import CLOSE_S, BlockingClient
+from rafka.client.blocking.consumer import Consumer, ShareConsumer
+from rafka.client.blocking.producer import Producer
+
+__all__ = ["CLOSE_S", "Admin", "BlockingClient", "Consumer", "Producer", "ShareConsumer"]

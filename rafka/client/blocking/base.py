@@ -1,0 +1,59 @@
+"""What all blocking clients share: a driver, and how they close."""
+
+from collections.abc import Callable
+from types import TracebackType
+from typing import Generic, Self, TypeVar
+
+from rafka.client.drivers.thread import ThreadDriver
+from rafka.client.machine import ClientMachine
+from rafka.client.outputs import Pending
+
+T = TypeVar("T")
+M = TypeVar("M", bound=ClientMachine)
+CLOSE_S = 30.0
+"""The timeout for closing after an exception. A normal close uses the settings' timeouts."""
+
+
+class BlockingClient(Generic[M]):
+    """The base of all clients. machine: the state machine, guarded by the driver's lock."""
+
+    def __init__(self, machine: M) -> None:
+        self.machine = machine
+        self._driver = ThreadDriver(machine)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        self._close(is_clean=error is None)
+
+    def close(self) -> None:
+        """Close the client, like leaving its `with` block. A second call does nothing."""
+        self._close(is_clean=True)
+
+    def _close(self, *, is_clean: bool) -> None:
+        try:
+            if not self.machine.is_closed:
+                ending = self._do(lambda: self._start_close(is_clean=is_clean))
+                self._driver.wait(ending, None if is_clean else CLOSE_S)
+        finally:
+            self._driver.stop()
+
+    def _start_close(self, *, is_clean: bool) -> Pending[None]:
+        raise NotImplementedError
+
+    def _do(self, operation: Callable[[], T]) -> T:
+        """Call the machine under the lock, and schedule a turn."""
+        with self._driver.lock:
+            try:
+                return operation()
+            finally:
+                self._driver.schedule_turn()
+
+    def _wait(self, operation: Callable[[], Pending[T]]) -> T:
+        """Start an operation and wait for its result."""
+        pending = self._do(operation)
+        self._driver.wait(pending)
+        return pending.result()

@@ -1,0 +1,244 @@
+"""The blocking consumers: of partitions, and of a share group's queue."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from inspect import iscoroutinefunction
+from typing import TYPE_CHECKING, Self, Unpack
+
+from rafka.client.blocking.base import BlockingClient
+from rafka.client.consumer.callbacks import Callback, Notice, callbacks_of
+from rafka.client.consumer.machine import ConsumerMachine
+from rafka.client.consumer.partition import ConsumerRecord
+from rafka.client.drivers.factory import make_consumer, make_share_consumer
+from rafka.client.drivers.system import now, seconds_left
+from rafka.client.offsets import OffsetAndTimestamp, TopicPartition
+from rafka.client.outputs import Pending
+from rafka.client.settings import (
+    EARLIEST,
+    LATEST,
+    ConsumerOptions,
+    ShareConsumerOptions,
+)
+from rafka.client.share.records import AcknowledgeKind, ShareRecord
+
+if TYPE_CHECKING:
+    from rafka.client.share.machine import ShareConsumerMachine  # noqa: F401 – a base class names it
+
+
+class Consumer(BlockingClient[ConsumerMachine]):
+    """Reads records: `for record in consumer`, or `poll`.
+
+    topics: shared with the group of `group_id`; without one, all their partitions are read. options: see `settings`.
+    on_assign, on_revoke, on_lost: rebalance callbacks, called with the consumer and the partitions.
+    """
+
+    def __init__(
+        self,
+        bootstrap: str | Sequence[str],
+        *topics: str,
+        on_assign: Callback["Consumer"] | None = None,
+        on_revoke: Callback["Consumer"] | None = None,
+        on_lost: Callback["Consumer"] | None = None,
+        **options: Unpack[ConsumerOptions],
+    ) -> None:
+        machine = make_consumer(bootstrap, options)
+        self._callbacks = callbacks_of(on_assign, on_revoke, on_lost, machine.consuming.group_id)
+        if any(map(iscoroutinefunction, self._callbacks.values())):
+            raise TypeError("a blocking consumer cannot await a callback: use rafka.client.aio or on_trio")
+        machine.listener.kinds = tuple(self._callbacks)
+        super().__init__(machine)
+        try:
+            if topics and self.machine.consuming.group_id is not None:
+                self.subscribe(topics)
+            elif topics:
+                self.assign([place for topic in topics for place in self.partitions_for(topic)])
+        except BaseException:
+            self._driver.stop()
+            raise
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> ConsumerRecord:
+        """Return the next record; it counts as processed once the one after it is asked for."""
+        while True:
+            records = self.poll(None, max_records=1)
+            if records:
+                return records[0]
+
+    def poll(self, timeout_s: float | None = None, max_records: int | None = None) -> list[ConsumerRecord]:
+        """Return records, waiting up to timeout_s (None: without limit) for the first.
+
+        The records of earlier polls now count as processed. Rebalance callbacks run in this call.
+        """
+        began, may_wait = now(), True
+        while not (records := self._do(lambda: self.machine.poll(now(), max_records))):
+            if self._run_callback():
+                may_wait = True
+            elif may_wait:
+                self._wait_until_readable(seconds_left(timeout_s, began))
+                may_wait = False
+            else:
+                break
+        return records
+
+    def subscribe(self, topics: Iterable[str]) -> None:
+        """Subscribe to these topics as a member of the group. An empty list leaves the group."""
+        self._do(lambda: self.machine.subscribe(topics, now()))
+
+    def assign(self, partitions: Iterable[TopicPartition]) -> None:
+        """Replace the assignment with these partitions, without joining a group."""
+        self._do(lambda: self.machine.assign(partitions))
+
+    def assignment(self) -> list[TopicPartition]:
+        """Return the assigned partitions."""
+        return self._do(self.machine.assignment)
+
+    def notices(self) -> list[Notice]:
+        """Return the changes of the assignment (Assigned, Revoked, Lost) since the last call."""
+        return self._do(self.machine.notices)
+
+    def pause(self, partitions: Iterable[TopicPartition]) -> None:
+        """Stop returning records of these partitions until `resume`."""
+        self._do(lambda: self.machine.pause(partitions))
+
+    def resume(self, partitions: Iterable[TopicPartition]) -> None:
+        """Resume paused partitions."""
+        self._do(lambda: self.machine.resume(partitions))
+
+    def seek(self, place: TopicPartition, offset: int) -> None:
+        """Set the offset of the next record to read."""
+        self._do(lambda: self.machine.seek(place, offset))
+
+    def seek_to_beginning(self, *partitions: TopicPartition) -> None:
+        """Seek to the first offset of these partitions, by default of all assigned ones."""
+        self._do(lambda: self.machine.seek_to(partitions or self.machine.assignment(), EARLIEST))
+
+    def seek_to_end(self, *partitions: TopicPartition) -> None:
+        """Seek to the end of these partitions, by default of all assigned ones."""
+        self._do(lambda: self.machine.seek_to(partitions or self.machine.assignment(), LATEST))
+
+    def position(self, place: TopicPartition) -> int:
+        """Return the offset of the next record that `poll` returns."""
+        return self._wait(lambda: self.machine.position(place, now()))
+
+    def commit(self, offsets: Mapping[TopicPartition, int] | None = None) -> None:
+        """Commit the offsets of the next records to read, by default the current positions. Raises CommitFailed."""
+        self._wait(lambda: self.machine.commit(now(), offsets))
+
+    def committed(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+        """Return the group's committed offsets. Partitions without one are left out."""
+        return self._wait(lambda: self.machine.committed(partitions, now()))
+
+    def offsets_for_times(
+        self, times: Mapping[TopicPartition, int]
+    ) -> dict[TopicPartition, OffsetAndTimestamp]:
+        """Return the first offset at or after each timestamp (ms); -1 if there is none."""
+        return self._wait(lambda: self.machine.offsets_for(times, now()))
+
+    def beginning_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+        """Return the first offset of each partition."""
+        return self._bounds(partitions, EARLIEST)
+
+    def end_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
+        """Return the end offset of each partition: its high watermark, or with read_committed its stable offset."""
+        return self._bounds(partitions, LATEST)
+
+    def partitions_for(self, topic: str) -> list[TopicPartition]:
+        """Return the partitions of a topic. Raises BrokerError if there is no such topic."""
+        return self._wait(lambda: self.machine.partitions_for(topic, now()))
+
+    def _wait_until_readable(self, timeout_s: float | None) -> None:
+        readable = self._do(lambda: self.machine.readable(now()))
+        try:
+            self._driver.wait(readable, timeout_s)
+        finally:
+            self._do(lambda: self.machine.stop_waiting(readable))
+
+    def _run_callback(self) -> bool:
+        """Run the callback that is due, if any, without the lock: heartbeats and commits go on meanwhile."""
+        notice = self._do(self.machine.listener.start)
+        if notice is None:
+            return False
+        try:
+            self._callbacks[type(notice)](self, list(notice.partitions))
+        finally:
+            self._do(self.machine.listener.finish)
+        return True
+
+    def _close(self, *, is_clean: bool) -> None:
+        is_processed = False
+        try:
+            if is_clean and not self.machine.is_closed:
+                self._do(self.machine.prepare_close)
+                self._run_callback()
+            is_processed = is_clean
+        finally:
+            super()._close(is_clean=is_processed)
+
+    def _bounds(self, partitions: Iterable[TopicPartition], time: int) -> dict[TopicPartition, int]:
+        found = self.offsets_for_times(dict.fromkeys(partitions, time))
+        return {place: reported.offset for place, reported in found.items()}
+
+    def _start_close(self, *, is_clean: bool) -> Pending[None]:
+        return self.machine.close(now(), is_processed=is_clean)
+
+
+class ShareConsumer(BlockingClient["ShareConsumerMachine"]):
+    """Takes records from the queue of a share group: `for record in consumer`, or `poll`."""
+
+    def __init__(
+        self, bootstrap: str | Sequence[str], *topics: str, **options: Unpack[ShareConsumerOptions]
+    ) -> None:
+        machine = make_share_consumer(bootstrap, options)
+        machine.subscribe(topics, now())
+        super().__init__(machine)
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> ShareRecord:
+        while True:
+            if records := self.poll(None, max_records=1):
+                return records[0]
+
+    def poll(self, timeout_s: float | None = None, max_records: int | None = None) -> list[ShareRecord]:
+        """Return records, waiting up to timeout_s for the first. In implicit mode, accept those of the last poll."""
+        if records := self._do(lambda: self.machine.poll(now(), max_records)):
+            return records
+        readable = self._do(self.machine.readable)
+        try:
+            self._driver.wait(readable, timeout_s)
+        finally:
+            self._do(lambda: self.machine.stop_waiting(readable))
+        return self._do(lambda: self.machine.poll(now(), max_records))
+
+    def subscribe(self, topics: Iterable[str]) -> None:
+        """Replace the subscription. An empty list leaves the group."""
+        self._do(lambda: self.machine.subscribe(topics, now()))
+
+    def assignment(self) -> list[TopicPartition]:
+        """Return the partitions that this member fetches from. Other members may have them too."""
+        return self._do(self.machine.assignment)
+
+    def accept(self, record: ShareRecord) -> None:
+        """Mark a record as processed, in the explicit acknowledgement mode."""
+        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.ACCEPT, now()))
+
+    def release(self, record: ShareRecord) -> None:
+        """Give a record back for another delivery, to this or another member."""
+        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.RELEASE, now()))
+
+    def reject(self, record: ShareRecord) -> None:
+        """Mark a record as unprocessable. It is not delivered again."""
+        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.REJECT, now()))
+
+    def renew(self, record: ShareRecord) -> None:
+        """Restart the time of a record's lock. Raises CommitFailed if the lock is lost."""
+        self._wait(lambda: self.machine.acknowledge(record, AcknowledgeKind.RENEW, now()))
+
+    def commit(self) -> None:
+        """Wait for all acknowledgements; in implicit mode, accept the last poll first. Raises CommitFailed."""
+        self._wait(lambda: self.machine.commit(now()))
+
+    def _start_close(self, *, is_clean: bool) -> Pending[None]:
+        return self.machine.close(now(), is_processed=is_clean)

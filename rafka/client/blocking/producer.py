@@ -1,0 +1,119 @@
+"""The blocking producer."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Unpack
+
+from rafka.client.blocking.base import BlockingClient
+from rafka.client.drivers.factory import make_producer
+from rafka.client.drivers.system import now
+from rafka.client.errors import BufferFull
+from rafka.client.outputs import Pending
+from rafka.client.producer.batches import Delivery, HeadersArgument
+from rafka.client.producer.machine import ProducerMachine
+from rafka.client.settings import (
+    ProducerOptions,
+)
+
+if TYPE_CHECKING:
+    from rafka.client.blocking.consumer import Consumer
+    from rafka.client.producer.transaction import ProducerTransaction
+
+
+class Producer(BlockingClient[ProducerMachine]):
+    """Sends records. `with` flushes at the end. bootstrap: host:port, or several; options: see `settings`."""
+
+    def __init__(self, bootstrap: str | Sequence[str], **options: Unpack[ProducerOptions]) -> None:
+        super().__init__(make_producer(bootstrap, options))
+
+    def send(
+        self,
+        topic: str,
+        value: bytes | None,
+        *,
+        key: bytes | None = None,
+        headers: HeadersArgument = (),
+        partition: int | None = None,
+        timestamp: int | None = None,
+    ) -> Delivery:
+        """Send a record and wait until it is acknowledged. Raises ClientError if it is not.
+
+        To send many at once, `enqueue` each, then `flush`. timestamp: ms; None for now.
+        """
+        delivery = self.enqueue(
+            topic, value, key=key, headers=headers, partition=partition, timestamp=timestamp
+        )
+        return self.confirmed(delivery)
+
+    def enqueue(
+        self,
+        topic: str,
+        value: bytes | None,
+        *,
+        key: bytes | None = None,
+        headers: HeadersArgument = (),
+        partition: int | None = None,
+        timestamp: int | None = None,
+    ) -> Delivery:
+        """Buffer a record for sending, waiting only while the buffer is full. `confirmed` gives the result."""
+        while True:
+            try:
+                with self._driver.lock:
+                    delivery = self.machine.send(
+                        topic,
+                        value,
+                        now(),
+                        key=key,
+                        headers=headers,
+                        partition=partition,
+                        timestamp=timestamp,
+                    )
+                    self._driver.schedule_turn()
+            except BufferFull as full:
+                size_bytes = full.size_bytes
+            else:
+                return delivery
+            self._wait(partial(self.machine.room, size_bytes))
+
+    def confirmed(self, delivery: Delivery) -> Delivery:
+        """Wait until a record is acknowledged, and return it with its offset. Raises ClientError if it is not."""
+        self._wait(lambda: delivery)
+        return delivery
+
+    def flush(self) -> None:
+        """Send all buffered records, and wait until each is acknowledged or has failed."""
+        self._wait(self.machine.flush)
+
+    @contextmanager
+    def transaction(self, consumer: "Consumer | None" = None) -> "Iterator[ProducerTransaction]":
+        """Commit the records sent within the block, or abort them if it raises. Needs a `transactional_id`.
+
+        consumer: its positions are committed too. Without a commit it goes back to read the same records again.
+        Raises: TransactionAborted (try again), CommitUnknown, Fenced (close the producer), TimedOut (nothing began).
+        """
+        manager, transaction = self.machine.transactions, None
+        self._do(manager.check_none_open)  # the consumer's records belong to that transaction
+        if consumer is not None:
+            consumer.machine.check_transactional()
+        try:
+            self._wait(lambda: manager.ready(now()))
+            transaction = self._do(manager.begin)
+            yield transaction
+            consumed = None if consumer is None else consumer._do(consumer.machine.consumed)  # noqa: SLF001
+            self._wait(lambda: manager.commit(transaction, consumed))
+        except BaseException as error:
+            if transaction is not None:
+                outcome = self._do(lambda: manager.abort(transaction))
+                if isinstance(error, Exception):  # after an interrupt it ends in the background
+                    self._driver.wait(outcome)
+                if error is transaction.failure:
+                    outcome.result()  # the abort may have shown that the producer is fenced
+            raise
+        finally:
+            if consumer is not None:
+                state = "aborted" if transaction is None else transaction.state
+                consumer._do(lambda: consumer.machine.end_transaction(state))  # noqa: SLF001
+
+    def _start_close(self, *, is_clean: bool) -> Pending[None]:  # noqa: ARG002 – buffered records are sent anyway
+        return self.machine.close()
