@@ -2,8 +2,8 @@
 
 To serve another API, add a row here, a handler to its family, and its rights to
 `node/security/authorization/rules.py`. `node/routes.py` names the handler of each family, and
-`node/router.py` runs the checks that the rules ask for. Keys, versions and listener types come from Kafka's message
-definitions (`api/table.py`).
+`node/routing/router.py` runs the checks that the rules ask for. Keys, versions and listener types come from Kafka's
+message definitions (`api/table.py`).
 """
 
 from enum import Enum, auto
@@ -52,7 +52,7 @@ DISCOVERY: Final = 32
 ONE_ERROR: Final = 64
 """A failure to reach the controller or to commit is reported by the top-level error code alone, not per item."""
 DIVIDED: Final = 128
-"""A request with many entries is served in parts; `node/requests/bulk.py` has a row for it."""
+"""A request with many entries is served in parts; `node/routing/bulk.py` has a row for it."""
 
 _TABLE: Final = {
     Family.PRODUCE: {

@@ -14,7 +14,7 @@ from rafka.core.api_rules import (
 from rafka.core.errors import ErrorCode
 from rafka.core.message import decode, encode
 from rafka.core.metadata import controller
-from rafka.core.node.cluster import forward_errors
+from rafka.core.node.routing import forward_errors
 from tests.core.node.security.acl_cases import leaves, request_of, versions_of
 
 

@@ -7,7 +7,7 @@ from rafka.core.node.partition_events import PartitionEvents
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.requests.produce import ProduceHandler
-from rafka.core.node.router import Router
+from rafka.core.node.routing.router import Router
 from rafka.core.node.security.manager import SecurityManager
 from rafka.core.shape import mutable
 from rafka.core.types import ConnId, Now

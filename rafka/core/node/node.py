@@ -60,10 +60,10 @@ from rafka.core.node.requests.leader_hints import LeaderHints
 from rafka.core.node.requests.partition_queries import PartitionQueries
 from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.requests.telemetry import TelemetryHandler
-from rafka.core.node.router import Router
 from rafka.core.node.routes import add_routes
+from rafka.core.node.routing.router import Router
+from rafka.core.node.routing.stages import RequestStages
 from rafka.core.node.security.manager import SecurityManager
-from rafka.core.node.security.stages import RequestStages
 from rafka.core.node.shutdown import Shutdown
 from rafka.core.node.startup import Stage, Startup
 from rafka.core.plain_produce import PlainProduce

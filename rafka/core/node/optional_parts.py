@@ -11,7 +11,7 @@ from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.quorum.config import QuorumConfig, alone
 from rafka.core.node.requests.controller import ControllerRuntime
-from rafka.core.node.router import Router
+from rafka.core.node.routing.router import Router
 from rafka.core.types import Uuid
 
 if TYPE_CHECKING:

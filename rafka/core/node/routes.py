@@ -20,7 +20,7 @@ from rafka.core.node.requests.partition_queries import PartitionQueries
 from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.requests.quorum import QuorumHandler
 from rafka.core.node.requests.telemetry import TelemetryHandler
-from rafka.core.node.router import CheckChain, RequestHandler, Router
+from rafka.core.node.routing.router import CheckChain, RequestHandler, Router
 from rafka.core.node.share.routes import ShareRoutes
 from rafka.core.node.transactions.routes import TransactionRoutes
 

@@ -15,7 +15,7 @@ import ctypes
 import os
 from struct import Struct
 
-from rafka.core.node.restart.markers import RESTORED
+from rafka.core.node.quorum.restored_copy import RESTORED
 
 STARTED = ".started"
 LINE_BYTES = 21

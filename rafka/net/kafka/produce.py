@@ -22,7 +22,7 @@ from rafka.core.api.produce_response import PartitionProduceResponse, ProduceRes
 from rafka.core.errors import RemoteProtocolError
 from rafka.core.message import decode_prefix, encode
 from rafka.core.message.wire import ARRAY_LENGTH_MAX, STRING_LENGTH_MAX, put_uvarint, read_uvarint
-from rafka.core.node.requests.produce_messages import partition_data, produce_request, topic_data
+from rafka.core.node.routing.produce_messages import partition_data, produce_request, topic_data
 from rafka.core.types import ZERO_UUID, Piece
 
 _LOG_START_FROM = 5

@@ -18,7 +18,7 @@ from rafka.core.log.read.batch_scan import read_batch_at
 from rafka.core.machine import bind
 from rafka.core.message import Message
 from rafka.core.metadata.image import PartitionImage
-from rafka.core.node.requests.produce_messages import requested
+from rafka.core.node.routing.produce_messages import requested
 from rafka.core.plain_produce import PlainHead, PlainProduce
 from rafka.core.replication.partition import Partition
 from rafka.core.script import run

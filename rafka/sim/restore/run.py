@@ -14,7 +14,7 @@ from typing import Final
 import attrs
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
-from rafka.core.node.restart.markers import RESTORED
+from rafka.core.node.quorum.restored_copy import RESTORED
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
 from rafka.sim.clients.scripted_client import Wait, WorkloadScript
 from rafka.sim.knobs import Knobs

@@ -16,7 +16,7 @@ from rafka.core.log.formats.txn_index import AbortIndex
 from rafka.core.log.log import Log
 from rafka.core.log.recovery import transaction_files
 from rafka.core.log.transactions import LogTransactions
-from rafka.core.node.restart import restore_records
+from rafka.core.node.quorum import restore_records
 from rafka.core.node.transactions.verifier import TransactionVerifier
 from rafka.core.node.validation import repeats
 from rafka.core.record.marker import ProducerIdAndEpoch

@@ -6,7 +6,7 @@ import shutil
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 
-from rafka.core.node.restart.markers import RESTORED
+from rafka.core.node.quorum.restored_copy import RESTORED
 from rafka.io.storage import backup as stamps
 from rafka.io.storage.datadir import LOCK, META, open_data_dir
 from tests.cli.command import in_process

@@ -11,7 +11,8 @@ from rafka.core.metadata.partitions import elections
 from rafka.core.node import metadata_publisher, node
 from rafka.core.node.coordinators import loader
 from rafka.core.node.replicas import fetcher
-from rafka.core.node.requests import bulk, controller, fetch
+from rafka.core.node.requests import controller, fetch
+from rafka.core.node.routing import bulk
 from rafka.core.node.validation import backlog, division
 from rafka.core.record.stream import TURN_NS
 from rafka.sim.profile import profile_of, with_nodes

@@ -16,8 +16,8 @@ from rafka.core.events import Answered, PeerEvent
 from rafka.core.metadata.topics.names import AUDIT_TOPIC
 from rafka.core.node import channels
 from rafka.core.node.audit.appender import AuditAppender
-from rafka.core.node.audit.summary import SUCCESS, outcomes
 from rafka.core.node.broker_client import BrokerClient
+from rafka.core.node.routing.summary import SUCCESS, outcomes
 from rafka.core.record.builder import build_batch
 from rafka.core.security.audit.entry import LOST, AuditEntry
 from rafka.core.shape import field, mutable

@@ -20,11 +20,11 @@ from rafka.core.message import Message
 from rafka.core.metadata.topics.names import AUDIT_TOPIC
 from rafka.core.node.audit.appender import AuditAppender
 from rafka.core.node.audit.sender import CHAINED_ACKS, AuditSender, creation
-from rafka.core.node.audit.summary import SUCCESS, outcomes, request_summary
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.partitions import Partitions
+from rafka.core.node.routing.stages import RequestStages, StageOrder
+from rafka.core.node.routing.summary import SUCCESS, outcomes, request_summary
 from rafka.core.node.security.peer_requests import PeerRequests
-from rafka.core.node.security.stages import RequestStages, StageOrder
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.record.batch import check
 from rafka.core.record.builder import records_of

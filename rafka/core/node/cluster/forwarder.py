@@ -34,8 +34,8 @@ from rafka.core.message import Message, codec, decode, encode
 from rafka.core.node import channels
 from rafka.core.node.cluster.barrier import Barrier
 from rafka.core.node.cluster.envelope_sender import envelope_from
-from rafka.core.node.cluster.forward_errors import unanswered
 from rafka.core.node.reporter import ControllerLocator
+from rafka.core.node.routing.forward_errors import unanswered
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now, Token, request_id
 

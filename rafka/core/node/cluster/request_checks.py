@@ -18,10 +18,10 @@ from rafka.core.metadata.configs.alter_configs import wrong_with_own_cordon
 from rafka.core.metadata.security_support import refusal_for_old_controller
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
 from rafka.core.node.cluster.envelope_sender import sender_of
-from rafka.core.node.cluster.forward_errors import unanswered
 from rafka.core.node.cluster.membership import ClusterMembership
-from rafka.core.node.router import CheckChain, Router
-from rafka.core.node.security.refusals import ErrorResults
+from rafka.core.node.routing.forward_errors import unanswered
+from rafka.core.node.routing.refusals import ErrorResults
+from rafka.core.node.routing.router import CheckChain, Router
 from rafka.core.shape import mutable
 from rafka.core.types import Now
 

@@ -36,8 +36,8 @@ from rafka.core.metadata.configs.describe_configs import node_id_in
 from rafka.core.metadata.decision import Refusal
 from rafka.core.metadata.image import BROKER_LOGGER
 from rafka.core.node.requests.request_log import RequestLog
-from rafka.core.node.router import Router
-from rafka.core.node.security.stages import StageOrder
+from rafka.core.node.routing.router import Router
+from rafka.core.node.routing.stages import StageOrder
 from rafka.core.shape import mutable
 from rafka.core.types import Now, request_id
 

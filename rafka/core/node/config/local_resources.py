@@ -13,7 +13,7 @@ from rafka.core.events import Requested
 from rafka.core.metadata.image import BROKER_LOGGER, Image
 from rafka.core.node.channels import PARTITION_LAG
 from rafka.core.node.partitions import Partitions
-from rafka.core.node.router import Router
+from rafka.core.node.routing.router import Router
 from rafka.core.types import Now
 
 if TYPE_CHECKING:

@@ -26,8 +26,8 @@ from rafka.core.message import Message
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.records import decode, encode_batch
 from rafka.core.node import channels
-from rafka.core.node.cluster.cluster_mismatch import ClusterMismatch
 from rafka.core.node.quorum.addresses import PeerAddresses
+from rafka.core.node.quorum.cluster_mismatch import ClusterMismatch
 from rafka.core.node.quorum.config import (
     DIRECTORY,
     METADATA_TOPIC,

@@ -22,7 +22,7 @@ from rafka.core.metadata.records import decode
 from rafka.core.node.quorum.config import DIRECTORY
 from rafka.core.node.quorum.image_snapshot import encode_image, restore_image
 from rafka.core.node.quorum.raft_manager import RaftManager
-from rafka.core.node.restart.restore_records import restore_records
+from rafka.core.node.quorum.restore_records import restore_records
 from rafka.core.raft.batch import DATA
 from rafka.core.raft.forced import EPOCH_GAP, forced_after
 from rafka.core.raft.storage.files import snapshot_file

@@ -9,7 +9,7 @@ from rafka.core.config.setting import INT32_MAX
 from rafka.core.events import Requested
 from rafka.core.metadata.opaque_records import QUOTA
 from rafka.core.node.requests.controller import ControllerRuntime
-from rafka.core.node.security.stages import RequestStages, StageOrder
+from rafka.core.node.routing.stages import RequestStages, StageOrder
 from rafka.core.shape import mutable
 from rafka.core.types import Now
 

@@ -21,8 +21,8 @@ from rafka.core.message.field import fields_of
 from rafka.core.node.quota.manager import QuotaManager
 from rafka.core.node.quota.mutes import MutedConnections
 from rafka.core.node.quota.reads import asks_for_records, request_time
+from rafka.core.node.routing.stages import RequestStages
 from rafka.core.node.security.peer_requests import PeerRequests
-from rafka.core.node.security.stages import RequestStages
 from rafka.core.plain_produce import PRODUCE, PlainProduce
 from rafka.core.quota import cost
 from rafka.core.quota.entity import (

@@ -22,7 +22,7 @@ from rafka.core.message import Message
 from rafka.core.metadata.controller import Controller
 from rafka.core.metadata.image import Image
 from rafka.core.node.quorum.raft_manager import RaftManager
-from rafka.core.node.restart.restored_copy import RestoredCopy
+from rafka.core.node.quorum.restored_copy import RestoredCopy
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now

@@ -419,7 +419,7 @@ class FetchHandler:
         if refusal is not None:
             return refused_partition(wanted.partition, refusal)
         if wanted.fetch_offset < max(leading.high_watermark, partition.log.removals.offset):
-            from rafka.core.node.replicas.outdated_logs import outdated_refusal
+            from rafka.core.node.requests.outdated_logs import outdated_refusal
 
             if told := outdated_refusal(fetch, partition, wanted, self.hints.image, taken.at):
                 return told

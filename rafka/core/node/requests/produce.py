@@ -37,7 +37,7 @@ from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import RECHECK_MS, Purgatory
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
 from rafka.core.node.requests.produce_fast_path import ProduceFastPath
-from rafka.core.node.requests.produce_messages import accepted, produce_response, topic_results
+from rafka.core.node.routing.produce_messages import accepted, produce_response, topic_results
 from rafka.core.node.validation.acceptance import accept
 from rafka.core.node.validation.backlog import Backlog
 from rafka.core.node.validation.validator import IDS_FROM, Validated, Validator

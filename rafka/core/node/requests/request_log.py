@@ -9,8 +9,8 @@ from rafka.core.api import APIS
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.loggers import REQUEST_LOGGER, LoggerLevels
 from rafka.core.events import Requested
-from rafka.core.node.audit.summary import SUCCESS, outcomes
-from rafka.core.node.security.stages import RequestStages
+from rafka.core.node.routing.stages import RequestStages
+from rafka.core.node.routing.summary import SUCCESS, outcomes
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.shape import mutable
 from rafka.core.types import ConnId, MonoNs, Now, request_id

@@ -19,9 +19,10 @@ from rafka.core.machine import Outbox
 from rafka.core.message import Message
 from rafka.core.metadata.image import Image
 from rafka.core.node.partitions import Partitions
+from rafka.core.node.quorum.restored_copy import RESTORED
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.restart.clean_shutdown import take_marker
-from rafka.core.node.restart.markers import LOG_ENDS, RESTORED, digest_of
+from rafka.core.node.restart.markers import LOG_ENDS, digest_of
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script
 from rafka.core.shape import field, mutable

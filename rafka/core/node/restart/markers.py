@@ -1,9 +1,6 @@
-"""Two files at the top of the data directory that tell a broker whether its logs can have become shorter.
+"""The file `.log-ends`, which tells a lone broker whether its logs can have become shorter.
 
-    .log-ends    a digest of the end offsets of all logs; written by a lone broker's clean shutdown,
-                 removed by the next start
-    .restored    empty; a backup or an operator marks a copied directory with it; see `restored_copy.py`
-
+It has a digest of the end offsets of all logs. A clean shutdown writes it, and the next start removes it.
 A torn or missing `.log-ends` matches nothing, so it needs no sync.
 """
 
@@ -19,7 +16,6 @@ from rafka.core.script import Script
 from rafka.core.types import File
 
 LOG_ENDS: Final = File(".log-ends")
-RESTORED: Final = File(".restored")
 
 
 def digest_of(partitions: Iterable[Partition]) -> bytes:

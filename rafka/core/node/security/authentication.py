@@ -23,7 +23,7 @@ from rafka.core.metadata.credentials.lookup import (
     token_key,
 )
 from rafka.core.metadata.image import Image
-from rafka.core.node.router import Router
+from rafka.core.node.routing.router import Router
 from rafka.core.node.security.sessions import OpenSessions
 from rafka.core.security.sasl.client import SaslCredentials
 from rafka.core.security.sasl.credentials import password_record, signing_key, token_hmac

@@ -17,8 +17,8 @@ from rafka.core.node.quota.publisher import QuotaPublisher
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.requests.produce import ProduceHandler
-from rafka.core.node.router import Router
-from rafka.core.node.security.stages import StageOrder
+from rafka.core.node.routing.router import Router
+from rafka.core.node.routing.stages import StageOrder
 from rafka.core.node.tenants.publisher import TenantPublisher
 from rafka.core.types import ConnId, Now
 

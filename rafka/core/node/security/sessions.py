@@ -10,7 +10,7 @@ from rafka.core.message import Message
 from rafka.core.metadata.credentials.lookup import revocation_key
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.opaque_records import EntityKey
-from rafka.core.node.router import Router
+from rafka.core.node.routing.router import Router
 from rafka.core.shape import field, mutable
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.delegation_token_record import DelegationTokenRecord

@@ -15,7 +15,7 @@ from rafka.core.effects import Close
 from rafka.core.events import Requested
 from rafka.core.machine import bind
 from rafka.core.metadata.image import Image
-from rafka.core.node.router import Router
+from rafka.core.node.routing.router import Router
 from rafka.core.node.tenants.meter import UsageMeter
 from rafka.core.node.tenants.refusals import TenantRefusals
 from rafka.core.plain_produce import PlainProduce

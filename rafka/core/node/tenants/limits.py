@@ -11,7 +11,7 @@ from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_fo
 from rafka.core.events import Requested
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.quota.reads import asks_for_records
-from rafka.core.node.security.stages import RequestStages
+from rafka.core.node.routing.stages import RequestStages
 from rafka.core.node.tenants.meter import TenantAccount, UsageMeter
 from rafka.core.node.tenants.refusals import TenantRefusals
 from rafka.core.plain_produce import PlainProduce

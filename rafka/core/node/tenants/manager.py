@@ -8,8 +8,8 @@ from typing import Final
 from rafka.core.config.security.tenants import USAGE_INTERVAL
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.requests.controller import ControllerRuntime
-from rafka.core.node.router import Router
-from rafka.core.node.security.stages import StageOrder
+from rafka.core.node.routing.router import Router
+from rafka.core.node.routing.stages import StageOrder
 from rafka.core.node.tenants.admission import AdmissionStage
 from rafka.core.node.tenants.expiry import TenantExpiry
 from rafka.core.node.tenants.limits import LimitStage

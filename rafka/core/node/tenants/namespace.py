@@ -24,7 +24,7 @@ from rafka.core.events import Requested
 from rafka.core.message.base import replaced
 from rafka.core.metadata.configs.topic_bounds import topic_bounds
 from rafka.core.metadata.image import BROKER, GROUP, TOPIC, Image
-from rafka.core.node.security.stages import RequestStages
+from rafka.core.node.routing.stages import RequestStages
 from rafka.core.node.tenants.refusals import TenantRefusals
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.shape import mutable

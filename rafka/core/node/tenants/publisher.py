@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 from rafka.core.config.security.tenants import TENANT_LISTENERS
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.requests.controller import ControllerRuntime
-from rafka.core.node.router import Router
+from rafka.core.node.routing.router import Router
 from rafka.core.shape import mutable
 from rafka.core.types import Now
 

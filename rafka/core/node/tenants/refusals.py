@@ -7,9 +7,9 @@ from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Close, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
-from rafka.core.node.audit.summary import outcomes
-from rafka.core.node.security.refusals import ErrorResults
-from rafka.core.node.security.stages import RequestStages
+from rafka.core.node.routing.refusals import ErrorResults
+from rafka.core.node.routing.stages import RequestStages
+from rafka.core.node.routing.summary import outcomes
 from rafka.core.node.tenants.meter import TenantAccount
 from rafka.core.shape import field, mutable
 from rafka.core.tenant.usage import CONNECTIONS, GROUPS, STORAGE

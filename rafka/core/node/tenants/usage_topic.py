@@ -13,8 +13,8 @@ from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsReq
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.metadata.topics.names import USAGE_TOPIC
-from rafka.core.node.audit.summary import SUCCESS, outcomes
 from rafka.core.node.broker_client import BrokerClient
+from rafka.core.node.routing.summary import SUCCESS, outcomes
 from rafka.core.node.tenants.meter import UsageMeter
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.shape import field, mutable

@@ -8,7 +8,7 @@ them in order with the other requests of their connection.
 from rafka.core.api.produce_request import ProduceRequest, TopicProduceData
 from rafka.core.api.produce_response import ProduceResponse, TopicProduceResponse
 from rafka.core.events import Requested
-from rafka.core.node.requests.produce_messages import produce_request, produce_response, topic_data
+from rafka.core.node.routing.produce_messages import produce_request, produce_response, topic_data
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId
 

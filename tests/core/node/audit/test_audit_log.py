@@ -32,7 +32,7 @@ from rafka.core.metadata.topics.names import AUDIT_TOPIC
 from rafka.core.node import channels
 from rafka.core.node.audit import sender
 from rafka.core.node.audit.stage import ADMINISTRATION, HOUR_MS
-from rafka.core.node.audit.summary import SUMMARY_MAX, outcomes, request_summary
+from rafka.core.node.routing.summary import SUMMARY_MAX, outcomes, request_summary
 from rafka.core.record.batch import split
 from rafka.core.record.builder import records_of
 from rafka.core.recording.frozen import freeze, thaw

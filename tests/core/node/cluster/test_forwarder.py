@@ -20,8 +20,8 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Answered, Requested, Unanswered
 from rafka.core.machine import Outbox
 from rafka.core.message import decode, encode
-from rafka.core.node.cluster.forward_errors import unanswered
 from rafka.core.node.cluster.forwarder import TIMEOUT_MS, Forwarder
+from rafka.core.node.routing.forward_errors import unanswered
 from rafka.core.stored.default_principal_data import DefaultPrincipalData
 from rafka.core.types import ConnId, MonoNs, Now
 

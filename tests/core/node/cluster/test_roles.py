@@ -9,7 +9,7 @@ from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.api.unregister_broker_request import UnregisterBrokerRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Terminated
-from rafka.core.node.cluster.cluster_mismatch import ClusterMismatch
+from rafka.core.node.quorum.cluster_mismatch import ClusterMismatch
 from rafka.core.raft.voters import VoterSet
 from rafka.observe.readiness import unready
 from tests.core.node.fleet import BOTH, Fleet

@@ -1,8 +1,8 @@
 """Replicas on full disks get to the point at which space is freed."""
 
 from rafka.core.node.restart.high_watermarks import HIGH_WATERMARKS
-from tests.core.node.replicas.test_outdated_logs import Compacted
 from tests.core.node.replicas.test_power_cuts import Site, lose_two_records
+from tests.core.node.requests.test_outdated_logs import Compacted
 
 
 def test_a_follower_without_room_for_a_copy_cuts_records_that_it_did_not_know_to_be_committed():

@@ -35,7 +35,7 @@ from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffset
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.api_rules import API_KEYS
 from rafka.core.metadata.topics.names import SHARE_GROUP_STATE
-from rafka.core.node.requests import bulk
+from rafka.core.node.routing import bulk
 from rafka.core.shape import evolve
 from rafka.net.kafka.codes import errors_in
 from tests.core.node.costs import counted

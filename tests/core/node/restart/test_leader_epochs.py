@@ -9,7 +9,8 @@ import pytest
 from rafka.core.effects import Write
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Failed, Terminated
-from rafka.core.node.restart.markers import LOG_ENDS, RESTORED
+from rafka.core.node.quorum.restored_copy import RESTORED
+from rafka.core.node.restart.markers import LOG_ENDS
 from rafka.core.record.builder import Record, build_batch
 from tests.core.node.requests.test_fetch import Topic, rows, values
 from tests.core.node.requests.test_partition_queries import LATEST, ended, listed

@@ -13,7 +13,7 @@ from rafka.core.message.base import replaced
 from rafka.core.metadata.authorized_operations import operation_bits
 from rafka.core.metadata.decision import Refusal
 from rafka.core.metadata.image import Image
-from rafka.core.node.security.refusals import ErrorResults, array_of, struct_of
+from rafka.core.node.routing.refusals import ErrorResults, array_of, struct_of
 from rafka.core.security.acl.authorizer import Authorizer
 from rafka.core.security.acl.decision import AccessDecision, DecisionObserver, DefaultRule
 from rafka.core.security.acl.model import CLUSTER_NAME, OPERATIONS, AclOperation, ResourceType

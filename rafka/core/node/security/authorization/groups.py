@@ -7,9 +7,9 @@ from typing import Any, Final
 from rafka.core.api import APIS
 from rafka.core.message.base import replaced
 from rafka.core.metadata.decision import INT32_MIN
+from rafka.core.node.routing.refusals import struct_of
 from rafka.core.node.security.authorization import rights
 from rafka.core.node.security.authorization.access import RequestAccess
-from rafka.core.node.security.refusals import struct_of
 from rafka.core.security.acl.model import ResourceType
 
 _BATCHED_FIND: Final = 4

@@ -25,12 +25,12 @@ from rafka.core.metadata.decision import Refusal
 from rafka.core.metadata.image import BROKER_LOGGER
 from rafka.core.node.broker_client import LOCAL_CONN
 from rafka.core.node.quorum.raft_manager import MS, RaftManager
+from rafka.core.node.routing.refusals import array_of
+from rafka.core.node.routing.stages import RequestStages
 from rafka.core.node.security.authorization import rights
 from rafka.core.node.security.authorization.access import AccessPolicy, RequestAccess, RequestDeniedError
 from rafka.core.node.security.authorization.records import ConnectionGrants, RecordAccess
 from rafka.core.node.security.authorization.rules import ACCESS_RULES
-from rafka.core.node.security.refusals import array_of
-from rafka.core.node.security.stages import RequestStages
 from rafka.core.plain_produce import PRODUCE, PlainProduce
 from rafka.core.security.acl.authorizer import Authorizer
 from rafka.core.security.acl.decision import AccessDecision, DefaultRule

@@ -14,7 +14,7 @@ from rafka.core.events import Terminated
 from rafka.core.message.base import EncodedArray, replaced
 from rafka.core.metadata.topics.creation import PARTITIONS_MAX
 from rafka.core.node.cluster.forwarder import TIMEOUT_MS
-from rafka.core.node.requests import bulk
+from rafka.core.node.routing import bulk
 from rafka.core.quota.cost import item_count
 from rafka.core.recording.frozen import freeze, thaw
 from rafka.core.security.acl.model import Acl, AclOperation, ResourceType

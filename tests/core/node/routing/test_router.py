@@ -8,8 +8,8 @@ from rafka.core.config.settings import Settings
 from rafka.core.effects import Reply
 from rafka.core.events import Connected, Requested
 from rafka.core.machine import Outbox
-from rafka.core.node.router import Router
-from rafka.core.node.security.stages import RequestStages, StageOrder
+from rafka.core.node.routing.router import Router
+from rafka.core.node.routing.stages import RequestStages, StageOrder
 from rafka.core.types import Now
 
 NOW = Now(0, 0)

@@ -8,7 +8,7 @@ from typing import Any
 from rafka.core.api_rules import ONE_ERROR, RULES
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
-from rafka.core.node.security.refusals import ErrorResults
+from rafka.core.node.routing.refusals import ErrorResults
 
 
 def unanswered(api_key: int, version: int, request: Any, code: ErrorCode) -> Message:

@@ -7,8 +7,8 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Terminated
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.snapshot import records_of_image, restore
+from rafka.core.node.quorum.restored_copy import RESTORED
 from rafka.core.node.restart.clean_shutdown import FILE as CLEAN_SHUTDOWN
-from rafka.core.node.restart.markers import RESTORED
 from rafka.core.node.startup import Stage
 from rafka.core.raft.voters import ReplicaKey, Voter, VoterSet
 from rafka.core.stored.producer_ids_record import ProducerIdsRecord

@@ -1,8 +1,8 @@
 """A data directory that is a restored copy, until the metadata has skipped the numbers of the original.
 
-A lone broker appends the records of `restore_records.py` at its start (`epochs.py`). In a cluster a controller on a
-copy appends them before its first decision. Any other node only waits for its own registration: the controller that
-accepted it has appended them, or it is no copy, and then only this node went back and the metadata has lost nothing.
+A lone broker appends the records of `restore_records.py` at its start (`restart/epochs.py`). In a cluster a controller
+on a copy appends them before its first decision. Any other node only waits for its own registration: the controller
+that accepted it has appended them, or it is no copy, and then only this node went back and the metadata lost nothing.
 
 Copies that were taken while all nodes were stopped agree on each broker's last epoch. A broker whose clean shutdown
 names another is refused, so that an old copy does not lead and make the newer ones cut their logs. An operator who
@@ -15,10 +15,11 @@ from rafka.core.effects import Unlink
 from rafka.core.machine import Outbox
 from rafka.core.message import Message
 from rafka.core.node.quorum.raft_manager import RaftManager
-from rafka.core.node.restart.markers import RESTORED
 from rafka.core.shape import field, mutable
-from rafka.core.types import Now, Uuid
+from rafka.core.types import File, Now, Uuid
 
+RESTORED: Final = File(".restored")
+"""An empty file with which a backup or an operator marks a copied data directory."""
 NOT_STOPPED: Final = (
     "its directory was not left by a clean stop, so it may be of another time than the metadata"
 )
@@ -46,7 +47,7 @@ class RestoredCopy:
 
     def records(self, now: Now) -> list[Message]:
         """Return the records that skip the original's numbers."""
-        from rafka.core.node.restart.restore_records import restore_records
+        from rafka.core.node.quorum.restore_records import restore_records
 
         self.measure_age(now)
         return restore_records(self.quorum.image, self._age_ms, now.wall)

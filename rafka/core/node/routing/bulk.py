@@ -25,7 +25,7 @@ from rafka.core.message import encode
 from rafka.core.message.base import EncodedArray, replaced
 from rafka.core.metadata.image import TOPIC
 from rafka.core.metadata.topics.creation import PARTITIONS_MAX, USE_DEFAULT
-from rafka.core.node.security.stages import TAKEN, RequestStages, StageOrder
+from rafka.core.node.routing.stages import TAKEN, RequestStages, StageOrder
 from rafka.core.shape import field, mutable, value
 from rafka.core.types import ConnId, MonoNs, Now
 
@@ -181,7 +181,7 @@ class _BulkRequest:
         """Start the next part, or send the joined response."""
         owner, request = self.owner, self.request
         if self.parts and (owner.is_stopping or self._has_timed_out()):
-            from rafka.core.node.cluster.forward_errors import unanswered
+            from rafka.core.node.routing.forward_errors import unanswered
 
             rest, code = self._body(self.rest(), now), ErrorCode.REQUEST_TIMED_OUT
             self.responses.append(unanswered(request.api_key, request.api_version, rest, code))

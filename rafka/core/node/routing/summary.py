@@ -1,4 +1,4 @@
-"""Describes an administrative request and its outcome for the audit log, without secrets.
+"""Describes an administrative request and its outcome for the audit log and the request log, without secrets.
 
 Fields of bytes, which hold salts, password hashes and tokens, are left out. The value of a setting is shown only if it
 is known to be no secret.

@@ -14,13 +14,13 @@ from rafka.core.client_identity import ANONYMOUS, FORWARDED_CLIENT, ClientIdenti
 from rafka.core.config.settings import Settings
 from rafka.core.events import Requested
 from rafka.core.node.quorum.config import is_replica_fetch
-from rafka.core.node.requests.produce_messages import requested
-from rafka.core.node.security.stages import RequestStages
+from rafka.core.node.routing.produce_messages import requested
+from rafka.core.node.routing.stages import RequestStages
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.types import ConnId, Now
 
 if TYPE_CHECKING:
-    from rafka.core.node.requests.bulk import BulkRequests
+    from rafka.core.node.routing.bulk import BulkRequests
 
 _DIVIDED: Final = keys_with(DIVIDED)
 
@@ -111,7 +111,7 @@ class Router:
 
     def _divides(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
         if self.bulk is None:
-            from rafka.core.node.requests.bulk import BulkRequests
+            from rafka.core.node.routing.bulk import BulkRequests
 
             self.bulk = BulkRequests(self.stages, self.settings, self.serve, self.route)
         return self.bulk.take(request, client, now)
