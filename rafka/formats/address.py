@@ -1,5 +1,8 @@
 """Parsing and formatting of host:port addresses."""
 
+from contextlib import suppress
+from ipaddress import ip_address
+
 DEFAULT_PORT = 9092
 
 
@@ -27,3 +30,10 @@ def full_address(text: str) -> str:
 def join_address(host: str, port: int) -> str:
     """Write host:port; the inverse of `split_address`."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def is_loopback_host(host: str) -> bool:
+    """Return whether a host is localhost or a loopback address. No name is looked up."""
+    with suppress(ValueError):
+        return ip_address(host).is_loopback
+    return host == "localhost"

@@ -4,15 +4,13 @@ import json
 import time
 from base64 import b64decode
 from collections.abc import Mapping
-from functools import partial
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from threading import Thread
-from typing import Any, Self
+from typing import Self
 from urllib.parse import parse_qsl, unquote_plus
 
 from joserfc import jwk, jwt
 
 from rafka.core.config.security.sasl import OAUTH
+from rafka.hosting.http_server import HttpCall, HttpReply, HttpServer
 
 AUDIENCE = "kafka"
 FORM_BYTES_MAX = 64 << 10
@@ -30,10 +28,10 @@ class Issuer:
         self.is_available = True
         self._keys: list[jwk.ECKey] = []
         self.rotate()
-        self._server = ThreadingHTTPServer(("127.0.0.1", 0), partial(_IssuerHandler, self))
-        self.url = f"http://127.0.0.1:{self._server.server_port}"
+        self._server = HttpServer(("127.0.0.1", 0))
+        self.url = f"http://127.0.0.1:{self._server.port}"
         self.jwks_url, self.token_url = f"{self.url}/jwks", f"{self.url}/token"
-        Thread(target=self._server.serve_forever, args=(0.05,), name="issuer", daemon=True).start()
+        self._server.serve(self._answer)
 
     def __enter__(self) -> Self:
         return self
@@ -43,8 +41,7 @@ class Issuer:
 
     def close(self) -> None:
         """Stop serving."""
-        self._server.shutdown()
-        self._server.server_close()
+        self._server.close()
 
     def broker_settings(self) -> dict[str, str]:
         """Return the settings with which a broker trusts this issuer."""
@@ -77,47 +74,27 @@ class Issuer:
         """Return the published keys."""
         return {"keys": [key.as_dict(private=False) for key in self._keys]}
 
-
-class _IssuerHandler(BaseHTTPRequestHandler):
-    def __init__(self, issuer: Issuer, *connection: Any) -> None:
-        self._issuer = issuer
-        super().__init__(*connection)
-
-    def do_GET(self) -> None:
-        if self.path == "/jwks":
-            self._answer(200, self._issuer.jwks())
-        else:
-            self._answer(404, {"error": "not_found"})
-
-    def do_POST(self) -> None:
-        issuer = self._issuer
+    def _answer(self, request: HttpCall) -> HttpReply:
+        if not self.is_available:
+            return _reply(503, {"error": "temporarily_unavailable"})
+        if request.method == "GET":
+            return (
+                _reply(200, self.jwks()) if request.target == "/jwks" else _reply(404, {"error": "not_found"})
+            )
         try:
-            length = max(0, min(int(self.headers.get("Content-Length", 0)), FORM_BYTES_MAX))
-            form = dict(parse_qsl(self.rfile.read(length).decode()))
-            basic = b64decode(self.headers.get("Authorization", "").removeprefix("Basic ")).decode()
+            form = dict(parse_qsl(request.read_body(FORM_BYTES_MAX).decode()))
+            basic = b64decode(request.headers.get(b"authorization", b"").removeprefix(b"Basic ")).decode()
         except ValueError:
             form, basic = {}, ""
         name, _, secret = basic.partition(":")
         name, secret = form.get("client_id", name), form.get("client_secret", secret)
-        if self.path != "/token" or form.get("grant_type") != "client_credentials":
-            self._answer(400, {"error": "invalid_request"})
-        elif issuer.clients.get(name) not in (secret, unquote_plus(secret)):
-            self._answer(401, {"error": "invalid_client"})
-        else:
-            token = issuer.token(name, scope=form.get("scope", AUDIENCE))
-            self._answer(
-                200, {"access_token": token, "token_type": "Bearer", "expires_in": issuer.lifetime_s}
-            )
+        if request.target != "/token" or form.get("grant_type") != "client_credentials":
+            return _reply(400, {"error": "invalid_request"})
+        if self.clients.get(name) not in (secret, unquote_plus(secret)):
+            return _reply(401, {"error": "invalid_client"})
+        token = self.token(name, scope=form.get("scope", AUDIENCE))
+        return _reply(200, {"access_token": token, "token_type": "Bearer", "expires_in": self.lifetime_s})
 
-    def _answer(self, status: int, content: dict[str, object]) -> None:
-        if not self._issuer.is_available:
-            status, content = 503, {"error": "temporarily_unavailable"}
-        body = json.dumps(content).encode()
-        self.send_response(status)
-        self.send_header("Content-Type", "application/json")
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
 
-    def log_message(self, *_arguments: object) -> None:
-        """Keep requests out of the test's output."""
+def _reply(status: int, content: dict[str, object]) -> HttpReply:
+    return HttpReply(json.dumps(content).encode(), "application/json", status)

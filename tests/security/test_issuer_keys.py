@@ -1,7 +1,6 @@
 """A broker follows its issuer's keys through outages and rotations."""
 
 import json
-from http.server import ThreadingHTTPServer
 
 import pytest
 
@@ -68,12 +67,7 @@ def test_keys_come_from_a_file(tmp_path, issuer, encoding):
 
 def test_keys_come_by_https_only_from_a_trusted_issuer(tmp_path, issuer, monkeypatch):
     tls = init_directory(tmp_path / "tls")
-
-    def accept_with_tls(server):
-        plain, peer = server.socket.accept()
-        return server_context(tls.server_settings()).wrap_socket(plain, server_side=True), peer
-
-    monkeypatch.setattr(ThreadingHTTPServer, "get_request", accept_with_tls)
+    issuer._server._tls = server_context(tls.server_settings())
     monkeypatch.setenv("no_proxy", "127.0.0.1")
     settings = SETTINGS | issuer.broker_settings() | {f"{JWKS}.url": issuer.jwks_url.replace("http", "https")}
     with ThreadNode(tmp_path / "data", settings) as node:

@@ -5,9 +5,7 @@ Bulk writes come last, so that their write-back does not disturb the phases that
 
 import os
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from functools import partial
-from ipaddress import ip_address
 from typing import NamedTuple
 
 from rafka.cli.bench.load import SMALL_BYTES, Load
@@ -16,6 +14,7 @@ from rafka.cli.bench.scratch import disk_limit, scratch_topic
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import run
 from rafka.client.reports.durability import topic_durability
+from rafka.formats.address import is_loopback_host
 
 WARM_UP, SMALL, LATENCY, PRODUCE, CONSUME = "warm_up", "small_requests", "latency", "produce", "consume"
 BATCH_BYTES = 256_000
@@ -67,7 +66,7 @@ def benchmark(bootstrap: str, plan: Plan, watch: PhaseObserver) -> Results:
             addresses = view.addresses
             leaders = {index: addresses[node] for index, node in sorted(topic.leaders.items())}
             phases, delivery = _measure(Load(topic, leaders, -1 if plan.acks == "all" else 1), plan, watch)
-    cores = _cores() if any(_is_loopback(one.host) for one in view.described.brokers) else None
+    cores = _cores() if any(is_loopback_host(one.host) for one in view.described.brokers) else None
     return Results(plan, len(addresses), flush, cores, load if load > _cores() else None, phases, delivery)
 
 
@@ -93,12 +92,6 @@ def _measure(load: Load, plan: Plan, watch: PhaseObserver) -> tuple[dict[str, Ph
     run(PRODUCE, 0.25, 1, lambda meter: load.produce(meter, plan.partitions, records, plan.record_bytes))
     run(CONSUME, 0.2, 0, lambda meter: load.consume(meter, starts))
     return phases, delivery
-
-
-def _is_loopback(host: str) -> bool:
-    with suppress(ValueError):
-        return ip_address(host).is_loopback
-    return host == "localhost"
 
 
 def _cores() -> int:

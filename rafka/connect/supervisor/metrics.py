@@ -1,15 +1,12 @@
 """The connectors' statuses as a page for Prometheus."""
 
 import os
-import socket
-import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from http import HTTPStatus
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import ClassVar
 
 from rafka.client.reports.pipelines import ENDED, ConnectorStatus
+from rafka.hosting.http_server import HttpCall, HttpReply, HttpServer, text_reply
 from rafka.net.http import CHALLENGE, LOGIN_VARIABLE, proves
 from rafka.observe.catalogue import COUNTER, GAUGE, Metric
 from rafka.observe.page import PROMETHEUS, Page
@@ -55,32 +52,17 @@ def serving_metrics(address: tuple[str, int], statuses: Sequence[ConnectorStatus
     """Serve /metrics during the block, which gets the port. LOGIN_VARIABLE gives it a login. Raises OSError."""
     login = os.environ.get(LOGIN_VARIABLE)
 
-    class Handler(BaseHTTPRequestHandler):
-        timeout: ClassVar[float | None] = 10
+    def answer(request: HttpCall) -> HttpReply:
+        if request.path.lstrip("/") != "metrics":
+            return text_reply(HTTPStatus.NOT_FOUND, "ask for /metrics")
+        if request.method != "GET":
+            return text_reply(HTTPStatus.METHOD_NOT_ALLOWED, "metrics are read with GET", {"Allow": "GET"})
+        if login is not None and not proves(
+            request.headers.get(b"authorization", b"").decode("latin-1"), login
+        ):
+            return text_reply(HTTPStatus.UNAUTHORIZED, "log in", {"WWW-Authenticate": CHALLENGE})
+        return HttpReply(metrics_text(statuses), PROMETHEUS)
 
-        def do_GET(self) -> None:
-            if self.path.partition("?")[0] != "/metrics":
-                self.send_error(HTTPStatus.NOT_FOUND)
-                return
-            is_admitted = login is None or proves(self.headers.get("Authorization", ""), login)
-            body = metrics_text(statuses) if is_admitted else b""
-            self.send_response(HTTPStatus.OK if is_admitted else HTTPStatus.UNAUTHORIZED)
-            if not is_admitted:
-                self.send_header("WWW-Authenticate", CHALLENGE)
-            self.send_header("Content-Type", PROMETHEUS)
-            self.send_header("Content-Length", str(len(body)))
-            self.end_headers()
-            self.wfile.write(body)
-
-        def log_message(self, *_arguments: object) -> None:
-            """Keep scrapes out of the log."""
-
-    class Server(ThreadingHTTPServer):
-        address_family: int = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
-
-    with Server(address, Handler) as server:
-        threading.Thread(target=server.serve_forever, args=[0.1], daemon=True).start()
-        try:
-            yield server.server_port
-        finally:
-            server.shutdown()
+    with closing(HttpServer(address)) as server:
+        server.serve(answer)
+        yield server.port

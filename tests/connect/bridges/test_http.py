@@ -12,11 +12,12 @@ import httpx2
 import pytest
 
 from rafka.connect import ConnectRecord, FatalError, Secret, SettingError
-from rafka.connect.connectors.http import server, sink
+from rafka.connect.connectors.http import sink
 from rafka.connect.connectors.http.signatures import is_signed, signing_key
 from rafka.connect.connectors.http.sink import HttpSink, retry_after_s
 from rafka.connect.connectors.http.source import WebhookSource
 from rafka.connect.testing import SinkHarness, SourceHarness, _Killed, check_sink
+from rafka.hosting import connection_limit, http_server
 from rafka.hosting.ports import steady_port
 from tests.connect.bridges.servers import certify, is_listening, task_of, topic
 from tests.connect.services import wait_until
@@ -28,7 +29,7 @@ SECRET = "whsec_c2VjcmV0IG9mIHRoZSB0ZXN0cw=="
 @pytest.fixture(autouse=True)
 def _patient_server(monkeypatch):
     """Let a refused client finish sending however slow it is, and let no thread of a server outlive its test."""
-    monkeypatch.setattr(server, "LINGER_S", 60)
+    monkeypatch.setattr(http_server, "LINGER_S", 60)
 
 
 @contextmanager
@@ -86,9 +87,9 @@ def test_a_small_body_cannot_multiply_its_headers_without_bound():
 
 
 def test_silent_connections_and_web_pages_get_nowhere(monkeypatch):
-    monkeypatch.setattr(server, "CONNECTIONS_MAX", 4)
-    monkeypatch.setattr(server, "REQUEST_S", 1000)
-    monkeypatch.setattr(server, "SILENT_S", 0.2)
+    monkeypatch.setattr(connection_limit, "CONNECTIONS_MAX", 4)
+    monkeypatch.setattr(http_server, "REQUEST_S", 1000)
+    monkeypatch.setattr(connection_limit, "IDLE_S", 0.2)
     with webhooks() as (harness, client), ExitStack() as idle:
         for _ in range(6):
             idle.enter_context(socket.create_connection(("127.0.0.1", harness.port)))

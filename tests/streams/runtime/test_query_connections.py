@@ -11,15 +11,16 @@ from types import SimpleNamespace
 import pytest
 
 from rafka.client.offsets import TopicPartition
+from rafka.hosting import connection_limit
 from rafka.streams.query import StateRow
-from rafka.streams.runtime import connection_limit, queries
+from rafka.streams.runtime import queries
 from rafka.streams.runtime.http_queries import QueryServer
 from rafka.streams.runtime.queries import FORWARD_PATH, FORWARD_TYPE, QueryRouter
 from tests.cli.process import PATIENCE_S, until
 
 MOST = 3
 COUNTS = 200, [{"key": "word", "value": 1, "time": 0}]
-WITHOUT_BODY = f"POST {FORWARD_PATH} HTTP/1.1\r\nContent-Type: {FORWARD_TYPE}\r\nContent-Length: 9\r\n\r\n"
+WITHOUT_BODY = f"POST {FORWARD_PATH} HTTP/1.1\r\nHost: localhost\r\nContent-Type: {FORWARD_TYPE}\r\nContent-Length: 9\r\n\r\n"
 
 
 @pytest.fixture
@@ -109,7 +110,7 @@ def test_a_client_that_sends_no_whole_request_makes_room_and_closing_ends_the_re
         ]
         for one in idlers:
             one.sendall(sent.encode())
-        until(lambda: server.limit.is_reached, "all are accepted")
+        until(lambda: server.http.limit.is_reached, "all are accepted")
         client = stack.enter_context(closing(HTTPConnection(*server.endpoint, timeout=PATIENCE_S)))
         monkeypatch.setattr(connection_limit, "IDLE_S", 0)
         assert status(client) == (200, b"null")
@@ -142,7 +143,7 @@ def test_a_stalled_instance_holds_up_a_limited_number_of_queries_and_no_others(s
         assert ask(server, "/status") == (200, "running")
         assert ask(server) == (
             503,
-            {"error": "3 queries wait for other instances or tasks: send fewer at once"},
+            {"error": "3 requests are waiting already: send fewer at once"},
         )
         gate.set()
         assert list(answers) == [COUNTS] * MOST

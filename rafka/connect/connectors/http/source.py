@@ -1,15 +1,13 @@
 """Webhooks: each POST becomes a record, and is answered once that is committed."""
 
 import hmac
-import socket
 import ssl
 import threading
 import time
 from collections import OrderedDict
-from contextlib import suppress
+from collections.abc import Mapping
 from hashlib import sha256
 from http import HTTPStatus
-from ipaddress import ip_address
 
 import attrs
 
@@ -25,10 +23,11 @@ from rafka.connect import (
     SourcePositions,
 )
 from rafka.connect.connectors.endpoints import TlsFiles
-from rafka.connect.connectors.http.server import WebhookRefusal, WebhookRequest, WebhookServer
 from rafka.connect.connectors.http.signatures import SignatureScheme, is_signed, signing_key
 from rafka.connect.settings import check_range
-from rafka.formats.address import split_address
+from rafka.formats.address import is_loopback_host, split_address
+from rafka.formats.http_error import HttpError
+from rafka.hosting.http_server import HttpCall, HttpReply, HttpServer, text_reply
 
 ID_HEADERS = (b"webhook-id", b"x-github-delivery", b"idempotency-key")
 LINE_TYPES = (b"application/x-ndjson", b"application/jsonl")
@@ -65,7 +64,7 @@ class WebhookSettings(TlsFiles):
             host, _ = split_address(self.listen)
         except ValueError:
             raise SettingError("listen", 'expected host:port, such as "127.0.0.1:8090"') from None
-        if not self.is_guarded and not _is_loopback(host):
+        if not self.is_guarded and not is_loopback_host(host):
             raise SettingError("listen", "other machines could write records: set token or secret too")
         if not self.path.startswith("/"):
             raise SettingError("path", 'a path begins with "/"')
@@ -88,12 +87,6 @@ class WebhookSettings(TlsFiles):
     @property
     def is_guarded(self) -> bool:
         return not (self.token is None and self.secret is None and self.ca_file is None)
-
-
-def _is_loopback(host: str) -> bool:
-    with suppress(ValueError):
-        return ip_address(host).is_loopback
-    return host == "localhost"
 
 
 def _shared_bytes(record: ConnectRecord) -> int:
@@ -120,7 +113,7 @@ class WebhookSource(SourceConnector):
         self._changed = threading.Condition()
         self._waiting: list[_Call] = []
         self._is_closed = False
-        self._server: WebhookServer | None = None
+        self._server: HttpServer | None = None
 
     def check(self) -> None:
         self._tls()
@@ -128,14 +121,12 @@ class WebhookSource(SourceConnector):
     def open(self, positions: SourcePositions) -> None:
         self._recent = OrderedDict.fromkeys(sorted(positions, key=positions.__getitem__))
         self._count = max(positions.values(), default=0)
-        tls, (host, port) = self._tls(), split_address(self.settings.listen)
+        tls = self._tls()
         try:
-            listener = socket.create_server(
-                (host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET
-            )
+            self._server = HttpServer(split_address(self.settings.listen), tls, is_ipv6_only=True)
         except OSError as error:
             raise RetriableError(f"cannot listen on {self.settings.listen}: {error.strerror}") from error
-        self._server = WebhookServer(listener, tls, self.settings.max_body, self._admit, self._take)
+        self._server.serve(self._answer)
         self.context.log(
             f"taking webhooks at http{'s' * bool(tls)}://{self.settings.listen}{self.settings.path}"
         )
@@ -143,38 +134,39 @@ class WebhookSource(SourceConnector):
     def _tls(self) -> ssl.SSLContext | None:
         return None if self.settings.cert_file is None else self.settings.server_context(self.context.log)
 
-    def _admit(self, request: WebhookRequest) -> None:
-        settings, headers = self.settings, request.headers
-        if request.path != settings.path.encode():
-            raise WebhookRefusal(HTTPStatus.NOT_FOUND, "there is no such path")
-        if request.method != b"POST":
-            raise WebhookRefusal(HTTPStatus.METHOD_NOT_ALLOWED, "a webhook is sent with POST")
+    def _answer(self, request: HttpCall) -> HttpReply:
+        if request.path != self.settings.path:
+            return text_reply(HTTPStatus.NOT_FOUND, "there is no such path")
+        if request.method != "POST":
+            return text_reply(HTTPStatus.METHOD_NOT_ALLOWED, "a webhook is sent with POST", {"Allow": "POST"})
+        self._admit(request.headers)
+        self._store(request.headers, request.read_body(self.settings.max_body))
+        return text_reply(HTTPStatus.OK, "stored")
+
+    def _admit(self, headers: Mapping[bytes, bytes]) -> None:
+        settings = self.settings
         if not settings.is_guarded and b"origin" in headers:
-            raise WebhookRefusal(HTTPStatus.FORBIDDEN, "web pages may not write records")
+            raise HttpError(HTTPStatus.FORBIDDEN, "web pages may not write records")
         if settings.token is not None:
             name = settings.token_header.lower()
             expected = ("Bearer " if name == "authorization" else "") + settings.token.reveal()
             if not hmac.compare_digest(headers.get(name.encode(), b""), expected.encode()):
-                raise WebhookRefusal(
-                    HTTPStatus.UNAUTHORIZED, f"{settings.token_header} lacks the right token"
-                )
+                raise HttpError(HTTPStatus.UNAUTHORIZED, f"{settings.token_header} lacks the right token")
         if headers.get(b"content-encoding", b"identity").lower() != b"identity":
-            raise WebhookRefusal(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, "send the body without compression")
+            raise HttpError(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, "send the body without compression")
 
-    def _take(self, request: WebhookRequest) -> None:
+    def _store(self, headers: Mapping[bytes, bytes], body: bytes) -> None:
         scheme, secret = self.settings.signature, self.settings.secret
-        if secret and not is_signed(
-            scheme, signing_key(scheme, secret), request.headers, request.body, time.time()
-        ):
-            raise WebhookRefusal(HTTPStatus.UNAUTHORIZED, "the signature is missing, wrong or too old")
-        delivery = next(filter(None, map(request.headers.get, ID_HEADERS)), None)
+        if secret and not is_signed(scheme, signing_key(scheme, secret), headers, body, time.time()):
+            raise HttpError(HTTPStatus.UNAUTHORIZED, "the signature is missing, wrong or too old")
+        delivery = next(filter(None, map(headers.get, ID_HEADERS)), None)
         name = None if delivery is None else sha256(delivery).hexdigest()[:32]
-        records = self._records(request)
+        records = self._records(headers, body)
         repeated_bytes = len(records) * _shared_bytes(records[0]) if records else 0
         if repeated_bytes > BATCH_BYTES:
             why = "each line would get this key and these headers: send fewer lines"
-            raise WebhookRefusal(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, why)
-        call = _Call(records, len(request.body) + repeated_bytes, name)
+            raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, why)
+        call = _Call(records, len(body) + repeated_bytes, name)
         with self._changed:
             self._waiting.append(call)
             self._changed.notify_all()
@@ -182,20 +174,17 @@ class WebhookSource(SourceConnector):
             if call in self._waiting:
                 self._waiting.remove(call)
         if not call.is_stored:
-            raise WebhookRefusal(HTTPStatus.SERVICE_UNAVAILABLE, "it may not be stored: send it again")
+            raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, "it may not be stored: send it again")
 
-    def _records(self, request: WebhookRequest) -> list[ConnectRecord]:
-        given = request.headers
+    def _records(self, given: Mapping[bytes, bytes], body: bytes) -> list[ConnectRecord]:
         key = given.get(self.settings.key_header.lower().encode())
         found = ((name, given.get(name.lower().encode())) for name in self.settings.headers)
         headers = tuple((name, content) for name, content in found if content is not None)
-        values = [request.body]
+        values = [body]
         if given.get(b"content-type", b"").partition(b";")[0].strip().lower() in LINE_TYPES:
-            values = list(filter(bytes.strip, request.body.splitlines()))
+            values = list(filter(bytes.strip, body.splitlines()))
             if len(values) > LINES_MAX:
-                raise WebhookRefusal(
-                    HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"a body has at most {LINES_MAX} lines"
-                )
+                raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"a body has at most {LINES_MAX} lines")
         return [ConnectRecord(value, key, headers=headers) for value in values]
 
     def poll(self, timeout_s: float) -> SourceBatch | None:

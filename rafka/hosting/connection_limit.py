@@ -1,0 +1,102 @@
+"""A limit on the connections of a server that has a thread for each."""
+
+import math
+import socket
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from http import HTTPStatus
+from typing import Final
+
+from rafka.formats.http_error import HttpError
+
+CONNECTIONS_MAX: Final = 128
+WAITING_MAX: Final = 256
+"""Further connections, whose requests wait for another server."""
+IDLE_S: Final = 1.0
+"""How long a connection may keep a full server waiting, for a request or for a response to be read."""
+LOOK_S: Final = 0.1
+
+
+class ConnectionLimit:
+    """At the limit, new connections wait in the kernel's queue, and the one that has idled longest makes room.
+
+    A connection that waits for another server does not count. Otherwise two full servers could each wait for a
+    request that stands in the other's queue.
+    """
+
+    def __init__(self) -> None:
+        self._idle_since: dict[socket.socket, float] = {}
+        """All connections. One whose request is being worked on has infinity."""
+        self._waiting = 0
+        self._changed = threading.Condition()
+        self.is_closed = False
+
+    @property
+    def is_reached(self) -> bool:
+        """Whether a handler should close its connection after the response."""
+        return len(self._idle_since) - self._waiting >= CONNECTIONS_MAX
+
+    def admit(self, connection: socket.socket) -> bool:
+        """Wait for room, and count a connection. Return False after `close`."""
+        with self._changed:
+            while self.is_reached and not self.is_closed:
+                idlest = min(self._idle_since, key=self._idle_since.__getitem__)
+                if self._idle_since[idlest] + IDLE_S <= time.monotonic():
+                    _shut(idlest, socket.SHUT_RDWR)
+                self._changed.wait(LOOK_S)
+            if not self.is_closed:
+                self.note_idle(connection)
+            return not self.is_closed
+
+    @contextmanager
+    def holding(self, connection: socket.socket) -> Iterator[None]:
+        """Give up an admitted connection's place after the block. Close it only then."""
+        try:
+            yield
+        finally:
+            with self._changed:
+                del self._idle_since[connection]
+                self._changed.notify_all()
+
+    def note_idle(self, connection: socket.socket) -> None:
+        """From now on the connection waits for its client."""
+        with self._changed:
+            self._idle_since[connection] = time.monotonic()
+
+    def note_work(self, connection: socket.socket) -> None:
+        """Keep a connection from being ended as idle."""
+        with self._changed:
+            self._idle_since[connection] = math.inf
+
+    @contextmanager
+    def waiting(self) -> Iterator[None]:
+        """Give the caller's place to another connection. Raises HttpError if too many wait already."""
+        with self._changed:
+            if self._waiting >= WAITING_MAX:
+                why = f"{WAITING_MAX} requests are waiting already: send fewer at once"
+                raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, why)
+            self._waiting += 1
+            self._changed.notify_all()
+        try:
+            yield
+        finally:
+            with self._changed:
+                self._waiting -= 1
+
+    def close(self, patience_s: float) -> None:
+        """End the input of all connections, and after a while also the output of those that remain."""
+        with self._changed:
+            self.is_closed = True
+            for connection in self._idle_since:
+                _shut(connection, socket.SHUT_RD)
+            self._changed.wait_for(lambda: not self._idle_since, patience_s)
+            for connection in self._idle_since:
+                _shut(connection, socket.SHUT_RDWR)
+
+
+def _shut(connection: socket.socket, how: int) -> None:
+    """Wake a connection's thread, which then closes it."""
+    with suppress(OSError):
+        socket.socket.shutdown(connection, how)  # a TLS socket's own method would drop its encryption

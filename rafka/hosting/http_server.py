@@ -1,0 +1,211 @@
+"""The small HTTP/1.1 server of processes that have no event loop. Each connection has a thread, and h11 parses.
+
+It bounds connections (`connection_limit.py`), the size of a head, and the time of a request and of a response. A body
+is read only if the handler asks for it, so that it can refuse a stranger first.
+"""
+
+import os
+import socket
+import ssl
+import threading
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from http import HTTPStatus
+from typing import Final
+
+import attrs
+import h11
+
+from rafka.formats.http_error import HttpError
+from rafka.hosting.connection_limit import LOOK_S, ConnectionLimit
+
+HEAD_BYTES_MAX: Final = 128 << 10
+RECEIVE_BYTES: Final = 64 << 10
+BACKLOG: Final = 1024
+REQUEST_S: Final = 30.0
+"""The time that a client has to send the whole of its next request, and to read a response."""
+LINGER_S: Final = 2.0
+"""The time for a last response to leave."""
+
+
+@attrs.frozen
+class HttpCall:
+    """A request. headers: by their names in lower case.
+
+    read_body: call it at most once, with the most bytes that are allowed. Beyond them it raises HttpError.
+    """
+
+    method: str
+    target: str
+    headers: Mapping[bytes, bytes]
+    read_body: Callable[[int], bytes]
+
+    @property
+    def path(self) -> str:
+        return self.target.partition("?")[0]
+
+
+@attrs.frozen
+class HttpReply:
+    body: bytes
+    content_type: str
+    status: int = HTTPStatus.OK
+    headers: Mapping[str, str] = attrs.field(factory=dict)
+
+
+_Answer = Callable[[HttpCall], HttpReply]
+_Refuse = Callable[[int, str], HttpReply]
+
+
+def text_reply(status: int, text: str, headers: Mapping[str, str] | None = None) -> HttpReply:
+    """Return one line of plain text."""
+    return HttpReply(f"{text}\n".encode(), "text/plain; charset=utf-8", status, headers or {})
+
+
+class HttpServer:
+    """Listens from now on, and answers after `serve`. Raises OSError.
+
+    is_ipv6_only: otherwise the system decides whether the host `::` includes IPv4.
+    """
+
+    def __init__(
+        self, address: tuple[str, int], tls: ssl.SSLContext | None = None, *, is_ipv6_only: bool = False
+    ) -> None:
+        self._listener = listener = socket.socket(socket.AF_INET6 if ":" in address[0] else socket.AF_INET)
+        try:
+            if os.name == "posix":  # on Windows it would share the port
+                listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            if is_ipv6_only and listener.family == socket.AF_INET6:
+                listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+            listener.bind(address)
+            listener.listen(BACKLOG)
+        except OSError:
+            listener.close()
+            raise
+        listener.settimeout(LOOK_S)
+        self.port: int = listener.getsockname()[1]
+        self.limit, self._tls = ConnectionLimit(), tls
+        self._acceptor: threading.Thread | None = None
+
+    def serve(self, answer: _Answer, refuse: _Refuse = text_reply) -> None:
+        """Begin to answer. refuse: words the status and message of an HttpError, which `answer` may raise."""
+        self._acceptor = threading.Thread(
+            target=self._accept, args=[answer, refuse], name="rafka-http", daemon=True
+        )
+        self._acceptor.start()
+
+    def close(self) -> None:
+        """Stop listening and reading, give the responses that are due a moment to leave, and end all connections."""
+        self.limit.close(LINGER_S)
+        if self._acceptor is not None:
+            self._acceptor.join()
+        self._listener.close()
+
+    def _accept(self, answer: _Answer, refuse: _Refuse) -> None:
+        while not self.limit.is_closed:
+            try:
+                sock, _ = self._listener.accept()
+                if self._tls is not None:
+                    sock = self._tls.wrap_socket(sock, server_side=True, do_handshake_on_connect=False)
+            except TimeoutError:
+                continue
+            except OSError:  # such as too many open files, which a retry at once would not cure
+                time.sleep(LOOK_S / 10)
+                continue
+            if self.limit.admit(sock):
+                connection = _Connection(sock, self.limit)
+                threading.Thread(target=connection.serve, args=[answer, refuse], daemon=True).start()
+            else:
+                sock.close()
+
+
+class _Connection:
+    def __init__(self, sock: socket.socket, limit: ConnectionLimit) -> None:
+        self._sock, self._limit = sock, limit
+        self._parser = h11.Connection(h11.SERVER, HEAD_BYTES_MAX)
+        self._deadline = 0.0
+
+    def serve(self, answer: _Answer, refuse: _Refuse) -> None:
+        with self._sock, self._limit.holding(self._sock), suppress(OSError):
+            self._sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while self._exchange(answer, refuse):
+                self._parser.start_next_cycle()
+            self._sock.shutdown(socket.SHUT_WR)
+            self._deadline = time.monotonic() + LINGER_S
+            while self._receive():  # closing over unread bytes would reset the response
+                pass
+
+    def _exchange(self, answer: _Answer, refuse: _Refuse) -> bool:
+        """Answer one request; return whether another may follow."""
+        self._deadline, method = time.monotonic() + REQUEST_S, ""
+        try:
+            if not isinstance(head := self._next_event(), h11.Request):
+                return False
+            self._limit.note_work(self._sock)
+            method, headers = head.method.decode(), dict(head.headers)
+            read_body = partial(self._read_body, int(headers.get(b"content-length", 0)))
+            reply = answer(HttpCall(method, head.target.decode(), headers, read_body))
+        except h11.RemoteProtocolError as error:
+            reply = refuse(error.error_status_hint, _fault(error))
+        except HttpError as error:
+            reply = refuse(error.status, error.message)
+        self._limit.note_idle(self._sock)
+        self._send(reply, has_body=method != "HEAD")
+        return self._parser.our_state is h11.DONE and self._parser.their_state is h11.DONE
+
+    def _read_body(self, announced: int, bytes_max: int) -> bytes:
+        if announced <= bytes_max:
+            if self._parser.they_are_waiting_for_100_continue:
+                self._sock.sendall(self._parser.send(h11.InformationalResponse(status_code=100, headers=[])))
+            body = bytearray()
+            while len(body) <= bytes_max:
+                self._limit.note_idle(self._sock)  # anew for each piece, so that an upload keeps its place
+                if not isinstance(event := self._next_event(), h11.Data):
+                    self._limit.note_work(self._sock)
+                    return bytes(body)
+                body += event.data
+        raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"a body has at most {bytes_max} bytes")
+
+    def _send(self, reply: HttpReply, *, has_body: bool) -> None:
+        parser, status = self._parser, HTTPStatus(reply.status)
+        if parser.their_state is h11.SEND_BODY:
+            with suppress(h11.RemoteProtocolError):
+                parser.next_event()  # the end of a request without a body
+        headers = {
+            "Content-Type": reply.content_type,
+            "Content-Length": str(len(reply.body)),
+            "X-Content-Type-Options": "nosniff",
+            **reply.headers,
+        }
+        if status == HTTPStatus.SERVICE_UNAVAILABLE:
+            headers["Retry-After"] = "1"
+        if parser.their_state not in (h11.DONE, h11.MIGHT_SWITCH_PROTOCOL) or self._limit.is_reached:
+            headers["Connection"] = "close"
+        data = parser.send(h11.Response(status_code=status, reason=status.phrase, headers=[*headers.items()]))
+        if has_body:
+            data += parser.send(h11.Data(data=reply.body))
+        self._sock.settimeout(REQUEST_S)
+        self._sock.sendall(data + parser.send(h11.EndOfMessage()))
+
+    def _next_event(self) -> object:
+        while (event := self._parser.next_event()) is h11.NEED_DATA:
+            self._parser.receive_data(self._receive())
+        return event
+
+    def _receive(self) -> bytes:
+        if (left_s := self._deadline - time.monotonic()) <= 0:
+            raise TimeoutError
+        self._sock.settimeout(left_s)
+        data = self._sock.recv(RECEIVE_BYTES)
+        if self._limit.is_closed and not data:  # status 400 would tell the client not to send it again
+            raise ConnectionAbortedError
+        return data
+
+
+def _fault(error: h11.RemoteProtocolError) -> str:
+    """Return what is wrong with a request. h11's own words would quote it."""
+    if error.error_status_hint == HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE:
+        return f"a request's line and headers have at most {HEAD_BYTES_MAX} bytes"
+    return "this is not a whole request of HTTP/1.1, with a Host header and a percent-encoded path"
