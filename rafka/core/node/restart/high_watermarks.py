@@ -20,10 +20,13 @@ from rafka.core.node.partitions import Partitions
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run
 from rafka.core.shape import field, mutable
+from rafka.core.sweep import Sweep
 from rafka.core.types import NO_ANSWER, File, MonoNs, Now, TopicIdPartition, Uuid
 
 HIGH_WATERMARKS: Final = File(".high-watermarks")
 INTERVAL_NS: Final = 5_000_000_000
+PARTITION_NS: Final = 1_500
+"""The estimated CPU time of one partition's entry."""
 _HEAD: Final = Struct(">II")
 """The length and the CRC of the entries."""
 _ENTRY: Final = Struct(">16siq")
@@ -42,6 +45,12 @@ class HighWatermarks:
     """The entries in the file."""
     shortened: dict[TopicIdPartition, int] = field(factory=dict)
     """The saved high watermarks that logs did not reach at the start. Each stays until its replica is in the ISR."""
+    _entries: list[bytes] = field(factory=list)
+    """Those of the sweep that is under way."""
+    _sweep: Sweep[Partition] = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._sweep = Sweep(self.out.alarms, self._visit, self._visited_all)
 
     def read(self, entries: Iterable[Entry]) -> Script[None]:
         """Read the file, if a listing of the data directory has it."""
@@ -77,11 +86,15 @@ class HighWatermarks:
         self.out.alarms.set(self._save, MonoNs(now.mono + INTERVAL_NS))
 
     def _save(self, now: Now) -> None:
-        found = b"".join(
-            _ENTRY.pack(one.topic_id, one.index, offset)
-            for one in self.partitions
-            if (offset := self._committed(one))
-        )
+        self._sweep.begin(self.partitions, now)
+
+    def _visit(self, partition: Partition, _now: Now) -> int:
+        if self.partitions.of_log(partition.log) is not None and (offset := self._committed(partition)):
+            self._entries.append(_ENTRY.pack(partition.topic_id, partition.index, offset))
+        return PARTITION_NS
+
+    def _visited_all(self, now: Now) -> None:
+        found, self._entries = b"".join(self._entries), []
         if found == self._saved:
             self._rest(None, now)
         else:
