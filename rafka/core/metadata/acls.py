@@ -19,11 +19,10 @@ from rafka.core.api.describe_acls_request import DescribeAclsRequest
 from rafka.core.api.describe_acls_response import AclDescription, DescribeAclsResource, DescribeAclsResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
-from rafka.core.metadata.capabilities import GROUP_ACLS, capability_refusal
+from rafka.core.metadata.capabilities import ACLS, GROUP_ACLS, capability_refusal
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.features import METADATA_FEATURE
 from rafka.core.metadata.image import Image
-from rafka.core.metadata.security_support import security_refusal
 from rafka.core.metadata.tenants.limits import refusal_of_long_names, reserve_entries
 from rafka.core.security.acl.authorizer import network_of
 from rafka.core.security.acl.index import AclIndex
@@ -178,7 +177,7 @@ def _refusal_of_creations(request: CreateAclsRequest, context: ControllerContext
     sizes = (len((one.resource_name + one.principal + one.host).encode()) for one in request.creations)
     if len(request.creations) > CHANGES_MAX or sum(sizes) > TEXT_BYTES_MAX:
         return _TOO_LARGE
-    return security_refusal(context, "ACLs")
+    return capability_refusal(ACLS, context)
 
 
 def _refusal_of_acl(acl: Acl, image: Image, tenant: str) -> Refusal | None:

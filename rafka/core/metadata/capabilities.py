@@ -1,35 +1,84 @@
-"""What Rafka adds to Kafka's metadata and requests, and whether all nodes of a cluster understand it.
+"""What not every node understands, and whether all nodes of a cluster do. This is the only test of versions.
 
-A node registers its release as the highest level of RELEASE_FEATURE, which is never finalized. Apache Kafka's nodes and
-those of Rafka 0.1.0 register none. The controller refuses to switch a capability on while a registered node, running
-or not, lacks it, and afterwards refuses a broker that would ignore it.
+A node registers its release as the highest level of RELEASE_FEATURE, which is never finalized, and so keeps no other
+kind of node out. The controller refuses to switch a capability on while a registered node, running or not, lacks it,
+and afterwards refuses a broker that would ignore it. A controller cannot be kept out, because it votes without
+registering; `configs/protections.py` reports it.
 """
 
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from rafka.core.api import APIS
+from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
+from rafka.core.config.topic import RECEIPTS as RECEIPTS_SETTING
+from rafka.core.config.topic import SCHEMA_VALIDATION
 from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
 from rafka.core.metadata.decision import ControllerContext, Refusal
-from rafka.core.metadata.features import RELEASE_FEATURE, Range, release_text
+from rafka.core.metadata.features import (
+    ENCRYPTION_FEATURE,
+    METADATA_FEATURE,
+    RELEASE,
+    RELEASE_FEATURE,
+    TRANSACTION_FEATURE,
+    Range,
+    release_text,
+)
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.opaque_records import CONFIG, USER
 from rafka.core.security.acl.model import USER_GROUP, AclPermission
 from rafka.core.shape import value
+from rafka.core.tenant.image import TENANT
+
+_LATE_0_1: Final = 101
+"""The level of the second of two releases that call themselves 0.1.0, and register no RELEASE_FEATURE."""
+_LATE_0_1_METADATA: Final = (25, 33)
+"""Its range of metadata.version. Apache Kafka's begins at 7 or below; the first release has no transaction.version."""
 
 
 @value
 class Capability:
-    """subject: a plural, such as "ACLs for groups"; since: the first release that has it, as in `features.RELEASE`."""
+    """One row of the table. A node has it if it registers `feature` up to `level` or higher.
+
+    subject: a plural, such as "ACLs for groups".
+    """
 
     subject: str
-    since: int
+    level: int
+    feature: str = RELEASE_FEATURE
     is_required: Callable[[Image], bool] | None = None
-    """Whether the metadata holds something that a broker must not ignore; None: it never does."""
+    """Whether the metadata holds something that a broker must not ignore."""
+    is_on_topic: Callable[[Mapping[str, str]], bool] | None = None
+    """Whether a topic with these overrides needs it on every broker."""
+    apis: tuple[str, ...] = ()
+    """The requests that a node without it does not understand."""
 
     def is_in(self, features: Mapping[str, Range]) -> bool:
         """Whether a node that registered these features has it."""
-        return features.get(RELEASE_FEATURE, (0, 0))[1] >= self.since
+        if self.feature in features:
+            return features[self.feature][1] >= self.level
+        is_late = TRANSACTION_FEATURE in features and features.get(METADATA_FEATURE) == _LATE_0_1_METADATA
+        return is_late and self.feature == RELEASE_FEATURE and self.level <= _LATE_0_1
+
+    def is_used(self, image: Image) -> bool:
+        """Whether the cluster relies on it."""
+        if self.is_on_topic is not None and any(map(self.is_on_topic, image.topic_configs.values())):
+            return True
+        return self.is_required is not None and self.is_required(image)
+
+    @property
+    def remedy(self) -> str:
+        """What gives it to a node."""
+        if self.feature == ENCRYPTION_FEATURE:
+            return "run Rafka with the settings for encryption on it"
+        return f"upgrade it to Rafka {release_text(RELEASE)} or later"
+
+    def refusal(self, node_id: int) -> Refusal:
+        """Return the error that names a node without it."""
+        why = f"Node {node_id} runs a version that ignores {self.subject}: {self.remedy}, or unregister it."
+        return Refusal(ErrorCode.UNSUPPORTED_VERSION, why)
 
 
 def denies_groups(image: Image) -> bool:
@@ -42,31 +91,56 @@ def denies_groups(image: Image) -> bool:
     )
 
 
-def bounds_topics(image: Image) -> bool:
-    """Whether the metadata has ceilings or floors, of the cluster or of a tenant."""
+def _bounds_topics(image: Image) -> bool:
     owners = (image.broker_configs.get("", {}), *image.tenant_configs.values())
     return any(own.get(name) for own in owners for name in BOUND_SETTINGS)
 
 
-def has_revocations(image: Image) -> bool:
-    """Whether a user has been revoked. A node that ignored it would accept the user's old bearer tokens."""
+def _has_revocations(image: Image) -> bool:
     return any(key[:2] == (CONFIG, USER) for key in image.carried)
 
 
+def _has_tenants(image: Image) -> bool:
+    return bool(image.tenants.by_name)
+
+
+def _has_encrypted_topics(image: Image) -> bool:
+    return any(KEY_IDS in own for own in image.topic_configs.values())
+
+
+def _has_receipts(own: Mapping[str, str]) -> bool:
+    return own.get(RECEIPTS_SETTING) == "on"
+
+
+def _checks_schemas(own: Mapping[str, str]) -> bool:
+    return any(own.get(name) == "true" for name in SCHEMA_VALIDATION)
+
+
+# Apache Kafka enforces these too. Only Rafka's first release does not, which also lacks transactions.
+ACLS: Final = Capability("ACLs", 1, TRANSACTION_FEATURE, apis=("CreateAcls",))
+QUOTAS: Final = Capability("quotas", 1, TRANSACTION_FEATURE, apis=("AlterClientQuotas",))
+SCRAM: Final = Capability("SCRAM credentials", 1, TRANSACTION_FEATURE, apis=("AlterUserScramCredentials",))
+TOKENS: Final = Capability("delegation tokens", 1, TRANSACTION_FEATURE, apis=("CreateDelegationToken",))
+
+TENANTS: Final = Capability("tenants", _LATE_0_1, is_required=_has_tenants)
+RECEIPTS: Final = Capability("receipts", _LATE_0_1, is_on_topic=_has_receipts)
+SCHEMA_CHECKS: Final = Capability("checks of schema ids", _LATE_0_1, is_on_topic=_checks_schemas)
+ENCRYPTION: Final = Capability("encrypted topics", 1, ENCRYPTION_FEATURE, is_required=_has_encrypted_topics)
+"""It is switched on by `configs/encryption.py`, which also compares the brokers' keys."""
+
 LOG_COMPARISON: Final = Capability("comparisons of logs before an election", 200)
 OUTDATED_LOGS: Final = Capability("requests to copy an outdated log anew", 200)
-GROUP_ACLS: Final = Capability("ACLs for groups of users", 200, denies_groups)
+GROUP_ACLS: Final = Capability("ACLs for groups of users", 200, is_required=denies_groups)
 SETTING_COMPARISON: Final = Capability("the security settings of other nodes", 200)
-TOPIC_BOUNDS: Final = Capability("ceilings and floors of topics", 200, bounds_topics)
-REVOCATIONS: Final = Capability("revocations", 200, has_revocations)
+TOPIC_BOUNDS: Final = Capability("ceilings and floors of topics", 200, is_required=_bounds_topics)
+REVOCATIONS: Final = Capability("revocations", 200, is_required=_has_revocations)
+
 CAPABILITIES: Final[tuple[Capability, ...]] = (
-    LOG_COMPARISON,
-    OUTDATED_LOGS,
-    GROUP_ACLS,
-    SETTING_COMPARISON,
-    TOPIC_BOUNDS,
-    REVOCATIONS,
+    *(ACLS, QUOTAS, SCRAM, TOKENS),
+    *(TENANTS, RECEIPTS, SCHEMA_CHECKS, ENCRYPTION),
+    *(LOG_COMPARISON, OUTDATED_LOGS, GROUP_ACLS, SETTING_COMPARISON, TOPIC_BOUNDS, REVOCATIONS),
 )
+BY_API: Final = {name: one for one in CAPABILITIES for name in one.apis}
 
 
 def node_without(capability: Capability, image: Image) -> int | None:
@@ -81,18 +155,29 @@ def node_without(capability: Capability, image: Image) -> int | None:
 def capability_refusal(capability: Capability, context: ControllerContext) -> Refusal | None:
     """Return an error if a registered node lacks a capability."""
     node_id = node_without(capability, context.image)
-    if node_id is None:
+    return None if node_id is None else capability.refusal(node_id)
+
+
+def topic_refusal(topic: str, own: Mapping[str, str], context: ControllerContext) -> Refusal | None:
+    """Return the same error if a topic's wanted overrides switch such a capability on."""
+    before = context.image.own_config(topic)
+    for one in CAPABILITIES:
+        is_new = one.is_on_topic is not None and one.is_on_topic(own) and not one.is_on_topic(before)
+        if is_new and (refusal := capability_refusal(one, context)):
+            return refusal
+    return None
+
+
+def forwarding_refusal(request: Requested, image: Image, leader_id: int) -> Refusal | None:
+    """Return the same error on behalf of an active controller that would not understand a forwarded request."""
+    leader = image.controllers.get(leader_id)
+    if leader is None or leader_id == image.node_id:
         return None
-    return Refusal(
-        ErrorCode.UNSUPPORTED_VERSION,
-        f"Node {node_id} runs a version that ignores {capability.subject}: "
-        f"upgrade it to Rafka {release_text(capability.since)} or later, or unregister it.",
-    )
+    is_for_tenant = any(one.resource_type == TENANT for one in getattr(request.body, "resources", ()))
+    needed = TENANTS if is_for_tenant else BY_API.get(APIS[request.api_key].name)
+    return None if needed is None or needed.is_in(leader.features) else needed.refusal(leader_id)
 
 
 def lacks_required(features: Mapping[str, Range], image: Image) -> bool:
     """Whether a broker with these features would ignore something that the cluster relies on."""
-    return any(
-        one.is_required is not None and not one.is_in(features) and one.is_required(image)
-        for one in CAPABILITIES
-    )
+    return any(not one.is_in(features) and one.is_used(image) for one in CAPABILITIES)

@@ -35,6 +35,8 @@ COORDINATOR_LEVELS: Final = {TRANSACTION_FEATURE: 2, GROUP_FEATURE: 1, SHARE_FEA
 RELEASE_FEATURE: Final = "rafka.release"
 RELEASE: Final = 200
 """This release, as major * 10000 + minor * 100 + patch; see `capabilities.py`."""
+ENCRYPTION_FEATURE: Final = "rafka.encryption"
+"""Only a node that is set up for encryption registers it."""
 LEVEL_MIN: Final = 25
 """4.0-IV3: the first level that needs nothing older than Kafka 4."""
 LEVEL_MAX: Final = 33

@@ -18,10 +18,10 @@ from rafka.core.api.describe_client_quotas_response import (
 )
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
+from rafka.core.metadata.capabilities import QUOTAS, capability_refusal
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.opaque_records import quota_key
-from rafka.core.metadata.security_support import security_refusal
 from rafka.core.metadata.tenants.limits import refusal_of_long_names, reserve_entries
 from rafka.core.quota.entity import (
     ANY,
@@ -87,7 +87,7 @@ def _records(entity: QuotaEntity, entry: Alteration, context: ControllerContext)
         wrong = wrong or wrong_quota(op.key, op.value, keys_of(entity))
     if wrong is not None:
         return Refusal(ErrorCode.INVALID_REQUEST, wrong)
-    if settings and (refusal := security_refusal(context, "quotas")) is not None:
+    if settings and (refusal := capability_refusal(QUOTAS, context)) is not None:
         return refusal
     added = sum(stored_quota(context.image, entity, op.key) is None for op in settings)
     if refusal := reserve_entries("quotas", added, lambda: len(list(_visible_quotas(context))), context):

@@ -24,14 +24,13 @@ from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
 from rafka.core.message import Message
 from rafka.core.metadata.decision import ControllerContext, Refusal
-from rafka.core.metadata.features import ADVERTISED_FEATURES, Range
+from rafka.core.metadata.features import ADVERTISED_FEATURES, ENCRYPTION_FEATURE, Range
 from rafka.core.metadata.image import TOPIC, Image
 from rafka.core.metadata.topics.names import INTERNAL_TOPICS
 from rafka.core.record.encryption import NO_KEYS, Keyring
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.tenant.names import prefix_of, tenant_name
 
-ENCRYPTION_FEATURE: Final = "rafka.encryption"
 TOPIC_KEYS_MAX: Final = 256
 _KEY_FEATURE: Final = f"{ENCRYPTION_FEATURE}.key."
 _TOPICS_NAMED: Final = 3
@@ -55,11 +54,6 @@ def registered_features(settings: Settings) -> Mapping[str, Range]:
         return features
     keys = (_KEY_FEATURE + key_id for key_id in keyring_of(settings).ids.values())
     return features | dict.fromkeys((ENCRYPTION_FEATURE, *keys), (0, 1))
-
-
-def has_encrypted_topics(image: Image) -> bool:
-    """Whether only brokers with ENCRYPTION_FEATURE may register."""
-    return any(KEY_IDS in own for own in image.topic_configs.values())
 
 
 def missing_keys(image: Image, keyring: Keyring) -> list[str]:
@@ -146,10 +140,12 @@ def _key_settings(current: str, *older: str) -> dict[str, str] | Refusal:
 
 def _shared_key_id(name: str, context: ControllerContext) -> str | Refusal:
     """Return the id of the key that every registered broker has under a name."""
+    from rafka.core.metadata.capabilities import ENCRYPTION
+
     image = context.image
     for node_id in (*image.brokers, *image.controllers, *context.voters):
         node = image.brokers.get(node_id) or image.controllers.get(node_id)
-        if node is None or ENCRYPTION_FEATURE not in node.features:
+        if node is None or not ENCRYPTION.is_in(node.features):
             setting = KEY_FILE if node_id in image.brokers else f"{ALLOW_MISSING}=true"
             return _invalid(
                 f"Node {node_id} cannot serve encrypted topics: start it with {setting}, on a version of Rafka "

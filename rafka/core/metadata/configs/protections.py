@@ -22,7 +22,7 @@ from rafka.core.config.setting import entries
 from rafka.core.config.settings import Listener, Settings
 from rafka.core.grouping import grouped
 from rafka.core.metadata.capabilities import CAPABILITIES, SETTING_COMPARISON, TOPIC_BOUNDS
-from rafka.core.metadata.features import Range, release_text
+from rafka.core.metadata.features import Range
 from rafka.core.metadata.image import BrokerImage, ControllerImage, Image
 from rafka.core.shape import value
 
@@ -88,9 +88,8 @@ def _ignored(image: Image, *, has_bounds: bool) -> Iterator[ProtectionGap]:
             for node_id, node in sorted(image.controllers.items())
             if node_id != image.node_id and not one.is_in(node.features)
         ]
-        if older and ((one is TOPIC_BOUNDS and has_bounds) or (one.is_required and one.is_required(image))):
-            remedy = f"upgrade it to Rafka {release_text(one.since)} or later"
-            yield ProtectionGap(one.subject, f"ignored by node {', '.join(older)}", remedy)
+        if older and ((one is TOPIC_BOUNDS and has_bounds) or one.is_used(image)):
+            yield ProtectionGap(one.subject, f"ignored by node {', '.join(older)}", one.remedy)
 
 
 def has_unguarded_controller(image: Image) -> bool:

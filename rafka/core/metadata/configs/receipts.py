@@ -13,7 +13,7 @@ from rafka.core.api.incremental_alter_configs_request import AlterableConfig, Al
 from rafka.core.config.topic import RECEIPTS
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
-from rafka.core.metadata.decision import ControllerContext, Refusal
+from rafka.core.metadata.decision import Refusal
 from rafka.core.metadata.image import BROKER, RECEIPT_FACTS, TOPIC, Image, TopicImage
 from rafka.core.metadata.opaque_records import config_key
 from rafka.core.metadata.topics.names import INTERNAL_TOPICS
@@ -89,15 +89,11 @@ def accept_proposal(name: str, facts: Sequence[AlterableConfig], image: Image) -
     ]
 
 
-def refusal_of_receipts(topic: str, own: Mapping[str, str], context: ControllerContext) -> Refusal | None:
+def refusal_of_receipts(topic: str, own: Mapping[str, str]) -> Refusal | None:
     """Return why a topic with these overrides cannot have receipts, if it asks for them."""
-    if own.get(RECEIPTS) != "on":
-        return None
-    if topic in INTERNAL_TOPICS:
+    if own.get(RECEIPTS) == "on" and topic in INTERNAL_TOPICS:
         return Refusal(ErrorCode.INVALID_CONFIG, "An internal topic cannot have receipts.")
-    from rafka.core.metadata.security_support import security_refusal
-
-    return security_refusal(context, RECEIPTS)
+    return None
 
 
 def forgotten_starts(name: str, after: Mapping[str, str], image: Image) -> list[Message]:

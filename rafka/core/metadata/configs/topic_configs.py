@@ -6,7 +6,7 @@ from rafka.core.api.create_topics_response import CreatableTopicConfigs
 from rafka.core.config.resolve import TOPIC, Layers, effective, topic_defaults
 from rafka.core.config.security.encryption import ENCRYPTION_KEY, KEY_IDS
 from rafka.core.config.setting import Setting, nearest
-from rafka.core.config.topic import RECEIPTS, SCHEMA_VALIDATION, TOPIC_SETTINGS, check_together
+from rafka.core.config.topic import RECEIPTS, TOPIC_SETTINGS, check_together
 from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.metadata.configs.encryption import with_encryption
 from rafka.core.metadata.configs.receipts import refusal_of_receipts
@@ -16,6 +16,8 @@ from rafka.core.metadata.decision import ControllerContext, Refusal
 
 def checked(topic: str, given: Mapping[str, str], context: ControllerContext) -> dict[str, str] | Refusal:
     """Validate a topic's overrides and return their canonical values."""
+    from rafka.core.metadata.capabilities import topic_refusal
+
     own = parsed(given, TOPIC_SETTINGS, "topic")
     own = own if isinstance(own, Refusal) else bounded_configs(topic, own, context.image)
     if isinstance(own, Refusal):
@@ -24,12 +26,8 @@ def checked(topic: str, given: Mapping[str, str], context: ControllerContext) ->
         check_together(own, effective(own, context.image.layers()))
     except ConfigError as error:
         return refused(error)
-    if any(own.get(name) == "true" for name in SCHEMA_VALIDATION):
-        from rafka.core.metadata.security_support import security_refusal
-
-        if refusal := security_refusal(context, "checks of schema ids"):
-            return refusal
-    return refusal_of_receipts(topic, own, context) or with_encryption(topic, own, context)
+    refusal = refusal_of_receipts(topic, own) or topic_refusal(topic, own, context)
+    return refusal or with_encryption(topic, own, context)
 
 
 def parsed(

@@ -27,10 +27,10 @@ from rafka.core.config.setting import INT64_MAX
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.message.base import replaced
+from rafka.core.metadata.capabilities import TOKENS, capability_refusal
 from rafka.core.metadata.credentials.lookup import delegation_tokens, has_expired
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
 from rafka.core.metadata.image import Image
-from rafka.core.metadata.security_support import security_refusal
 from rafka.core.security.sasl.credentials import signing_key, token_hmac
 from rafka.core.stored.delegation_token_record import DelegationTokenRecord
 from rafka.core.stored.remove_delegation_token_record import RemoveDelegationTokenRecord
@@ -147,7 +147,7 @@ def _creation_error(types: set[str], principals: list[str], context: ControllerC
     renewers_length = sum(len(name) for one in owned for name in one.renewers)
     if len(owned) >= OWNED_MAX or renewers_length >= OWNED_RENEWERS_LENGTH_MAX:
         return ErrorCode.POLICY_VIOLATION
-    refusal = security_refusal(context, "delegation tokens")
+    refusal = capability_refusal(TOKENS, context)
     return ErrorCode.NONE if refusal is None else refusal.code
 
 

@@ -25,9 +25,9 @@ from rafka.core.api.describe_user_scram_credentials_response import (
 )
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
+from rafka.core.metadata.capabilities import SCRAM, capability_refusal
 from rafka.core.metadata.credentials.lookup import scram_credential, scram_credentials, token_removals
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
-from rafka.core.metadata.security_support import security_refusal
 from rafka.core.security.sasl.credentials import credential_record
 from rafka.core.security.sasl.scram import ITERATIONS_MAX, ITERATIONS_MIN, SCRAM_MECHANISMS
 from rafka.core.stored.remove_user_scram_credential_record import RemoveUserScramCredentialRecord
@@ -88,7 +88,7 @@ def _record(change: CredentialChange, context: ControllerContext) -> Message | R
         return RemoveUserScramCredentialRecord(name=change.name, mechanism=change.mechanism)
     if wrong := _wrong_with(change):
         return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, wrong)
-    return security_refusal(context, "SCRAM credentials") or credential_record(
+    return capability_refusal(SCRAM, context) or credential_record(
         change.name, _BY_NUMBER[change.mechanism], change.salt, change.salted_password, change.iterations
     )
 

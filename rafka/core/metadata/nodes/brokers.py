@@ -26,7 +26,6 @@ from rafka.core.api.unregister_broker_request import UnregisterBrokerRequest
 from rafka.core.api.unregister_broker_response import UnregisterBrokerResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.capabilities import LOG_COMPARISON, lacks_required
-from rafka.core.metadata.configs.encryption import ENCRYPTION_FEATURE, has_encrypted_topics
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
 from rafka.core.metadata.draft import Draft
 from rafka.core.metadata.features import CORDONED_LEVEL, METADATA_FEATURE, Range, unsupported_reason
@@ -117,8 +116,6 @@ def _refusal(request: BrokerRegistrationRequest, context: ControllerContext) -> 
         return ErrorCode.NOT_CONTROLLER
     finalized = {**dict.fromkeys(features, 0), **context.image.features}
     if any(unsupported_reason(level, "it", features.get(name)) for name, level in finalized.items()):
-        return ErrorCode.UNSUPPORTED_VERSION
-    if ENCRYPTION_FEATURE not in features and has_encrypted_topics(context.image):
         return ErrorCode.UNSUPPORTED_VERSION
     if lacks_required(features, context.image):
         return ErrorCode.UNSUPPORTED_VERSION

@@ -8,12 +8,12 @@ from rafka.core.config.security.tenants import wrong_with_tenant
 from rafka.core.config.setting import ConfigType, Setting
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
+from rafka.core.metadata.capabilities import TENANTS, capability_refusal
 from rafka.core.metadata.configs.encryption import tenant_key_records
 from rafka.core.metadata.configs.topic_bounds import refusal_of_bounds
 from rafka.core.metadata.configs.topic_configs import parsed
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.image import Image
-from rafka.core.metadata.security_support import security_refusal
 from rafka.core.metadata.tenants.removal import deletion_records, tenant_record
 from rafka.core.metadata.tenants.settings import NEW_ID, TENANT_SETTINGS, TTL, TTL_SETTING
 from rafka.core.tenant.image import LAST_ID, principals_in
@@ -78,7 +78,7 @@ def _refusal_of_creation(name: str, context: ControllerContext) -> Refusal | Non
     if not image.tenants.last_id and (topic := next(filter(prefix_of, image.topics), None)):
         why = f"Topic '{topic}' has a name of the form that tenants use: delete it before creating a tenant."
         return Refusal(ErrorCode.INVALID_REQUEST, why)
-    return security_refusal(context, "tenants")
+    return capability_refusal(TENANTS, context)
 
 
 def _change_users(name: str, before: str, after: str, context: ControllerContext) -> list[Message] | Refusal:

@@ -14,8 +14,8 @@ from rafka.core.config.quorum import BROKER, CONTROLLER
 from rafka.core.effects import Close, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
+from rafka.core.metadata.capabilities import forwarding_refusal
 from rafka.core.metadata.configs.alter_configs import wrong_with_own_cordon
-from rafka.core.metadata.security_support import refusal_for_old_controller
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
 from rafka.core.node.cluster.envelope_sender import sender_of
 from rafka.core.node.cluster.membership import ClusterMembership
@@ -107,9 +107,7 @@ class ClusterChecks:
         if client.is_forwarded or client.listener.is_controller:
             return False
         image, leader_id = self.member.quorum.image, self.member.quorum.leader_id
-        wrong = wrong_with_own_cordon(event.body, image) or refusal_for_old_controller(
-            event, image, leader_id
-        )
+        wrong = wrong_with_own_cordon(event.body, image) or forwarding_refusal(event, image, leader_id)
         if wrong is None:
             self.member.forwarder.forward(event, client, now)
             return True

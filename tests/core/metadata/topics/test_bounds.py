@@ -17,6 +17,7 @@ from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.metadata.capabilities import lacks_required
 from rafka.core.metadata.image import BROKER, TOPIC
 from rafka.core.stored.register_controller_record import RegisterControllerRecord
+from tests.core.metadata.test_capabilities import NODES
 from tests.core.node.encryption.test_encrypted_topics import alter
 from tests.core.tenant.tenant_world import TenantWorld, call
 
@@ -161,9 +162,9 @@ def test_a_bound_that_cannot_work_is_refused(world, text, reason):
 def test_an_older_broker_stays_out_while_the_metadata_has_bounds(world):
     for text in ("partitions:2", None):
         world.change("alpha", {"topic.floors": text})
-        assert lacks_required({}, world.node.image) == bool(text)
+        assert lacks_required(NODES["cd8a2fb"], world.node.image) == bool(text)
     alter(world.connect(), "", BROKER, topic_ceilings="partitions:2")
-    assert lacks_required({}, world.node.image)
+    assert lacks_required(NODES["cd8a2fb"], world.node.image)
 
 
 def test_bounds_are_consistent_shared_by_all_brokers_and_known_to_all_nodes(world):

@@ -52,7 +52,7 @@ INTERNS = STAFF._replace(principal="Group:interns", permission=AclPermission.DEN
 
 
 def make_older(monkeypatch):
-    monkeypatch.setattr(Capability, "is_in", lambda *_: False)
+    monkeypatch.setattr(Capability, "is_in", lambda self, _: self.level < 200)
 
 
 @pytest.mark.parametrize(

@@ -5,10 +5,7 @@ from random import Random
 
 import pytest
 
-from rafka.core.api.broker_registration_request import Feature
-from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.features import SUPPORTED, TRANSACTION_FEATURE
 from rafka.core.node.validation.backlog import ACTIVE_MAX
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import ZSTD
@@ -130,17 +127,3 @@ def test_no_verdict_is_wrong_while_leaders_move_and_links_fail(seed):
             verdicts |= set(zip(("known", "unknown"), codes(cluster, registered, number + 1), strict=True))
     final = {one for one in verdicts if one[1] != ErrorCode.NOT_ENOUGH_REPLICAS}
     assert final == {("known", 0), ("unknown", ErrorCode.INVALID_RECORD)}
-
-
-def test_the_setting_is_refused_while_a_node_would_ignore_it():
-    controller = Cluster().controlled
-    older = [
-        Feature(name=name, min_supported_version=low, max_supported_version=high)
-        for name, (low, high) in SUPPORTED.items()
-        if name != TRANSACTION_FEATURE
-    ]
-    controller.register(4, features=older)
-    configs = [CreatableTopicConfig(name=name, value=text) for name, text in CHECKED.items()]
-    wanted = CreatableTopic(name="t", num_partitions=1, replication_factor=1, configs=configs)
-    (result,) = controller.ask(CreateTopicsRequest(topics=[wanted])).topics
-    assert result.error_message.startswith("Node 4 runs a version that ignores")

@@ -1,0 +1,126 @@
+"""A capability and a node that lacks it exclude each other, whichever comes first."""
+
+import pytest
+
+from rafka.core.api.broker_registration_request import Feature
+from rafka.core.api.incremental_alter_configs_request import (
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+)
+from rafka.core.api.unregister_broker_request import UnregisterBrokerRequest
+from rafka.core.config.settings import Settings
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
+from rafka.core.metadata import capabilities
+from rafka.core.metadata.capabilities import CAPABILITIES, Capability, forwarding_refusal
+from rafka.core.metadata.configs.encryption import registered_features
+from rafka.core.metadata.configs.protections import protection_gaps
+from rafka.core.metadata.features import ADVERTISED_FEATURES
+from rafka.core.metadata.image import BROKER, TOPIC
+from rafka.core.stored.register_controller_record import ControllerFeature, RegisterControllerRecord
+from rafka.core.tenant.image import TENANT
+from tests.core.metadata.cluster import Cluster
+from tests.core.node.encryption.test_encrypted_topics import alter
+
+FIRST = {"metadata.version": (25, 33), "eligible.leader.replicas.version": (0, 1), "kraft.version": (0, 1)}
+SECOND = FIRST | {
+    "transaction.version": (0, 2),
+    "group.version": (0, 1),
+    "share.version": (0, 2),
+    "streams.version": (0, 1),
+}
+NODES = {"d79be88": FIRST, "cd8a2fb": SECOND, "Kafka 4.4": SECOND | {"metadata.version": (7, 33)}}
+"""What the released versions and Apache Kafka register."""
+WITH_KEY = registered_features(Settings.from_pairs({"encryption.keys": f"k={'ab' * 32}"}))
+SWITCHES = {
+    "tenants": ("alpha", TENANT, "id", "new", {"cd8a2fb"}),
+    "receipts": ("t", TOPIC, "receipts", "on", {"cd8a2fb"}),
+    "schema checks": ("t", TOPIC, "confluent.key.schema.validation", "true", {"cd8a2fb"}),
+    "encryption": ("t", TOPIC, "encryption.key", "k", set()),
+    "bounds": ("", BROKER, "topic.floors", "partitions:1", set()),
+}
+"""The setting that switches a capability on, and those of NODES that have it."""
+
+
+def register(cluster, node_id, features):
+    listed = [
+        Feature(name=name, min_supported_version=low, max_supported_version=high)
+        for name, (low, high) in features.items()
+    ]
+    return cluster.register(node_id, features=listed).error_code
+
+
+def add_controller(cluster, node_id, features):
+    listed = [
+        ControllerFeature(name=name, min_supported_version=low, max_supported_version=high)
+        for name, (low, high) in features.items()
+    ]
+    cluster.image.apply(RegisterControllerRecord(controller_id=node_id, features=listed))
+
+
+def switch(cluster, feature, *, on=True):
+    name, kind, setting, text, _ = SWITCHES[feature]
+    return alter(cluster, name, kind, **{setting: text if on else None})
+
+
+@pytest.fixture
+def cluster():
+    cluster = Cluster()
+    register(cluster, 1, WITH_KEY)
+    cluster.heartbeat(1)
+    cluster.topic("t", [1])
+    return cluster
+
+
+@pytest.mark.parametrize("node", NODES)
+@pytest.mark.parametrize("feature", SWITCHES)
+def test_a_broker_without_a_capability_is_refused_in_both_directions(cluster, feature, node):
+    is_able = node in SWITCHES[feature][-1]
+    assert register(cluster, 2, NODES[node]) == 0
+    if not is_able:
+        assert switch(cluster, feature).startswith("Node 2 ")
+        cluster.ask(UnregisterBrokerRequest(broker_id=2))
+    assert switch(cluster, feature) is None
+    assert register(cluster, 3, NODES[node]) == (0 if is_able else ErrorCode.UNSUPPORTED_VERSION)
+    assert register(cluster, 4, WITH_KEY) == 0
+    if feature != "encryption":  # it cannot be turned off
+        assert switch(cluster, feature, on=False) is None
+        assert register(cluster, 5, NODES[node]) == 0
+
+
+@pytest.mark.parametrize("feature", SWITCHES)
+def test_a_controller_without_a_capability_holds_it_up_or_is_reported(cluster, feature):
+    add_controller(cluster, 7, NODES["Kafka 4.4"])
+    assert switch(cluster, feature).startswith("Node 7 ")
+    add_controller(cluster, 7, WITH_KEY)
+    assert switch(cluster, feature) is None
+    add_controller(cluster, 7, NODES["Kafka 4.4"])
+    assert "ignored by node 7" in [one.values for one in protection_gaps(cluster.image, cluster.settings)]
+
+
+def test_a_new_topic_is_refused_too(cluster):
+    register(cluster, 2, NODES["Kafka 4.4"])
+    with pytest.raises(AssertionError, match="Node 2 runs a version that ignores checks of schema ids"):
+        cluster.topic("new", [1], confluent_value_schema_validation="true")
+
+
+def test_a_topic_that_has_a_capability_can_still_be_altered(cluster):
+    switch(cluster, "receipts")
+    add_controller(cluster, 7, NODES["Kafka 4.4"])
+    assert alter(cluster, retention_ms="1000") is None
+
+
+@pytest.mark.parametrize(
+    ("node", "refused"), [("d79be88", {"ACLs", "tenants"}), ("cd8a2fb", set()), ("Kafka 4.4", {"tenants"})]
+)
+def test_a_broker_answers_for_a_controller_that_would_not_understand(cluster, node, refused):
+    add_controller(cluster, 7, NODES[node])
+    tenant = IncrementalAlterConfigsRequest(resources=[AlterConfigsResource(resource_type=TENANT)])
+    for subject, key, body in (("ACLs", 30, None), ("tenants", 44, tenant)):
+        refusal = forwarding_refusal(Requested(1, 1, key, 1, "", body), cluster.image, 7)
+        assert (refusal is not None and subject in refusal.message) == (subject in refused)
+
+
+def test_every_row_is_in_the_table_and_this_version_has_it():
+    assert [one for one in vars(capabilities).values() if isinstance(one, Capability)] == list(CAPABILITIES)
+    assert [one for one in CAPABILITIES if not one.is_in(ADVERTISED_FEATURES)] == [capabilities.ENCRYPTION]
