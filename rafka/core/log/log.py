@@ -3,6 +3,21 @@
 `state.py` has the fields and the plain queries. A function over that state is bound here as a method, so the
 interface costs no call. An operation that returns a `Script` does its work when the caller runs the script.
 
+Every read goes through `Log`; the package `read` is private. A read may run beside appends, truncation, compaction and
+retention, and sees only written batches. The caller applies the high watermark.
+
+Batches, headers and summaries belong to the caller, and the log never changes them. Locations, scans and slices only
+point into the log's files. They hold while `generation` stays the same and the log starts at or before their offset,
+so a caller that keeps one beyond the turn checks both before it uses it.
+
+A read that cannot succeed returns an error code (`replay` raises instead):
+
+    OFFSET_OUT_OF_RANGE   The offset is deleted, or not written yet. `scan_batches` and `read_batch_at` find nothing.
+    KAFKA_STORAGE_ERROR   Not now: the disk failed, a key is missing, or the segment kept changing. A retry may work.
+                          Three disk errors in a row set `is_damaged`.
+    CORRUPT_MESSAGE       The bytes are not those that were written, and `is_damaged` is set; or they do not decrypt.
+                          A retry on this replica does not help.
+
 Source: Kafka's `UnifiedLog` and `LocalLog`.
 """
 
@@ -10,9 +25,14 @@ from operator import lt
 
 from rafka.core.log import appender, file_deletion, log_start, retention, shutdown, truncation, writer
 from rafka.core.log.compaction import swap
-from rafka.core.log.read import offsets, timestamps, verification
+from rafka.core.log.read import batch_scan, batches, offsets, replay, timestamps, verification
+from rafka.core.log.read.batch_scan import BatchScan, ScannedBatch
+from rafka.core.log.read.batches import ON_LOOP_BYTES, HashedBatch
+from rafka.core.log.read.index_cache import IndexCache
 from rafka.core.log.recovery import loader
 from rafka.core.log.state import LogState
+
+__all__ = ["ON_LOOP_BYTES", "BatchScan", "HashedBatch", "IndexCache", "Log", "ScannedBatch"]
 
 
 class Log(LogState):
@@ -42,6 +62,20 @@ class Log(LogState):
     aborted_in = offsets.aborted_in
     verify = verification.verify
 
+    # Reads into memory. `load` and `recall` take slices; the others take offsets.
+    load = batches.load
+    recall = batches.recall
+    read_batch_at = batch_scan.read_batch_at
+    read_batches = batches.read_batches
+    hash_batches = batches.hash_batches
+    replay = replay.replay
+    pause = batches.pause
+
+    # Reads of headers.
+    scan_batches = batch_scan.scan_batches
+    each_header = batches.each_header
+    checked_header = batches.checked_header
+
     # Reads by time.
     offset_for_timestamp = timestamps.offset_for_timestamp
     max_timestamp = timestamps.max_timestamp
@@ -50,6 +84,7 @@ class Log(LogState):
 
     # Removal at the start and at the end.
     retain = retention.retain
+    expired_offset = retention.expired_offset
     delete_before = log_start.delete_before
     truncate_to = truncation.truncate_to
     restart_at = truncation.restart_at
@@ -62,6 +97,14 @@ class Log(LogState):
     close = shutdown.close
     release = shutdown.release
     destroy = shutdown.destroy
+
+    def time_left_ms(self, offset: int, wall_ms: int) -> int | None:
+        """Return the time until retention reaches an offset; None: no time limit."""
+        return retention.time_left_ms(self.segments, offset, self.config, wall_ms)
+
+    def bytes_left(self, offset: int) -> int | None:
+        """Return the growth after which retention reaches an offset; None: no size limit."""
+        return retention.bytes_left(self.segments, offset, self.config)
 
     def check(self) -> None:
         """Assert every invariant; the simulator calls it after each event."""

@@ -48,6 +48,12 @@ def retain(log: LogState, high_watermark: int, now: Now) -> Script[int]:
     return size_bytes
 
 
+def expired_offset(log: LogState, high_watermark: int, wall_ms: int) -> int:
+    """Return the end offset of the expired segments; -1 if there are none."""
+    count = expired(log.segments, high_watermark, log.log_end_offset, log.config, wall_ms)
+    return log.end_of(log.segments[count - 1]) if count else -1
+
+
 def expired(
     segments: Sequence[Segment], high_watermark: int, log_end_offset: int, config: LogConfig, wall_ms: int
 ) -> int:

@@ -101,6 +101,14 @@ class RecoveryPoint:
     transactions: TransactionSnapshot | None = None
 
 
+@value
+class SegmentSummary:
+    """A segment at one moment. size_bytes includes batches that are not written yet."""
+
+    base_offset: int
+    size_bytes: int
+
+
 class RecoveryPoints:
     """The state of `recovery/recovery_point.py`."""
 
@@ -300,6 +308,15 @@ class LogState:
     def size_bytes(self) -> int:
         """The size of all segments."""
         return sum(segment.size_bytes for segment in self.segments)
+
+    @property
+    def segment_count(self) -> int:
+        """The number of segments."""
+        return len(self.segments)
+
+    def summaries(self) -> list[SegmentSummary]:
+        """Describe the segments, oldest first. All but the last are closed."""
+        return [SegmentSummary(segment.base_offset, segment.size_bytes) for segment in self.segments]
 
     @property
     def latest_epoch(self) -> int:

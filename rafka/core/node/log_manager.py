@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 
 from rafka.core.errors import DISK_FULL, CorruptRecord, StorageError
 from rafka.core.log.log import Log
-from rafka.core.log.retention import expired
 from rafka.core.machine import Alarm, Outbox, bind
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.script_pool import ScriptPool
@@ -98,12 +97,12 @@ class LogManager:
 
     def _retain(self, partition: Partition, now: Now) -> int:
         log = partition.log
-        cost_ns = LOG_NS + SEGMENT_NS * len(log.segments) + PRODUCER_NS * len(log.producers)
+        cost_ns = LOG_NS + SEGMENT_NS * log.segment_count + PRODUCER_NS * len(log.producers)
         if self.partitions.of_log(log) is None:
             return cost_ns
         log.expire_producers(now.wall - self.producer_id_expiration_ms)
         watermark = min(partition.high_watermark, log.removable_offset)
-        if log.is_all_deleted or expired(log.segments, watermark, log.log_end_offset, log.config, now.wall):
+        if log.is_all_deleted or log.expired_offset(watermark, now.wall) >= 0:
             self._pool.add(log.retain(watermark, now))
         return cost_ns
 
@@ -119,7 +118,7 @@ class LogManager:
 
     def _consider(self, partition: Partition, now: Now) -> int:
         self._dirtiest = self._dirtier(partition.log, self._dirtiest, now)
-        return LOG_NS + SEGMENT_NS * len(partition.log.segments)
+        return LOG_NS + SEGMENT_NS * partition.log.segment_count
 
     def _dirtier(self, log: Log, best: "LogToClean | None", now: Now) -> "LogToClean | None":
         """Return the cleanable range of a log if it is due and dirtier than `best`, or else `best`."""

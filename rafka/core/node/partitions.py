@@ -11,8 +11,7 @@ from rafka.core.config import LogConfig
 from rafka.core.effects import Rename, SyncDir
 from rafka.core.history.store import HistoryStore
 from rafka.core.log.directory import ROOT, name_aside
-from rafka.core.log.log import Log
-from rafka.core.log.read.index_cache import IndexCache
+from rafka.core.log.log import IndexCache, Log
 from rafka.core.log.traffic import Traffic
 from rafka.core.machine import Outbox
 from rafka.core.record.batch import Batch

@@ -83,7 +83,7 @@ class Shutdown:
         elif not self._is_closing and self.control.quorum.is_settled and all(map(_is_settled, self._logs())):
             self._is_closing = True
             for log in self._logs():
-                if log.segments:
+                if log.segment_count:
                     self._pool.add(log.close(), self._finished)
         if self._is_closing and self._pool.is_idle:
             has_marker = self._broker_epoch != NO_EPOCH or (self.epochs.is_done and len(self.partitions))

@@ -19,12 +19,11 @@ from rafka.core.errors import CorruptRecord
 from rafka.core.events import Loaded
 from rafka.core.log.directory import ensure
 from rafka.core.log.log import Log
-from rafka.core.log.read.cpu_budget import CpuBudget
-from rafka.core.receipts.batches import ProofRefusal, hash_records, paced, read_batches
+from rafka.core.receipts.batches import ProofRefusal, hash_records, read_batches
 from rafka.core.receipts.tree import TreeLayout
 from rafka.core.record.batch import Batch, Header
 from rafka.core.record.compression import Codecs
-from rafka.core.record.stream import ITEM_NS, RUN_ITEMS, CpuSteps
+from rafka.core.record.stream import ITEM_NS, RUN_ITEMS, CpuBudget, CpuSteps
 from rafka.core.script import Script
 from rafka.core.shape import mutable, value
 from rafka.core.types import NO_ANSWER, File
@@ -137,7 +136,9 @@ def collect(
                 raise CorruptRecord(0, f"the batch at offset {header.base_offset} is out of order")
             if header.count and header.last_offset_delta and not header.is_control:
                 entries = yield from reader.entries(header)
-                found += entries or (yield from paced(log, budget, _computed(reader.layout, batch, codecs)))
+                found += entries or (
+                    yield from budget.run(_computed(reader.layout, batch, codecs), log.pause)
+                )
             start = header.last_offset + 1
             if len(found) >= STEP_BYTES:
                 break

@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from hashlib import sha256
 from typing import Final
 
-HASH_BYTES: Final = 32
 EMPTY_ROOT: Final = sha256().digest()
 
 LeafSpan = tuple[int, int]

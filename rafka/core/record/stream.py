@@ -15,6 +15,7 @@ from rafka.core.errors import CorruptRecord
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.record.compression import NONE, PIECE_BYTES, Codecs, TooLarge
 from rafka.core.record.varint import read_varint
+from rafka.core.script import Script
 from rafka.core.shape import value
 from rafka.core.types import Buffer
 
@@ -298,3 +299,24 @@ def _raw(data: bytes, at: int) -> tuple[int, int]:
         if byte < 0x80:
             return raw, at
     raise CorruptRecord(at, f"a varint is longer than {VARINT_BYTES_MAX} bytes")
+
+
+class CpuBudget:
+    """Spreads the computation of one script over turns."""
+
+    __slots__ = ("_spent_ns",)
+
+    def __init__(self) -> None:
+        self._spent_ns = 0
+
+    def run(self, steps: CpuSteps[T], pause: Callable[[], Script[object]]) -> Script[T]:
+        """Run `steps`. After every TURN_NS run `pause`: a small read, which is answered in a later turn."""
+        while True:
+            try:
+                self._spent_ns += next(steps)
+            except StopIteration as stop:
+                result: T = stop.value
+                return result
+            if self._spent_ns > TURN_NS:
+                self._spent_ns = 0
+                yield from pause()

@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 from rafka.core.errors import ErrorCode
 from rafka.core.history.kinds import HistoryKind
 from rafka.core.history.store import DeliveryChange
-from rafka.core.log.read.batch_scan import ScannedBatch
+from rafka.core.log.log import ScannedBatch
 from rafka.core.shape import mutable, value
 from rafka.core.share.acknowledgements import ACCEPT, REJECT, RELEASE, RENEW, AcknowledgedRange
 from rafka.core.share.in_flight import InFlightRange, InFlightRanges

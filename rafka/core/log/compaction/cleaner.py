@@ -33,15 +33,14 @@ from rafka.core.log.directory import ensure
 from rafka.core.log.formats.chain import REWRITTEN, TIMES_VALIDATED
 from rafka.core.log.formats.checkpoint import CLEANED_UP_TO, log_start_text, replace
 from rafka.core.log.log import Log
-from rafka.core.log.read.cpu_budget import CpuBudget
-from rafka.core.log.read.decryption import BATCH_NS
+from rafka.core.log.read.batches import BATCH_NS
 from rafka.core.log.recovery import recovery_point
 from rafka.core.log.retention import latest_ms
 from rafka.core.log.segment import RELATIVE_OFFSET_MAX, Segment
 from rafka.core.record.batch import ENCRYPTED, HEADER_BYTES, Batch, Header, check, size_at
 from rafka.core.record.compression import Codecs
 from rafka.core.record.encryption import DecryptionError, MissingKey
-from rafka.core.record.stream import CpuSteps
+from rafka.core.record.stream import CpuBudget, CpuSteps
 from rafka.core.script import Script, T
 from rafka.core.shape import field, mutable, value
 from rafka.core.types import Buffer, File, WallMs

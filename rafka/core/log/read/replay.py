@@ -1,37 +1,51 @@
-"""A sequential read of a whole recovered segment, to load a shard's state or the Raft log."""
+"""A sequential read of a whole log, to load a shard's state or the Raft log."""
 
 from collections.abc import Callable
 
 from rafka.core.effects import Read
 from rafka.core.errors import CorruptRecord
 from rafka.core.events import Loaded
+from rafka.core.log.compaction import swap
 from rafka.core.log.directory import ensure
 from rafka.core.log.segment import Segment
+from rafka.core.log.state import LogState
 from rafka.core.record.batch import HEADER_BYTES, Header, check, size_at
 from rafka.core.script import Script
 
 READ_BYTES = 1 << 20
 
 
-def walk(
-    segment: Segment,
-    take: Callable[[memoryview, Header], None],
-    end: int | None = None,
-    step_bytes: int = READ_BYTES,
+def replay(
+    log: LogState, take: Callable[[memoryview, Header], None], step_bytes: int = READ_BYTES
 ) -> Script[None]:
-    """Check every batch of a segment and give it to `take`, in order. Raises StorageError, CorruptRecord.
+    """Give `take` each batch that the log has now, checked and as stored. Raises StorageError, CorruptRecord.
 
-    end: the written position when the replay started; None if the segment is not being written.
+    All batches must have been written. The first ones may lie below the log start offset.
     step_bytes: after this many, the next batch waits for a later turn.
     """
+    yield from swap.wait_for_swap(log)
+    log.replays += 1  # keeps the cleaner from removing segments that are still to be read
+    generation = log.generation
+    try:
+        for segment, end in [(segment, segment.size_bytes) for segment in log.segments]:
+            yield from _walk(segment, take, end, step_bytes)
+    except CorruptRecord:
+        if log.generation == generation:  # otherwise the log was truncated under a new leader
+            log.mark_damaged()
+        raise
+    finally:
+        log.replays -= 1
+
+
+def _walk(
+    segment: Segment, take: Callable[[memoryview, Header], None], end: int, step_bytes: int
+) -> Script[None]:
     position, length = 0, READ_BYTES
-    while position < (segment.size_bytes if end is None else end):
+    while position < end:
         loaded = yield Read(segment.file, position, length)
         ensure(loaded)
         assert isinstance(loaded, Loaded)
-        view = memoryview(loaded.data)
-        if end is not None:
-            view = view[: end - position]
+        view = memoryview(loaded.data)[: end - position]
         used, pause_at = 0, step_bytes
         while len(view) - used >= HEADER_BYTES:
             size = size_at(view, used)[1]

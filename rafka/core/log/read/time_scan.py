@@ -10,12 +10,11 @@ from collections.abc import Callable
 
 from rafka.core.config.log import INT64_MAX
 from rafka.core.errors import CorruptRecord
-from rafka.core.log.read.cpu_budget import CpuBudget
 from rafka.core.log.segment import Segment
 from rafka.core.record.batch import NO_TIMESTAMP, Batch
 from rafka.core.record.compression import Codecs
 from rafka.core.record.encryption import Keyring
-from rafka.core.record.stream import CpuSteps, RecordStream
+from rafka.core.record.stream import CpuBudget, CpuSteps, RecordStream
 from rafka.core.script import Script
 from rafka.core.shape import field, mutable
 

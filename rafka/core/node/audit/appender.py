@@ -8,7 +8,6 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from rafka.core.errors import CorruptRecord, ErrorCode
-from rafka.core.log.read.batch_scan import read_batch_at
 from rafka.core.machine import Outbox, bind
 from rafka.core.metadata.topics.names import AUDIT_TOPIC
 from rafka.core.node.partitions import Partitions
@@ -85,7 +84,7 @@ class AuditAppender:
                 self._last = None
                 return None
             self._is_loading, self._end = True, None
-            run(read_batch_at(log, end.offset - 1), self.out, bind(self._loaded, end))
+            run(log.read_batch_at(end.offset - 1), self.out, bind(self._loaded, end))
         return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
 
     def _loaded(self, end: _LogEnd, batch: memoryview | ErrorCode | None, _now: Now) -> None:

@@ -5,7 +5,6 @@ from collections.abc import Callable
 from rafka.core.coordinator.shard import Shard
 from rafka.core.errors import CorruptRecord, StorageError
 from rafka.core.log.log import Log
-from rafka.core.log.read.replay import walk
 from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, records_of
 from rafka.core.record.compression import Codecs
@@ -45,18 +44,8 @@ def _replay(
             if record.offset >= log.log_start_offset:
                 visit(header, record)
 
-    yield from log.wait_for_swap()
-    log.replays += 1  # keeps the cleaner from removing segments that are still to be read
-    generation = log.generation
     try:
-        for segment, end in [(segment, segment.size_bytes) for segment in log.segments]:
-            yield from walk(segment, unpack, end, STEP_BYTES)
-    except StorageError as error:
+        yield from log.replay(unpack, STEP_BYTES)
+    except (StorageError, CorruptRecord) as error:
         return error
-    except CorruptRecord as error:
-        if log.generation == generation:  # otherwise the log was truncated under a new leader
-            log.mark_damaged()
-        return error
-    finally:
-        log.replays -= 1
     return None

@@ -14,7 +14,6 @@ from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.log.log import Log
-from rafka.core.log.retention import bytes_left, time_left_ms
 from rafka.core.machine import Outbox, bind
 from rafka.core.node.lag.messages import OffsetLag, ReadOffset, lag_response, offsets_in
 from rafka.core.node.partitions import Partitions
@@ -118,8 +117,8 @@ class LagReader:
     def _retention_ms(self, partition: Partition, offset: int, now: Now) -> int:
         """Return the time until either limit of retention reaches an offset; -1: never."""
         log = partition.log
-        times = [time_left_ms(log.segments, offset, log.config, now.wall)]
-        room = bytes_left(log.segments, offset, log.config)
+        times = [log.time_left_ms(offset, now.wall)]
+        room = log.bytes_left(offset)
         if room == 0:
             return 0
         if room is not None and (rate := self._bytes_per_ms(partition, now)) > 0:
@@ -128,7 +127,7 @@ class LagReader:
 
     def _bytes_per_ms(self, partition: Partition, now: Now) -> float:
         """Return a log's growth over the last one or two windows; 0 at the first call."""
-        segments, key = partition.log.segments, (partition.topic_id, partition.index)
+        segments, key = partition.log.summaries(), (partition.topic_id, partition.index)
         end = _LogEnd(now.mono, segments[-1].base_offset, segments[-1].size_bytes)
         older, newer = self._ends.get(key, (end, end))
         if now.mono - newer.at_ns >= RATE_WINDOW_NS:

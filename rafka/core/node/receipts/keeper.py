@@ -17,18 +17,14 @@ from typing import Final, cast
 from rafka.core.errors import CorruptRecord, ErrorCode, RafkaError, StorageError
 from rafka.core.events import DiskEvent
 from rafka.core.log.compaction.cleaner import survey
-from rafka.core.log.log import Log
-from rafka.core.log.retention import expired
+from rafka.core.log.log import ON_LOOP_BYTES, HashedBatch, Log
 from rafka.core.log.state import NEVER
 from rafka.core.machine import Outbox
 from rafka.core.receipts import checkpoint, kept_hashes
 from rafka.core.receipts.batches import (
-    ON_LOOP_BYTES,
-    HashedBatch,
     ProofRefusal,
     first_intact_offset,
-    read_header,
-    read_leaves,
+    unless_failed,
 )
 from rafka.core.receipts.incidents import IncidentKind, TreeIncident, lasting
 from rafka.core.receipts.kept_hashes import KeptHashes, KeptHashReader
@@ -261,7 +257,11 @@ class TreeKeeper:
         while tree.end < target and len(tree.unsaved) < UNSAVED_TILES_MAX:
             size, offset = tree.size, max(tree.end, log.log_start_offset)
             is_here = self.copy_until <= tree.end and offset < log.written_offset
-            hashed = (yield from read_leaves(log, offset, is_urgent=self.is_asked)) if is_here else []
+            hashed = (
+                unless_failed((yield from log.hash_batches(offset, is_urgent=self.is_asked)))
+                if is_here
+                else []
+            )
             if self.ready_tree is not tree or tree.size != size:
                 return
             self._append(tree, hashed)
@@ -315,7 +315,7 @@ class TreeKeeper:
             return True
         if end > log.written_offset:
             return False
-        header = yield from read_header(log, end - 1)
+        header = unless_failed((yield from log.checked_header(end - 1)))
         return header.base_offset >= end or (header.last_offset + 1, header.leader_epoch) == (end, epoch)
 
     # ---- changing the files --------------------------------------------------------------------------
@@ -351,8 +351,7 @@ class TreeKeeper:
         if now.mono >= self._save_at or len(tree.unsaved) >= SAVE_TILES:
             return True
         wanted = max(self.save_until, 0 if following is None else following.log_start_offset)
-        count = expired(log.segments, tree.end, log.log_end_offset, log.config, now.wall)
-        wanted = max(wanted, log.end_of(log.segments[count - 1]) if count else 0)
+        wanted = max(wanted, log.expired_offset(tree.end, now.wall))
         return log.hashed_offset < wanted <= tree.end
 
     def _load(self, start: int | None, now: Now) -> Script[None]:

@@ -13,14 +13,12 @@ from typing import Final
 from rafka.core.api.describe_producers_request import DescribeProducersRequest
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.events import Requested
-from rafka.core.log.read.cpu_budget import CpuBudget
 from rafka.core.node.receipts.keeper import TreeKeeper, guarded
 from rafka.core.node.receipts.publisher import FactPublisher
 from rafka.core.receipts.batches import (
     ProofRefusal,
     RecordHashes,
     hash_records,
-    paced,
     read_batches,
     tree_levels,
 )
@@ -33,6 +31,7 @@ from rafka.core.receipts.tree import HashTree
 from rafka.core.record.batch import Header
 from rafka.core.record.hashing import leaf_hash
 from rafka.core.record.reader import RecordRow
+from rafka.core.record.stream import CpuBudget
 from rafka.core.script import Script, run
 from rafka.core.shape import field, mutable
 from rafka.core.types import Now, uuid_text
@@ -314,11 +313,11 @@ class Prover:
         is_changed = header.is_intact and leaf_hash(batch[0]) != leaf
         if is_changed or (end, epoch) != (header.last_offset + 1, header.leader_epoch):
             raise self._changed(header)
-        records = yield from paced(log, budget, hash_records(batch, keeper.codecs, offset))
+        records = yield from budget.run(hash_records(batch, keeper.codecs, offset), log.pause)
         hashes = list(records.hashes.values())
         if offset in records.hashes and len(hashes) <= header.last_offset_delta:
             reader = KeptHashReader(tree.layout, keeper.kept)
-            hashes = yield from paced(log, budget, reader.hashes_in((yield from reader.entries(header))))
+            hashes = yield from budget.run(reader.hashes_in((yield from reader.entries(header))), log.pause)
         if offset not in records.hashes or not hashes:
             # Without hashes: another replica has dropped the batch.
             raise _removed(offset)
@@ -326,7 +325,7 @@ class Prover:
             hashes[at - header.base_offset] != one for at, one in records.hashes.items()
         ):
             raise self._changed(header)
-        levels = yield from paced(log, budget, tree_levels(hashes))
+        levels = yield from budget.run(tree_levels(hashes), log.pause)
         return _ProvedBatch(header, index, leaf, records, levels, generation)
 
     def _check_outcome(self, header: Header, offset: int) -> None:

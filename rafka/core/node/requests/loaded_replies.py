@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Final, cast
 from rafka.core.api.fetch_response import PartitionData
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
-from rafka.core.log.read.decryption import read_decrypted
 from rafka.core.machine import Outbox, bind
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run
@@ -38,20 +37,13 @@ class SliceLoad:
 
     def recall(self) -> bool:
         """Complete it without a read if its slice is the log's kept write, and have the next write kept."""
-        log, slices = self.partition.log, cast("list[FileSlice]", self.data.records)
-        piece, kept = slices[0], log.kept_write
-        if log.config.encryption_key_ids or len(slices) > 1:
-            return False
-        log.is_awaited = log.is_awaited or piece.position + piece.length == log.written_position
-        if kept is None or kept.generation != self.generation or kept.file != piece.file:
-            return False
-        if kept.position != piece.position or len(kept.data) != piece.length:
-            return False
-        self.data.records = bytearray(kept.data)
-        return True
+        kept = self.partition.log.recall(self.generation, cast("list[FileSlice]", self.data.records))
+        if kept is not None:
+            self.data.records = bytearray(kept)
+        return kept is not None
 
     def complete(self, plain: bytearray, result: bool | ErrorCode) -> None:
-        """Put the outcome of `read_decrypted` into the response."""
+        """Put the outcome of `Log.load` into the response."""
         data = self.data
         if result is not True and not isinstance(data, PartitionData):
             # A member would acknowledge absent records as gaps. They are delivered again when their locks expire.
@@ -90,4 +82,4 @@ class LoadedReplies:
 def _read_all(reads: list[SliceLoad]) -> Script[None]:
     for read in reads:
         plain, slices = bytearray(), cast("list[FileSlice]", read.data.records)
-        read.complete(plain, (yield from read_decrypted(read.partition.log, read.generation, slices, plain)))
+        read.complete(plain, (yield from read.partition.log.load(read.generation, slices, plain)))

@@ -9,7 +9,7 @@ from typing import Final
 
 from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
-from rafka.core.log.read.batch_scan import BatchScan, ScannedBatch, scan_batches
+from rafka.core.log.log import BatchScan, ScannedBatch
 from rafka.core.machine import Alarm, Outbox
 from rafka.core.replication.partition import Partition
 from rafka.core.script import StartedScript, run
@@ -62,7 +62,7 @@ class BatchCache:
         """Start a scan if readable batches before an offset are missing."""
         if self._scan is None and self.end_offset < min(offset, self.readable_end):
             end = min(max(offset, self.end_offset + SCAN_OFFSETS), self.readable_end)
-            self._scan = run(scan_batches(self.partition.log, self.end_offset, end), self.out, self._scanned)
+            self._scan = run(self.partition.log.scan_batches(self.end_offset, end), self.out, self._scanned)
 
     def size_from(self, offset: int) -> int:
         """Return the bytes of the known batches from an offset on."""

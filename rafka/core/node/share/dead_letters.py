@@ -16,7 +16,6 @@ from rafka.core.api.produce_response import ProduceResponse
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.errors import CorruptRecord, ErrorCode, code_of
 from rafka.core.events import Answered, PeerEvent
-from rafka.core.log.read.batch_scan import read_batch_at
 from rafka.core.machine import Alarm, bind
 from rafka.core.metadata.configs.group_configs import group_config
 from rafka.core.metadata.image import Image
@@ -82,7 +81,7 @@ class DeadLetterWriter:
         self.is_busy = True
         first = ranges[0].first_offset
         if group_config(image, self.group_id).errors_deadletterqueue_copy_record_enable:
-            run(read_batch_at(self.source.log, first), self.context.out, bind(self._copy, first))
+            run(self.source.log.read_batch_at(first), self.context.out, bind(self._copy, first))
         else:
             self._produce(range(first, ENDLESS), {}, now)
 

@@ -105,7 +105,7 @@ class UsageMeter:
         partitions = self.coordinators.partitions
         partition = (partitions.by_name(topic) or partitions.by_id(topic_id) or {}).get(index)
         if partition is not None:
-            place, count = (partition.topic_id, index), len(partition.log.segments)
+            place, count = (partition.topic_id, index), partition.log.segment_count
             account.held[STORAGE] += SEGMENT_BYTES_LEAST * max(0, count - account.segments.get(place, count))
             account.segments[place] = count
 
@@ -144,7 +144,7 @@ class UsageMeter:
 
 
 def _stored_bytes(log: Log) -> int:
-    closed = log.segments[:-1]
+    closed = log.summaries()[:-1]
     return log.size_bytes + sum(max(0, SEGMENT_BYTES_LEAST - one.size_bytes) for one in closed)
 
 

@@ -11,19 +11,16 @@ from array import array
 from collections.abc import Callable
 from typing import Final
 
-from rafka.core.effects import Read
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.log import Log
 from rafka.core.log.producers import Duplicate
-from rafka.core.log.read.batch_scan import read_batch_at
-from rafka.core.log.read.cpu_budget import CpuBudget
 from rafka.core.machine import Outbox
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.script_pool import ScriptPool
 from rafka.core.record.batch import HEADER_BYTES, Batch, Header
 from rafka.core.record.compression import Codecs
 from rafka.core.record.crc32c import summed
-from rafka.core.record.stream import Bounds, CpuSteps, RecordStream
+from rafka.core.record.stream import Bounds, CpuBudget, CpuSteps, RecordStream
 from rafka.core.record.validate import BatchRejection, bounds_of
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, until
@@ -73,18 +70,13 @@ class RepeatChecker:
         return _DEPOSED if is_deposed() else verdict
 
     def _compare(self, log: Log, base_offset: int, sent: Batch) -> Script[BatchRejection | None]:
-        stored = yield from read_batch_at(log, base_offset)
+        stored = yield from log.read_batch_at(base_offset)
         if isinstance(stored, ErrorCode):
             return _UNREADABLE
         if stored is None:  # it is deleted or compacted away, so only the numbers are left
             return None
-        file = log.segment_of(base_offset).file
-
-        def pause() -> Script[None]:
-            yield Read(file, 0, 1)
-
         steps = same_records((stored, Header(stored)), sent, self._codecs, bounds_of(log.config))
-        if (yield from CpuBudget().run(steps, pause)):
+        if (yield from CpuBudget().run(steps, log.pause)):
             return None
         return NEEDS_NEW_EPOCH if sent[1].is_transactional else _NOT_STORED
 

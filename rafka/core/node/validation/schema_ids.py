@@ -18,7 +18,6 @@ from rafka.core.api.list_offsets_response import ListOffsetsResponse
 from rafka.core.errors import CorruptRecord, ErrorCode, code_of
 from rafka.core.events import PeerEvent, Unanswered
 from rafka.core.log.log import Log
-from rafka.core.log.read.batch_scan import read_batch_at, scan_batches
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.partitions import Partitions
 from rafka.core.record.batch import HEADER_BYTES, Header, size_at
@@ -125,13 +124,13 @@ class SchemaIdReader:
             self._finish("the log is not open", now)
 
     def _read_log(self, log: Log) -> Script[ErrorCode]:
-        scan = yield from scan_batches(log, self._offset, self._end)
+        scan = yield from log.scan_batches(self._offset, self._end)
         if isinstance(scan, ErrorCode):
             return scan
         if scan.end_offset <= self._offset:
             return ErrorCode.OFFSET_NOT_AVAILABLE
         for one in scan.batches:
-            batch = yield from read_batch_at(log, one.last_offset)
+            batch = yield from log.read_batch_at(one.last_offset)
             if isinstance(batch, ErrorCode):
                 return batch
             if batch is not None:

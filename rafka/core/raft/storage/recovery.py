@@ -13,7 +13,6 @@ from rafka.core.errors import CorruptRecord, RafkaError
 from rafka.core.events import Entry
 from rafka.core.log.directory import ROOT, content, ensure, entries_of, make
 from rafka.core.log.log import Log
-from rafka.core.log.read.replay import walk
 from rafka.core.raft.batch import RaftBatch
 from rafka.core.raft.effects import ElectionState, Snapshot
 from rafka.core.raft.messages import SnapshotId
@@ -123,8 +122,7 @@ def _batches(log: Log) -> Script[list[RaftBatch]]:
         if header.last_offset >= log.log_start_offset:
             found.append(decoded(batch, header))
 
-    for segment in list(log.segments):
-        yield from walk(segment, take)
+    yield from log.replay(take)
     for former, following in pairwise(found):
         if former.end_offset != following.base_offset:
             raise CorruptRecord(0, f"offsets {former.end_offset} to {following.base_offset} are missing")

@@ -1,0 +1,183 @@
+"""Reads that bring checked, decrypted batches into memory, or only their headers or hashes."""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from rafka.core.effects import HashBatches, Read
+from rafka.core.errors import CorruptRecord, ErrorCode
+from rafka.core.events import Loaded
+from rafka.core.log.directory import IDENTITY, ensure
+from rafka.core.log.read import index_loader, offsets, search, segment_reader
+from rafka.core.log.read.segment_reader import Moved
+from rafka.core.log.state import LogState
+from rafka.core.record.batch import ENCRYPTED, HEADER_BYTES, Batch, Header, check, size_at
+from rafka.core.record.hashing import leaf_hash
+from rafka.core.record.stream import CpuBudget, CpuSteps
+from rafka.core.script import Script
+from rafka.core.types import File, FileSlice
+
+BATCH_NS = 15_000
+"""The estimated cost of a batch, besides a nanosecond for each byte."""
+ON_LOOP_BYTES = 256 << 10
+"""The most that one step reads into the core, unless one batch is larger."""
+OFF_LOOP_BYTES = 4 << 20
+_SHA256_BYTES = 32
+
+HashedBatch = tuple[Header, bytes, memoryview | None]
+"""A batch's header and hash, and the batch if it was read into the core."""
+
+
+def load(
+    log: LogState, generation: int, slices: Sequence[FileSlice], into: bytearray
+) -> Script[bool | ErrorCode]:
+    """Append the whole batches in slices of a generation of the log. False: their segments have changed since.
+
+    After a failure `into` has the batches before it.
+    """
+    return (yield from search.with_retries(log, partial(_read, log, generation, slices, into)))
+
+
+def _read(log: LogState, generation: int, slices: Sequence[FileSlice], into: bytearray) -> Script[bool]:
+    into.clear()
+    for piece in slices:
+        segment = next((one for one in reversed(log.segments) if one.file == piece.file), None)
+        if segment is None or log.generation != generation:
+            return False
+        data = yield from segment_reader.read(log, segment, piece.position, piece.length)
+        if log.generation != generation:
+            return False
+        if len(data) < piece.length:
+            raise CorruptRecord(piece.position, "the file is shorter than it was")
+        yield from CpuBudget().run(_decrypt(log, memoryview(data), into), partial(pause, log))
+    return True
+
+
+def _decrypt(log: LogState, data: memoryview, into: bytearray) -> CpuSteps[None]:
+    """Decrypt the first batch, which is whole, and the others up to one that is cut off."""
+    while True:
+        header = check(data)
+        into += log.keyring.decrypt((data[: header.size_bytes], header))[0]
+        data = data[header.size_bytes :]
+        if len(data) < HEADER_BYTES or size_at(data, 0)[1] > len(data):
+            return
+        yield BATCH_NS + header.size_bytes
+
+
+def recall(log: LogState, generation: int, slices: Sequence[FileSlice]) -> bytes | None:
+    """Return the result of `load` at once if it is the last write, and have the next write kept for this reader."""
+    piece, kept = slices[0], log.kept_write
+    if log.config.encryption_key_ids or len(slices) > 1:
+        return None
+    log.is_awaited = log.is_awaited or piece.position + piece.length == log.written_position
+    if kept is None or kept.generation != generation or kept.file != piece.file:
+        return None
+    return kept.data if (kept.position, len(kept.data)) == (piece.position, piece.length) else None
+
+
+def pause(log: LogState) -> Script[None]:
+    """Give way to the event loop for a turn; for a `CpuBudget`."""
+    yield Read(File(f"{log.directory}/{IDENTITY}"), 0, 1)
+
+
+def read_batches(log: LogState, offset: int, size_bytes: int) -> Script[list[Batch] | ErrorCode]:
+    """Read about `size_bytes` of batches, markers too, from the first that ends after `offset`; at least one."""
+    return (yield from search.with_retries(log, partial(_batches_at, log, offset, size_bytes)))
+
+
+def checked_header(log: LogState, offset: int) -> Script[Header | ErrorCode]:
+    """Like `batch_header`, but read the whole batch and check its CRC. It needs no key."""
+
+    def attempt() -> Script[Header | ErrorCode]:
+        data = yield from _bytes_at(log, offset, 1)
+        return data if isinstance(data, ErrorCode) else check(data)
+
+    return (yield from search.with_retries(log, attempt))
+
+
+def hash_batches(log: LogState, offset: int, *, is_urgent: bool) -> Script[list[HashedBatch] | ErrorCode]:
+    """Hash decrypted batches, from the first that ends after `offset`.
+
+    The driver does it off the loop, except for encrypted batches, and for a few that a client waits for.
+    """
+
+    def attempt() -> Script[list[HashedBatch] | ErrorCode]:
+        piece = yield from _slice_at(log, offset, OFF_LOOP_BYTES)
+        if isinstance(piece, ErrorCode):
+            return piece
+        if not log.config.encryption_key_ids and not (is_urgent and piece.length <= ON_LOOP_BYTES):
+            hashed = yield from _hash_off_loop(log, piece)
+            if hashed and all(header.codec != ENCRYPTED for header, _, _ in hashed):
+                return hashed
+        batches = yield from _batches_at(log, offset, ON_LOOP_BYTES)
+        if isinstance(batches, ErrorCode):
+            return batches
+        return [(header, leaf_hash(batch), batch) for batch, header in batches]
+
+    return (yield from search.with_retries(log, attempt))
+
+
+def each_header(log: LogState, offset: int, take: Callable[[Header], None]) -> Script[ErrorCode | None]:
+    """Give `take` the header of each written batch that ends after `offset`, once and in order."""
+
+    def visit(header: Header) -> bool:
+        nonlocal offset
+        if header.last_offset >= offset:
+            take(header)
+            offset = header.last_offset + 1
+        return False
+
+    def attempt() -> Script[None]:
+        for segment in log.segments[max(log.segment_index(offset), 0) :]:
+            if segment not in log.segments:
+                raise Moved
+            if (start := max(offset, segment.base_offset)) < min(log.end_of(segment), log.written_offset):
+                if not segment.knows(start):
+                    yield from index_loader.load(log, segment)
+                yield from search.find_header(log, segment, segment.near(start), visit)
+
+    return (yield from search.with_retries(log, attempt))
+
+
+def _slice_at(log: LogState, offset: int, size_bytes: int) -> Script[FileSlice | ErrorCode]:
+    location = offsets.find(log, offset) or (yield from offsets.lookup_once(log, offset))
+    if isinstance(location, ErrorCode):
+        return location
+    pieces = offsets.slices(log, location, size_bytes, log.written_offset, at_least_one=True)
+    if not pieces or not offsets.is_current(log, location):
+        raise Moved
+    return pieces[0]
+
+
+def _bytes_at(log: LogState, offset: int, size_bytes: int) -> Script[memoryview | ErrorCode]:
+    piece = yield from _slice_at(log, offset, size_bytes)
+    if isinstance(piece, ErrorCode):
+        return piece
+    segment = next((one for one in reversed(log.segments) if one.file == piece.file), None)
+    if segment is None:
+        raise Moved
+    return memoryview((yield from segment_reader.read(log, segment, piece.position, piece.length)))
+
+
+def _batches_at(log: LogState, offset: int, size_bytes: int) -> Script[list[Batch] | ErrorCode]:
+    data = yield from _bytes_at(log, offset, size_bytes)
+    if isinstance(data, ErrorCode):
+        return data
+    batches: list[Batch] = []
+    while not batches or (len(data) >= HEADER_BYTES and size_at(data, 0)[1] <= len(data)):
+        header = check(data)
+        batches.append(log.keyring.decrypt((data[: header.size_bytes], header)))
+        data = data[header.size_bytes :]
+    return batches
+
+
+def _hash_off_loop(log: LogState, piece: FileSlice) -> Script[list[HashedBatch]]:
+    if log.is_swapping:
+        return []
+    generation = log.generation
+    loaded = yield HashBatches(piece.file, piece.position, piece.length)
+    if log.generation != generation or log.is_swapping:
+        raise Moved
+    ensure(loaded)
+    assert isinstance(loaded, Loaded)
+    data, step = loaded.data, HEADER_BYTES + _SHA256_BYTES
+    return [(Header(data, at), data[at + HEADER_BYTES : at + step], None) for at in range(0, len(data), step)]
