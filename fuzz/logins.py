@@ -35,14 +35,14 @@ from rafka.io.broker import serving
 from rafka.net.compression import Compression
 from rafka.net.frame import frame_of
 from rafka.net.kafka.session import request_bytes
-from rafka.sim.authentication.settings import ISSUER, LISTENER, PORT, SCRAM, sasl_settings
+from rafka.sim.authentication.settings import ISSUER, LISTENER, PORT, SCRAM, with_sasl_listener
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.broker import IDENTITY
 
 FIXED_BYTES = 2 << 20
 HONEST, HOSTILE = ConnId(1), ConnId(2)
 SECOND = 1_000_000_000
-SETTINGS = Settings.from_pairs(sasl_settings("PLAINTEXT://127.0.0.1:9092", "127.0.0.1"))
+SETTINGS = Settings.from_pairs(with_sasl_listener({"listeners": "PLAINTEXT://127.0.0.1:9092"}, "127.0.0.1"))
 PARTS = (
     b"", b"\0", b"\1", b",", b"=", b"=2C", b".", b'"', b"\\", b"]", b";", b"\xff", b"/*",
     b",tokenauth=true", b",p=", b"a=alice",

@@ -1,6 +1,6 @@
 """The catalogue of fault kinds and knobs that a profile can name, with their descriptions and ranges.
 
-The description of a knob is its docstring in `knobs.py`.
+The description of a knob is its docstring in `knobs.py`, or comes from its workload.
 """
 
 import ast
@@ -11,10 +11,10 @@ from typing import Any
 
 from rafka.core.shape import value
 from rafka.sim import knobs
-from rafka.sim.faults import KINDS
-from rafka.sim.knob_ranges import bounds
+from rafka.sim.knob_ranges import bounds, knob_defaults, workload_knobs
 from rafka.sim.profile import PROFILES
 from rafka.sim.random_streams import RandomStream
+from rafka.sim.workloads.table import fault_kinds
 
 
 @value
@@ -53,7 +53,7 @@ class _Choices(RandomStream):
 
 def faults() -> Iterator[FaultEntry]:
     """Yield all fault kinds, in the order of their groups."""
-    for name, kind in KINDS.items():
+    for name, kind in fault_kinds().items():
         profiles = [profile.name for profile in PROFILES.values() if profile.faults.get(name)]
         yield FaultEntry(name, kind.text, *kind.rates, profiles)
 
@@ -61,12 +61,13 @@ def faults() -> Iterator[FaultEntry]:
 def settable() -> Iterator[KnobEntry]:
     """Yield all knobs that a profile can set."""
     drawn, texts = knobs.as_dict(knobs.drawn(_Choices(0))), _texts()
-    for name, default in knobs.as_dict(knobs.Knobs()).items():
+    texts |= {name: f"{knob.text.rstrip('.')}; never drawn." for name, knob in workload_knobs().items()}
+    for name, default in knob_defaults().items():
         if name == "nodes":  # set by a command-line option
             continue
         kind: Any = type(default)
         lowest, highest = (None, None) if kind is bool else map(kind, bounds(name, default))
-        some = drawn[name]
+        some = drawn.get(name)
         yield KnobEntry(name, texts[name], default, lowest, highest, some if isinstance(some, list) else [])
 
 

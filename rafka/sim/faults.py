@@ -37,13 +37,14 @@ class InjectedFault:
     strength: float
 
 
-def _kinds(group: str, rows: Iterable[tuple[str, float, float, str]]) -> dict[str, Kind]:
+def kinds_of(group: str, rows: Iterable[tuple[str, float, float, str]]) -> dict[str, Kind]:
+    """Return the kinds of a group by name. A row: the rest of the name, the light and heavy rates, the text."""
     return {f"{group}.{n}": Kind(f"{group}.{n}", (low, high), text, group) for n, low, high, text in rows}
 
 
 KINDS: Mapping[str, Kind] = {
     # Decided per connection, per transmission or every NEMESIS_MS; see world/network.py and chaos/nemesis.py.
-    **_kinds(
+    **kinds_of(
         "net",
         [
             ("delay", 0.2, 0.7, "a connection has high latency until it closes"),
@@ -60,7 +61,7 @@ KINDS: Mapping[str, Kind] = {
             ("swizzle", 0.005, 0.03, "half of the clients stall one by one and resume in another order"),
         ],
     ),
-    **_kinds(
+    **kinds_of(
         "proc",
         [
             ("kill", 0.005, 0.03, "the broker is killed"),
@@ -74,7 +75,7 @@ KINDS: Mapping[str, Kind] = {
             ("trigger", 0.03, 0.15, "a kill or pause right at a roll, rename, truncation or rebalance"),
         ],
     ),
-    **_kinds(
+    **kinds_of(
         "client",
         [
             ("crash", 0.0005, 0.004, "a client crashes silently and restarts"),
@@ -83,7 +84,7 @@ KINDS: Mapping[str, Kind] = {
         ],
     ),
     # The effect of a power loss on unsynced bytes: each power loss draws one of the enabled kinds.
-    **_kinds(
+    **kinds_of(
         "loss",
         [
             ("suffix", 1.0, 1.0, "each file loses its last unsynced writes"),
@@ -98,7 +99,7 @@ KINDS: Mapping[str, Kind] = {
             ),
         ],
     ),
-    **_kinds(
+    **kinds_of(
         "disk",
         [
             ("slow", 0.002, 0.02, "an operation takes up to a hundred times as long"),
@@ -125,7 +126,7 @@ KINDS: Mapping[str, Kind] = {
             ("lies", 0.002, 0.02, "for a while, syncs report success without effect"),
         ],
     ),
-    **_kinds(
+    **kinds_of(
         "clock",
         [
             ("offset", 0.3, 0.8, "the wall clock is off by up to a day after a start"),
@@ -134,7 +135,7 @@ KINDS: Mapping[str, Kind] = {
         ],
     ),
     # Cluster faults. They follow the kinds above, so that those draw the same levels with one host or several.
-    **_kinds(
+    **kinds_of(
         "part",
         [
             ("halves", 0.005, 0.02, "the network splits the hosts into two groups"),
@@ -153,7 +154,7 @@ KINDS: Mapping[str, Kind] = {
             ),
         ],
     ),
-    **_kinds(
+    **kinds_of(
         "node",
         [
             ("silent", 0.3, 0.8, "a host crashes silently, and its peers notice much later"),
@@ -166,9 +167,9 @@ KINDS: Mapping[str, Kind] = {
         ],
     ),
     # Selects a different kind of run; see runs/crash_enumeration.py.
-    **_kinds("crash", [("image", 1.0, 1.0, "the power fails and leaves one of the possible disk states")]),
+    **kinds_of("crash", [("image", 1.0, 1.0, "the power fails and leaves one of the possible disk states")]),
     # Enabled only by name, so that the runs of the built-in profiles stay the same.
-    **_kinds(
+    **kinds_of(
         "node",
         [
             (
@@ -181,7 +182,7 @@ KINDS: Mapping[str, Kind] = {
         ],
     ),
     # Enabled only by name, and only for real brokers; see chaos/stale_metadata.py.
-    **_kinds(
+    **kinds_of(
         "late",
         [
             (
@@ -194,7 +195,7 @@ KINDS: Mapping[str, Kind] = {
         ],
     ),
     # Only for real brokers; see clients/voter_replacement.py and chaos/renumbering.py.
-    **_kinds(
+    **kinds_of(
         "operator",
         [
             ("mistake", 0.2, 0.5, "the operator adds a voter with a wrong address, or repeats a step"),
@@ -202,7 +203,7 @@ KINDS: Mapping[str, Kind] = {
         ],
     ),
     # Only for real brokers; see chaos/outages.py.
-    **_kinds(
+    **kinds_of(
         "outage",
         [
             ("blackout", 0.01, 0.03, "all hosts lose power and fall silent, and a minority may stay off"),
@@ -265,6 +266,7 @@ class FaultSchedule:
         self.levels = levels
         self.quiet = True
         self.struck: list[InjectedFault] = []
+        self.kinds = dict(KINDS)
         self.fired: dict[str, int] = dict.fromkeys(KINDS, 0)
         self.on_strike: Callable[[InjectedFault], None] = lambda _: None
         self._only = None if only is None else frozenset(only)
@@ -272,13 +274,18 @@ class FaultSchedule:
         self._clock = clock
         self._sources: list[Source] = []
 
+    def add_kinds(self, kinds: Mapping[str, Kind]) -> None:
+        """Add the kinds of a workload."""
+        self.kinds |= kinds
+        self.fired |= dict.fromkeys(kinds, 0)
+
     def source(self, kind: str, entity: str) -> Source | None:
         """Return the decisions for a kind at an entity; None if the kind is off in this run."""
         level = self.levels.get(kind, OFF)
         if level == OFF:
             return None
         draw = self._chance.fork(f"{kind}/{entity}").draw
-        source = Source(kind, entity, KINDS[kind].rates[level - 1], draw, self)
+        source = Source(kind, entity, self.kinds[kind].rates[level - 1], draw, self)
         self._sources.append(source)
         return source
 
@@ -310,9 +317,9 @@ class FaultSchedule:
         return True
 
 
-def hint(kind: str) -> str:
+def hint(kind: str, known: Iterable[str]) -> str:
     """Return a hint for the error about an unknown fault kind."""
-    return nearest(kind, KINDS) or "`rafka sim faults` lists them"
+    return nearest(kind, known) or "`rafka sim faults` lists them"
 
 
 def no_faults() -> FaultSchedule:

@@ -1,10 +1,12 @@
 """The valid range of each knob. Outside it a run is meaningless, or reports violations that are not bugs."""
 
 from collections.abc import Mapping
+from typing import Any
 
 from rafka.core.config.setting import nearest
 from rafka.core.record.compression import ZSTD
-from rafka.sim.knobs import SEQUENCES, Knobs, as_dict
+from rafka.sim.knobs import SEQUENCES, Knob, Knobs, as_dict
+from rafka.sim.workloads.table import workloads
 
 INT_MAX = (1 << 31) - 1
 RANGES: Mapping[str, tuple[int, int]] = {
@@ -17,16 +19,6 @@ RANGES: Mapping[str, tuple[int, int]] = {
     "readers": (0, 64),
     "groups": (0, 20),
     "members": (1, 20),
-    "copiers": (0, 20),
-    "transactors": (0, 20),
-    "group_consumers": (0, 20),
-    "logins": (0, 20),
-    "tenant_clients": (0, 20),
-    "native_clients": (0, 20),
-    "acl_users": (0, 20),
-    "provers": (0, 20),
-    "stream_threads": (0, 20),
-    "share_consumers": (0, 20),
     "in_flight": (1, 5),
     "batch_records": (1, 1000),
     "value_bytes": (1, 1 << 20),
@@ -51,16 +43,28 @@ RANGES: Mapping[str, tuple[int, int]] = {
 """Inclusive ranges. Other knobs range from 0 to 1 if they are shares, and from 0 upwards otherwise."""
 
 
+def workload_knobs() -> dict[str, Knob]:
+    """Return the knobs of all workloads, by name."""
+    return {knob.name: knob for workload in workloads() for knob in workload.knobs}
+
+
+def knob_defaults() -> dict[str, Any]:
+    """Return the default of every knob, by name."""
+    return as_dict(Knobs()) | {name: knob.default for name, knob in workload_knobs().items()}
+
+
 def bounds(name: str, default: object) -> tuple[int, int]:
     """Return the lowest and the highest value of a numeric knob."""
+    if knob := workload_knobs().get(name):
+        return 0, knob.highest
     return RANGES.get(name, (0, 1) if isinstance(default, float) else (0, INT_MAX))
 
 
 def knob_error(name: str, given: object) -> str:
     """Return the error message for an invalid knob value; "" if it is valid."""
-    default = as_dict(Knobs()).get(name)
+    default = knob_defaults().get(name)
     if default is None:
-        near = nearest(name, as_dict(Knobs()))
+        near = nearest(name, knob_defaults())
         return f"there is no knob {name}: {near or '`rafka sim faults` lists them'}"
     if type(given) is not type(default):
         return f"{name} = {given!r} is not {_KINDS[type(default)]}"

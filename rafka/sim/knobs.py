@@ -4,76 +4,29 @@ Every profile except `calm` draws them. Most bugs need a segment of three batche
 about to wrap more than they need a fault.
 """
 
+from collections.abc import Mapping
+from typing import Any
+
 import attrs
 
-from rafka.core.client_identity import ANONYMOUS
-from rafka.core.config.security.authorization import AUTHORIZER, STANDARD_AUTHORIZER, SUPER_USERS
-from rafka.core.config.security.encryption import KEY_BYTES, key_lines
 from rafka.core.record.compression import GZIP, LZ4, NONE, SNAPPY, ZSTD
 from rafka.core.shape import value
-from rafka.sim.authentication.settings import sasl_settings
 from rafka.sim.random_streams import RandomStream
 
 SEQUENCES = 1 << 31
 WEEK_MS = 604_800_000
 SOON_MINUTES = 60
 """With a shorter retention, offsets can expire even in a short run, because clocks are off by up to a day."""
-_PIPELINE_SETTINGS = {
-    "transaction.state.log.num.partitions": "2",
-    "transaction.abort.timed.out.transaction.cleanup.interval.ms": "300",
-    "group.consumer.heartbeat.interval.ms": "200",
-    "group.consumer.min.heartbeat.interval.ms": "200",
-    "group.consumer.session.timeout.ms": "1500",
-    "group.consumer.min.session.timeout.ms": "1500",
-    "group.share.max.delivery.count.limit": "25",
-}
-_TRANSACTION_SETTINGS = {
-    "transaction.state.log.num.partitions": "2",
-    "transaction.abort.timed.out.transaction.cleanup.interval.ms": "300",
-    "transactional.id.expiration.ms": "900",
-    "transaction.remove.expired.transaction.cleanup.interval.ms": "700",
-}
-_PROBE_SETTINGS = {
-    "metrics.listen": "127.0.0.1:0",  # advertises telemetry
-    "transaction.state.log.num.partitions": "2",
-    "share.coordinator.state.topic.num.partitions": "2",
-}
-CONSUMER_SESSION_MS = 1500
-_CONSUMER_SETTINGS = {
-    "group.consumer.session.timeout.ms": str(CONSUMER_SESSION_MS),
-    "group.consumer.heartbeat.interval.ms": "100",
-    "group.consumer.assignment.interval.ms": "100",
-}
-STREAMS_SESSION_MS = 1500
-_ACL_SETTINGS = {AUTHORIZER: STANDARD_AUTHORIZER, SUPER_USERS: ANONYMOUS}
-_STREAMS_SETTINGS = {
-    "group.streams.session.timeout.ms": str(STREAMS_SESSION_MS),
-    "group.streams.heartbeat.interval.ms": "100",
-    "group.streams.assignment.interval.ms": "100",
-    "group.streams.initial.rebalance.delay.ms": "50",
-    "group.streams.num.standby.replicas": "1",
-}
-ENCRYPTION_KEYS = {name: name.encode() * KEY_BYTES for name in "abc"}
-_ENCRYPTION_SETTINGS = {
-    "encryption.keys": ",".join(key_lines(ENCRYPTION_KEYS)),
-    "encryption.default.key": "a",
-}
-_AUDIT_SETTINGS = {
-    "audit.log.enable": "true",
-    **_ACL_SETTINGS,
-}
-_SHARE_SETTINGS = {
-    "group.share.heartbeat.interval.ms": "300",
-    "group.share.min.heartbeat.interval.ms": "300",
-    "group.share.session.timeout.ms": "1500",
-    "group.share.min.session.timeout.ms": "1500",
-    "group.share.min.record.lock.duration.ms": "1000",
-    "share.coordinator.state.topic.num.partitions": "2",
-    "share.coordinator.snapshot.update.records.per.snapshot": "12",
-    "share.coordinator.cold.partition.snapshot.interval.ms": "900",
-    "share.coordinator.state.topic.prune.interval.ms": "700",
-    "share.coordinator.write.timeout.ms": "500",
-}
+
+
+@value
+class Knob:
+    """A knob of one workload, which seeds never draw. It is a count up to `highest`, or a switch if its default is."""
+
+    name: str
+    text: str
+    default: int = 0
+    highest: int = 20
 
 
 @value
@@ -176,45 +129,22 @@ class Knobs:
     """A follower's backoff after an error; never drawn."""
     trims: bool = False
     """Whether an admin client deletes records up to the log end of an out-of-sync replica; never drawn."""
-    copiers: int = 0
-    """The exactly-once applications of the pipeline, which has topics and groups of its own; never drawn."""
-    transactors: int = 0
-    """The transactional ids, which have topics and a consumer of their own; never drawn."""
-    has_quotas: bool = False
-    """Whether the clients are under quotas that keep changing; never drawn."""
-    has_audit_log: bool = False
-    """Whether the audit log is on, with administrators and an auditor; never drawn."""
-    encrypts: bool = False
-    """Whether all topics are encrypted, with keys that keep rotating; never drawn."""
-    share_consumers: int = 0
-    """The members of a share group, which has a topic and a producer of its own; never drawn."""
-    group_consumers: int = 0
-    """The members of a group that mixes the consumer and the classic protocol, with topics of its own; never drawn."""
-    aims_upgrades: bool = False
-    """Whether one of these members upgrades the group whenever a classic member revokes slowly; never drawn."""
-    stream_threads: int = 0
-    """The members of a streams group, which has topics of its own; never drawn."""
-    provers: int = 0
-    """The producers that ask for receipts, with topics, an auditor and an operator of their own; never drawn."""
-    logins: int = 0
-    """The clients of a SASL listener, which the nodes also use among themselves; never drawn."""
-    tenant_clients: int = 0
-    """The clients of each of two tenants, which have listeners of their own; never drawn."""
-    native_clients: int = 0
-    """The clients of each role that speak the native protocol, on a listener of their own; never drawn."""
-    acl_users: int = 0
-    """The users whose rights keep changing, with topics of their own; never drawn."""
-    probes: bool = False
-    """Whether every listener is sent every API in every version, with valid and invalid input; never drawn."""
-    restores: bool = False
-    """Whether all nodes go back to a backup, with clients of their own in place of the others; never drawn."""
     is_beyond: bool = False
     """Whether more than a minority of hosts can be faulty at once; never drawn."""
-    fills_disks: bool = False
-    """Whether a producer fills every disk after the faults, and an operator frees them; never drawn."""
+    of_workloads: Mapping[str, int] = attrs.field(factory=dict)
+
+    def __getitem__(self, knob: Knob) -> int:
+        return self.of_workloads.get(knob.name, knob.default)
+
+    def changed(self, changes: Mapping[str, Any]) -> "Knobs":
+        """Return the knobs with some of them, or of the workloads', set by name."""
+        fields = as_dict(Knobs()).keys()
+        common = {name: given for name, given in changes.items() if name in fields}
+        others = {name: given for name, given in changes.items() if name not in fields}
+        return attrs.evolve(self, **common, of_workloads={**self.of_workloads, **others})  # type: ignore[misc]
 
     def settings(self) -> dict[str, str]:
-        """Return the broker's settings."""
+        """Return the broker's settings, without those of workloads."""
         return {
             "flush": "os" if self.flush_os else "fsync",
             "listeners": "PLAINTEXT://127.0.0.1:9092",
@@ -237,16 +167,6 @@ class Knobs:
             "log.cleaner.backoff.ms": str(self.cleaner_backoff_ms),
             "offsets.retention.minutes": str(self.offsets_retention_minutes),
             "offsets.retention.check.interval.ms": str(self.offsets_check_ms),
-            **(_SHARE_SETTINGS | _PIPELINE_SETTINGS if self.copiers or self.native_clients else {}),
-            **(_TRANSACTION_SETTINGS if self.transactors or self.provers or self.fills_disks else {}),
-            **(_CONSUMER_SETTINGS if self.group_consumers or self.tenant_clients else {}),
-            **(_STREAMS_SETTINGS if self.stream_threads else {}),
-            **(sasl_settings("PLAINTEXT://127.0.0.1:9092", "127.0.0.1") if self.logins else {}),
-            **(_ENCRYPTION_SETTINGS if self.encrypts else {}),
-            **(_AUDIT_SETTINGS if self.has_audit_log else {}),
-            **(_ACL_SETTINGS if self.acl_users else {}),
-            **(_PROBE_SETTINGS if self.probes else {}),
-            **(_SHARE_SETTINGS if self.share_consumers else {}),
         }
 
     def beyond(self) -> dict[str, str]:
@@ -323,5 +243,7 @@ def drawn(chance: RandomStream, *, flush_os: float = 0.15) -> Knobs:
 
 
 def as_dict(knobs: Knobs) -> dict[str, object]:
-    """Return the knobs by name."""
-    return attrs.asdict(knobs)  # type: ignore[arg-type]  # a value is an attrs class, whatever mypy sees
+    """Return the knobs by name. Of the workloads' knobs, only those that were set are among them."""
+    found: dict[str, Any] = attrs.asdict(knobs)  # type: ignore[arg-type]  # a value is an attrs class
+    others = found.pop("of_workloads")
+    return {**found, **others}

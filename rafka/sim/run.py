@@ -5,14 +5,17 @@ from collections.abc import Callable, Iterable
 from functools import cache
 
 from rafka.sim.faults import EVERYWHERE
+from rafka.sim.knobs import Knobs
 from rafka.sim.oracles.history_check import judged
 from rafka.sim.outcome import Outcome
 from rafka.sim.profile import Profile
-from rafka.sim.runs.single_node import Run, Wrap
+from rafka.sim.runs.single_node import Run
+from rafka.sim.workloads.interface import Simulation, Wrap
+from rafka.sim.workloads.table import switched_on, workloads
 
 __all__ = ["Outcome", "Prepare", "Run", "Wrap", "run"]
 
-Prepare = Callable[[Run], None]
+Prepare = Callable[[Simulation], None]
 
 
 def run(  # noqa: PLR0913 – the options of a run
@@ -26,7 +29,7 @@ def run(  # noqa: PLR0913 – the options of a run
     history: bool = True,
     wrap: Wrap | None = None,
     prepare: Prepare | None = None,
-    kind: Callable[..., Run] | None = None,
+    kind: Callable[..., Simulation] | None = None,
 ) -> Outcome:
     """Run one seed. An exception in the broker becomes a violation. The number of nodes is a knob of the profile.
 
@@ -50,12 +53,11 @@ def run(  # noqa: PLR0913 – the options of a run
             gc.enable()
 
 
-def _kind_of(profile: Profile) -> Callable[..., Run]:
+def _kind_of(profile: Profile) -> Callable[..., Simulation]:
     """Return the class of run for a profile. The rarer ones are imported on demand."""
-    if profile.knobs.get("restores"):
-        from rafka.sim.restore.run import RestoreRun
-
-        return RestoreRun
+    for workload in switched_on(Knobs().changed(profile.knobs)):
+        if workload.run is not None:
+            return workload.run
     if profile.knobs.get("nodes", 1) != 1:
         from rafka.sim.runs.cluster import ReplicatedRun
 
@@ -70,5 +72,6 @@ def _kind_of(profile: Profile) -> Callable[..., Run]:
 @cache
 def _freeze_modules() -> None:
     """Exclude modules, classes and codecs from later garbage collections; once per process."""
+    workloads()
     gc.collect()
     gc.freeze()

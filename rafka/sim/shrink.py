@@ -23,13 +23,13 @@ import attrs
 
 from rafka.core.errors import RafkaError
 from rafka.core.shape import value
-from rafka.sim.faults import KINDS, LEVELS, LIGHT, hint
-from rafka.sim.knob_ranges import knob_error
-from rafka.sim.knobs import Knobs, as_dict
+from rafka.sim.faults import LEVELS, LIGHT, hint
+from rafka.sim.knob_ranges import knob_defaults, knob_error
 from rafka.sim.oracles.history_check import NAME
 from rafka.sim.profile import Profile
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.run import Outcome, Prepare, Wrap, run
+from rafka.sim.workloads.table import fault_kinds
 from rafka.sim.world.process import MS
 from rafka.sim.world.trace import TraceEntry
 
@@ -101,7 +101,7 @@ class Case:
 
 def case_of(outcome: Outcome, time_ms: int) -> Case:
     """Return the case that reproduces a finished run, with the same trace hash."""
-    defaults = as_dict(Knobs())
+    defaults = knob_defaults()
     return Case(
         seed=outcome.seed,
         time_ms=time_ms,
@@ -125,7 +125,7 @@ def case_from(found: object) -> Case:
     if not isinstance(faults, dict) or not isinstance(knobs, dict):
         raise CaseError("faults and knobs must be objects")
     for kind, level in faults.items():
-        if kind not in KINDS or level not in LEVELS:
+        if kind not in fault_kinds() or level not in LEVELS:
             raise CaseError(f"there is no kind of fault {kind} that is {level}")
     for name, knob in knobs.items():
         wrong = knob_error(name, knob)
@@ -138,8 +138,10 @@ def case_from(found: object) -> Case:
 
 def need_key(key: str) -> None:
     """Raise CaseError unless `key` is a valid fault key."""
-    if kind_of(key) not in KINDS:
-        raise CaseError(f"there is no kind of fault {kind_of(key)!r} (in {key!r}): {hint(kind_of(key))}")
+    if kind_of(key) not in fault_kinds():
+        raise CaseError(
+            f"there is no kind of fault {kind_of(key)!r} (in {key!r}): {hint(kind_of(key), fault_kinds())}"
+        )
     if not entity_of(key) or not key.rpartition("/")[2].isdecimal():
         raise CaseError(f"{key!r} is not a fault key: expected kind/entity/count")
 
@@ -307,7 +309,7 @@ class Shrinker:
             self._without(key for key in self.faults if kind_of(key) == kind)
 
     def _clients(self) -> None:
-        knobs: dict[str, Any] = {**as_dict(Knobs()), **self.case.knobs}
+        knobs: dict[str, Any] = {**knob_defaults(), **self.case.knobs}
         for fewer in FEWER:
             if any(knobs[name] != number for name, number in fewer.items()):
                 self._fails(knobs=_set(self.case.knobs, fewer))
@@ -380,5 +382,5 @@ def entity_of(key: str) -> str:
 
 def _set(knobs: Mapping[str, object], changes: Mapping[str, object]) -> dict[str, object]:
     """Apply changes to knobs, and drop those at their defaults."""
-    defaults: dict[str, Any] = as_dict(Knobs())
+    defaults: dict[str, Any] = knob_defaults()
     return {name: knob for name, knob in {**knobs, **changes}.items() if knob != defaults[name]}

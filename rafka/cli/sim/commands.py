@@ -35,35 +35,18 @@ COMMANDS: dict[str, str] = {
 """The subcommands in other modules."""
 RESULTS_DIRECTORY = ".rafka-sim"
 BAR = 30
-PROFILES_HELP = """\b
-Profiles:
-  calm             no faults
-  default          all faults that a broker must survive without loss
-  network          connections and clients misbehave
-  sound-disks      default, but disks are never full and never fail
-  storage          crashes, and disks that corrupt data
-  beyond-budget    all faults, and disks that lie about syncs
-  exhaustive       every crash point of a small run
-  protocol         every API version, with valid and invalid input
-  transactions     transactional producers and read_committed consumers
-  consumer-groups  a group that mixes both consumer protocols
-  quotas           default, under client quotas that keep changing
-  encryption       encrypted topics, rotating keys and damaged bytes
-  audit            administrators and a reader of the audit log
-  share            the consumers of a share group
-  authentication   logins with wrong passwords and expiring tokens
-  acls             users whose rights change while they work
-  streams          the members of a streams group
-  tenants          two tenants that come and go
-  pipeline         an exactly-once application
-  receipts         hash trees under compaction, retention and moves
-  native           clients of the native protocol beside Kafka's
-  operator         replaced disks, mistyped commands and new addresses
-  outage           power cuts of all nodes, emptied and older disks
-  space            disks that fill up until files are deleted
-  restore          all nodes go back to a backup, under running producers
-  FILE.toml        your own profile
-"""
+PROFILES_HELP = {
+    "calm": "no faults",
+    "default": "all faults that a broker must survive without loss",
+    "network": "connections and clients misbehave",
+    "sound-disks": "default, but disks are never full and never fail",
+    "storage": "crashes, and disks that corrupt data",
+    "beyond-budget": "all faults, and disks that lie about syncs",
+    "exhaustive": "every crash point of a small run",
+    "operator": "replaced disks, mistyped commands and new addresses",
+    "outage": "power cuts of all nodes, emptied and older disks",
+}
+"""The profiles that no workload owns."""
 OF_ONE = ("only", "history_file", "timeline", "out", "shrink", "curve")
 OF_MANY = ("jobs", "fresh")
 """The options that need --seed, and those that need --seeds."""
@@ -101,16 +84,28 @@ def with_seeds(command: F) -> F:
     return seed(seeds(jobs(command)))
 
 
+class _SimGroup(LazyGroup):
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """List the profiles, with those of the table of workloads."""
+        from rafka.sim.workloads.table import TABLE
+
+        lines = PROFILES_HELP | {name: text for name, (_, text) in TABLE.items()}
+        lines |= {"all": "the seeds take every workload in turn", "FILE.toml": "your own profile"}
+        with formatter.section("Profiles"):
+            formatter.write_dl(list(lines.items()))
+        super().format_epilog(ctx, formatter)
+
+
 @click.group(
-    cls=LazyGroup,
+    cls=_SimGroup,
     elsewhere=COMMANDS,
     invoke_without_command=True,
-    epilog=PROFILES_HELP,
     short_help="Simulate a broker under faults, from a seed.",
     examples=[
         "rafka sim --seed 7 --timeline run.html",
         "rafka sim --seed 5 --nodes 3 --time 1000",
         "rafka sim --seeds 1..200 --jobs 4 --profile storage",
+        "rafka sim --seeds 1..70 --jobs 4 --profile all --time 2000",
         "rafka sim --seed 7 --only rafka-sim-7/faults.json",
     ],
 )
@@ -134,7 +129,9 @@ def with_seeds(command: F) -> F:
     help="Run N producers and N consumers.  [default: chosen by the seed]",
 )
 @click.option(
-    "--nodes", type=click.IntRange(1, 7), default=1, show_default=True, help="The number of brokers."
+    "--nodes",
+    type=click.IntRange(1, 7),
+    help="The number of brokers.  [default: 1; with --profile all, 3 for a quarter of the seeds]",
 )
 @click.option("--only", type=click.Path(), help="With --seed: inject only the faults that this file lists.")
 @click.option(
@@ -163,7 +160,7 @@ def sim(  # noqa: PLR0913 – one parameter for each option
     profile: str,
     time_ms: int | None,
     clients: int | None,
-    nodes: int,
+    nodes: int | None,
     only: str | None,
     history_file: str | None,
     timeline: str | None,
@@ -185,8 +182,10 @@ def sim(  # noqa: PLR0913 – one parameter for each option
     if (seed is None) == (seeds is None):
         raise click.UsageError("give one of --seed and --seeds")
     refuse_idle(ctx, *((OF_MANY, "--seeds") if seeds is None else (OF_ONE, "--seed")))
-    found = _profile(profile, nodes)
-    options = _options(profile, time_ms, clients, nodes)
+    from rafka.sim.runs.campaign import Job
+
+    job = Job(profile, time_ms, clients, nodes)
+    found = _profile(job.of_seed(seed or 0))
     if seed is not None:
         known = _known(ctx, only, seed)
         need_writable(history_file)
@@ -196,31 +195,16 @@ def sim(  # noqa: PLR0913 – one parameter for each option
         _end(outcome, case, folder, shrinks=shrink, draws_curve=curve, as_json=as_json)
         ctx.exit(0 if outcome.is_ok else VIOLATED)
     assert seeds is not None
-    from rafka.sim.runs.campaign import Job
-
-    job = Job(profile, time_ms, clients, nodes)
-    ctx.exit(_many(seeds, jobs, job, options, fresh=fresh, as_json=as_json))
+    ctx.exit(_many(seeds, jobs, job, fresh=fresh, as_json=as_json))
 
 
-def _profile(name: str, nodes: int) -> "Profile":
-    from rafka.sim.profile import ProfileError, profile_of, with_nodes
+def _profile(job: "Job") -> "Profile":
+    from rafka.sim.profile import ProfileError
 
     try:
-        return with_nodes(profile_of(name), nodes)
+        return job.found()
     except ProfileError as error:
         raise click.UsageError(str(error)) from error
-
-
-def _options(profile: str, time_ms: int | None, clients: int | None, nodes: int) -> str:
-    """Return the options that a run depends on, as they are typed."""
-    parts = [] if profile == "default" else ["--profile", shlex.quote(profile)]
-    if time_ms is not None:
-        parts += ["--time", str(time_ms)]
-    if clients is not None:
-        parts += ["--clients", str(clients)]
-    if nodes != 1:
-        parts += ["--nodes", str(nodes)]
-    return " ".join(["", *parts])
 
 
 # ---- one seed --------------------------------------------------------------------------------------------
@@ -405,15 +389,7 @@ class _Bar:
             self._next = 0.0
 
 
-def _many(
-    seeds: range,
-    jobs: int,
-    job: "Job",
-    options: str,
-    *,
-    fresh: bool,
-    as_json: bool,
-) -> int:
+def _many(seeds: range, jobs: int, job: "Job", *, fresh: bool, as_json: bool) -> int:
     from rafka.sim.runs.campaign import results_file_in, run_many
 
     results_file = results_file_in(Path(RESULTS_DIRECTORY), job)
@@ -424,7 +400,7 @@ def _many(
     def seen(verdict: "Verdict", is_new: bool) -> None:
         if verdict.violation and not as_json:
             bar.clear()
-            click.echo(f"seed {verdict.seed}: {verdict.violation}\n  {_replay(verdict, options)}")
+            click.echo(f"seed {verdict.seed}: {verdict.violation}\n  {_replay(verdict, job)}")
         bar.advance(verdict, is_new=is_new)
 
     try:
@@ -439,19 +415,20 @@ def _many(
     if as_json:
         import attrs
 
-        told = [attrs.asdict(one) | {"replay": _replay(one, options)} for one in verdicts]  # type: ignore[arg-type]
+        told = [attrs.asdict(one) | {"replay": _replay(one, job)} for one in verdicts]  # type: ignore[arg-type]
         show_json(told)
     else:
-        _table(verdicts, options)
+        _table(verdicts, job)
     return VIOLATED if any(verdict.violation for verdict in verdicts) else 0
 
 
-def _replay(verdict: "Verdict", options: str) -> str:
+def _replay(verdict: "Verdict", job: "Job") -> str:
     """Return the command that repeats a failed seed; "" if the seed passed."""
-    return f"rafka sim --seed {verdict.seed}{options}" if verdict.violation else ""
+    options = job.of_seed(verdict.seed).options()
+    return shlex.join(["rafka", "sim", "--seed", str(verdict.seed), *options]) if verdict.violation else ""
 
 
-def _table(verdicts: list["Verdict"], options: str) -> None:
+def _table(verdicts: list["Verdict"], job: "Job") -> None:
     fired: Counter[str] = Counter()
     runs: Counter[str] = Counter()
     checked: Counter[str] = Counter()
@@ -481,7 +458,7 @@ def _table(verdicts: list["Verdict"], options: str) -> None:
         f"{counted(len(fired), 'kind')} of faults, killed at {len(killed_at)} of {counted(len(met), 'site')}"
     )
     for verdict in failed:
-        click.echo(f"seed {verdict.seed}: {verdict.violation}\n  replay: {_replay(verdict, options)}")
+        click.echo(f"seed {verdict.seed}: {verdict.violation}\n  replay: {_replay(verdict, job)}")
 
 
 def _site(entity: str) -> str:

@@ -2,11 +2,14 @@
 
 from collections.abc import Callable
 from functools import partial
+from typing import Final
 
 from rafka.client.security.acls import creation, deletion
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.client_identity import ANONYMOUS
+from rafka.core.config.security.authorization import AUTHORIZER, STANDARD_AUTHORIZER, SUPER_USERS
 from rafka.core.errors import ErrorCode
 from rafka.core.record.builder import build_batch
 from rafka.core.security.acl.model import (
@@ -19,24 +22,29 @@ from rafka.core.security.acl.model import (
     PatternType,
     ResourceType,
 )
-from rafka.sim.acls.oracle import PREFIX
+from rafka.sim.acls.oracle import PREFIX, AclOracle
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients
 from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.fault_profiles import SURVIVABLE, Profile
+from rafka.sim.knobs import Knob
 from rafka.sim.random_streams import RandomStream
+from rafka.sim.workloads.interface import Workload, WorkloadClients
 from rafka.sim.world.world import World
 
 _STAY = (ErrorCode.NONE, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
 """The results after which a user keeps its connection."""
+ACL_USERS: Final = Knob("acl_users", "The users whose rights keep changing, with topics of their own.")
+BROKER_SETTINGS: Final = {AUTHORIZER: STANDARD_AUTHORIZER, SUPER_USERS: ANONYMOUS}
 
 
-class AclWorkload:
+class AclClients(WorkloadClients):
     """Each user writes its own topic and reads that of the next. Nodes and other clients are super users."""
 
     def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
         self._shared = shared
         self._clients = RoutedClients(world, chance)
-        self._users = [f"{PREFIX}{number}" for number in range(shared.knobs.acl_users)]
+        self._users = [f"{PREFIX}{number}" for number in range(shared.knobs[ACL_USERS])]
 
     def set_up(self) -> None:
         """Start the client that creates the topics, and lets everyone find their leaders."""
@@ -49,9 +57,6 @@ class AclWorkload:
             scripts[f"acl-writer-{number}"] = partial(self._write, user)
             scripts[f"acl-reader-{number}"] = partial(self._read, self._users[number - 1], user)
         return {name: partial(self._clients.start, name, script) for name, script in scripts.items()}
-
-    def drain(self) -> None:
-        """Nothing is left to check: the oracle has seen every turn."""
 
     def _set_up(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
         topics = [CreatableTopic(name=name, num_partitions=1, replication_factor=-1) for name in self._users]
@@ -119,3 +124,31 @@ class AclWorkload:
                         yield Wait(RETRY_MS)
                     if result.error_code not in _STAY:
                         topic, offset = None, 0
+
+
+WORKLOAD: Final = Workload(
+    profile=Profile(
+        "acls",
+        SURVIVABLE,
+        flush_os=0.0,
+        knobs={
+            ACL_USERS.name: 2,
+            "producers": 1,
+            "readers": 0,
+            "groups": 0,
+            "topics": 1,
+            "compacts": False,
+            "retention_ms": -1,
+            "retention_bytes": -1,
+        },
+    ),
+    knobs=[ACL_USERS],
+    promises={
+        "AC1": "A broker returns or appends records only by a right that its metadata grants",
+        "AC2": "A broker denies no right that its metadata grants",
+        "AC3": "Every unfenced broker applies a change of the ACLs within two sessions",
+    },
+    clients=AclClients,
+    settings=BROKER_SETTINGS,
+    oracle=lambda count: AclOracle(count).watching,
+)

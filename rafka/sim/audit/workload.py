@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable
 from functools import partial
 from itertools import count
+from typing import Final
 
 from rafka.client.consumer.completed_fetch import records_from
 from rafka.core.api.alter_client_quotas_request import AlterClientQuotasRequest, EntityData, EntryData
@@ -16,6 +17,7 @@ from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopi
 from rafka.core.metadata.topics.names import AUDIT_TOPIC
 from rafka.core.security.audit.chain import hash_of
 from rafka.core.security.audit.verifier import AuditVerifier
+from rafka.sim.acls.workload import BROKER_SETTINGS as ACL_SETTINGS
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients
 from rafka.sim.clients.scripted_client import (
     DropConnection,
@@ -25,15 +27,21 @@ from rafka.sim.clients.scripted_client import (
     WorkloadSubscript,
 )
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.fault_profiles import SURVIVABLE, Profile
+from rafka.sim.knobs import Knob
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
+from rafka.sim.workloads.interface import Workload, WorkloadClients
 from rafka.sim.world.world import World
 
 _MARK = re.compile(rb'audited-(\d+)\\"')
 """A request's number, up to the escaped quote: the ids of the clients begin alike."""
+HAS_AUDIT_LOG: Final = Knob(
+    "has_audit_log", "Whether the audit log is on, with administrators and an auditor.", default=False
+)
 
 
-class AuditWorkload:
+class AuditClients(WorkloadClients):
     """The clients of the audit log. Each request carries a number by which it is found there."""
 
     def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
@@ -44,9 +52,6 @@ class AuditWorkload:
         """The successful requests of each connection."""
         self._logged: set[int] = set()
         self._heads: dict[int, str] = {}
-
-    def set_up(self) -> None:
-        """Nothing: the nodes create the topic."""
 
     def factories(self) -> dict[str, Callable[[], SimClient]]:
         """Return the function that starts the next incarnation of each client."""
@@ -115,3 +120,20 @@ class AuditWorkload:
             self._logged.update(map(int, _MARK.findall(record.value or b"")))
         for at, text in verifier.problems:
             raise Violation("AL1", f"offset {at}: {text}")
+
+
+WORKLOAD: Final = Workload(
+    profile=Profile(
+        "audit",
+        SURVIVABLE,
+        flush_os=0.0,
+        knobs={HAS_AUDIT_LOG.name: True, "producers": 1, "readers": 0, "groups": 0, "compacts": False},
+    ),
+    knobs=[HAS_AUDIT_LOG],
+    promises={
+        "AL1": "The audit log is one chain, and keeps every record that was read",
+        "AL2": "The audit log has every administrative request, except the last before a crash",
+    },
+    clients=AuditClients,
+    settings={"audit.log.enable": "true", **ACL_SETTINGS},
+)

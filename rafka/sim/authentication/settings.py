@@ -1,5 +1,6 @@
 """The SASL listener of simulated brokers. Nodes log in at each other; the usual workload keeps its plain listener."""
 
+from collections.abc import Mapping
 from typing import Final
 
 LISTENER: Final = "SECURE"
@@ -11,12 +12,13 @@ USER: Final = ("alice", "correct")
 ISSUER: Final = "https://issuer.invalid"
 
 
-def sasl_settings(listeners: str, address: str) -> dict[str, str]:
-    """Return the settings of a node. listeners: those that it has without SASL."""
+def with_sasl_listener(pairs: Mapping[str, str], address: str) -> dict[str, str]:
+    """Return a broker's settings with one more listener, which needs a login."""
     name, password = USER
     jaas = f"PlainLoginModule required username=node password=own user_node=own user_{name}={password};"
     return {
-        "listeners": f"{listeners},{LISTENER}://{address}:{PORT}",
+        **pairs,
+        "listeners": f"{pairs['listeners']},{LISTENER}://{address}:{PORT}",
         "listener.security.protocol.map": f"PLAINTEXT:PLAINTEXT,{LISTENER}:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
         "inter.broker.listener.name": LISTENER,
         "sasl.enabled.mechanisms": f"PLAIN,{SCRAM},OAUTHBEARER",

@@ -2,28 +2,33 @@
 
 from collections.abc import Callable
 from functools import partial
+from typing import Final
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.events import KeysFetched
 from rafka.core.types import ZERO_UUID
 from rafka.sim.authentication.client import LoginClient, node_on
 from rafka.sim.authentication.issuer import SimIssuer
-from rafka.sim.authentication.settings import LISTENER, PORT, SESSION_MS
+from rafka.sim.authentication.settings import LISTENER, PORT, SESSION_MS, with_sasl_listener
 from rafka.sim.clients.broker_route import BrokerRoute, RoutedClients
 from rafka.sim.clients.scripted_client import MS, DropConnection, SimClient, Wait, WorkloadScript
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.fault_profiles import SURVIVABLE, Profile
 from rafka.sim.faults import KINDS
+from rafka.sim.knobs import Knob
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
+from rafka.sim.workloads.interface import Workload, WorkloadClients
 from rafka.sim.world.host import Host
 from rafka.sim.world.world import World
 
 TOPIC = "logins"
 AMPLE_MS = 100
 """Without faults, a request arrives within this time after a login."""
+LOGINS: Final = Knob("logins", "The clients of a SASL listener, which the nodes also use among themselves.")
 
 
-class AuthenticationWorkload:
+class AuthenticationClients(WorkloadClients):
     """The clients of the SASL listeners."""
 
     def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
@@ -41,7 +46,7 @@ class AuthenticationWorkload:
 
     def factories(self) -> dict[str, Callable[[], SimClient]]:
         """Return the function that starts the next incarnation of each client."""
-        names = [f"login-{number}" for number in range(self._shared.knobs.logins)]
+        names = [f"login-{number}" for number in range(self._shared.knobs[LOGINS])]
         return {name: partial(self._clients.start, name, self._try_all, 2 * SESSION_MS) for name in names}
 
     def drain(self) -> None:
@@ -100,3 +105,25 @@ class AuthenticationWorkload:
             self._shared.ledger.count("AU5")
             if not is_answered:
                 raise Violation("AU5", f"{host.name} drops a fetch whose token expires while it waits")
+
+
+WORKLOAD: Final = Workload(
+    profile=Profile(
+        "authentication",
+        SURVIVABLE,
+        flush_os=0.0,
+        knobs={LOGINS.name: 3, "producers": 1, "readers": 0, "groups": 0, "topics": 1, "has_admin": False},
+    ),
+    knobs=[LOGINS],
+    promises={
+        "AU1": "A wrong credential is refused, and a connection without a login is not served",
+        "AU2": "A valid password is never refused",
+        "AU3": "No request is served after its session or token has expired",
+        "AU4": "A broker that has applied the removal of a user never accepts it again",
+        "AU5": "A request that outlasts its session is answered",
+        "AU6": "No session or token of a revoked or removed user is served",
+    },
+    clients=AuthenticationClients,
+    stream="logins",
+    listeners=with_sasl_listener,
+)

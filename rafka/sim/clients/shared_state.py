@@ -54,6 +54,8 @@ class SharedState:
     codecs: Compression = attrs.field(factory=Compression)
     on_trigger_point: Callable[[str], None] = attrs.field(default=lambda _: None)
     """Called at the trigger points of clients: "rebalance"."""
+    await_convergence: Callable[[], None] = attrs.field(default=lambda: None)
+    """Advances time, once the faults are over, until all nodes are healthy and all replicas are equal."""
     out_of_sync_ends: Callable[[str], list[int]] = attrs.field(default=lambda _: [])
     """Returns the log ends of a partition's out-of-sync replicas."""
     has_former_leader: Callable[[str], bool] = attrs.field(default=lambda _: False)

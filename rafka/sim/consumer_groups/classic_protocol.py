@@ -14,7 +14,7 @@ from rafka.core.message import Message, decode
 from rafka.core.stored.consumer_protocol_subscription import ConsumerProtocolSubscription, TopicPartition
 from rafka.sim.clients.scripted_client import Wait, WorkloadScript, WorkloadSubscript
 from rafka.sim.consumer_groups.member import FIRST_PARTITIONS, FORGOTTEN, GROUP_ID, ORDERS, PartitionOwner
-from rafka.sim.knobs import CONSUMER_SESSION_MS
+from rafka.sim.consumer_groups.oracle import CONSUMER_SESSION_MS
 
 
 @attrs.define(eq=False)

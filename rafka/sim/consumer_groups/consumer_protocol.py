@@ -10,7 +10,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.types import TopicIdPartition, Uuid
 from rafka.sim.clients.scripted_client import WorkloadScript
 from rafka.sim.consumer_groups.member import FORGOTTEN, GROUP_ID, ORDERS, ORDERS_PATTERN, PartitionOwner
-from rafka.sim.knobs import CONSUMER_SESSION_MS
+from rafka.sim.consumer_groups.oracle import CONSUMER_SESSION_MS
 
 
 @attrs.define(eq=False)

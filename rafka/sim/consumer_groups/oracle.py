@@ -16,9 +16,9 @@ import attrs
 from rafka.sim.clients.consumer import ReadPartition
 from rafka.sim.clients.scripted_client import MS
 from rafka.sim.clients.shared_state import SharedState
-from rafka.sim.knobs import CONSUMER_SESSION_MS
 from rafka.sim.oracles.ledger import Violation
 
+CONSUMER_SESSION_MS: Final = 1500
 _LEASE_NS: Final = CONSUMER_SESSION_MS * MS // 2
 
 

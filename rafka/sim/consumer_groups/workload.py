@@ -17,10 +17,12 @@ from rafka.sim.clients.shared_state import SharedState
 from rafka.sim.consumer_groups.classic_protocol import JoinScript
 from rafka.sim.consumer_groups.consumer_protocol import HeartbeatScript
 from rafka.sim.consumer_groups.member import FIRST_PARTITIONS, ORDERS, PartitionOwner
-from rafka.sim.consumer_groups.oracle import OwnershipOracle, PartitionLease
-from rafka.sim.knobs import CONSUMER_SESSION_MS
+from rafka.sim.consumer_groups.oracle import CONSUMER_SESSION_MS, OwnershipOracle, PartitionLease
+from rafka.sim.fault_profiles import SURVIVABLE, Profile
+from rafka.sim.knobs import Knob
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
+from rafka.sim.workloads.interface import Workload, WorkloadClients
 from rafka.sim.world.world import World
 
 _GROWTH: Final = (ORDERS[2], 1), (ORDERS[0], FIRST_PARTITIONS + 1), (ORDERS[3], 1)
@@ -28,9 +30,23 @@ _GROWTH: Final = (ORDERS[2], 1), (ORDERS[0], FIRST_PARTITIONS + 1), (ORDERS[3], 
 _TIMEOUT_MS: Final = 2 * CONSUMER_SESSION_MS
 _PATIENCE_NS: Final = 45_000 * MS
 """Longer than replica.socket.timeout.ms: a fetch that a partition swallowed keeps the coordinator's ISR too small."""
+GROUP_CONSUMERS: Final = Knob(
+    "group_consumers",
+    "The members of a group that mixes the consumer and the classic protocol, with topics of its own.",
+)
+AIMS_UPGRADES: Final = Knob(
+    "aims_upgrades",
+    "Whether one of these members upgrades the group whenever a classic member revokes slowly.",
+    default=False,
+)
+BROKER_SETTINGS: Final = {
+    "group.consumer.session.timeout.ms": str(CONSUMER_SESSION_MS),
+    "group.consumer.heartbeat.interval.ms": "100",
+    "group.consumer.assignment.interval.ms": "100",
+}
 
 
-class ConsumerGroupWorkload:
+class ConsumerGroupClients(WorkloadClients):
     """The clients of one consumer group."""
 
     def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
@@ -48,10 +64,10 @@ class ConsumerGroupWorkload:
 
     def factories(self) -> dict[str, Callable[[], SimClient]]:
         """Return the function that starts the next incarnation of each client."""
-        names = [f"group-consumer-{number}" for number in range(self._shared.knobs.group_consumers)]
+        names = [f"group-consumer-{number}" for number in range(self._shared.knobs[GROUP_CONSUMERS])]
         start = partial(self._clients.start, timeout_ms=_TIMEOUT_MS)
         scripts = dict.fromkeys(names, self._come_and_go)
-        if self._shared.knobs.aims_upgrades:
+        if self._shared.knobs[AIMS_UPGRADES]:
             scripts[names[0]] = self._upgrade_in_revocations
         return {name: partial(start, name, partial(script, name)) for name, script in scripts.items()}
 
@@ -123,7 +139,7 @@ class ConsumerGroupWorkload:
             member.reset()
         elif chance.happens(self._static_share):
             member.instance_id = name
-        if self._shared.knobs.aims_upgrades:
+        if self._shared.knobs[AIMS_UPGRADES]:
             return JoinScript(member, is_cooperative=True, revocation_ms=CONSUMER_SESSION_MS // 2)
         if chance.happens(self._classic_share):
             return JoinScript(member, is_cooperative=chance.happens(0.7))
@@ -167,3 +183,30 @@ def _grow(route: BrokerRoute, topic: str, size: int) -> WorkloadSubscript:
     yield from route.ask(CreateTopicsRequest(topics=[new], timeout_ms=1000))
     yield from route.ask(CreatePartitionsRequest(topics=[larger], timeout_ms=1000))
     return False
+
+
+WORKLOAD: Final = Workload(
+    profile=Profile(
+        "consumer-groups",
+        SURVIVABLE,
+        flush_os=0.0,
+        knobs={
+            GROUP_CONSUMERS.name: 4,
+            "producers": 0,
+            "readers": 0,
+            "groups": 0,
+            "topics": 1,
+            "has_admin": False,
+            "compacts": False,
+        },
+    ),
+    knobs=[GROUP_CONSUMERS, AIMS_UPGRADES],
+    promises={
+        "CG1": "No partition has two owners in a consumer group, whichever protocols its members speak",
+        "CG2": "A member of a consumer group is not forgotten before its time is up",
+        "CG3": "A member cannot commit with an old epoch for a partition that another has owned since",
+    },
+    clients=ConsumerGroupClients,
+    settings=BROKER_SETTINGS,
+    stream="consumers",
+)

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
+from rafka.core.config.security.encryption import KEY_BYTES
 from rafka.core.effects import Write
 from rafka.core.errors import CorruptRecord
 from rafka.core.log.compaction.swap import CLEANED
@@ -15,11 +16,11 @@ from rafka.core.machine import Entropy
 from rafka.core.record.batch import CRC_STARTS, ENCRYPTED, check, split
 from rafka.core.record.encryption import DecryptionError, Keyring
 from rafka.core.types import Now
-from rafka.sim.knobs import ENCRYPTION_KEYS
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.world.broker import CheckedBroker
 from rafka.sim.world.process import Boot
 
+ENCRYPTION_KEYS: Final = {name: name.encode() * KEY_BYTES for name in "abc"}
 _FINGERPRINT_AND_SALT: Final = slice(63, 87)
 _IN_RECORDS: Final = b"producer-"
 

@@ -11,8 +11,11 @@ from rafka.sim.clients.library import DELIVERY_MS, settings_of
 from rafka.sim.clients.library_driver import LibraryClient, User
 from rafka.sim.clients.scripted_client import SimClient
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.fault_profiles import SURVIVABLE, Profile
+from rafka.sim.knobs import Knob
 from rafka.sim.native import readers
 from rafka.sim.native.actor import NativeActor
+from rafka.sim.native.listener import with_native_listeners
 from rafka.sim.native.oracle import NativeOracle
 from rafka.sim.native.sparse import readers as sparse_readers
 from rafka.sim.native.sparse import writers as sparse_writers
@@ -20,7 +23,9 @@ from rafka.sim.native.sparse.oracle import COMPACTED, WHOLE, SparseOracle
 from rafka.sim.native.stranger import NativeStranger
 from rafka.sim.native.typist import NativeTypist
 from rafka.sim.native.writers import RACE, NativeAppender, race
+from rafka.sim.pipeline.workload import BROKER_SETTINGS as PIPELINE_SETTINGS
 from rafka.sim.random_streams import RandomStream
+from rafka.sim.workloads.interface import Workload, WorkloadClients
 from rafka.sim.world.world import World
 
 IMPATIENT_MS: Final = 900
@@ -60,9 +65,12 @@ _COMPACTS: Final = {
     "segment.ms": "200",
     "receipts": "on",
 }
+NATIVE_CLIENTS: Final = Knob(
+    "native_clients", "The clients of each role that speak the native protocol, on a listener of their own."
+)
 
 
-class NativeWorkload:
+class NativeClients(WorkloadClients):
     """The clients that run `rafka.native`."""
 
     def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
@@ -96,7 +104,7 @@ class NativeWorkload:
 
     def factories(self) -> dict[str, Callable[[], SimClient]]:
         """Return the function that starts the next incarnation of each client."""
-        count = self._shared.knobs.native_clients
+        count = self._shared.knobs[NATIVE_CLIENTS]
         factories: dict[str, Callable[[], SimClient]] = {"native-stranger": self._start_stranger}
         for role in self._roles:
             for number in range(count if role in _CROWDED else 1):
@@ -138,3 +146,38 @@ class NativeWorkload:
     def _next_name(self, name: str) -> str:
         self._incarnations[name] += 1
         return f"{name}.{self._incarnations[name]}"
+
+
+WORKLOAD: Final = Workload(
+    profile=Profile(
+        "native",
+        SURVIVABLE,
+        flush_os=0.0,
+        knobs={
+            NATIVE_CLIENTS.name: 2,
+            "cleaner_backoff_ms": 200,
+            "producers": 1,
+            "readers": 1,
+            "groups": 0,
+            "topics": 1,
+            "compacts": False,
+            "retention_ms": -1,
+            "retention_bytes": -1,
+            "offsets_retention_minutes": 1_000_000,
+        },
+    ),
+    knobs=[NATIVE_CLIENTS],
+    promises={
+        "NP1": "A command of the native protocol is understood, and completed at most once",
+        "NP2": "An acknowledged append is in the log with its hash, and a refused one is not",
+        "NP3": "Of the conditional appends at one position at most one wins",
+        "NP4": "A subscriber gets each committed record once and in order",
+        "NP5": "A group's stored position never passes a record that no member has processed",
+        "NP6": "A record that a share group has accepted does not come back",
+        "NP7": "A reader gets each committed record once, and no other, despite transactions and compaction",
+        "NP8": "No native command is served without a valid session",
+    },
+    clients=NativeClients,
+    settings=PIPELINE_SETTINGS,
+    listeners=with_native_listeners,
+)

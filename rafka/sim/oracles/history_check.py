@@ -11,9 +11,9 @@ import attrs
 
 from rafka.sim.check.judge import judge
 from rafka.sim.check.reader import taken
+from rafka.sim.fault_profiles import DAMAGING, LYING
 from rafka.sim.knobs import SOON_MINUTES
 from rafka.sim.outcome import Outcome
-from rafka.sim.profile import DAMAGING, LYING
 
 NAME = "history"
 """The prefix of violations that the history checkers find."""

@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
+from typing import Final
 
 from rafka.client.admin import GROUP, AdminMachine
 from rafka.client.consumer.machine import ConsumerMachine
@@ -13,9 +14,13 @@ from rafka.sim.clients.library import settings_of
 from rafka.sim.clients.library_driver import User
 from rafka.sim.clients.scripted_client import SimClient, Wait
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.fault_profiles import SURVIVABLE, Profile
+from rafka.sim.knobs import Knob
 from rafka.sim.pipeline.oracle import COPIES, ORIGINALS, PIPELINE_PARTITIONS, PipelineOracle
 from rafka.sim.pipeline.stages import WORKERS, ShareStage, SimulatedPipeline, TransactionalStage
 from rafka.sim.random_streams import RandomStream
+from rafka.sim.share.workload import BROKER_SETTINGS as SHARE_SETTINGS
+from rafka.sim.workloads.interface import Workload, WorkloadClients
 from rafka.sim.world.world import World
 
 _WORKER_SETTINGS = {
@@ -24,9 +29,22 @@ _WORKER_SETTINGS = {
     "share.delivery.count.limit": "25",
     "share.record.lock.duration.ms": "1000",
 }
+COPIERS: Final = Knob(
+    "copiers", "The exactly-once applications of the pipeline, which has topics and groups of its own."
+)
+BROKER_SETTINGS: Final = {
+    **SHARE_SETTINGS,
+    "transaction.state.log.num.partitions": "2",
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": "300",
+    "group.consumer.heartbeat.interval.ms": "200",
+    "group.consumer.min.heartbeat.interval.ms": "200",
+    "group.consumer.session.timeout.ms": "1500",
+    "group.consumer.min.session.timeout.ms": "1500",
+    "group.share.max.delivery.count.limit": "25",
+}
 
 
-class PipelineWorkload:
+class PipelineClients(WorkloadClients):
     """The clients of the pipeline."""
 
     def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
@@ -57,7 +75,7 @@ class PipelineWorkload:
 
     def factories(self) -> dict[str, Callable[[], SimClient]]:
         """Return the function that starts the next incarnation of each client."""
-        copiers = [f"copier-{number}" for number in range(self._pipeline.shared.knobs.copiers)]
+        copiers = [f"copier-{number}" for number in range(self._pipeline.shared.knobs[COPIERS])]
         return {name: partial(self._start, name) for name in ("source", *copiers, "worker-0", "worker-1")}
 
     def drain(self) -> None:
@@ -119,3 +137,27 @@ class _PipelineAudit:
                 )
         oracle.check_whole(contents)
         yield machine.close(client.now)
+
+
+WORKLOAD: Final = Workload(
+    profile=Profile(
+        "pipeline",
+        SURVIVABLE,
+        flush_os=0.0,
+        knobs={
+            COPIERS.name: 2,
+            "producers": 0,
+            "readers": 0,
+            "groups": 0,
+            "has_admin": False,
+            "compacts": False,
+            "offsets_retention_minutes": 1_000_000,
+        },
+    ),
+    knobs=[COPIERS],
+    promises={
+        "LB3": "An exactly-once application copies each committed record once, in order",
+    },
+    clients=PipelineClients,
+    settings=BROKER_SETTINGS,
+)

@@ -43,7 +43,6 @@ PRECEDED_BY: Final[dict[str, tuple[str, ...]]] = {
 }
 """The requests that create the state without which an API only refuses."""
 ASSIGNED: Final = ("member_id", "generation_id", "producer_id", "producer_epoch")
-SWEEP_MS: Final = 3_600_000
 PAUSE_MS: Final = 20
 ATTEMPTS: Final = 3
 """A connection can still end from a fault that was scheduled before faults ended."""
@@ -142,15 +141,3 @@ class Prober:
     def _finding(self, api: Api, version: int, request: Message, outcome: str) -> str:
         shown = repr(request).replace(LONGEST, f"x * {len(LONGEST)}")
         return f"{api.name} version {version} at {self._place} gets {outcome}: {shown:.600}"
-
-
-def probers_of(world: World, shared: SharedState, chance: RandomStream) -> list[Prober]:
-    """Prepare a prober for every listener of a running world, and start their samples."""
-    addresses = [(host.address, port) for host in world.hosts if host.process for port in host.process.ports]
-    probers = [Prober(world, shared, chance, address) for address in addresses]
-    for prober in probers:
-        prober.prepare()
-    world.run()
-    for prober in probers:
-        prober.sample()
-    return probers

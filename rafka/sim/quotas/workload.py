@@ -15,17 +15,23 @@ from rafka.core.record.builder import build_batch
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients
 from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.fault_profiles import SURVIVABLE, Profile
+from rafka.sim.knobs import Knob
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
+from rafka.sim.workloads.interface import Workload, WorkloadClients
 from rafka.sim.world.world import World
 
 _TOPIC: Final = "greedy"
 _BATCH: Final = bytes(build_batch([b"greedy"], timestamp=1))
 _BATCHES_PER_S: Final = 2
 _LOWEST: Final = {PRODUCER_BYTE_RATE: 1000, CONSUMER_BYTE_RATE: 2000, REQUEST_PERCENTAGE: 0.2}
+HAS_QUOTAS: Final = Knob(
+    "has_quotas", "Whether the clients are under quotas that keep changing.", default=False
+)
 
 
-class QuotaWorkload:
+class QuotaClients(WorkloadClients):
     """The client that changes quotas, and the one that measures one."""
 
     def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
@@ -97,3 +103,13 @@ def _alteration(client_id: str | None, quotas: dict[str, float]) -> AlterClientQ
 def _until_done(route: BrokerRoute, request: AlterClientQuotasRequest) -> WorkloadScript:
     while not (response := (yield from route.ask(request))) or response.entries[0].error_code:
         yield Wait(RETRY_MS)
+
+
+WORKLOAD: Final = Workload(
+    profile=Profile("quotas", SURVIVABLE, knobs={HAS_QUOTAS.name: True}),
+    knobs=[HAS_QUOTAS],
+    promises={
+        "QU1": "A greedy client gets its quota within 10 %",
+    },
+    clients=QuotaClients,
+)

@@ -36,9 +36,13 @@ from rafka.core.record.builder import Record, build_batch
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
 from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript, WorkloadSubscript
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.fault_profiles import ALL, LYING, REPLACING, Profile, swarm
+from rafka.sim.knobs import Knob
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.receipts.oracle import ABORTED, ReceiptOracle
+from rafka.sim.transactions.workload import BROKER_SETTINGS as TRANSACTION_SETTINGS
+from rafka.sim.workloads.interface import Workload, WorkloadClients
 from rafka.sim.world.process import MS
 from rafka.sim.world.world import World
 
@@ -60,9 +64,12 @@ _LASTING: Final = b"lasting"
 _WAIT_MS: Final = 500
 _PATIENCE_NS: Final = 90_000 * MS
 _SAMPLES: Final = 25
+PROVERS: Final = Knob(
+    "provers", "The producers that ask for receipts, with topics, an auditor and an operator of their own."
+)
 
 
-class ReceiptWorkload:
+class ReceiptClients(WorkloadClients):
     """The clients of four topics with one partition each."""
 
     def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
@@ -82,7 +89,7 @@ class ReceiptWorkload:
         """Return the function that starts the next incarnation of each client."""
         knobs = self._shared.knobs
         scripts: dict[str, RoutedScript] = {"re-auditor": self._audit, "re-operator": self._operate}
-        scripts |= {f"re-producer-{number}": self._produce for number in range(knobs.provers)}
+        scripts |= {f"re-producer-{number}": self._produce for number in range(knobs[PROVERS])}
         if not knobs.flush_os:  # otherwise a coordinator may grant an epoch twice
             scripts["re-transactor"] = self._transact
         return {name: partial(self._clients.start, name, script, 900) for name, script in scripts.items()}
@@ -321,3 +328,31 @@ def _moves(topic: str, replicas: list[int]) -> list[Message]:
         AlterPartitionReassignmentsRequest(timeout_ms=500, topics=[moved]),
         ElectLeadersRequest(topic_partitions=[TopicPartitions(topic=topic, partitions=[0])], timeout_ms=500),
     ]
+
+
+WORKLOAD: Final = Workload(
+    profile=Profile(
+        "receipts",
+        swarm(*ALL, without=LYING + REPLACING),
+        knobs={
+            PROVERS.name: 2,
+            "producers": 1,
+            "readers": 0,
+            "groups": 0,
+            "topics": 1,
+            "has_admin": False,
+            "compacts": False,
+        },
+    ),
+    knobs=[PROVERS],
+    promises={
+        "RE1": "Every head and receipt verifies, with a key that the metadata has",
+        "RE2": "A receipt is for the record that was committed at its offset",
+        "RE3": "No head or receipt is ever contradicted, unless an unclean election is reported",
+        "RE4": "Every committed record that a topic with receipts keeps has a receipt",
+        "RE5": "The hash trees of all replicas agree",
+        "RE6": "A hash tree covers only committed batches",
+    },
+    clients=ReceiptClients,
+    settings=TRANSACTION_SETTINGS,
+)

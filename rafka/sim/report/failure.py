@@ -17,13 +17,14 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from rafka.core.shape import value
-from rafka.sim.faults import KINDS, InjectedFault
+from rafka.sim.faults import InjectedFault
 from rafka.sim.oracles.history_check import header_of
 from rafka.sim.report.invariants import meaning
 from rafka.sim.report.run_log import RunLog, record
 from rafka.sim.report.timeline import page
 from rafka.sim.run import Outcome, Wrap
 from rafka.sim.shrink import Case, Shrunk, entity_of, first_parting, kind_of, line_of
+from rafka.sim.workloads.table import fault_kinds
 from rafka.sim.world.process import MS
 
 TRACE_LINES = 400
@@ -133,7 +134,7 @@ def replay_command(folder: Path, case: Case, command: str = "rafka") -> str:
 def in_words(struck: InjectedFault) -> str:
     """Describe a fault: its time, kind, entity and effect."""
     kind = kind_of(struck.key)
-    return f"{struck.time_ns / 1e9:9.3f} s  {kind} at {entity_of(struck.key)}: {KINDS[kind].text}"
+    return f"{struck.time_ns / 1e9:9.3f} s  {kind} at {entity_of(struck.key)}: {fault_kinds()[kind].text}"
 
 
 def regression_test(case: Case, outcome: Outcome) -> str:

@@ -9,6 +9,7 @@ not change the run or its trace hash. It records:
     series   per partition: log start, high watermark and log end, at each change
 """
 
+from collections.abc import Callable
 from errno import ENOENT
 from typing import Any
 
@@ -40,6 +41,7 @@ from rafka.sim.clients.scripted_client import ScriptDisconnected, Wait, Workload
 from rafka.sim.report.messages import End, Messages
 from rafka.sim.run import Outcome, Run, Wrap
 from rafka.sim.shrink import Case, entity_of, kind_of
+from rafka.sim.workloads.interface import Simulation
 from rafka.sim.world.broker import CheckedBroker
 from rafka.sim.world.host import Host
 from rafka.sim.world.host_link import HostConnection
@@ -112,7 +114,7 @@ class RunLogger:
 
     def __init__(self, wrap: Wrap | None = None, nodes: int = 1) -> None:
         self._wrap = wrap
-        self._run: Run | None = None
+        self._process_names: Callable[[], dict[int, str]] = dict
         self._world: World | None = None
         names = LANES if nodes == 1 else ("faults", *node_lanes(nodes))
         self._lanes: dict[str, int] = {name: number for number, name in enumerate(names)}
@@ -128,9 +130,10 @@ class RunLogger:
         ]
         self._wrapped = 0
 
-    def prepare(self, run: Run) -> None:
+    def prepare(self, run: Simulation) -> None:
         """Attach to the run before it starts."""
-        self._run = run
+        if isinstance(run, Run):
+            self._process_names = run.shared.process_names
         self._world = run.world
         run.world.wrap_script = self._logged_script
         run.world.on_bytes = self._of_client
@@ -308,8 +311,7 @@ class RunLogger:
 
     def _mark_history(self, outcome: Outcome) -> dict[str, list[tuple[int, int, str]]]:
         """Mark the history's operations in their clients' lanes, and return the acknowledgements."""
-        assert self._run is not None
-        names = self._run.shared.process_names()
+        names = self._process_names()
         points: dict[str, list[tuple[int, int, str]]] = {}
         for line in outcome.history:
             lane = self.lane(entity_from(names.get(line["process"], str(line["process"]))))

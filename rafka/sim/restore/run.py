@@ -24,9 +24,10 @@ from rafka.sim.restore.oracle import Era, RestoreOracle, StoredLog, stored_log
 from rafka.sim.restore.writer import EVENTS, write_events
 from rafka.sim.runs.cluster import MonitoredBroker, ReplicatedRun
 from rafka.sim.runs.multi_host import STEP_MS
-from rafka.sim.runs.single_node import SETTLE_EVENTS, SETTLE_MS, OptionalWorkload
+from rafka.sim.runs.single_node import SETTLE_EVENTS, SETTLE_MS
 from rafka.sim.transactions.oracle import JOURNAL
 from rafka.sim.transactions.producer import ScriptedTransactor
+from rafka.sim.workloads.interface import WorkloadClients
 from rafka.sim.world.broker import broker
 from rafka.sim.world.disk import DiskCopy
 from rafka.sim.world.host import Host
@@ -48,16 +49,17 @@ class RestoreRun(ReplicatedRun):
     def _adjust_knobs(self, knobs: Knobs) -> Knobs:
         """Keep every record, since the oracle reads the logs only at the end."""
         return attrs.evolve(  # type: ignore[misc]  # a value is an attrs class
-            super()._adjust_knobs(knobs), flush_os=False, probes=False, retention_ms=-1, retention_bytes=-1
+            super()._adjust_knobs(knobs), flush_os=False, retention_ms=-1, retention_bytes=-1
         )
 
-    def _optional_workloads(self) -> list[OptionalWorkload]:
+    def _workload_clients(self) -> list[WorkloadClients]:
         return []
 
     def _boots(self) -> list[Boot]:
         boots, knobs = super()._boots(), self.knobs
         is_lone = knobs.nodes == 1 and self.chance.fork("lone").happens(0.5)
-        return [broker(knobs.settings() | SETTINGS, knobs.beyond(), knobs.requests_max)] if is_lone else boots
+        pairs = self._broker_settings(SETTINGS, "127.0.0.1")
+        return [broker(pairs, knobs.beyond(), knobs.requests_max)] if is_lone else boots
 
     def _node_settings(self, number: int) -> dict[str, str]:
         return super()._node_settings(number) | SETTINGS

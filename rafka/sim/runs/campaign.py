@@ -1,13 +1,13 @@
 """Runs many seeds in several processes and saves each result at once, so that an interrupt loses nothing.
 
-A results file has JSON lines. Its header holds the profile, the options and a digest of Rafka's source. The
+A results file has JSON lines. Its header holds the profiles, the options and a digest of Rafka's source. The
 file name has a digest of the header, so different jobs never share a file. Each further line is the verdict of
 one seed. Only the most recently used results files are kept.
 """
 
 import json
+import signal
 from collections.abc import Callable, Iterable, Iterator
-from functools import partial
 from hashlib import blake2b
 from pathlib import Path
 from typing import Any
@@ -16,16 +16,22 @@ import attrs
 
 import rafka
 from rafka.core.shape import value
+from rafka.sim.fault_profiles import OF_CLUSTERS
 from rafka.sim.profile import Profile, profile_of, with_nodes
 from rafka.sim.run import Outcome, run
 from rafka.sim.runs.process_pool import spread
 from rafka.sim.runs.single_node import SITE
 from rafka.sim.shrink import entity_of
+from rafka.sim.workloads.table import TABLE
 
 RESULTS_FILES_MAX = 20
 """The number of results files kept in a folder."""
 AGAIN = 20
 """One seed in this many runs twice, to check determinism."""
+EVERY = "all"
+"""In place of a profile: the seeds take all workloads in turn."""
+NODES_BY_TURN = (1, 1, 1, 3)
+"""The nodes that a workload has in its turns. A cluster's seed costs about as much as four others."""
 
 
 @value
@@ -48,16 +54,39 @@ class Verdict:
 
 @value
 class Job:
-    """The options for every seed. profile: a name or a TOML file; nodes: the number of brokers."""
+    """The options of a campaign. profile: a name, a TOML file, or EVERY; nodes: None for the default."""
 
     profile: str
     time_ms: int | None = None
     clients: int | None = None
-    nodes: int = 1
+    nodes: int | None = None
+
+    def turns(self) -> list["Job"]:
+        """Return the jobs that the seeds take in turn. Each has one profile and a number of nodes."""
+        if self.profile != EVERY:
+            turns = [(self.profile, self.nodes or 1)]
+        else:
+            sizes = [self.nodes] if self.nodes else NODES_BY_TURN
+            turns = [(name, n) for n in sizes for name in (*TABLE, *(OF_CLUSTERS if n > 1 else ()))]
+        return [Job(name, self.time_ms, self.clients, nodes) for name, nodes in turns]
+
+    def of_seed(self, seed: int) -> "Job":
+        """Return the turn of a seed."""
+        turns = self.turns()
+        return turns[seed % len(turns)]
 
     def found(self) -> Profile:
-        """Read the profile."""
-        return with_nodes(profile_of(self.profile), self.nodes)
+        """Read the profile of a turn. Raises: ProfileError."""
+        return with_nodes(profile_of(self.profile), self.nodes or 1)
+
+    def options(self) -> list[str]:
+        """Return the options of `rafka sim` that give this job."""
+        words = [] if self.profile == "default" else ["--profile", self.profile]
+        if self.time_ms is not None:
+            words += ["--time", str(self.time_ms)]
+        if self.clients is not None:
+            words += ["--clients", str(self.clients)]
+        return words if self.nodes in (None, 1) else [*words, "--nodes", str(self.nodes)]
 
 
 def verdict_of(outcome: Outcome) -> Verdict:
@@ -98,17 +127,20 @@ def run_many(
 
 
 def _verdicts(job: Job, seeds: list[int], jobs: int) -> Iterator[Verdict]:
-    if jobs == 1:
-        profile = job.found()
-        yield from (_one(job, profile, seed) for seed in seeds)
-        return
-    yield from spread(_in_process, seeds, jobs, partial(_prepare, job))
+    turns = [(turn, turn.found()) for turn in job.turns()]
+
+    def task(seed: int) -> tuple[Job, Profile, int, bool]:
+        rounds, at = divmod(seed, len(turns))
+        return *turns[at], seed, (rounds + at) % AGAIN == 0  # in time, every turn is sampled
+
+    return spread(_one, map(task, seeds), jobs, _ignore_interrupts)
 
 
-def _one(job: Job, profile: Profile, seed: int) -> Verdict:
+def _one(task: tuple[Job, Profile, int, bool]) -> Verdict:
     """Run a seed. Repeat a failed or sampled seed to check that the result is the same."""
+    job, profile, seed, is_sampled = task
     outcome, again = run(seed, profile, time_ms=job.time_ms, clients=job.clients), None
-    if outcome.violation or seed % AGAIN == 0:
+    if outcome.violation or is_sampled:
         again = run(seed, profile, time_ms=job.time_ms, clients=job.clients)
     verdict = verdict_of(outcome)
     if again is None or (again.trace_hash, again.violation) == (outcome.trace_hash, outcome.violation):
@@ -119,18 +151,8 @@ def _one(job: Job, profile: Profile, seed: int) -> Verdict:
     return attrs.evolve(verdict, violation=f"not deterministic: {ends}")  # type: ignore[misc]  # an attrs class
 
 
-_prepared: list[tuple[Job, Profile]] = []
-
-
-def _prepare(job: Job) -> None:
-    import signal
-
+def _ignore_interrupts() -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent handles the interrupt and ends its workers
-    _prepared.append((job, job.found()))
-
-
-def _in_process(seed: int) -> Verdict:
-    return _one(*_prepared[-1], seed)
 
 
 # ---- the results file ------------------------------------------------------------------------------------
@@ -147,9 +169,8 @@ def results_file_in(folder: Path, job: Job) -> Path:
 
 
 def _header(job: Job) -> str:
-    fields: dict[str, object] = attrs.asdict(job)  # type: ignore[arg-type]  # a value is an attrs class
-    found: dict[str, object] = attrs.asdict(job.found())  # type: ignore[arg-type]
-    return json.dumps({"rafka": source_digest(), **fields, "profile": found})
+    turns = [attrs.asdict(turn) | {"profile": attrs.asdict(turn.found())} for turn in job.turns()]  # type: ignore[arg-type]
+    return json.dumps({"rafka": source_digest(), "turns": turns})
 
 
 def _resume(results_file: Path, job: Job) -> dict[int, Verdict]:

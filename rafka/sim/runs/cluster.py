@@ -25,16 +25,14 @@ from rafka.core.types import Now, Uuid
 from rafka.net.assembly import peers_of, protocol_of
 from rafka.net.compression import Compression
 from rafka.net.server import Limits
-from rafka.sim.authentication.settings import sasl_settings
 from rafka.sim.chaos.budget import minority
 from rafka.sim.chaos.outages import Outages
 from rafka.sim.chaos.renumbering import Renumbering
 from rafka.sim.chaos.stale_metadata import StaleMetadataFaults
 from rafka.sim.clients.library import FETCH_WAIT_MS, LibraryReader
 from rafka.sim.clients.voter_replacement import VoterReplacer
-from rafka.sim.encryption.oracle import decrypted_segment
+from rafka.sim.fault_profiles import DAMAGING
 from rafka.sim.knobs import SOON_MINUTES, Knobs
-from rafka.sim.native.listener import with_native_listeners
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.oracles.liveness import unmet, wrong_clocks
 from rafka.sim.oracles.metadata import MetadataOracle
@@ -42,11 +40,8 @@ from rafka.sim.oracles.monitor import ClusterMonitor
 from rafka.sim.oracles.node_probe import NodeProbe, key_of, rules_of, state_of
 from rafka.sim.oracles.replication import ReplicationOracle
 from rafka.sim.oracles.views import PartitionView
-from rafka.sim.profile import DAMAGING
-from rafka.sim.protocol.prober import Prober
 from rafka.sim.runs.multi_host import STEP_MS, MultiHostRun
 from rafka.sim.runs.single_node import SETTLE_EVENTS, SETTLE_MS
-from rafka.sim.tenants.listeners import with_tenant_listeners
 from rafka.sim.world.broker import METADATA, CheckedBroker, beyond_bounds
 from rafka.sim.world.disk import SimDisk
 from rafka.sim.world.host import Host
@@ -165,8 +160,7 @@ class ReplicatedRun(MultiHostRun):
 
     def _settings(self, number: int, address: str) -> Settings:
         replicas = self.knobs.replicas
-        pairs = self.knobs.settings() | TIMES
-        pairs |= {
+        own = TIMES | {
             "node.id": str(number),
             "process.roles": "broker,controller",
             "listeners": f"PLAINTEXT://{address}:{PORT},CONTROLLER://{address}:{CONTROLLERS}",
@@ -179,13 +173,7 @@ class ReplicatedRun(MultiHostRun):
                 self.knobs.replacement_ms if replicas < self.knobs.nodes else -1
             ),
         }
-        if self.knobs.logins:
-            pairs |= sasl_settings(pairs["listeners"], address)
-        if self.knobs.tenant_clients:
-            pairs = with_tenant_listeners(pairs, address)
-        if self.knobs.native_clients:
-            pairs = with_native_listeners(pairs, address)
-        pairs |= self._node_settings(number)
+        pairs = self._broker_settings(own, address) | self._node_settings(number)
         beyond = {**self.knobs.beyond(), "replica.fetch.max.bytes": str(self.knobs.copy_bytes)}
         return beyond_bounds(Settings.from_pairs(pairs), beyond)
 
@@ -370,6 +358,7 @@ class ReplicatedRun(MultiHostRun):
             f"{host.name if by_name else host.address}:{PORT}" for host in self.world.hosts
         )
         self._ledger.compacted = [] if self.keyed is None else [str(one) for one in self.keyed.places]
+        self.shared.await_convergence = self._await_convergence
         self.shared.out_of_sync_ends = self.monitor.replication.out_of_sync_ends
         self.shared.has_former_leader = self.monitor.replication.has_former_leader
         self.shared.has_former_coordinator = self.monitor.has_former_coordinator
@@ -470,10 +459,6 @@ class ReplicatedRun(MultiHostRun):
                 for one in topic.partitions:
                     yield state_of(key_of(topic.name, one.index), one, rules)
 
-    def _probe(self, probers: list[Prober]) -> None:
-        self._await_convergence()
-        super()._probe(probers)
-
     def _verify(self) -> None:
         """Check every replica against the ledger, restart all nodes, and check again."""
         self._phase = "verify"
@@ -559,7 +544,10 @@ class ReplicatedRun(MultiHostRun):
         for name in sorted(disk.names_in(key)):
             inode = disk.files.get(name)
             if inode is not None and name.endswith(".log"):
-                data = decrypted_segment(bytes(inode.data)) if self.knobs.encrypts else bytes(inode.data)
+                data = bytes(inode.data)
+                for workload in self.workloads:
+                    if workload.read_segment is not None:
+                        data = workload.read_segment(data)
                 for record in records_from(memoryview(data), 0, self.shared.codecs)[0]:
                     if record.offset >= start:
                         found[record.offset] = (record.value or b"").partition(b"\0")[0].decode()

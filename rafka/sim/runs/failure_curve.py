@@ -10,8 +10,9 @@ from collections.abc import Callable
 import attrs
 
 from rafka.sim.random_streams import RandomStream
-from rafka.sim.run import Outcome, Run, Wrap
+from rafka.sim.run import Outcome, Prepare, Wrap
 from rafka.sim.shrink import EVENTS_MAX, Case, signature
+from rafka.sim.workloads.interface import Simulation
 
 POINTS = 10
 SAMPLES = 6
@@ -52,10 +53,10 @@ def probabilities(
     return found
 
 
-def anew_from(at_ns: int, sample: int) -> Callable[[Run], None]:
+def anew_from(at_ns: int, sample: int) -> Prepare:
     """Return a hook that redraws the faults from a time on, differently for each sample."""
 
-    def prepare(run: Run) -> None:
+    def prepare(run: Simulation) -> None:
         chance = RandomStream(run.seed, f"anew {sample} from {at_ns}")
         run.world.at(at_ns, lambda _: run.world.book.reseed(chance), None)
 

@@ -7,16 +7,12 @@
 """
 
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable, Mapping
 
 import attrs
 
 from rafka.core.api.create_topics_request import CreatableTopic
 from rafka.core.node.node import Node
-from rafka.sim.acls.oracle import AclOracle
-from rafka.sim.acls.workload import AclWorkload
-from rafka.sim.audit.workload import AuditWorkload
-from rafka.sim.authentication.workload import AuthenticationWorkload
 from rafka.sim.chaos.nemesis import Nemesis
 from rafka.sim.clients.admin import set_up, topics_of
 from rafka.sim.clients.compaction import KeyedReader, keyed_of
@@ -24,28 +20,17 @@ from rafka.sim.clients.consumer import ReadPartition, ScriptedConsumer
 from rafka.sim.clients.scripted_client import ScriptDisconnected, Wait, WorkloadScript
 from rafka.sim.clients.shared_state import SharedState, ask_for, learn
 from rafka.sim.clients.workload import ClientFactory, ClientWorkload
-from rafka.sim.consumer_groups.workload import ConsumerGroupWorkload
-from rafka.sim.encryption.oracle import EncryptionOracle
-from rafka.sim.encryption.workload import EncryptionWorkload
+from rafka.sim.fault_profiles import DAMAGING
+from rafka.sim.knob_ranges import knob_defaults
 from rafka.sim.knobs import SOON_MINUTES, Knobs, as_dict
-from rafka.sim.native.listener import with_native_listeners
-from rafka.sim.native.workload import NativeWorkload
 from rafka.sim.oracles.compacted_replicas import compare_compacted
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.oracles.memory_audit import audit_start
 from rafka.sim.outcome import Outcome
-from rafka.sim.pipeline.workload import PipelineWorkload
-from rafka.sim.profile import DAMAGING, Profile, knobs_of, levels_of
-from rafka.sim.protocol.prober import SWEEP_MS, Prober, probers_of
-from rafka.sim.quotas.workload import QuotaWorkload
+from rafka.sim.profile import Profile, knobs_of, levels_of
 from rafka.sim.random_streams import RandomStream
-from rafka.sim.receipts.workload import ReceiptWorkload
-from rafka.sim.share.workload import ShareWorkload
-from rafka.sim.space.workload import SpaceWorkload
-from rafka.sim.streams.workload import StreamsWorkload
-from rafka.sim.tenants.listeners import with_tenant_listeners
-from rafka.sim.tenants.workload import TenantWorkload
-from rafka.sim.transactions.workload import TransactionWorkload
+from rafka.sim.workloads.interface import WorkloadClients, Wrap
+from rafka.sim.workloads.table import switched_on
 from rafka.sim.world.broker import broker
 from rafka.sim.world.host import Host
 from rafka.sim.world.process import MS, Boot
@@ -58,26 +43,6 @@ READ_TIMEOUT_MS = 5_000
 RESTART_NS = 50 * MS
 SITE = "proc.boundary"
 FATAL_FAULTS = ("disk.full", "disk.eio-write", "disk.eio-sync", "disk.eio-read", "disk.lies", *DAMAGING)
-
-
-Wrap = Callable[[Boot], Boot]
-OptionalWorkload = (
-    AuthenticationWorkload
-    | AclWorkload
-    | ConsumerGroupWorkload
-    | NativeWorkload
-    | PipelineWorkload
-    | AuditWorkload
-    | QuotaWorkload
-    | EncryptionWorkload
-    | ReceiptWorkload
-    | ShareWorkload
-    | SpaceWorkload
-    | StreamsWorkload
-    | TenantWorkload
-    | TransactionWorkload
-)
-"""A workload with its own topics and oracle."""
 
 
 class Run:
@@ -104,21 +69,23 @@ class Run:
         chance = self.chance = RandomStream(seed, "run")
         self.knobs = self._adjust_knobs(_scaled(knobs_of(profile, chance.fork("knobs")), clients))
         self.levels = levels_of(profile, chance.fork("levels"), self.knobs.nodes)
+        self.workloads = switched_on(self.knobs)
         boots = self._boots()
-        if self.knobs.acl_users:
-            boots = list(map(AclOracle(self._count).watching, boots))
-        if self.knobs.encrypts:
-            boots = list(map(EncryptionOracle(self._count).watching, boots))
+        for workload in self.workloads:
+            if workload.oracle is not None:
+                boots = list(map(workload.oracle(self._count), boots))
         self.world = self._build_world(
             boots if wrap is None else [wrap(boot) for boot in boots], keep_trace=keep_trace, only=only
         )
+        for workload in self.workloads:
+            self.world.book.add_kinds(workload.faults)
         self.ledger = self._build_ledger()
         self.world.on_crash = self._crashed
         self.shared = SharedState(
             self.world, self.ledger, self.knobs, chance.fork("scene"), history, self.PREFIX
         )
         self.keyed = keyed_of(self.shared, self.world, chance.fork("keyed"))
-        self.workloads = self._optional_workloads()
+        self.workload_clients = self._workload_clients()
         self.nemesis = Nemesis(
             self.world,
             chance.fork("nemesis"),
@@ -130,25 +97,12 @@ class Run:
         self._factories: dict[str, ClientFactory] = {}
         self._phase = "boot"
 
-    def _optional_workloads(self) -> list[OptionalWorkload]:
-        knobs = self.knobs
-        kinds: list[tuple[int, type[OptionalWorkload], str]] = [
-            (knobs.has_quotas, QuotaWorkload, "quotas"),
-            (knobs.encrypts, EncryptionWorkload, "keys"),
-            (knobs.has_audit_log, AuditWorkload, "audit"),
-            (knobs.share_consumers, ShareWorkload, "shares"),
-            (knobs.group_consumers, ConsumerGroupWorkload, "consumers"),
-            (knobs.stream_threads, StreamsWorkload, "streams"),
-            (knobs.logins, AuthenticationWorkload, "logins"),
-            (knobs.tenant_clients, TenantWorkload, "tenants"),
-            (knobs.native_clients, NativeWorkload, "native"),
-            (knobs.acl_users, AclWorkload, "acls"),
-            (knobs.copiers, PipelineWorkload, "pipeline"),
-            (knobs.transactors, TransactionWorkload, "transactions"),
-            (knobs.provers, ReceiptWorkload, "receipts"),
-            (knobs.fills_disks, SpaceWorkload, "space"),
+    def _workload_clients(self) -> list[WorkloadClients]:
+        return [
+            one.clients(self.world, self.shared, self.chance.fork(one.stream or one.profile.name))
+            for one in self.workloads
+            if one.clients is not None
         ]
-        return [kind(self.world, self.shared, self.chance.fork(name)) for knob, kind, name in kinds if knob]
 
     def _count(self, invariant: str) -> None:
         self.ledger.count(invariant)
@@ -158,12 +112,19 @@ class Run:
 
     def _boots(self) -> list[Boot]:
         """Return the boot function of each host."""
-        pairs = self.knobs.settings()
-        if self.knobs.tenant_clients:
-            pairs = with_tenant_listeners(pairs, "127.0.0.1")
-        if self.knobs.native_clients:
-            pairs = with_native_listeners(pairs, "127.0.0.1")
+        pairs = self._broker_settings({}, "127.0.0.1")
         return [broker(pairs, self.knobs.beyond(), self.knobs.requests_max)]
+
+    def _broker_settings(self, own: Mapping[str, str], address: str) -> dict[str, str]:
+        """Return a broker's settings: those of the knobs and the workloads, its own, and the workloads' listeners."""
+        pairs = self.knobs.settings()
+        for workload in reversed(self.workloads):
+            pairs.update(workload.settings)
+        pairs.update(own)
+        for workload in self.workloads:
+            if workload.listeners is not None:
+                pairs = workload.listeners(pairs, address)
+        return pairs
 
     def _build_world(self, boots: list[Boot], *, keep_trace: bool, only: Iterable[str] | None) -> World:
         return World(self.seed, boots, keep_trace=keep_trace, levels=self.levels, only=only)
@@ -182,8 +143,8 @@ class Run:
     def _client_factories(self) -> dict[str, ClientFactory]:
         """Return the factory of each client, by name."""
         factories = ClientWorkload(self.world, self.shared, self.chance, self.keyed).factories
-        for workload in self.workloads:
-            factories |= workload.factories()
+        for clients in self.workload_clients:
+            factories.update(clients.factories())
         return factories
 
     def outcome(self) -> Outcome:
@@ -191,15 +152,14 @@ class Run:
         violation = ""
         try:
             self._begin()
-            probers = probers_of(self.world, self.shared, self.chance) if self.knobs.probes else []
+            for clients in self.workload_clients:
+                clients.begin()
             self._chaos()
             self._settle()
-            for workload in self.workloads:
+            for clients in self.workload_clients:
                 self._phase = "drain"
-                workload.drain()
+                clients.drain()
                 self.world.run(limit_ms=SETTLE_MS, events_max=SETTLE_EVENTS)
-            if probers:
-                self._probe(probers)
             self._verify()
             if self.knobs.nodes > 1:
                 compare_compacted(self.world.hosts, self.ledger, self.shared.codecs)
@@ -223,7 +183,7 @@ class Run:
             decisions=world.book.struck,
             checked=self.ledger.counts,
             excused=self.ledger.excused,
-            knobs=as_dict(self.knobs),
+            knobs=knob_defaults() | as_dict(self.knobs),
             levels={kind: level for kind, level in self.levels.items() if level},
             history=self.shared.history,
             trace=world.trace.lines or [],
@@ -236,8 +196,8 @@ class Run:
     def _begin(self) -> None:
         others = [] if self.keyed is None else [self.keyed.creatable()]
         self.world.add_script("set-up", set_up(self.shared, self._topics(), others))
-        for workload in self.workloads:
-            workload.set_up()
+        for clients in self.workload_clients:
+            clients.set_up()
         self.world.run(limit_ms=SETTLE_MS)
 
     def _topics(self) -> list[CreatableTopic]:
@@ -276,12 +236,6 @@ class Run:
             world.pass_time(100)
             self._supervise()
         world.run(limit_ms=SETTLE_MS, events_max=SETTLE_EVENTS)
-
-    def _probe(self, probers: list[Prober]) -> None:
-        self._phase = "probe"
-        for prober in probers:
-            prober.sweep()
-        self.world.run(limit_ms=SWEEP_MS)
 
     def _verify(self) -> None:
         self._phase = "verify"

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
+from typing import Final
 
 from rafka.client.consumer.completed_fetch import records_from
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
@@ -29,17 +30,35 @@ from rafka.core.record.builder import build_batch
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
 from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.fault_profiles import SURVIVABLE, Profile
+from rafka.sim.knobs import Knob
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.share.consumer import fetches, heartbeats
 from rafka.sim.share.oracle import LOCK_MS, ShareOracle
 from rafka.sim.share.queue import DEAD_LETTERS, QUEUE, SHARE_GROUP, SimulatedQueue
+from rafka.sim.workloads.interface import Workload, WorkloadClients
 from rafka.sim.world.world import World
 
 _TIMEOUT_MS = 1500
 _GROUP_RESOURCE = 32
+SHARE_CONSUMERS: Final = Knob(
+    "share_consumers", "The members of a share group, which has a topic and a producer of its own."
+)
+BROKER_SETTINGS: Final = {
+    "group.share.heartbeat.interval.ms": "300",
+    "group.share.min.heartbeat.interval.ms": "300",
+    "group.share.session.timeout.ms": "1500",
+    "group.share.min.session.timeout.ms": "1500",
+    "group.share.min.record.lock.duration.ms": "1000",
+    "share.coordinator.state.topic.num.partitions": "2",
+    "share.coordinator.snapshot.update.records.per.snapshot": "12",
+    "share.coordinator.cold.partition.snapshot.interval.ms": "900",
+    "share.coordinator.state.topic.prune.interval.ms": "700",
+    "share.coordinator.write.timeout.ms": "500",
+}
 
 
-class ShareWorkload:
+class ShareClients(WorkloadClients):
     """The clients of one share group."""
 
     def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
@@ -54,7 +73,7 @@ class ShareWorkload:
     def factories(self) -> dict[str, Callable[[], SimClient]]:
         """Return the function that starts the next incarnation of each client."""
         scripts: dict[str, RoutedScript] = {"share-producer": self._produce}
-        for number in range(self._queue.shared.knobs.share_consumers):
+        for number in range(self._queue.shared.knobs[SHARE_CONSUMERS]):
             scripts |= self._consumer(str(number))
         return {name: partial(self._clients.start, name, script) for name, script in scripts.items()}
 
@@ -189,3 +208,23 @@ class ShareWorkload:
                 )
                 self._queue.oracle.dead_letter((index, source), count, record.value)
                 offset = record.offset + 1
+
+
+WORKLOAD: Final = Workload(
+    profile=Profile(
+        "share",
+        SURVIVABLE,
+        flush_os=0.0,
+        knobs={SHARE_CONSUMERS.name: 3, "producers": 0, "readers": 0, "groups": 0, "compacts": False},
+    ),
+    knobs=[SHARE_CONSUMERS],
+    promises={
+        "SH1": "An acquired record of a share group has one holder",
+        "SH2": "A record's delivery count never goes down, and stays within the limit",
+        "SH3": "A share group never gets a record again after its acceptance or rejection was confirmed",
+        "SH4": "A share group accepts every record, or finds it in its dead-letter queue",
+    },
+    clients=ShareClients,
+    settings=BROKER_SETTINGS,
+    stream="shares",
+)

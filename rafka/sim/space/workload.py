@@ -7,7 +7,6 @@ Space comes back only when files are deleted. Meanwhile a transaction is open, t
 power of all hosts may fail.
 """
 
-from collections.abc import Callable
 from typing import Any, Final
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
@@ -32,10 +31,14 @@ from rafka.core.metadata.image import TOPIC
 from rafka.core.node.cluster.forwarder import error_codes
 from rafka.core.record.builder import Record, build_batch
 from rafka.sim.clients.broker_route import BrokerRoute, RoutedClients
-from rafka.sim.clients.scripted_client import MS, SimClient, Wait, WorkloadScript, WorkloadSubscript
+from rafka.sim.clients.scripted_client import MS, Wait, WorkloadScript, WorkloadSubscript
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.fault_profiles import SURVIVABLE, Profile
+from rafka.sim.knobs import Knob
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
+from rafka.sim.transactions.workload import BROKER_SETTINGS as TRANSACTION_SETTINGS
+from rafka.sim.workloads.interface import Workload, WorkloadClients
 from rafka.sim.world.host import Host
 from rafka.sim.world.world import World
 
@@ -46,10 +49,18 @@ _RETRY_MS: Final = 300
 _REFUSALS: Final = 5
 """The refusals in a row after which the disks count as full for records of a size. They outlast a log's pause."""
 _RECORD_BYTES: Final = 9_000
+FILLS_DISKS: Final = Knob(
+    "fills_disks",
+    "Whether a producer fills every disk after the faults, and an operator frees them.",
+    default=False,
+)
 
 
-class SpaceWorkload:
-    """The producer that fills the disks of a run, and the operator who frees them."""
+class SpaceClients(WorkloadClients):
+    """The producer that fills the disks of a run, and the operator who frees them.
+
+    No client works under faults: no oracle could tell a full disk's refusals from a broker's mistakes.
+    """
 
     def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
         self._world = world
@@ -59,10 +70,6 @@ class SpaceWorkload:
     def set_up(self) -> None:
         """Start the client that creates the topics."""
         self._clients.start("space-set-up", self._set_up, timeout_ms=0)
-
-    def factories(self) -> dict[str, Callable[[], SimClient]]:
-        """Return no clients: no oracle could tell a full disk's refusals from a broker's mistakes."""
-        return {}
 
     def drain(self) -> None:
         """Start the client that fills the disks and frees them."""
@@ -197,3 +204,28 @@ def _fail_power(hosts: list[Host]) -> None:
         host.crash(power=True)
     for host in hosts:
         host.start()
+
+
+WORKLOAD: Final = Workload(
+    profile=Profile(
+        "space",
+        SURVIVABLE,
+        time_ms=3000,
+        flush_os=0.0,
+        knobs={
+            FILLS_DISKS.name: True,
+            "producers": 1,
+            "readers": 0,
+            "groups": 0,
+            "topics": 1,
+            "has_admin": False,
+        },
+    ),
+    knobs=[FILLS_DISKS],
+    promises={
+        "SP1": "Retention, a trim or a deletion frees space on every full disk, and records are taken again",
+        "SP2": "A single broker with a full disk ends a transaction",
+    },
+    clients=SpaceClients,
+    settings=TRANSACTION_SETTINGS,
+)

@@ -22,10 +22,10 @@ from rafka.core.coordinator.group.streams.tasks import ACTIVE, TaskId, roles_of,
 from rafka.core.errors import ErrorCode
 from rafka.sim.clients.broker_route import BrokerRoute
 from rafka.sim.clients.scripted_client import MS, Wait, WorkloadScript
-from rafka.sim.knobs import STREAMS_SESSION_MS
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.streams.oracle import StreamsOracle, ThreadView
 
+STREAMS_SESSION_MS: Final = 1500
 APPLICATION: Final = "word-count"
 INPUTS: Final = {"0": "lines", "1": "word-count-repartition"}
 """The topic that each subtopology reads. The second is stateful."""

@@ -3,19 +3,32 @@
 from collections.abc import Callable
 from functools import partial
 from itertools import count
+from typing import Final
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.coordinator.group.streams.tasks import ACTIVE, STANDBY
 from rafka.sim.clients.broker_route import BrokerRoute, RoutedClients
 from rafka.sim.clients.scripted_client import SimClient, WorkloadScript
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.fault_profiles import SURVIVABLE, Profile
+from rafka.sim.knobs import Knob
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.streams.oracle import StreamsOracle, ThreadView
-from rafka.sim.streams.thread import INPUTS, ScriptedStreamThread
+from rafka.sim.streams.thread import INPUTS, STREAMS_SESSION_MS, ScriptedStreamThread
+from rafka.sim.workloads.interface import Workload, WorkloadClients
 from rafka.sim.world.world import World
 
+STREAM_THREADS: Final = Knob("stream_threads", "The members of a streams group, which has topics of its own.")
+BROKER_SETTINGS: Final = {
+    "group.streams.session.timeout.ms": str(STREAMS_SESSION_MS),
+    "group.streams.heartbeat.interval.ms": "100",
+    "group.streams.assignment.interval.ms": "100",
+    "group.streams.initial.rebalance.delay.ms": "50",
+    "group.streams.num.standby.replicas": "1",
+}
 
-class StreamsWorkload:
+
+class StreamsClients(WorkloadClients):
     """The clients of one streams group. Its internal topics are created while faults strike."""
 
     def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
@@ -31,7 +44,7 @@ class StreamsWorkload:
 
     def factories(self) -> dict[str, Callable[[], SimClient]]:
         """Return the function that starts the next incarnation of each client."""
-        names = [f"stream-thread-{number}" for number in range(self._shared.knobs.stream_threads)]
+        names = [f"stream-thread-{number}" for number in range(self._shared.knobs[STREAM_THREADS])]
         return {name: partial(self._clients.start, name, partial(self._come_and_go, name)) for name in names}
 
     def drain(self) -> None:
@@ -70,3 +83,29 @@ class StreamsWorkload:
             yield from thread.beat()
             if sorted(replica for one in self._last for replica in one.tasks.items()) == replicas:
                 self._last = []
+
+
+WORKLOAD: Final = Workload(
+    profile=Profile(
+        "streams",
+        SURVIVABLE,
+        flush_os=0.0,
+        knobs={
+            STREAM_THREADS.name: 4,
+            "producers": 1,
+            "readers": 0,
+            "groups": 0,
+            "topics": 1,
+            "has_admin": False,
+        },
+    ),
+    knobs=[STREAM_THREADS],
+    promises={
+        "SG1": "No task of a streams group is active on two members",
+        "SG2": "No process runs two replicas of one task",
+        "SG3": "A member of a streams group and its epoch survive a change of coordinator",
+        "SG4": "A member cannot commit with an old epoch for a task that it has given up",
+    },
+    clients=StreamsClients,
+    settings=BROKER_SETTINGS,
+)

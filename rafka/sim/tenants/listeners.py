@@ -19,13 +19,15 @@ PORTS: Final = {"alpha": 9101, "beta": 9102}
 
 def with_tenant_listeners(pairs: Mapping[str, str], address: str) -> dict[str, str]:
     """Return a broker's settings with one more listener for each tenant."""
-    names = ["PLAINTEXT", "CONTROLLER", *map(str.upper, PORTS)]
+    protocols = pairs.get("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT")
     return {
         **pairs,
         "listeners": ",".join(
             [pairs["listeners"], *(f"{name}://{address}:{port}" for name, port in PORTS.items())]
         ),
-        "listener.security.protocol.map": ",".join(f"{name}:PLAINTEXT" for name in names),
+        "listener.security.protocol.map": ",".join(
+            [protocols, *(f"{name.upper()}:PLAINTEXT" for name in PORTS)]
+        ),
         "tenant.listeners": ",".join(f"{name}:{name}" for name in PORTS),
         "tenant.usage.interval.ms": "2000",
         "transaction.state.log.num.partitions": "1",

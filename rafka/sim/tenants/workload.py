@@ -19,11 +19,15 @@ from rafka.sim.clients.scripted_client import (
     WorkloadSubscript,
 )
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.consumer_groups.workload import BROKER_SETTINGS as CONSUMER_SETTINGS
+from rafka.sim.fault_profiles import SURVIVABLE, Profile
+from rafka.sim.knobs import Knob
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.tenants.client import tenant_script
-from rafka.sim.tenants.listeners import PORTS, TenantNetwork, tenant_change
+from rafka.sim.tenants.listeners import PORTS, TenantNetwork, tenant_change, with_tenant_listeners
 from rafka.sim.tenants.oracle import CEILING, FLOOR, PARTITIONS_MAX, TenantOracle, contents
+from rafka.sim.workloads.interface import Workload, WorkloadClients
 from rafka.sim.world.world import World
 
 REMOVAL_S: Final = 30
@@ -35,9 +39,12 @@ _SETTINGS: Final = {
     "topic.ceilings": f"{CEILING[0]}:{CEILING[1]}",
     "topic.floors": f"{FLOOR[0]}:{FLOOR[1]}",
 }
+TENANT_CLIENTS: Final = Knob(
+    "tenant_clients", "The clients of each of two tenants, which have listeners of their own."
+)
 
 
-class TenantWorkload:
+class TenantClients(WorkloadClients):
     """The clients of the tenants. At the end all tenants are deleted."""
 
     def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
@@ -54,7 +61,7 @@ class TenantWorkload:
     def factories(self) -> dict[str, Callable[[], SimClient]]:
         """Return the function that starts the next incarnation of each client."""
         clients = {
-            f"{name}-{number}": name for name in PORTS for number in range(self._shared.knobs.tenant_clients)
+            f"{name}-{number}": name for name in PORTS for number in range(self._shared.knobs[TENANT_CLIENTS])
         }
         return {
             "operator": partial(self._operators.start, "operator", self._operate),
@@ -104,3 +111,24 @@ class TenantWorkload:
                 names += [one.decode(errors="replace") for one in contents(response)]
             names += host.disk.files
         return [name for name in names if name.startswith(MARK)]
+
+
+WORKLOAD: Final = Workload(
+    profile=Profile(
+        "tenants",
+        SURVIVABLE,
+        flush_os=0.0,
+        knobs={TENANT_CLIENTS.name: 2, "producers": 1, "readers": 0, "groups": 0, "has_admin": False},
+    ),
+    knobs=[TENANT_CLIENTS],
+    promises={
+        "TN1": "A tenant sees no name, record or topic id of another",
+        "TN2": "A tenant has no data of an earlier tenant with its name",
+        "TN3": "A tenant never has more partitions than its limit",
+        "TN4": "Nothing remains of a deleted tenant",
+        "TN5": "No topic has a setting beyond its tenant's ceiling or floor",
+    },
+    clients=TenantClients,
+    settings=CONSUMER_SETTINGS,
+    listeners=with_tenant_listeners,
+)

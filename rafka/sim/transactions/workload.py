@@ -17,10 +17,13 @@ from rafka.core.record.builder import Record, build_batch, records_of
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
 from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript, WorkloadSubscript
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.fault_profiles import SURVIVABLE, Profile
+from rafka.sim.knobs import Knob
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.transactions.oracle import BALANCES, JOURNAL, TransactionOracle, audit_replica
 from rafka.sim.transactions.producer import ScriptedTransactor
+from rafka.sim.workloads.interface import Workload, WorkloadClients
 from rafka.sim.world.world import World
 
 _PATIENCE_NS: Final = 45_000_000_000
@@ -28,9 +31,18 @@ _PATIENCE_NS: Final = 45_000_000_000
 _SESSIONS: Final = "sessions"
 """A compacted topic of a cluster, whose replicas `oracles/compacted_replicas.py` compares."""
 _SESSIONS_OPEN: Final = 3
+TRANSACTORS: Final = Knob(
+    "transactors", "The transactional ids, which have topics and a consumer of their own."
+)
+BROKER_SETTINGS: Final = {
+    "transaction.state.log.num.partitions": "2",
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": "300",
+    "transactional.id.expiration.ms": "900",
+    "transaction.remove.expired.transaction.cleanup.interval.ms": "700",
+}
 
 
-class TransactionWorkload:
+class TransactionClients(WorkloadClients):
     """The transactional clients of a run. In half of the runs two producers compete for one id."""
 
     def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
@@ -39,7 +51,7 @@ class TransactionWorkload:
         self._oracle = TransactionOracle(shared.ledger)
         self._clients = RoutedClients(world, chance)
         self._partitions = [(BALANCES, 0), *((JOURNAL, index) for index in range(chance.one_of(1, 2, 3)))]
-        self._ids = [f"txn-{number}" for number in range(shared.knobs.transactors)]
+        self._ids = [f"txn-{number}" for number in range(shared.knobs[TRANSACTORS])]
         self._ids += self._ids[: chance.below(2)]
 
     def set_up(self) -> None:
@@ -219,3 +231,32 @@ def _committed_values(data: PartitionData, records: bytes, start: int) -> tuple[
             }
         at, start = at + header.size_bytes, header.last_offset + 1
     return found, start
+
+
+WORKLOAD: Final = Workload(
+    profile=Profile(
+        "transactions",
+        SURVIVABLE,
+        flush_os=0.0,
+        knobs={
+            TRANSACTORS.name: 3,
+            "respite_ms": 700,
+            "producers": 1,
+            "readers": 0,
+            "groups": 0,
+            "topics": 1,
+            "has_admin": False,
+            "compacts": False,
+            "offsets_retention_minutes": 1_000_000,
+        },
+    ),
+    knobs=[TRANSACTORS],
+    promises={
+        "TX2": "A producer epoch has one owner, and a fenced producer cannot commit",
+        "TX3": "No record or offset of an aborted or open transaction is shown as committed",
+        "TX4": "A committed transaction is whole in all its partitions",
+        "TX6": "A group's stable offset is that of its last committed transaction",
+    },
+    clients=TransactionClients,
+    settings=BROKER_SETTINGS,
+)

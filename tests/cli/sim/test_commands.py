@@ -11,11 +11,10 @@ from click.testing import CliRunner
 
 from rafka.cli.main import rafka
 from rafka.cli.sim.commands import _many
-from rafka.sim.faults import KINDS
-from rafka.sim.knob_ranges import knob_error
-from rafka.sim.knobs import Knobs, as_dict
+from rafka.sim.knob_ranges import knob_defaults, knob_error
 from rafka.sim.profile import PROFILES
 from rafka.sim.runs import campaign as many
+from rafka.sim.workloads.table import fault_kinds
 
 
 def typed(*words):
@@ -50,8 +49,8 @@ def test_what_a_profile_may_name_is_listed(tmp_path) -> None:
     assert "a connection is reset and loses the bytes in flight" in told
     assert re.search(r"segment_bytes +1 and up +250, 500, .* The size at which a segment rolls", told)
     listed = json.loads(typed("faults", "--json").stdout)
-    assert [kind["name"] for kind in listed["faults"]] == list(KINDS)
-    assert {knob["name"] for knob in listed["knobs"]} == as_dict(Knobs()).keys() - {"nodes"}
+    assert [kind["name"] for kind in listed["faults"]] == list(fault_kinds())
+    assert {knob["name"] for knob in listed["knobs"]} == knob_defaults().keys() - {"nodes"}
     for knob in listed["knobs"]:
         assert knob["text"]
         for one in (knob["default"], *knob["drawn"], knob["lowest"], knob["highest"]):
@@ -108,7 +107,7 @@ def test_the_bar_makes_room_for_a_failure_and_knows_what_was_there_already(monke
     monkeypatch.setattr(
         many, "verdict_of", lambda outcome: attrs.evolve(right(outcome), violation="LO1: lost")
     )
-    assert _many(range(1, 5), 1, many.Job("default", 100), " --time 100", fresh=False, as_json=False) == 1
+    assert _many(range(1, 5), 1, many.Job("default", 100), fresh=False, as_json=False) == 1
     lines = re.split(r"\n|\r\x1b\[K", sys.stderr.getvalue())
     assert "seed 4: LO1: lost" in lines
     bars = [line for line in lines if "/4 seeds" in line]

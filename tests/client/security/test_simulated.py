@@ -8,7 +8,7 @@ from rafka.client.settings import ClientSettings, ProducerSettings
 from rafka.core.events import KeysFetched
 from rafka.net.compression import Compression
 from rafka.sim.authentication.issuer import SimIssuer
-from rafka.sim.authentication.settings import LISTENER, PORT, SCRAM, SESSION_MS, USER, sasl_settings
+from rafka.sim.authentication.settings import LISTENER, PORT, SCRAM, SESSION_MS, USER, with_sasl_listener
 from rafka.sim.clients.library_driver import LibraryClient
 from rafka.sim.clients.scripted_client import Wait
 from rafka.sim.random_streams import RandomStream
@@ -23,7 +23,7 @@ RECORDS = 300
 def test_records_arrive_once_and_in_order_across_sessions(seed, mechanism, has_faults):
     chance = RandomStream(seed, "producer")
     world, issuer = (
-        World(seed, broker(sasl_settings("PLAINTEXT://127.0.0.1:9092", "127.0.0.1"))),
+        World(seed, broker(with_sasl_listener({"listeners": "PLAINTEXT://127.0.0.1:9092"}, "127.0.0.1"))),
         SimIssuer(chance),
     )
     world.pass_time(1000)

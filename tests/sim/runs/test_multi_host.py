@@ -7,9 +7,10 @@ import pytest
 
 from rafka.sim.check.judge import judge
 from rafka.sim.check.reader import read
+from rafka.sim.fault_profiles import swarm
 from rafka.sim.knobs import Knobs
 from rafka.sim.oracles.ledger import Violation
-from rafka.sim.profile import Profile, _swarm, levels_of
+from rafka.sim.profile import Profile, levels_of
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.report.run_log import RunLogger
 from rafka.sim.report.timeline import data_of
@@ -18,7 +19,7 @@ from rafka.sim.shrink import Case, case_of, shrink
 from tests.sim.chaos.registers import Naive, QuorumRegister, RegisterClient
 
 SWARM = Profile(
-    "registers", _swarm("net", "proc", "client", "loss", "clock", "part", "node", without=("node.blank",))
+    "registers", swarm("net", "proc", "client", "loss", "clock", "part", "node", without=("node.blank",))
 )
 
 

@@ -3,11 +3,12 @@
 import attrs
 import pytest
 
-from rafka.sim.profile import Profile, _swarm
+from rafka.sim.fault_profiles import swarm
+from rafka.sim.profile import Profile
 from tests.sim.runs.quorum_run import QuorumRun
 
 GROUPS = ("net", "proc", "client", "loss", "clock", "part", "node")
-SWARM = Profile("quorum", _swarm(*GROUPS, without=("node.blank",)))
+SWARM = Profile("quorum", swarm(*GROUPS, without=("node.blank",)))
 CALM = Profile("calm", {})
 
 

@@ -1,0 +1,75 @@
+"""What a workload tells the simulator, and what a run asks of its clients. `table.py` lists the workloads."""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Protocol
+
+import attrs
+
+from rafka.core.shape import value
+from rafka.sim.clients.scripted_client import SimClient
+from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.fault_profiles import Profile
+from rafka.sim.faults import Kind
+from rafka.sim.knobs import Knob
+from rafka.sim.outcome import Outcome
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.world.process import Boot
+from rafka.sim.world.world import World
+
+Wrap = Callable[[Boot], Boot]
+
+
+class WorkloadClients:
+    """The clients of a workload in one run, with the oracle that judges what they are told.
+
+    The run calls these methods in order. A broken promise is a `Violation`, raised at any time.
+    """
+
+    def set_up(self) -> None:
+        """Start clients that prepare the cluster. The run waits for them, without faults."""
+
+    def begin(self) -> None:
+        """Act on a cluster that every workload has set up, just before the faults."""
+
+    def factories(self) -> Mapping[str, Callable[[], SimClient]]:
+        """Return, for each client that works under faults, the function that starts its next incarnation."""
+        return {}
+
+    def drain(self) -> None:
+        """Start clients that check the end state. The faults are over, and the run waits for them."""
+
+
+class Simulation(Protocol):
+    """A run of any kind, built and not yet started."""
+
+    seed: int
+    world: World
+
+    def outcome(self) -> Outcome:
+        """Run to the end."""
+
+
+@value
+class Workload:
+    """A feature under simulation. Any profile can add it to its runs by setting its first knob."""
+
+    profile: Profile
+    """The profile that is named after it."""
+    knobs: Sequence[Knob]
+    promises: Mapping[str, str]
+    """A sentence for each name of a violation."""
+    clients: Callable[[World, SharedState, RandomStream], WorkloadClients] | None = None
+    stream: str = ""
+    """The name of the clients' random stream, if it is not the profile's."""
+    settings: Mapping[str, str] = attrs.field(factory=dict)
+    """For every broker. Where two workloads of a run disagree, the earlier row of the table wins."""
+    listeners: Callable[[Mapping[str, str], str], dict[str, str]] | None = None
+    """Takes a broker's settings and address, and returns the settings with the workload's listeners."""
+    oracle: Callable[[Callable[[str], None]], Wrap] | None = None
+    """Takes the function that counts a check, and returns a wrapper of boots that watches brokers from inside."""
+    read_segment: Callable[[bytes], bytes] | None = None
+    """Turns a segment's file into plain batches, for the comparison of replicas."""
+    faults: Mapping[str, Kind] = attrs.field(factory=dict)
+    """Kinds of faults of its own, which it decides with `world.book.source`."""
+    run: Callable[..., Simulation] | None = None
+    """For a workload with phases of its own: builds the run, from the arguments of `Run`."""

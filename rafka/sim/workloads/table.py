@@ -1,0 +1,61 @@
+"""The table of workloads. Profiles, knobs, faults, promises, help and `--profile all` are all derived from it.
+
+A row names the module that has the `WORKLOAD`. It is no import, so a workload may build on any kind of run and live in
+an outer ring, and help is printed without loading the simulator. Add rows at the end: their order is part of a seed.
+"""
+
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+from rafka.sim.faults import KINDS, Kind
+
+if TYPE_CHECKING:
+    from rafka.sim.knobs import Knobs
+    from rafka.sim.workloads.interface import Workload
+
+TABLE: dict[str, tuple[str, str]] = {
+    "quotas": ("rafka.sim.quotas.workload", "default, under client quotas that keep changing"),
+    "encryption": ("rafka.sim.encryption.workload", "encrypted topics, rotating keys and damaged bytes"),
+    "audit": ("rafka.sim.audit.workload", "administrators and a reader of the audit log"),
+    "share": ("rafka.sim.share.workload", "the consumers of a share group"),
+    "consumer-groups": ("rafka.sim.consumer_groups.workload", "a group that mixes both consumer protocols"),
+    "streams": ("rafka.sim.streams.workload", "the members of a streams group"),
+    "authentication": (
+        "rafka.sim.authentication.workload",
+        "logins with wrong passwords and expiring tokens",
+    ),
+    "tenants": ("rafka.sim.tenants.workload", "two tenants that come and go"),
+    "native": ("rafka.sim.native.workload", "clients of the native protocol beside Kafka's"),
+    "acls": ("rafka.sim.acls.workload", "users whose rights change while they work"),
+    "pipeline": ("rafka.sim.pipeline.workload", "an exactly-once application"),
+    "transactions": (
+        "rafka.sim.transactions.workload",
+        "transactional producers and read_committed consumers",
+    ),
+    "receipts": ("rafka.sim.receipts.workload", "hash trees under compaction, retention and moves"),
+    "space": ("rafka.sim.space.workload", "disks that fill up until files are deleted"),
+    "protocol": ("rafka.sim.protocol.workload", "every API version, with valid and invalid input"),
+    "restore": ("rafka.sim.restore.workload", "all nodes go back to a backup, under running producers"),
+}
+"""The module and a line of help, by the name of the workload's profile."""
+
+
+def workload_named(name: str) -> "Workload":
+    """Return the workload of a row."""
+    found: Workload = import_module(TABLE[name][0]).WORKLOAD
+    return found
+
+
+def workloads() -> list["Workload"]:
+    """Return all workloads, in the order of the table."""
+    return [workload_named(name) for name in TABLE]
+
+
+def switched_on(knobs: "Knobs") -> list["Workload"]:
+    """Return the workloads of a run, in the order of the table."""
+    return [workload for workload in workloads() if knobs[workload.knobs[0]]]
+
+
+def fault_kinds() -> dict[str, Kind]:
+    """Return the world's kinds of faults, and then those of the workloads."""
+    return {**KINDS, **{name: kind for one in workloads() for name, kind in one.faults.items()}}
