@@ -297,11 +297,12 @@ def serving(node: Node, settings: Settings) -> Server[KafkaProtocol]:
 
 def with_oauth(machine: Machine, node: Node) -> Machine:
     """Wrap a broker's machine in the fetcher of keys and tokens, if it uses OAUTHBEARER. Raises: ConfigError."""
-    if node.security.authentication is None or not node.security.authentication.uses_oauth:
+    authentication = node.context.services["authentication"]
+    if authentication is None or not authentication.uses_oauth:
         return machine
     from rafka.io.oauth import OAuthRefresher
 
-    return OAuthRefresher(machine, node.settings, node.security.authentication)
+    return OAuthRefresher(machine, node.settings, authentication)
 
 
 class StartupReporter:

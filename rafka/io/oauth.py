@@ -23,7 +23,7 @@ from rafka.core.effects import Effect, Note
 from rafka.core.errors import RafkaError
 from rafka.core.events import Event, KeysFetched, TokenFetched
 from rafka.core.machine import Machine
-from rafka.core.node.security.authentication import Authentication
+from rafka.core.node.authentication.sasl import Authentication
 from rafka.core.security.sasl.jwks import key_set
 from rafka.core.security.sasl.jwt import JwtValidator
 from rafka.core.security.sasl.settings import MechanismScope, peer_scopes

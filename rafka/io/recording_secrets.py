@@ -82,13 +82,14 @@ class SecretDetector:
     def __init__(self, node: Node, protocol: KafkaProtocol, key: str) -> None:
         self.key = key
         self._image = node.image
-        self._receipts = node.receipts
+        self._services = node.context.services
         self._protocol = protocol
         self._offset = -1
 
     def has_found(self) -> bool:
         """Whether a request or the metadata has brought a secret."""
-        if self._receipts.has_secret or any(key in self._protocol.meters for key in SECRET_APIS):
+        receipts = self._services["receipts"]
+        if (receipts and receipts.has_secret) or any(key in self._protocol.meters for key in SECRET_APIS):
             return True
         seen, self._offset = self._offset, self._image.offset
         return seen != self._offset and bool(scram_credentials(self._image))

@@ -13,6 +13,7 @@ from rafka.net.kafka.session import FETCH, KafkaProtocol
 from rafka.net.server import Limits, PeersFactory, Server
 
 if TYPE_CHECKING:
+    from rafka.core.node.authentication.sasl import Authentication
     from rafka.core.node.node import Node
     from rafka.net.peers import Peers
 
@@ -60,7 +61,7 @@ def peers_of(settings: Settings, node_id: int, entropy: Entropy) -> "Peers":
 
 def add_listeners(server: Server[KafkaProtocol], node: "Node") -> None:
     """Give a new server the logins and the native listeners that the node's settings ask for."""
-    authentication = node.security.authentication
+    authentication: Authentication | None = node.context.services["authentication"]
     if authentication is not None:
         from rafka.net.kafka.sasl import SaslProtocol
 
@@ -72,4 +73,4 @@ def add_listeners(server: Server[KafkaProtocol], node: "Node") -> None:
     if native_listeners(node.settings.given):
         from rafka.net.native.protocol import native_protocols
 
-        server.listener_protocols.update(native_protocols(node, server.protocol))
+        server.listener_protocols.update(native_protocols(node.context, server.protocol))

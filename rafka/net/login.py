@@ -4,7 +4,7 @@ from typing import Final
 
 from rafka.core.config.security.sasl import RECEIVE_SIZE
 from rafka.core.machine import NEVER
-from rafka.core.node.security.authentication import Authentication
+from rafka.core.node.authentication.sasl import Authentication
 from rafka.core.security.sasl.login import LoginFailure, ServerMechanism, Subject
 from rafka.core.security.sasl.server import OAuthBearerServer
 from rafka.core.security.sasl.settings import SaslListener
@@ -84,8 +84,8 @@ class ConnectionLogin:
         peer = f"{client.host}:{client.port}"
         self.node.out.effects += self.warnings.of(peer, "authentication failed", now.mono, **fields)
         if outcome == "failed":
-            for observer in self.node.failure_observers:
-                observer(client, self.mechanism, reason, now)
+            for hook in self.node.hooks.on_login_failed:
+                hook(client, self.mechanism, reason, now)
 
     def _count(self, outcome: str) -> None:
         self.node.outcomes[self.listener.name, self.mechanism or "none", outcome] += 1

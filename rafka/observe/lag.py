@@ -4,7 +4,7 @@ Records are counted at the scrape where this broker has an in-sync replica. All 
 """
 
 from rafka.core.node.lag.messages import OffsetLag, ReadOffset
-from rafka.core.node.lag.monitor import committed_offsets, partition_at
+from rafka.core.node.lag.monitor import LagMonitor, committed_offsets, partition_at
 from rafka.core.node.node import Node
 from rafka.core.record.stream import CpuSteps
 from rafka.core.shape import field, mutable
@@ -27,7 +27,8 @@ class _TopicLag:
 
 def put_lag(page: Page, node: Node, pairs_max: int) -> CpuSteps[None]:
     """Add the lag metrics. Pairs of group and topic beyond `pairs_max` share one series."""
-    measured = {} if node.lag is None else node.lag.lags
+    monitor: LagMonitor | None = node.context.services["lag"]
+    measured = {} if monitor is None else monitor.lags
     pairs: dict[tuple[str, str], _TopicLag] = {}
     for group, offset in committed_offsets(node.coordinators):
         yield OFFSET_NS

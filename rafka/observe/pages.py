@@ -39,6 +39,7 @@ from rafka.observe.tenants import put_tenants
 from rafka.observe.topic_labels import TopicLabels
 
 if TYPE_CHECKING:
+    from rafka.core.node.cluster.protection_monitor import ProtectionMonitor
     from rafka.net.native.protocol import NativeProtocol
 
 Process = Sequence[tuple[Metric, float]]
@@ -116,7 +117,7 @@ class Pages:
         put_tenants(page, self._node)
         put_quotas(page, self._node)
         put_audit(page, self._node)
-        protections = self._node.security.protections
+        protections: ProtectionMonitor | None = self._node.context.services["protections"]
         page.one(of.SETTING_DIFFERENCES, len(protections.gaps) if protections else 0)
         put_receipts(page, self._node)
         for metric, number in process:

@@ -1,13 +1,18 @@
 """The numbers of a node's hash trees. They are 0 while no topic has receipts."""
 
+from typing import TYPE_CHECKING
+
 from rafka.core.node.node import Node
 from rafka.observe import catalogue as of
 from rafka.observe.page import Page
 
+if TYPE_CHECKING:
+    from rafka.core.node.receipts.service import ReceiptService
+
 
 def put_receipts(page: Page, node: Node) -> None:
     """Add the metrics of receipts."""
-    service = node.receipts.service
+    service: ReceiptService | None = node.context.services["receipts"]
     trees = list(service.trees.values()) if service else []
     page.one(of.RECEIPT_DOCUMENTS, service.counts.documents if service else 0)
     page.one(of.TREE_DIFFERENCES, service.counts.differences if service else 0)

@@ -117,7 +117,10 @@ def test_series_labels_and_fields_are_bounded_and_expiry_makes_room():
     assert Pusher(world).push(metric("n" * 401, 1)) == 0
     assert Pusher(world).push(field(9, b"") * FIELDS_MAX + metric("late", 1)) == 0
     assert [Pusher(world).push(metric(name, 1)) for name in "abc"] == [0, 0, 0]
-    assert ([name for name, _ in shown(world)], world.node.telemetry.manager.truncated) == (["a", "b"], 3)
+    assert (
+        [name for name, _ in shown(world)],
+        world.node.context.services["telemetry"].manager.truncated,
+    ) == (["a", "b"], 3)
     world.wait(60_000)
     Pusher(world).push(metric("d", 1))
     assert [name for name, _ in shown(world)] == ["d"]

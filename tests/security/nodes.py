@@ -31,7 +31,7 @@ class ThreadNode:
         return [note.fields for note in list(self.notes) if note.name == name]
 
     def logins(self, result):
-        outcomes = self.runner.call(lambda node, _: node.security.authentication.outcomes.copy())
+        outcomes = self.runner.call(lambda node, _: node.context.services["authentication"].outcomes.copy())
         return sum(count for key, count in outcomes.items() if key[2] == result)
 
     def __enter__(self):

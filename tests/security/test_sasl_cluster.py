@@ -136,7 +136,9 @@ def test_a_rolling_change_of_the_nodes_password_loses_no_record(tmp_path):
 
 
 def own_token(node):
-    return node.runner.call(lambda core, _: core.security.authentication.logins["controller"].secret)
+    return node.runner.call(
+        lambda core, _: core.context.services["authentication"].logins["controller"].secret
+    )
 
 
 def test_a_broker_renews_its_bearer_token_and_forwards_its_clients_identity(tmp_path):

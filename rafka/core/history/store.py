@@ -65,23 +65,18 @@ class DeliveryChange(NamedTuple):
 
 
 class HistoryStore:
-    """The history of one node. It keeps nothing until `start`."""
+    """The history of one node. clients: the router's table of connections."""
 
-    def __init__(self) -> None:
-        self.bytes_max = 0
-        self._room = 0
-        self._clients: dict[ConnId, ClientIdentity] = {}
+    def __init__(self, bytes_max: int = 0, clients: dict[ConnId, ClientIdentity] | None = None) -> None:
+        self.bytes_max = bytes_max
+        self._room = bytes_max
+        self._clients: dict[ConnId, ClientIdentity] = {} if clients is None else clients
         self._entries: dict[Log, bytearray] = {}
         self._followed: dict[Log, tuple[int, list[PlainProduce], int, Now]] = {}
         """The leader epoch, the produces, the number of them that have entries, and the time."""
         self._numbers: OrderedDict[Hashable, int] = OrderedDict()
         self._actors: dict[int, HistoryActor] = {}
         self._last_number = 0
-
-    def start(self, bytes_max: int, clients: dict[ConnId, ClientIdentity]) -> None:
-        """Set the limit. clients: the router's table of connections."""
-        self.bytes_max = self._room = bytes_max
-        self._clients = clients
 
     def forget(self, log: Log) -> None:
         """Drop the entries of a partition that has left this node."""

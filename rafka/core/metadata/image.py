@@ -185,9 +185,14 @@ class MetadataDelta:
     brokers: list[int] = field(factory=list)
     """Node id of each broker that registered, changed or left."""
     quotas: bool = field(default=True, eq=False)
-    """Whether a client quota may have changed; its reader resets it."""
+    """Whether a client quota may have changed; it is reset once the services have seen it."""
     is_unseen: bool = field(default=True, eq=False)
     """Whether the image has changed since the node last looked at these lists."""
+
+    @property
+    def affects_partitions(self) -> bool:
+        """Whether a topic, a setting of logs, or a broker has changed."""
+        return bool(self.created or self.deleted or self.configured or self.led or self.brokers)
 
     def clear(self) -> None:
         """Empty the delta."""

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING
 
 from rafka.core.log.log import Log
-from rafka.core.node.partition_events import PartitionEvents
+from rafka.core.node.hooks import Hooks
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.replicas.manager import ReplicaManager
@@ -27,7 +27,7 @@ class LogEvents:
         produces: ProduceHandler,
         fetches: FetchHandler,
         queries: PartitionQueries,
-        events: PartitionEvents,
+        hooks: Hooks,
         member: "ClusterMembership | None",
     ) -> None:
         self._partitions = partitions
@@ -36,7 +36,7 @@ class LogEvents:
         self._produces = produces
         self._fetches = fetches
         self._queries = queries
-        self._events = events
+        self._hooks = hooks
         self._member = member
 
     def moved(self, log: Log, now: Now) -> None:
@@ -66,5 +66,6 @@ class LogEvents:
             self._queries.moved(partition)
         if partition.readers or partition.copiers:
             self._fetches.moved(partition)
-        if self._events.shares is not None:
-            self._events.shares.manager.moved(partition)
+        if self._hooks.on_log_moved:
+            for hook in self._hooks.on_log_moved:
+                hook(partition)

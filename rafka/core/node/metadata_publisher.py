@@ -7,8 +7,6 @@ after a refusal, a producer's second batch could be stored before its first.
 Source: Kafka's `BrokerMetadataPublisher`.
 """
 
-from collections import deque
-from collections.abc import Callable
 from itertools import islice
 from typing import TYPE_CHECKING
 
@@ -20,11 +18,10 @@ from rafka.core.node.config.dynamic import DynamicConfig
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.partition_events import PartitionEvents
 from rafka.core.node.partitions import Partitions
-from rafka.core.node.receipts.routes import ReceiptRoutes
 from rafka.core.node.replicas.manager import ReplicaManager
-from rafka.core.node.requests.produce import ProduceHandler
+from rafka.core.node.services import ServiceBuilder
 from rafka.core.shape import field, mutable
-from rafka.core.types import MonoNs, Now, Uuid
+from rafka.core.types import MonoNs, Now
 
 if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
@@ -45,13 +42,8 @@ class MetadataPublisher:
     coordinators: Coordinators
     events: PartitionEvents
     dynamic: DynamicConfig
-    receipts: ReceiptRoutes
+    services: ServiceBuilder
     member: "ClusterMembership | None"
-    produces: ProduceHandler
-    observers: list[Callable[[Image], None]] = field(factory=list)
-    """Called when the image is first applied, and with each later `image.changes`."""
-    _unopened: deque[tuple[Uuid, int]] = field(factory=deque)
-    """The new partitions that wait for their turn."""
     _replies: list[Reply] = field(factory=list)
     _has_ended: bool = False
 
@@ -59,9 +51,7 @@ class MetadataPublisher:
         """Apply the whole image, once start-up has opened the logs."""
         self.dynamic.apply(self.image, self.out, now)
         self.events.leadership_changed(self.replicas.begin(now), now)
-        for observer in self.observers:
-            observer(self.image)
-        self.receipts.configured(list(self.image.topic_configs), now)
+        self.services.metadata_changed(list(self.image.topic_configs), now)
 
     def reply(self, replies: list[Reply]) -> None:
         """Send the replies of a decision that the image has just taken, once the local logs reflect it."""
@@ -73,6 +63,9 @@ class MetadataPublisher:
     def publish(self, now: Now) -> None:
         """Apply the image's changes, and clear them."""
         image, changes = self.image, self.image.changes
+        if not changes.affects_partitions:
+            self.services.metadata_changed([], now)
+            return
         takes_turns = self._takes_turns()
         for topic in changes.deleted:
             self._delete(topic.name, now, at_once=not takes_turns)
@@ -85,42 +78,42 @@ class MetadataPublisher:
             self.dynamic.apply(image, self.out, now)
         for name in names:
             self.partitions.configure(name, image.log_config(name))
-        self._unopened += [(topic.topic_id, index) for topic, index in changes.created]
+        self.partitions.unopened += [(topic.topic_id, index) for topic, index in changes.created]
         # A replica that has moved may have files here, and then is not new any more: none may wait beyond a move.
-        created = self._open(0 if takes_turns and not changes.led else len(self._unopened), now)
+        created = self._open(0 if takes_turns and not changes.led else len(self.partitions.unopened), now)
         if self.member is not None:
             for topic, index in changes.led:
                 self.member.partition_changed(topic.topic_id, index, now)
         self.events.leadership_changed(self.replicas.follow(created, now), now)
         self.coordinators.metadata_changed(now)
-        for observer in self.observers:
-            observer(image)
-        self.receipts.configured(names, now)
+        self.services.metadata_changed(names, now)
         changes.clear()
         self._end_step()
 
     def end(self, now: Now) -> None:
         """Open and delete all logs at once from now on: the node is about to stop."""
         self._has_ended = True
-        if self._unopened or self.partitions.doomed:
+        if self.partitions.unopened or self.partitions.doomed:
             self.out.alarms.clear(self._continue)
-            self._step(len(self._unopened), len(self.partitions.doomed), now)
+            self._step(len(self.partitions.unopened), len(self.partitions.doomed), now)
 
     def _takes_turns(self) -> bool:
         changes = self.image.changes
         deleted = sum(len(topic.partitions) for topic in changes.deleted)
-        return not self._has_ended and len(self._unopened) + len(changes.created) + deleted > LOGS_A_TURN
+        opened = len(self.partitions.unopened) + len(changes.created)
+        return not self._has_ended and opened + deleted > LOGS_A_TURN
 
     def _continue(self, now: Now) -> None:
         self._step(LOGS_A_TURN, DELETIONS_A_TURN, now)
 
-    def _open_for(self, request: ProduceRequest, now: Now) -> None:
+    def open_for(self, request: ProduceRequest, now: Now) -> None:
+        """Open all waiting logs, if a Produce is about to need one."""
         for named in request.topic_data:
             topic = self.image.topic(named.name) or self.image.topic_by_id(named.topic_id)
             if topic is None:
                 continue
             if any(self.partitions.find(topic.name, one.index) is None for one in named.partition_data):
-                self._step(len(self._unopened), 0, now)
+                self._step(len(self.partitions.unopened), 0, now)
                 return
 
     def _step(self, opened: int, deleted: int, now: Now) -> None:
@@ -131,8 +124,7 @@ class MetadataPublisher:
         self._end_step()
 
     def _end_step(self) -> None:
-        self.produces.open_logs = self._open_for if self._unopened else None
-        if self._unopened or self.partitions.doomed:
+        if self.partitions.unopened or self.partitions.doomed:
             self.out.alarms.set(self._continue, MonoNs(0))
         else:
             self.out.effects += self._replies
@@ -141,8 +133,8 @@ class MetadataPublisher:
     def _open(self, count: int, now: Now) -> list[tuple[TopicImage, int]]:
         """Return the next new partitions that still exist, after opening those whose only replica is here."""
         image, partitions, created = self.image, self.partitions, []
-        for _ in range(min(count, len(self._unopened))):
-            topic_id, index = self._unopened.popleft()
+        for _ in range(min(count, len(self.partitions.unopened))):
+            topic_id, index = self.partitions.unopened.popleft()
             topic = image.topic_by_id(topic_id)
             if topic is None:
                 continue

@@ -6,17 +6,19 @@
              woken fetches are retried once; every log with new batches is flushed with one write
     drain    returns the effects
 
-`routes.py` names the handler of each request.
+`routes.py` names the handler of each request, and `services.py` the optional parts.
 No state of the node survives it: a restart reads everything from the logs.
 """
 
+from collections import Counter
 from typing import TYPE_CHECKING, get_args
 
+from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.api_rules import FORWARDED, RULES
 from rafka.core.client_identity import ClientIdentity, identify
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.group.partitioner import partition_for
-from rafka.core.effects import Effect
+from rafka.core.effects import Effect, Reply
 from rafka.core.events import (
     Answered,
     Connected,
@@ -31,6 +33,7 @@ from rafka.core.events import (
     TokenFetched,
     Unanswered,
 )
+from rafka.core.history.store import HistoryStore
 from rafka.core.log.log import Log
 from rafka.core.machine import Entropy, Outbox
 from rafka.core.metadata.api_versions import served_versions
@@ -39,19 +42,23 @@ from rafka.core.metadata.controller import Controller
 from rafka.core.metadata.image import Image
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.config.dynamic import DynamicConfig
-from rafka.core.node.config.local_resources import LocalResources
-from rafka.core.node.connection_events import ConnectionEvents
+from rafka.core.node.context import NodeContext
 from rafka.core.node.coordinators.table import Coordinators
+from rafka.core.node.hooks import Hooks
 from rafka.core.node.log_events import LogEvents
 from rafka.core.node.log_manager import LogManager
 from rafka.core.node.metadata_publisher import MetadataPublisher
-from rafka.core.node.optional_parts import cluster_membership, initial_quorum, lag_monitor, replica_selector
+from rafka.core.node.optional_parts import (
+    authorization_stage,
+    cluster_membership,
+    initial_quorum,
+    replica_selector,
+)
 from rafka.core.node.partition_events import PartitionEvents
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.quorum.config import QuorumConfig
 from rafka.core.node.quorum.raft_manager import RaftManager
-from rafka.core.node.receipts.routes import ReceiptRoutes
 from rafka.core.node.replicas.manager import replicas_of
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.requests.fetch import FetchHandler
@@ -59,19 +66,19 @@ from rafka.core.node.requests.groups import GroupCoordinatorService
 from rafka.core.node.requests.leader_hints import LeaderHints
 from rafka.core.node.requests.partition_queries import PartitionQueries
 from rafka.core.node.requests.produce import ProduceHandler
-from rafka.core.node.requests.telemetry import TelemetryHandler
 from rafka.core.node.routes import add_routes
 from rafka.core.node.routing.router import Router
 from rafka.core.node.routing.stages import RequestStages
-from rafka.core.node.security.manager import SecurityManager
+from rafka.core.node.services import ServiceBuilder
 from rafka.core.node.shutdown import Shutdown
 from rafka.core.node.startup import Stage, Startup
+from rafka.core.node.transactions.routes import TransactionRoutes
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.record.compression import Codecs
 from rafka.core.replication.fetch_session import FetchSessions
 from rafka.core.script import StartedScript
 from rafka.core.shape import value
-from rafka.core.types import MonoNs, NodeId, Now, Uuid
+from rafka.core.types import ConnId, MonoNs, NodeId, Now, Uuid
 
 if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
@@ -113,54 +120,90 @@ class Node:
         self._signal = ""
         """The signal that asked the node to stop."""
         self.out = out = Outbox()
+        self.hooks = Hooks()
         self.purgatory = Purgatory()
-        self.partitions = partitions = Partitions(out, keyring_of(settings))
+        clients: dict[ConnId, ClientIdentity] = {}
+        history = HistoryStore(settings.record_history_bytes, clients)
+        self.partitions = Partitions(out, keyring_of(settings), history=history)
         self.image = Image(NodeId(identity.node_id), settings.given, identity.data_dir)
         self.brokers = BrokerClient(out, self.image, settings.membership.inter_broker, self._serve_local)
-        hints = LeaderHints(self.image)
-        self.produces = ProduceHandler(out, partitions, self.purgatory, codecs, hints, self.brokers)
-        sessions = FetchSessions(entropy, settings.max_incremental_fetch_session_cache_slots)
-        self.fetches = FetchHandler(
-            out, partitions, self.purgatory, sessions, settings.fetch_max_bytes, hints
-        )
-        self.fetches.nearest = replica_selector(settings, self.image)
-        self.coordinators = Coordinators(out, partitions, self.image, codecs, self.brokers)
+        self.coordinators = Coordinators(out, self.partitions, self.image, codecs, self.brokers)
         self.groups = self.coordinators.add(GroupCoordinatorService(settings, self.image, entropy))
-        self.queries = PartitionQueries(out, partitions, codecs, self.image, self.purgatory, hints)
         self.served: dict[int, tuple[int, int]] = {}
         if quorum_config is None:
             quorum_config = initial_quorum(
                 settings, identity.cluster_id, identity.node_id, identity.directory_id
             )
         self.quorum = RaftManager(out, self.image, quorum_config, entropy)
-        self.control = ControllerRuntime(out, self._controller(entropy), self.quorum)
-        try_plain = self.produces.fast_path.try_plain
-        self.router = Router(try_plain, RequestStages(out), settings, is_holding=self.quorum.has_peers)
-        partitions.history.start(settings.record_history_bytes, self.router.clients)
-        self.member = cluster_membership(settings, self.control, partitions, self.router, entropy)
+        self._add_handlers(codecs, clients)
+        self.member = cluster_membership(settings, self.control, self.partitions, self.router, entropy)
         """None on a single node."""
-        self.events = PartitionEvents(self.fetches, self.queries, self.coordinators)
-        self.security = SecurityManager(
-            settings,
-            entropy,
-            self.router,
-            self.control,
-            self.coordinators,
-            self.produces,
-            self.fetches,
-            self._route_held,
+        self.events = PartitionEvents(self.fetches, self.queries, self.coordinators, self.hooks)
+        self.replicas = replicas_of(
+            settings, out, self.partitions, self.image, self.events.leadership_changed
         )
-        self.receipts = ReceiptRoutes(self)
-        self.telemetry = TelemetryHandler(out, self.image, entropy, codecs)
-        local = LocalResources(self.router, partitions, self.image)
-        self.lag = lag_monitor(settings, self.coordinators, local)
-        add_routes(self, local)
+        self.context = self._context(codecs)
+        self.services = ServiceBuilder(self.context)
+        add_routes(self)
         self.served.update(served_versions(self.router.routes))
         self._add_upkeep(settings, codecs)
 
+    def _add_handlers(self, codecs: Codecs, clients: dict[ConnId, ClientIdentity]) -> None:
+        """Build the parts that serve the requests of every node, and the router before them."""
+        settings, out, partitions, purgatory = self.settings, self.out, self.partitions, self.purgatory
+        stages, hints = RequestStages(out), LeaderHints(self.image)
+        errors: Counter[int] = Counter()
+        self.authorization = stage = authorization_stage(settings, stages, clients, self.quorum, errors)
+        self.transactions = TransactionRoutes(self.coordinators, settings)
+        self.produces = ProduceHandler(
+            out,
+            partitions,
+            purgatory,
+            codecs,
+            hints,
+            self.brokers,
+            self.transactions.produce,
+            self.transactions.is_verified,
+            self._open_logs,
+            errors,
+            stage,
+        )
+        sessions = FetchSessions(self.entropy, settings.max_incremental_fetch_session_cache_slots)
+        nearest, access = replica_selector(settings, self.image), None if stage is None else stage.records
+        self.fetches = FetchHandler(
+            out, partitions, purgatory, sessions, settings.fetch_max_bytes, hints, nearest, access
+        )
+        self.queries = PartitionQueries(out, partitions, codecs, self.image, purgatory, hints)
+        controller = self._controller(self.entropy)
+        self.control = ControllerRuntime(out, controller, self.quorum, self.hooks, stage, self._reply_decided)
+        try_plain = self.produces.fast_path.try_plain
+        self.router = Router(try_plain, stages, clients, settings, is_holding=self.quorum.has_peers)
+
+    def _context(self, codecs: Codecs) -> NodeContext:
+        return NodeContext(
+            self.settings,
+            self.entropy,
+            codecs,
+            self.out,
+            self.image,
+            self.partitions,
+            self.replicas.is_opening,
+            self.purgatory,
+            self.router,
+            self.served,
+            self.produces,
+            self.fetches,
+            self.coordinators,
+            self.control,
+            self.brokers,
+            self.authorization,
+            self.hooks,
+        )
+
     def _add_upkeep(self, settings: Settings, codecs: Codecs) -> None:
-        """Build the parts that run without requests: start-up, cleaning, replication, shutdown, and their events."""
+        """Build the parts that run without requests: start-up, cleaning, shutdown, and the events of logs."""
         out, partitions, member, events = self.out, self.partitions, self.member, self.events
+        replicas, produces, fetches = self.replicas, self.produces, self.fetches
         self.startup = Startup(out, self.control, partitions, self.coordinators, settings, member)
         self.log_manager = LogManager(
             out,
@@ -171,31 +214,16 @@ class Node:
             settings.log_cleaner_dedupe_buffer_size,
             settings.producer_id_expiration_ms,
         )
-        self.shutdown = Shutdown(out, partitions, self.control, self.fetches, self.startup.epochs)
-        self.replicas = replicas_of(settings, out, partitions, self.image, events.leadership_changed)
-        dynamic = DynamicConfig(settings, self.startup, self.log_manager, self.replicas, member)
-        receipts, replicas = self.receipts, self.replicas
+        self.shutdown = Shutdown(out, partitions, self.control, fetches, self.startup.epochs, self.hooks)
+        dynamic = DynamicConfig(settings, self.startup, self.log_manager, replicas, member)
         self.publisher = MetadataPublisher(
-            out,
-            self.image,
-            partitions,
-            replicas,
-            self.coordinators,
-            events,
-            dynamic,
-            receipts,
-            member,
-            self.produces,
+            out, self.image, partitions, replicas, self.coordinators, events, dynamic, self.services, member
         )
-        self.control.reply = self.publisher.reply
         self.log_events = LogEvents(
-            partitions, self.quorum, self.replicas, self.produces, self.fetches, self.queries, events, member
-        )
-        self.connection_events = ConnectionEvents(
-            self.router, self.security, self.produces, self.fetches, events, self.quorum, member
+            partitions, self.quorum, replicas, produces, fetches, self.queries, self.hooks, member
         )
         if member is not None:
-            self.replicas.join(self.quorum, settings.membership.inter_broker)
+            replicas.join(self.quorum, settings.membership.inter_broker)
 
     def _controller(self, entropy: Entropy) -> Controller:
         known = self.identity
@@ -233,32 +261,48 @@ class Node:
                 self.out.answer(event, now)
             case Connected():
                 client = identify(event, self.settings, self.startup.ports)
-                self.connection_events.connected(event.conn, client, now)
+                self.router.connected(event.conn, client)
+                self.services.connected(event.conn, client, now)
             case Disconnected():
-                self.connection_events.disconnected(event.conn, now)
+                self._disconnected(event.conn, now)
             case Listening():
                 self.out.owners.pop(event.token, None)
                 self.startup.listening(event, now)
             case KeysFetched() | TokenFetched():
-                self.security.fetched(event, now)
+                for hook in self.hooks.on_fetched:
+                    hook(event, now)
             case Terminated():
                 self._terminated(event, now)
             case _:
                 raise AssertionError(f"not an event of a node: {event!r}")
 
-    def _route_held(self, request: Requested, now: Now) -> None:
-        if not self.shutdown.has_begun:
-            self.router.route(request, now)
+    def _disconnected(self, conn: ConnId, now: Now) -> None:
+        """Drop a connection's waiting requests and sessions."""
+        self.router.disconnected(conn)
+        if self.router.bulk is not None:
+            self.router.bulk.disconnected(conn, now)
+        self.produces.backlog.disconnected(conn)
+        self.fetches.disconnected(conn)
+        for hook in self.hooks.on_disconnected:
+            hook(conn, now)
+        self.quorum.disconnected(conn)
+        if self.member is not None:
+            self.member.disconnected(conn)
+
+    def _reply_decided(self, replies: list[Reply]) -> None:
+        self.publisher.reply(replies)
+
+    def _open_logs(self, request: ProduceRequest, now: Now) -> None:
+        self.publisher.open_for(request, now)
 
     def _serve_local(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
         """Pass this broker's own request to its handler, unless the node is starting or stopping."""
         if self.router.is_holding or self.shutdown.has_begun or request.api_key not in self.router.routes:
             return False
         if self.member is not None and RULES[request.api_key].has(FORWARDED):
-            self.member.forwarder.forward(request, None if self.security.has_authorizer else client, now)
+            self.member.forwarder.forward(request, client if self.authorization is None else None, now)
         else:
-            _, handler = self.router.routes[request.api_key]
-            handler(request, client, now)
+            self.router.handle(request, client, now)
         return True
 
     def tick(self, now: Now) -> None:
@@ -318,16 +362,12 @@ class Node:
         """Continue the start-up, and start the parts that its stage allows."""
         self.startup.tick(now)
         if not self.replicas.has_begun and self.startup.has_open_logs:
-            self.security.publish(now)
             self.publisher.begin(now)
-            if self.lag is not None:
-                self.lag.schedule(now)
         if self.startup.stage is Stage.SERVING:
             self._is_starting = self.startup.epochs.is_pending
             self.log_manager.begin(now)
             self.router.open(now)
-            if not self.shutdown.has_begun:
-                self.security.begin()
+            self.services.begin(now)
 
     def _tick_membership(self, member: "ClusterMembership", now: Now) -> None:
         """Follow the broker's registration; stop after a fatal error or a completed controlled shutdown."""
@@ -359,12 +399,8 @@ class Node:
             self.router.bulk.is_stopping = True
         self.control.propose_deferred(now)
         self.publisher.end(now)
-        if self.events.shares is not None:
-            self.events.shares.close(now)
+        self.services.end(now)
         self.log_manager.end()
-        self.shutdown.is_flushed = self.security.end()
-        if self.lag is not None:
-            self.lag.end()
         self.replicas.end()
         member, epoch = self.member, -1
         if member is not None:
@@ -379,7 +415,8 @@ class Node:
         while out.moved or quorum.is_due:
             if quorum.is_due:
                 quorum.tick(now)
-                self.security.quorum_changed(now)
+                for hook in self.hooks.on_quorum:
+                    hook(now)
                 self.control.quorum_changed(now)
             moved, out.moved = out.moved, []
             for one in moved if len(moved) == 1 else dict.fromkeys(moved):
@@ -391,9 +428,7 @@ class Node:
         changes = self.image.changes
         if changes.is_unseen and self.startup.has_open_logs:  # until then start-up reads the whole image
             changes.is_unseen = False
-            self.security.publish(now)
-            if changes.created or changes.deleted or changes.configured or changes.led or changes.brokers:
-                self.publisher.publish(now)
+            self.publisher.publish(now)
 
 
 def _has_registered(member: "ClusterMembership") -> bool:

@@ -1,23 +1,27 @@
-"""Builds the parts that only some nodes have. A node without such a part does not import its module."""
+"""Builds the optional parts that other parts are built with, and that therefore cannot be services.
 
+A node without such a part does not import its module.
+"""
+
+from collections import Counter
 from typing import TYPE_CHECKING
 
-from rafka.core.config.observability import LAG_INTERVAL_ROW, number_of
+from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.settings import Settings
 from rafka.core.machine import Entropy
 from rafka.core.metadata.image import Image
-from rafka.core.node.config.local_resources import LocalResources
-from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.quorum.config import QuorumConfig, alone
+from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.routing.router import Router
-from rafka.core.types import Uuid
+from rafka.core.node.routing.stages import RequestStages, StageOrder
+from rafka.core.types import ConnId, Uuid
 
 if TYPE_CHECKING:
     from rafka.core.node.cluster.membership import ClusterMembership
-    from rafka.core.node.lag.monitor import LagMonitor
     from rafka.core.node.requests.replica_selector import RackAwareSelector
+    from rafka.core.node.security.authorization.stage import AuthorizationStage
 
 
 def initial_quorum(settings: Settings, cluster_id: str, node_id: int, directory_id: Uuid) -> QuorumConfig:
@@ -58,11 +62,18 @@ def replica_selector(settings: Settings, image: Image) -> "RackAwareSelector | N
     return RackAwareSelector(image)
 
 
-def lag_monitor(settings: Settings, coordinators: Coordinators, local: LocalResources) -> "LagMonitor | None":
-    """Return the monitor of consumer lag; None if it is switched off, or the node serves no metrics."""
-    interval_ms = int(number_of(LAG_INTERVAL_ROW, settings.given))
-    if settings.metrics_listen is None or not interval_ms:
+def authorization_stage(
+    settings: Settings,
+    stages: RequestStages,
+    clients: dict[ConnId, ClientIdentity],
+    quorum: RaftManager,
+    produce_errors: Counter[int],
+) -> "AuthorizationStage | None":
+    """Add the stage that checks requests against ACLs, and return it; None without an authorizer."""
+    if not settings.authorization.is_enabled:
         return None
-    from rafka.core.node.lag.monitor import LagMonitor
+    from rafka.core.node.security.authorization.stage import AuthorizationStage
 
-    return LagMonitor(coordinators, local.lag_reader, interval_ms)
+    stage = AuthorizationStage(stages, clients, quorum, settings, produce_errors)
+    stages.add(StageOrder.AUTHORIZATION, stage)
+    return stage

@@ -1,28 +1,25 @@
 """Tells the requests and shards that wait on a partition of a change of its leader, or of its deletion."""
 
-from typing import TYPE_CHECKING
-
 from rafka.core.errors import ErrorCode
 from rafka.core.node.coordinators.table import Coordinators
+from rafka.core.node.hooks import Hooks
 from rafka.core.node.replicas.manager import LeadershipChange
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.requests.partition_queries import PartitionQueries
 from rafka.core.replication.partition import Partition
 from rafka.core.types import Now
 
-if TYPE_CHECKING:
-    from rafka.core.node.share.handler import ShareFetchHandler
-
 
 class PartitionEvents:
     """The parts of a node that hold state for the partitions it leads."""
 
-    def __init__(self, fetches: FetchHandler, queries: PartitionQueries, coordinators: Coordinators) -> None:
+    def __init__(
+        self, fetches: FetchHandler, queries: PartitionQueries, coordinators: Coordinators, hooks: Hooks
+    ) -> None:
         self._fetches = fetches
         self._queries = queries
         self._coordinators = coordinators
-        self.shares: ShareFetchHandler | None = None
-        """None before the first share fetch."""
+        self._hooks = hooks
 
     def leadership_changed(self, changes: list[LeadershipChange], now: Now) -> None:
         """Report the partitions that this broker has begun or ceased to lead."""
@@ -31,8 +28,8 @@ class PartitionEvents:
                 waiter.lost(ErrorCode.NOT_LEADER_OR_FOLLOWER, now)
             self._fetches.leadership_changed(change.partition, now)
             self._queries.moved(change.partition)
-            if self.shares is not None:
-                self.shares.manager.moved(change.partition)
+            for hook in self._hooks.on_leadership:
+                hook(change.partition)
             self._coordinators.leadership_changed(change.partition, now, is_leader=change.is_leader)
 
     def deleted(self, partition: Partition, now: Now) -> None:
@@ -41,5 +38,5 @@ class PartitionEvents:
             waiter.lost(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, now)
         self._fetches.wake(partition)
         self._queries.moved(partition, is_gone=True)
-        if self.shares is not None:
-            self.shares.manager.moved(partition)
+        for hook in self._hooks.on_leadership:
+            hook(partition)

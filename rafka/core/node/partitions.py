@@ -5,6 +5,7 @@ operations on one name keep their order, so the name is free for the new log. A 
 at once when its name is needed.
 """
 
+from collections import deque
 from collections.abc import Iterator, Sequence
 
 from rafka.core.config import LogConfig
@@ -38,6 +39,8 @@ class Partitions:
     history: HistoryStore = field(factory=HistoryStore)
     doomed: dict[File, Partition] = field(factory=dict)
     """The closed partitions whose log's deletion has not begun, by directory."""
+    unopened: deque[tuple[Uuid, int]] = field(factory=deque)
+    """The topic id and index of the new partitions that wait for their turn to be opened."""
     _dirty: list[Partition] = field(factory=list)
     _by_name: dict[str, dict[int, Partition]] = field(factory=dict)
     _by_id: dict[Uuid, dict[int, Partition]] = field(factory=dict)

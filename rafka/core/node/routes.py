@@ -1,27 +1,23 @@
 """The table of a node's routes: the handler of each family of requests, and the checks before the handlers.
 
 `core/api_rules.py` says which family an API belongs to, and `router.py` follows the table.
+The rows of `services.py` add the requests of optional parts.
 """
 
 from typing import TYPE_CHECKING, Protocol
 
 from rafka.core.api_rules import RULES, Family
 from rafka.core.config.settings import Settings
-from rafka.core.node.config.local_resources import CONFIG_APIS, LocalResources
+from rafka.core.machine import bind
 from rafka.core.node.coordinators.runtime import CoordinatorRuntime
-from rafka.core.node.coordinators.table import Coordinators
-from rafka.core.node.partition_events import PartitionEvents
-from rafka.core.node.purgatory import Purgatory
 from rafka.core.node.quorum.raft_manager import RaftManager
-from rafka.core.node.receipts.routes import RECEIPT_APIS, ReceiptRoutes
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.node.requests.partition_queries import PartitionQueries
 from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.requests.quorum import QuorumHandler
-from rafka.core.node.requests.telemetry import TelemetryHandler
 from rafka.core.node.routing.router import CheckChain, RequestHandler, Router
-from rafka.core.node.share.routes import ShareRoutes
+from rafka.core.node.services import ServiceBuilder
 from rafka.core.node.transactions.routes import TransactionRoutes
 
 if TYPE_CHECKING:
@@ -34,25 +30,21 @@ class RoutedParts(Protocol):
 
     settings: Settings
     router: Router
-    purgatory: Purgatory
     produces: ProduceHandler
     fetches: FetchHandler
     queries: PartitionQueries
-    events: PartitionEvents
-    coordinators: Coordinators
     groups: "CoordinatorRuntime[GroupShard]"
-    telemetry: TelemetryHandler
+    transactions: TransactionRoutes
     control: ControllerRuntime
     quorum: RaftManager
-    receipts: ReceiptRoutes
+    services: ServiceBuilder
     member: "ClusterMembership | None"
 
 
-def add_routes(node: RoutedParts, local: LocalResources) -> None:
+def add_routes(node: RoutedParts) -> None:
     """Give the node's router its table."""
-    quorum = QuorumHandler(node.quorum, node.member)
-    transactions = TransactionRoutes(node.coordinators, node.produces, node.settings)
-    shares = ShareRoutes(node.coordinators, node.settings, node.purgatory, node.events, node.fetches.access)
+    quorum = QuorumHandler(node.quorum, None if node.member is None else node.member.liveness.follows)
+    transactions = node.transactions
     handlers: dict[Family, RequestHandler] = {
         Family.PRODUCE: node.produces.handle,
         Family.FETCH: node.fetches.handle,
@@ -60,28 +52,25 @@ def add_routes(node: RoutedParts, local: LocalResources) -> None:
         Family.GROUP: node.groups.handle,
         Family.ALL_GROUPS: node.groups.broadcast,
         Family.TRANSACTION: transactions.handle,
-        Family.TRANSACTION_MARKERS: transactions.write_markers,
-        Family.TRANSACTION_OFFSETS: transactions.commit_offsets,
+        Family.TRANSACTION_MARKERS: bind(transactions.write_markers, node.produces),
+        Family.TRANSACTION_OFFSETS: bind(transactions.commit_offsets, node.produces),
         Family.ALL_TRANSACTIONS: transactions.broadcast,
-        Family.TELEMETRY: node.telemetry.handle,
-        Family.SHARE_FETCH: shares.handle_fetch,
-        Family.SHARE_STATE: shares.handle_state,
         Family.CONTROLLER: node.control.handle,
         Family.QUORUM_ADMIN: quorum.handle_admin,
+        **node.services.handlers(),
     }
     rules = list(RULES.values())
     chain: CheckChain = [
         (quorum.take_metadata_fetch, lambda rule: rule.family is Family.FETCH),
         (node.router.note_software, lambda rule: rule.api.name == "ApiVersions"),
         (transactions.take_init, lambda rule: rule.api.name == "InitProducerId"),
-        (node.receipts.take, lambda rule: rule.api.name in RECEIPT_APIS),
     ]
+    first = node.services.chain()
     if node.member is not None:
         from rafka.core.node.cluster.request_checks import ClusterChecks
 
         cluster, roles = ClusterChecks(node.member, node.router), node.settings.membership.roles
         handlers |= {Family.RAFT: quorum.handle_replica, Family.ENVELOPE: cluster.handle_envelope}
         rules = [rule for rule in rules if any(role in rule.api.listeners for role in roles)]
-        chain = [*cluster.chain(), *chain]
-    chain = [(local.take, lambda rule: rule.api.name in CONFIG_APIS), *chain]
-    node.router.add(rules, handlers, chain)
+        first = cluster.chain(first)
+    node.router.add(rules, handlers, [*first, *chain])

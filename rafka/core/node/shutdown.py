@@ -6,12 +6,11 @@ then the logs are closed, a few at a time. Finally a cluster broker writes its c
 left to the next start's recovery: no acknowledged record depends on a clean shutdown.
 """
 
-from collections.abc import Callable
-
 from rafka.core.effects import Stop
 from rafka.core.errors import StorageError
 from rafka.core.log.log import Log
 from rafka.core.machine import Outbox
+from rafka.core.node.hooks import Hooks
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.requests.fetch import FetchHandler
@@ -36,9 +35,9 @@ class Shutdown:
     control: ControllerRuntime
     fetches: FetchHandler
     epochs: LeaderEpochs
+    hooks: Hooks
     has_begun: bool = False
-    is_flushed: Callable[[Now], bool] | None = None
-    """Asked in each turn until it says that a last writer is done with the logs."""
+    _is_drained: bool = False
     _broker_epoch: int = NO_EPOCH
     """The epoch for the clean-shutdown file; NO_EPOCH writes none."""
     _has_marker: bool = False
@@ -75,9 +74,9 @@ class Shutdown:
         """Close the logs once nothing is in flight, and stop once they are closed."""
         if self._has_stopped:
             return
-        if self.is_flushed is not None and not self.is_flushed(now):
+        self._is_drained = self._is_drained or False not in [hook(now) for hook in self.hooks.on_drain]
+        if not self._is_drained:
             return
-        self.is_flushed = None
         if now.mono >= self._until:
             self._stop()
         elif not self._is_closing and self.control.quorum.is_settled and all(map(_is_settled, self._logs())):

@@ -28,7 +28,7 @@ from rafka.core.effects import Close, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import NEVER, Alarm
 from rafka.core.message import Message
-from rafka.core.node.security.authentication import Authentication
+from rafka.core.node.authentication.sasl import Authentication
 from rafka.core.security.sasl.login import LoginDeferred, LoginFailure, Subject
 from rafka.core.security.sasl.settings import SaslListener
 from rafka.core.shape import field, mutable

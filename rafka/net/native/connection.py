@@ -18,6 +18,7 @@ from rafka.core.log.read.batch_scan import read_batch_at
 from rafka.core.machine import bind
 from rafka.core.message import Message
 from rafka.core.metadata.image import PartitionImage
+from rafka.core.node.context import NodeContext
 from rafka.core.node.routing.produce_messages import requested
 from rafka.core.plain_produce import PlainHead, PlainProduce
 from rafka.core.replication.partition import Partition
@@ -29,7 +30,7 @@ from rafka.net.native.syntax import sentence
 from rafka.net.session import ClientRequest
 
 if TYPE_CHECKING:
-    from rafka.core.node.node import Node
+    from rafka.core.node.tenants.manager import TenantManager
 
 MS: Final = 1_000_000
 TIMEOUT_MS: Final = 30_000
@@ -75,7 +76,7 @@ class NativeConnection:
     """
 
     conn: ConnId
-    node: "Node"
+    node: NodeContext
     has_plain: bool
     outcomes: CommandOutcomes
     client_id: str | None = None
@@ -115,7 +116,7 @@ class NativeConnection:
 
     def hosted(self, topic: str, number: int) -> Partition | None:
         """Return the local replica of a partition that the client has named, once its tenant is known."""
-        tenants = self.node.security.tenants.manager
+        tenants: TenantManager | None = self.node.services["tenants"]
         if tenants is not None and not tenants.admission.has_admitted(self.conn):
             return None
         return self.node.partitions.find(self.client.tenant + topic, number)

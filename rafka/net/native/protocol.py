@@ -4,6 +4,7 @@ from typing import TYPE_CHECKING
 
 from rafka.core.config.security.native import WEBSOCKET_LISTENERS, WEBSOCKET_ORIGINS, native_listeners
 from rafka.core.config.setting import entries
+from rafka.core.node.context import NodeContext
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs
 from rafka.net.client_warnings import ClientWarnings
@@ -21,7 +22,7 @@ from rafka.net.native.transport import NativeTransport
 from rafka.net.native.websocket import WebSocket
 
 if TYPE_CHECKING:
-    from rafka.core.node.node import Node
+    from rafka.core.node.authentication.sasl import Authentication
 
 
 @mutable(repr=False)
@@ -29,7 +30,7 @@ class NativeProtocol:
     """kafka: says whether produces may take the fast path. origins: None unless the listener is for WebSockets."""
 
     listener: str
-    node: "Node"
+    node: NodeContext
     kafka: KafkaProtocol
     journal: TopicJournal
     members: dict[tuple[str, str], NativeCommand]
@@ -54,7 +55,7 @@ class NativeProtocol:
         """Do nothing: the sessions use the node's alarms."""
 
     def _gate(self, connection: NativeConnection) -> LoginGate | None:
-        authentication = self.node.security.authentication
+        authentication: Authentication | None = self.node.services["authentication"]
         if authentication is None or self.listener not in authentication.listeners:
             return None
         listener = authentication.listeners[self.listener]
@@ -65,10 +66,10 @@ class NativeProtocol:
         return gate
 
 
-def native_protocols(node: "Node", kafka: KafkaProtocol) -> dict[str, NativeProtocol]:
+def native_protocols(node: NodeContext, kafka: KafkaProtocol) -> dict[str, NativeProtocol]:
     """Return the protocol of each native listener of a new node."""
-    given, journal = node.settings.given, TopicJournal()
-    node.publisher.observers.append(journal.observe)
+    given, journal = node.settings.given, TopicJournal(node.image)
+    node.add("topic_journal", journal)
     members: dict[tuple[str, str], NativeCommand] = {}
     shared = SharedBatches(node)
     origins = tuple(entries(given.get(WEBSOCKET_ORIGINS, "").lower()))

@@ -48,7 +48,7 @@ class NativeSession:
         self._next: ParsedCommand | None = None
         self._has_given_back = False
         greeting = (
-            f"* OK [CAPABILITY {context.capabilities}] broker {connection.node.identity.node_id} is ready\r\n"
+            f"* OK [CAPABILITY {context.capabilities}] broker {connection.node.image.node_id} is ready\r\n"
         )
         connection.output.append(greeting.encode())
 

@@ -5,14 +5,12 @@ a connection's last APPENDs without SEQUENCE wait until the turn's input is read
 of its own client. If the node does not take the shared batch at once, each gets a batch and a verdict of its own.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from rafka.core.node.context import NodeContext
 from rafka.core.plain_produce import PlainProduce
 from rafka.core.types import MonoNs, Now
 from rafka.net.native.scanned_records import ScannedRecord, batch_of
-
-if TYPE_CHECKING:
-    from rafka.core.node.node import Node
 
 SHARED_BYTES_MAX: Final = 16 << 10
 
@@ -38,7 +36,7 @@ class SharedBatches:
 
     __slots__ = ("_node", "_waiting")
 
-    def __init__(self, node: "Node") -> None:
+    def __init__(self, node: NodeContext) -> None:
         self._node = node
         self._waiting: dict[tuple[str, int], list[UnbatchedProduce]] = {}
 
@@ -55,7 +53,7 @@ class SharedBatches:
 
     def _submit_all(self, now: Now) -> None:
         waiting, self._waiting = self._waiting, {}
-        if self._node.shutdown.has_begun:
+        if self._node.is_stopping:
             return
         router = self._node.router
         for produces in waiting.values():

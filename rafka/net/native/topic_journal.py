@@ -5,6 +5,7 @@ from typing import Final, Protocol
 
 from rafka.core.metadata.image import Image
 from rafka.core.shape import field, mutable
+from rafka.core.types import Now
 
 CHANGES_MAX: Final = 10_000
 """The journal keeps so many, and one more for each topic."""
@@ -23,6 +24,7 @@ class JournalFollower(Protocol):
 class TopicJournal:
     """The journal of one node. version: that of the latest change, or -1 before the node has any."""
 
+    image: Image
     version: int = -1
     followers: dict[JournalFollower, None] = field(factory=dict)
     _known_from: int = -1
@@ -32,10 +34,13 @@ class TopicJournal:
     A node may see a change at a later version than another, never at an earlier.
     """
 
-    def observe(self, image: Image) -> None:
+    def on_metadata(self, _topics: list[str], _now: Now) -> None:
         """Note the image's changes."""
+        image = self.image
         if self.version < 0:
             self._known_from = image.offset
+        elif not image.changes.affects_partitions:
+            return
         self.version, changes = image.offset, image.changes
         changed = [(topic.name, number) for topic, number in changes.led]
         changed += [(topic.name, WHOLE) for topic, _ in changes.created]

@@ -70,8 +70,8 @@ class LoginClient:
         """The node's time, which in a cluster can differ from its host's; 0 if it is down."""
         process, node = self.host.process, node_on(self.host)
         return (
-            node.security.authentication.time_at(process.now.mono).wall
-            if process and node and node.security.authentication
+            node.context.services["authentication"].time_at(process.now.mono).wall
+            if process and node and node.context.services["authentication"]
             else 0
         )
 

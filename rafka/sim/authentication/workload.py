@@ -59,8 +59,8 @@ class AuthenticationClients(WorkloadClients):
             if (
                 host.process
                 and node
-                and node.security.authentication
-                and node.security.authentication.validators[LISTENER].wants_keys
+                and node.context.services["authentication"]
+                and node.context.services["authentication"].validators[LISTENER].wants_keys
             ):
                 host.process.fetched(KeysFetched(LISTENER, self._issuer.jwks))
         self._world.at(self._world.time_ns + self._chance.one_of(20, 300) * MS, self._supply_keys, None)

@@ -122,7 +122,7 @@ class ReceiptOracle:
         self._ledger.count("RE5")
 
     def _check_growth(self) -> None:
-        services = (node.receipts.service for node in map(node_on, self._world.hosts) if node)
+        services = (node.context.services["receipts"] for node in map(node_on, self._world.hosts) if node)
         keepers = [one.keeper for service in services if service for one in service.trees.values()]
         for keeper in keepers:
             key = keeper.log.directory

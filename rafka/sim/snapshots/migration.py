@@ -42,6 +42,7 @@ from rafka.core.node.requests.delayed_fetch import DelayedFetch
 from rafka.core.node.requests.partition_queries import DelayedDeleteRecords
 from rafka.core.node.requests.produce import DelayedProduce, PartitionAppend
 from rafka.core.node.requests.produce_fast_path import Cohort
+from rafka.core.node.startup import Stage
 from rafka.core.quota.entity import CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE
 from rafka.core.record.encryption import NO_KEYS
 from rafka.core.recording.format import RecordingError
@@ -52,6 +53,10 @@ from rafka.core.security.sasl.client import SaslLogin
 from rafka.net.kafka.client_session import ClientSession
 from rafka.net.kafka.request_order import WRITES
 from rafka.net.kafka.session import KafkaSession, _PlainSlot
+from rafka.net.native.connection import NativeConnection
+from rafka.net.native.protocol import NativeProtocol
+from rafka.net.native.shared_batches import SharedBatches
+from rafka.net.native.topic_journal import TopicJournal
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.snapshots.converter import RENAMES, AddedFields, Converter
 from rafka.sim.snapshots.stand_ins import StandIn, read_stand_ins
@@ -124,7 +129,41 @@ def _converted(server: StandIn, converter: Converter, quorum_config: str) -> tup
         converter.convert(old["quorum"].fields[quorum_config]),
     )
     converter.adopt(server.fields["node"], node)
-    return converter.convert(server), node
+    _adopt_services(server, converter, node)
+    machine = converter.convert(server)
+    context = node.context
+    context.entropy, context.served, context.is_stopping = node.entropy, node.served, node.shutdown.has_begun
+    node.services.has_begun = node.startup.stage is Stage.SERVING
+    return machine, node
+
+
+def _adopt_services(server: StandIn, converter: Converter, node: Node) -> None:
+    """Build the services that the recorded node had as parts, and let them receive their state."""
+    now, names = node.router.stages.now, RENAMES["cd8a2fb"]["services"]
+    for old in server.everything:
+        kind = old.name.rpartition(".")[2]
+        if old.name in names:
+            converter.adopt(old, node.services.built(names[old.name], now))
+        elif kind == "QuotaStage":
+            converter.adopt(old, node.services.built("quotas", now).stage)
+        elif kind == "TelemetryHandler" and old.fields["manager"] is not None:
+            converter.adopt(old, node.services.built("telemetry", now))
+        elif kind == "TransactionRoutes":
+            converter.adopt(old, node.transactions)
+
+
+def _give_context(new: Any, node: Node) -> None:
+    """Connect an object of the native protocol, which had the whole node, to the context."""
+    match new:
+        case NativeConnection() | NativeProtocol():
+            new.node = node.context
+        case SharedBatches():
+            new._node = node.context
+        case TopicJournal():
+            new.image = node.image
+            node.context.add("topic_journal", new)
+        case _:
+            pass
 
 
 def _migrate_second(server: StandIn, recorded: Settings | None) -> Machine:
@@ -132,8 +171,9 @@ def _migrate_second(server: StandIn, recorded: Settings | None) -> Machine:
     if recorded is not None:
         settings = converter.convert(server.fields["node"].fields["settings"])
         object.__setattr__(settings, "secrets", recorded.secrets)
-    machine, _ = _converted(server, converter, "config")
+    machine, node = _converted(server, converter, "config")
     for new in converter.objects.values():
+        _give_context(new, node)
         if isinstance(new, _OpenRequest):
             is_fetch = APIS[new.api_key].name in ("Fetch", "ShareFetch")
             new.key = CONSUMER_BYTE_RATE if is_fetch else _QUOTA_KEYS.get(new.api_key, REQUEST_PERCENTAGE)
@@ -150,8 +190,7 @@ def _migrate_first(server: StandIn) -> Machine:
     for stand_in, new in converter.objects.items():
         _reshape(new, stand_in.fields, node)
     node.settings.given[AUTO_UPGRADE] = "false"  # the release raised no features
-    node.lag = None  # nor did it measure lag
-    node.telemetry._entropy = node.entropy
+    node.hooks.on_begin = ()  # nor did it measure lag
     _restore_clients(node, is_holding=old["_routes"] is not old["_serving"])
     node.coordinators._is_open = node.groups._is_open
     _bind_alarms(node)

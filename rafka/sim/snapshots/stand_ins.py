@@ -16,6 +16,8 @@ class StandIn:
     arguments: tuple[Any, ...]
     fields: dict[str, Any]
     is_call = False
+    everything: list["StandIn"]
+    """Only in the root: all stand-ins of the snapshot."""
 
     def __new__(cls, *arguments: object) -> Self:
         """Keep the arguments; a named tuple has its items there."""
@@ -46,5 +48,8 @@ class _StandInUnpickler(SnapshotUnpickler):
 
 def read_stand_ins(data: bytes | memoryview, entropy: Entropy) -> StandIn:
     """Return the root of a snapshot. Raises: RecordingError, or one of `frozen.BROKEN`."""
-    root: StandIn = _StandInUnpickler(data, entropy).load()
+    unpickler = _StandInUnpickler(data, entropy)
+    root: StandIn = unpickler.load()
+    memo: dict[int, Any] = unpickler.memo.copy()
+    root.everything = [one for one in memo.values() if isinstance(one, StandIn)]
     return root

@@ -13,8 +13,7 @@ from rafka.core.types import ZERO_UUID, Now
 
 
 def store_of(entries):
-    store, partitions = HistoryStore(), Partitions(Outbox())
-    store.start(entries * ENTRY_BYTES, {})
+    store, partitions = HistoryStore(entries * ENTRY_BYTES), Partitions(Outbox())
     return store, [partitions.create("t", ZERO_UUID, index, LogConfig()).log for index in range(3)]
 
 

@@ -123,7 +123,7 @@ def test_the_round_over_many_hash_trees():
     world.wait(1000)
     with counted() as costs:
         world.wait(1000)
-    assert len(world.node.receipts.service.trees) == 120
+    assert len(world.node.context.services["receipts"].trees) == 120
     assert_divided(costs)
 
 
@@ -141,7 +141,7 @@ def test_the_lag_of_many_offsets_is_measured_and_scraped(monkeypatch):
     world = with_offsets(15, 100, **MEASURED)
     with counted() as costs:
         world.wait(1010)
-    assert len(world.node.lag.lags) == 1500
+    assert len(world.node.context.services["lag"].lags) == 1500
     assert_divided(costs, 3)
     server = MetricsServer(world.server, world.server.protocol, pages_of(world), ("h", 1))
     request = memoryview(b"GET /metrics HTTP/1.1\r\nHost: h\r\n\r\n")
@@ -275,7 +275,7 @@ def test_the_isr_check_goes_on_after_a_partition_has_moved_away(interrupt):
 
 def test_the_hash_trees_of_a_deleted_topic_are_forgotten(interrupt):
     world = with_segments(3, receipts="on")
-    service = world.node.receipts.service
+    service = world.node.context.services["receipts"]
     assert len(service.trees) == 3
     interrupt(world, service._round, service._sweep, lambda: delete(world, "t"))
     world.wait(1000)
@@ -285,7 +285,7 @@ def test_the_hash_trees_of_a_deleted_topic_are_forgotten(interrupt):
 def test_the_lag_of_a_deleted_topic_is_forgotten(interrupt):
     world = with_offsets(1, **MEASURED)
     world.wait(1000)
-    lag = world.node.lag
+    lag = world.node.context.services["lag"]
     assert len(lag.lags) == 10
     interrupt(world, lag._start_round, lag._listing, lambda: delete(world, "o"))
     assert lag.lags == {}

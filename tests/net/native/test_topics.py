@@ -44,7 +44,7 @@ def test_a_change_of_leaders_names_only_their_partitions(monkeypatch):
             change = PartitionChangeRecord(topic_id=image.topic("t").topic_id, partition_id=number, leader=-1)
             image._partition_change(change)
         image.offset += 1
-        world.server.listener_protocols["NATIVE"].journal.observe(image)
+        world.server.listener_protocols["NATIVE"].journal.on_metadata([], world.now)
         image.changes.clear()
 
     lose_leaders(3, 1)

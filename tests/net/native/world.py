@@ -83,8 +83,8 @@ class NativeWorld(World):
         self.natives = []
         super().boot()
         add_listeners(self.server, self.node)
-        for observer in self.node.publisher.observers:
-            observer(self.node.image)
+        if journal := self.node.context.services.get("topic_journal"):
+            journal.on_metadata([], self.now)
 
     def dial(self, listener="NATIVE", *, is_greeted=True):
         conn = ConnId(1 + len(self.clients))

@@ -4,8 +4,8 @@ import pytest
 
 from rafka.core.effects import Close
 from rafka.core.metadata.credentials import scram_users
+from rafka.core.node.authentication.sessions import OpenSessions
 from rafka.core.node.security import authentication
-from rafka.core.node.security.sessions import OpenSessions
 from rafka.core.security.sasl import jwt
 from rafka.core.security.sasl.login import LoginFailure, Subject
 from rafka.net.kafka.sasl import SaslAuthenticator

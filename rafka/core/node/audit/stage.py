@@ -11,18 +11,17 @@ from rafka.core.api import APIS
 from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.api.produce_response import PartitionProduceResponse, ProduceResponse, TopicProduceResponse
 from rafka.core.api_rules import API_KEYS, EXCLUSIVE, FORWARDED, keys_with
-from rafka.core.client_identity import ClientIdentity
+from rafka.core.client_identity import ANONYMOUS, ClientIdentity
 from rafka.core.effects import Reply
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.events import Requested
-from rafka.core.machine import Entropy, bind
+from rafka.core.machine import bind
 from rafka.core.message import Message
 from rafka.core.metadata.topics.names import AUDIT_TOPIC
 from rafka.core.node.audit.appender import AuditAppender
 from rafka.core.node.audit.sender import CHAINED_ACKS, AuditSender, creation
-from rafka.core.node.broker_client import BrokerClient
-from rafka.core.node.partitions import Partitions
-from rafka.core.node.routing.stages import RequestStages, StageOrder
+from rafka.core.node.context import NodeContext
+from rafka.core.node.routing.stages import StageOrder
 from rafka.core.node.routing.summary import SUCCESS, outcomes, request_summary
 from rafka.core.node.security.peer_requests import PeerRequests
 from rafka.core.plain_produce import PlainProduce
@@ -43,7 +42,7 @@ from rafka.core.security.audit.entry import (
     shortened,
 )
 from rafka.core.security.audit.limiter import AuditLimiter
-from rafka.core.shape import field, mutable
+from rafka.core.shape import mutable
 from rafka.core.tenant.names import tenant_name
 from rafka.core.types import ConnId, MonoNs, Now
 
@@ -74,44 +73,37 @@ _CHANGES: Final = (
 """The operations that are recorded each time, not once an hour."""
 
 
-@mutable(repr=False)
 class AuditStage:
     """The audit log of one node."""
 
-    stages: RequestStages
-    sender: AuditSender
-    peers: PeerRequests
-    _limiters: dict[str, AuditLimiter] = field(
-        factory=lambda: {
+    def __init__(self, node: NodeContext) -> None:
+        self.stages = stages = node.router.stages
+        appender = AuditAppender(node.out, node.partitions)
+        self.sender = AuditSender(node.brokers, appender, node.entropy.bytes(6).hex())
+        self.peers = PeerRequests(node.settings, node.authorization)
+        self._limiters = {
             **{one: AuditLimiter(10) for one in (ALLOWED, LOGIN)},
             **{one: AuditLimiter(1) for one in (DENIED, LOGIN_FAILED, REQUEST)},
         }
-    )
-    _hour: int = 0
-    _seen: dict[bytes, None] = field(factory=dict)
-    """Digests of the allowed accesses that were recorded in this hour. The limiter bounds their number."""
-    _open: dict[ConnId, AuditEntry] = field(factory=dict)
-    """The administrative request of each connection, which has at most one in progress."""
-    _stop_at: int | None = None
+        self._hour = 0
+        self._seen: dict[bytes, None] = {}
+        """Digests of the allowed accesses that were recorded in this hour. The limiter bounds their number."""
+        self._open: dict[ConnId, AuditEntry] = {}
+        """The administrative request of each connection, which has at most one in progress."""
+        self._stop_at: int | None = None
+        stages.add(StageOrder.AUDIT, self)
+        stages.decision_observers.append(self.decided)
+        stages.denial_observers.append(self.denied)
+        node.out.alarms.set(self._started, MonoNs(0))
 
-    @classmethod
-    def install(
-        cls,
-        stages: RequestStages,
-        brokers: BrokerClient,
-        partitions: Partitions,
-        peers: PeerRequests,
-        entropy: Entropy,
-    ) -> "AuditStage":
-        """Add the audit log to a node."""
-        stage = cls(
-            stages, AuditSender(brokers, AuditAppender(stages.out, partitions), entropy.bytes(6).hex()), peers
-        )
-        stages.add(StageOrder.AUDIT, stage)
-        stages.decision_observers.append(stage.decided)
-        stages.denial_observers.append(stage.denied)
-        stages.out.alarms.set(stage._started, MonoNs(0))
-        return stage
+    def on_begin(self, _now: Now) -> None:
+        """Start writing."""
+        self.sender.open()
+
+    def on_connected(self, _conn: ConnId, client: ClientIdentity, now: Now) -> None:
+        """Record the login of a connection that has shown a certificate."""
+        if client.principal != ANONYMOUS:
+            self.on_login(client, "SSL", now)
 
     def decided(self, decision: AccessDecision, now: Now) -> None:
         """Record an access decision."""
@@ -139,12 +131,12 @@ class AuditStage:
         """Record a denial that concerns no resource."""
         self._record(_entry(DENIED, client, api)._replace(rule=shortened(reason)), now)
 
-    def logged_in(self, client: ClientIdentity, mechanism: str, now: Now) -> None:
+    def on_login(self, client: ClientIdentity, mechanism: str, now: Now) -> None:
         """Record that a connection has proven its principal, by SASL or by a certificate."""
         entry = _entry(LOGIN, client, mechanism)
         self._record(entry._replace(result="by a delegation token" if client.by_token else SUCCESS), now)
 
-    def login_failed(self, client: ClientIdentity, mechanism: str, reason: str, now: Now) -> None:
+    def on_login_failed(self, client: ClientIdentity, mechanism: str, reason: str, now: Now) -> None:
         """Record a failed authentication."""
         self._record(
             _entry(LOGIN_FAILED, client, shortened(mechanism))._replace(result=shortened(reason)), now
@@ -197,7 +189,7 @@ class AuditStage:
                 entry._replace(request=request, result="unknown: no response was sent"), self.stages.now
             )
 
-    def has_stopped(self, now: Now) -> bool:
+    def on_drain(self, now: Now) -> bool:
         """Write the last entries of a node that stops. It calls this until the result is True."""
         if self._stop_at is None:
             self._stop_at = now.mono + STOP_NS

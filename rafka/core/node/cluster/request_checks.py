@@ -33,13 +33,14 @@ class ClusterChecks:
     member: ClusterMembership
     router: Router
 
-    def chain(self) -> CheckChain:
-        """Return the checks in order, each with the APIs that it applies to."""
+    def chain(self, local: CheckChain) -> CheckChain:
+        """Return the checks in order, each with the APIs that it applies to. local: those before forwarding."""
         return (
             (self._close_if_isolated, lambda rule: rule.has(DISCOVERY)),
             (self._close_on_wrong_listener, lambda rule: len(rule.api.listeners) == 1),
             (self._refuse_stale_offsets, lambda rule: rule.api.name == "OffsetFetch"),
             (self._track_liveness, lambda rule: rule.api.name in ("BrokerHeartbeat", "BrokerRegistration")),
+            *local,
             (self._forward, self._is_forwarded),
             (self._refuse_unless_active, self._is_forwarded),
         )

@@ -28,6 +28,7 @@ from rafka.core.config.loggers import (
     LoggerLevels,
     wrong_with_level,
 )
+from rafka.core.config.observability import LOGGER_LEVELS
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
@@ -35,8 +36,8 @@ from rafka.core.message.base import replaced
 from rafka.core.metadata.configs.describe_configs import node_id_in
 from rafka.core.metadata.decision import Refusal
 from rafka.core.metadata.image import BROKER_LOGGER
+from rafka.core.node.context import NodeContext
 from rafka.core.node.requests.request_log import RequestLog
-from rafka.core.node.routing.router import Router
 from rafka.core.node.routing.stages import StageOrder
 from rafka.core.shape import mutable
 from rafka.core.types import Now, request_id
@@ -57,21 +58,21 @@ class _LoggerResults:
         return replaced(response, **{self.field: [*getattr(response, self.field), *self.results]})
 
 
-@mutable(repr=False)
 class BrokerLoggers:
     """Describes and alters the log levels of one node."""
 
-    router: Router
-    node_id: int
-    levels: LoggerLevels
-
-    def __attrs_post_init__(self) -> None:
+    def __init__(self, node: NodeContext) -> None:
+        self.router = node.router
+        self.node_id: int = node.image.node_id
+        self.levels = LoggerLevels(node.settings.given.get(LOGGER_LEVELS, ""))
         self._switch_request_log()
 
-    def handle(self, request: Requested, client: ClientIdentity, now: Now) -> None:
-        """Serve a DescribeConfigs or IncrementalAlterConfigs that names loggers."""
+    def take(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
+        """Serve a DescribeConfigs or IncrementalAlterConfigs that names loggers. It is a `RequestCheck`."""
         body: Any = request.body
         own = [one for one in body.resources if one.resource_type == BROKER_LOGGER]
+        if not own or client.is_forwarded:
+            return False
         empty: object
         if isinstance(body, DescribeConfigsRequest):
             empty = DescribeConfigsResponse()
@@ -84,10 +85,11 @@ class BrokerLoggers:
         others = [one for one in body.resources if one.resource_type != BROKER_LOGGER]
         if not others:
             stages.out.effects.append(Reply(request.conn, request.correlation, results.add_to(empty, now)))
-            return
+            return True
         stages.amend(request, results.add_to)
         head = request.conn, request.correlation, request.api_key, request.api_version, request.client_id
         self.router.serve(Requested(*head, replaced(body, resources=others)), client, now)
+        return True
 
     def _refusal_of_node(self, name: str) -> Refusal | None:
         if node_id_in(name) == self.node_id:

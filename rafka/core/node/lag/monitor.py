@@ -7,15 +7,16 @@ earlier one: the lag is then unknown instead of stale. Only a broker that serves
 from typing import Final
 
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
+from rafka.core.config.observability import LAG_INTERVAL_ROW, number_of
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import bind
 from rafka.core.metadata.image import NO_LEADER, Image, PartitionImage
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, SHARE_GROUP_STATE
 from rafka.core.node import channels
+from rafka.core.node.context import NodeContext
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.lag.messages import OFFSETS_MAX, OffsetLag, ReadOffset, lag_request, lags_in
 from rafka.core.node.lag.reader import LagReader, OffsetLags
-from rafka.core.shape import field, mutable
 from rafka.core.sweep import Sweep
 from rafka.core.types import MonoNs, Now, Token
 
@@ -52,32 +53,33 @@ def partition_at(image: Image, at: ReadOffset) -> PartitionImage | None:
     return topic.partitions[index]
 
 
-@mutable(repr=False)
 class LagMonitor:
     """The lag of the groups that one broker coordinates."""
 
-    coordinators: Coordinators
-    reader: LagReader
-    interval_ms: int
-    lags: dict[tuple[str, str, int], OffsetLag] = field(factory=dict)
-    """The latest measurements, by group, topic and partition."""
-    _queues: dict[int, list[GroupOffset]] = field(factory=dict)
-    """The groups and offsets that are left to measure, by leader. The last OFFSETS_MAX are being measured."""
-    _asked: dict[Token, int] = field(factory=dict)
-    _listing: Sweep[GroupOffset] = field(init=False)
-    _listed: dict[int, list[GroupOffset]] = field(factory=dict)
-    """The queues of the next round, as far as they are listed."""
-    _outdated: dict[tuple[str, str, int], OffsetLag] = field(factory=dict)
-    """The measurements whose offsets the listing has not met yet."""
+    def __init__(self, node: NodeContext) -> None:
+        self.coordinators = node.coordinators
+        self.reader: LagReader = node.services["lag_reader"]
+        self.interval_ms = int(number_of(LAG_INTERVAL_ROW, node.settings.given))
+        self.lags: dict[tuple[str, str, int], OffsetLag] = {}
+        """The latest measurements, by group, topic and partition."""
+        self._queues: dict[int, list[GroupOffset]] = {}
+        """The groups and offsets that are left to measure, by leader. The last OFFSETS_MAX are being measured."""
+        self._asked: dict[Token, int] = {}
+        self._listing: Sweep[GroupOffset] = Sweep(node.out.alarms, self._list, self._ask_leaders)
+        self._listed: dict[int, list[GroupOffset]] = {}
+        """The queues of the next round, as far as they are listed."""
+        self._outdated: dict[tuple[str, str, int], OffsetLag] = {}
+        """The measurements whose offsets the listing has not met yet."""
 
-    def __attrs_post_init__(self) -> None:
-        self._listing = Sweep(self.coordinators.out.alarms, self._list, self._ask_leaders)
+    def on_begin(self, now: Now) -> None:
+        """Schedule the first round."""
+        self._schedule(now)
 
-    def schedule(self, now: Now) -> None:
+    def _schedule(self, now: Now) -> None:
         """Start the next round after the interval."""
         self.coordinators.out.alarms.set(self._start_round, MonoNs(now.mono + self.interval_ms * _MS))
 
-    def end(self) -> None:
+    def on_end(self, _now: Now) -> None:
         """Start no more measurements."""
         self.coordinators.out.alarms.clear(self._start_round)
         self._listing.cancel()
@@ -97,7 +99,7 @@ class LagMonitor:
         return _OFFSET_NS
 
     def _ask_leaders(self, now: Now) -> None:
-        self.schedule(now)
+        self._schedule(now)
         for key in self._outdated:
             self.lags.pop(key, None)
         queues, self._listed, self._outdated = self._listed, {}, {}

@@ -9,14 +9,16 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest
+from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.log import INT64_MAX
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.log.log import Log
-from rafka.core.machine import Outbox, bind
+from rafka.core.machine import bind
+from rafka.core.node.channels import PARTITION_LAG
+from rafka.core.node.context import NodeContext
 from rafka.core.node.lag.messages import OffsetLag, ReadOffset, lag_response, offsets_in
-from rafka.core.node.partitions import Partitions
 from rafka.core.record.batch import Header
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run
@@ -43,16 +45,23 @@ class _LogEnd(NamedTuple):
 class LagReader:
     """Measures lag in the partitions that this broker leads."""
 
-    def __init__(self, out: Outbox, partitions: Partitions) -> None:
-        self._out = out
-        self._partitions = partitions
+    def __init__(self, node: NodeContext) -> None:
+        self._out = node.out
+        self._partitions = node.partitions
         self._serving = 0
         self._headers: dict[tuple[object, ...], Header] = {}
         self._ends: dict[tuple[Uuid, int], tuple[_LogEnd, _LogEnd]] = {}
         """The ends of each log with a size limit, at the start of the previous and of the current window."""
 
-    def handle(self, request: Requested, now: Now) -> None:
-        """Answer another broker."""
+    def take(self, request: Requested, _client: ClientIdentity, now: Now) -> bool:
+        """Answer another broker's DescribeConfigs for lag. It is a `RequestCheck`."""
+        assert isinstance(request.body, DescribeConfigsRequest)
+        is_for_lag = {one.resource_type for one in request.body.resources} == {PARTITION_LAG}
+        if is_for_lag:
+            self._answer(request, now)
+        return is_for_lag
+
+    def _answer(self, request: Requested, now: Now) -> None:
         assert isinstance(request.body, DescribeConfigsRequest)
         offsets = offsets_in(request.body)
         if offsets is None or self._serving >= READS_MAX:

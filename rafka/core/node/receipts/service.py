@@ -23,9 +23,9 @@ from rafka.core.machine import bind
 from rafka.core.message.base import replaced
 from rafka.core.metadata.configs.receipts import has_receipts, public_keys, tree_start
 from rafka.core.metadata.image import RECOVERING
+from rafka.core.node.context import NodeContext
 from rafka.core.node.receipts.copier import TreeCopier, answer_replica
 from rafka.core.node.receipts.keeper import SECOND, ReceiptCounts, TreeKeeper, guarded
-from rafka.core.node.receipts.parts import ReceiptParts
 from rafka.core.node.receipts.prover import NOT_LEADER, WAIT_MS_MAX, Prover, receipts_are_off
 from rafka.core.node.receipts.publisher import FactPublisher
 from rafka.core.node.requests.partition_queries import LATEST
@@ -73,11 +73,12 @@ class _HeldDeletion:
 
 
 class ReceiptService:
-    """Built when the first topic has receipts, or the first client asks for them."""
+    """The service. has_secret: whether the node may have read its private key."""
 
-    def __init__(self, node: ReceiptParts) -> None:
+    def __init__(self, node: NodeContext) -> None:
         self.counts = ReceiptCounts()
         self.trees: dict[Partition, ReplicaTree] = {}
+        self.has_secret = False
         self._node = node
         self._publisher = FactPublisher(node.out, node.image, node.brokers, node.entropy)
         self._topics: dict[str, None] = {}
@@ -94,11 +95,12 @@ class ReceiptService:
         self._is_busy = False
         """Whether the current round has met a tree that is behind its log."""
 
-    def configured(self, topics: list[str], now: Now) -> None:
+    def on_metadata(self, topics: list[str], now: Now) -> None:
         """Follow a change of the metadata. topics: those with new settings."""
         self._report_unclean_elections()
         self._topics |= dict.fromkeys(name for name in topics if has_receipts(self._node.image, name))
         if any(name in self._topics for name in topics):
+            self.has_secret = True
             self._round(now)
             self._sweep.finish(now)  # no tree may go on from a start that the image no longer has
 
@@ -119,7 +121,15 @@ class ReceiptService:
 
     # ---- requests ------------------------------------------------------------------------------------
 
-    def handle(
+    def take(self, event: Requested, client: ClientIdentity, now: Now) -> bool:
+        """Serve a request for a document, or hold a DeleteRecords. It is a `RequestCheck`."""
+        body = event.body
+        if isinstance(body, DescribeProducersRequest) and body.proof_kind:
+            self._serve(event, body, client, now)
+            return True
+        return isinstance(body, DeleteRecordsRequest) and self._hold_deletion(event, body, client, now)
+
+    def _serve(
         self, event: Requested, body: DescribeProducersRequest, client: ClientIdentity, now: Now
     ) -> None:
         """Serve a request for a document."""
@@ -209,7 +219,7 @@ class ReceiptService:
         response = DescribeProducersResponse(topics=topics, proof=proof)
         self._node.out.effects.append(Reply(event.conn, event.correlation, response))
 
-    def hold_deletion(
+    def _hold_deletion(
         self, event: Requested, body: DeleteRecordsRequest, client: ClientIdentity, now: Now
     ) -> bool:
         """Keep a DeleteRecords until the trees have saved the leaves of its records. False: they have."""
@@ -239,9 +249,9 @@ class ReceiptService:
         """Return a replica's tree, with the start that the image has; None while its log is being opened."""
         node, tree = self._node, self.trees.get(partition)
         if tree is None:
-            if node.replicas.is_opening(partition):
+            if node.is_opening(partition):
                 return None
-            keeper = TreeKeeper(node.out, partition, node.coordinators.codecs, self.counts, self._changed)
+            keeper = TreeKeeper(node.out, partition, node.codecs, self.counts, self._changed)
             prover = Prover(keeper, self._publisher, node.control.controller.cluster_id, self._reply)
             tree = self.trees[partition] = ReplicaTree(keeper, TreeCopier(keeper, node.brokers), prover)
         topic = node.image.topic_by_id(partition.topic_id)
@@ -255,7 +265,7 @@ class ReceiptService:
         node = self._node
         self._topics = {name: None for name in self._topics if has_receipts(node.image, name)}
         self._elected = {one: it for one, it in self._elected.items() if node.partitions.of_log(one.log)}
-        if node.shutdown.has_begun or node.image.node_id not in node.image.brokers:
+        if node.is_stopping or node.image.node_id not in node.image.brokers:
             return
         new = (one for name in self._topics for one in (node.partitions.by_name(name) or {}).values())
         self._is_busy, self._is_resting = False, now.mono >= self._rest_at
@@ -265,7 +275,7 @@ class ReceiptService:
     def _visit(self, partition: Partition, now: Now) -> int:
         if self._node.partitions.of_log(partition.log) is None:
             self.trees.pop(partition, None)
-        elif not self._node.shutdown.has_begun and (tree := self._tree_of(partition)) is not None:
+        elif not self._node.is_stopping and (tree := self._tree_of(partition)) is not None:
             keeper = tree.keeper
             if keeper.tree is None or keeper.tree.end < keeper.limit or keeper.log.lacks_leaves:
                 self._is_busy = True
@@ -278,7 +288,7 @@ class ReceiptService:
         return TREE_NS
 
     def _end_round(self, now: Now) -> None:
-        if self._node.shutdown.has_begun:
+        if self._node.is_stopping:
             return
         if self._topics:
             self._publisher.work((one.keeper for one in self.trees.values()), now)
@@ -289,7 +299,7 @@ class ReceiptService:
     def _changed(self, partition: Partition, now: Now) -> None:
         """Go on after a step of a tree. It grows further only for a request: otherwise larger steps are cheaper."""
         tree = self.trees.get(partition)
-        if tree is not None and not self._node.shutdown.has_begun:
+        if tree is not None and not self._node.is_stopping:
             self._work(tree, now, may_grow=False)
 
     def _work(self, tree: ReplicaTree, now: Now, *, may_grow: bool) -> None:
@@ -307,7 +317,7 @@ class ReceiptService:
     def _poll(self, now: Now) -> None:
         """Look at the waiting requests."""
         node = self._node
-        if node.shutdown.has_begun:
+        if node.is_stopping:
             return
         waiting, self._waiting = self._waiting, {}
         for tree in waiting.values():
@@ -318,7 +328,7 @@ class ReceiptService:
         for deletion in deletions:
             unsaved = [one for one in deletion.offsets if one[0].log.removable_offset < one[1]]
             if not unsaved or now.mono >= deletion.deadline:
-                node.queries.handle(deletion.event, deletion.client, now)
+                node.router.handle(deletion.event, deletion.client, now)
                 continue
             self._deletions.append(deletion)
             for partition, offset in unsaved:

@@ -21,6 +21,7 @@ from rafka.core.machine import Decision, Outbox
 from rafka.core.message import Message
 from rafka.core.metadata.controller import Controller
 from rafka.core.metadata.image import Image
+from rafka.core.node.hooks import Hooks
 from rafka.core.node.quorum.raft_manager import RaftManager
 from rafka.core.node.quorum.restored_copy import RestoredCopy
 from rafka.core.replication.partition import Partition
@@ -62,13 +63,12 @@ class ControllerRuntime:
     out: Outbox
     controller: Controller
     quorum: RaftManager
+    hooks: Hooks
+    authorization: "AuthorizationStage | None"
+    reply: Callable[[list[Reply]], None]
+    """Sends the replies of a committed decision, once the node has applied it."""
     boot_error: ErrorCode | None = None
     """The error with which the start-up records failed."""
-    allowance_of: "Callable[[Requested, ClientIdentity, Now], MutationAllowance | None] | None" = None
-    """Set once the node has quotas."""
-    authorization: "AuthorizationStage | None" = None
-    reply: Callable[[list[Reply]], None] | None = None
-    """Sends the replies of a committed decision, once the node has applied it. None: they leave at once."""
     restored: RestoredCopy = field(init=False)
     _restore: Decision[Message] | None = None
     """The last proposal of a restored cluster's first records."""
@@ -151,7 +151,9 @@ class ControllerRuntime:
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
         """Decide a request."""
         self.controller.voters = self.quorum.voter_ids if self.quorum.has_peers else ()
-        allowance = None if self.allowance_of is None else self.allowance_of(event, client, now)
+        allowance: MutationAllowance | None = None
+        for hook in self.hooks.on_decision:
+            allowance = hook(event, client, now) or allowance
         decision = self.controller.handle(event, client, now, allowance)
         if decision.records and (self._is_deciding or self._waits()):
             self._line.append((event, client))
@@ -225,7 +227,7 @@ class ControllerRuntime:
             self._restore = None
             self.restored.finish()
             self.out.note("info", "metadata restored", reason="leader epochs and producer ids are skipped")
-        (self.reply or self.out.effects.extend)(decision.replies)
+        self.reply(decision.replies)
         self._decide_queued(now)
 
     def lost(self, decision: Decision[Message], code: ErrorCode, now: Now) -> None:

@@ -42,7 +42,7 @@ from rafka.core.node.validation.acceptance import accept
 from rafka.core.node.validation.backlog import Backlog
 from rafka.core.node.validation.validator import IDS_FROM, Validated, Validator
 from rafka.core.plain_produce import PlainProduce
-from rafka.core.record.batch import LOG_APPEND_TIME, Batch
+from rafka.core.record.batch import LOG_APPEND_TIME, Batch, Header
 from rafka.core.record.compression import Codecs
 from rafka.core.record.validate import BatchRejection
 from rafka.core.replication.partition import Partition
@@ -120,6 +120,12 @@ class ProduceHandler:
     codecs: Codecs
     hints: LeaderHints
     brokers: BrokerClient
+    serve_transactional: "Callable[[ProduceHandler, Requested, list[Validated], Now], None]"
+    """Verifies the transaction of a request, and then calls `serve`."""
+    is_verified: Callable[[str, Partition, Header], bool]
+    """Whether a transactional batch needs no coordinator."""
+    open_logs: Callable[[ProduceRequest, Now], None]
+    """Opens the logs that a request is about to need, if they wait for their turn."""
     errors: Counter[int] = field(factory=Counter)
     """How often each error code was given to a partition."""
     authorization: "AuthorizationStage | None" = None
@@ -129,10 +135,6 @@ class ProduceHandler:
     """For each native session: the correlations of its requests that were taken for repeats. It removes them."""
     _is_sent_on: bool = False
     """Whether any request has been refused because another broker leads."""
-    serve_transactional: Callable[[Requested, list[Validated], Now], None] = field(init=False)
-    """Verifies the transaction of a request, and then calls `serve`."""
-    open_logs: Callable[[ProduceRequest, Now], None] | None = None
-    """Opens the logs that a request is about to need. None unless some wait for their turn."""
     backlog: Backlog = field(init=False)
     fast_path: ProduceFastPath = field(init=False)
     _checker: "RepeatChecker | None" = None
@@ -142,7 +144,7 @@ class ProduceHandler:
             Validator(self.partitions, self.codecs, self.schema_check), self.out.alarms, self.resume
         )
         self.fast_path = ProduceFastPath(
-            self.out, self.partitions, self.purgatory, self.backlog, self.refuse_plain
+            self.out, self.partitions, self.purgatory, self.backlog, self.refuse_plain, self.is_verified
         )
 
     def schema_check(self) -> "SchemaCheck":
@@ -159,7 +161,7 @@ class ProduceHandler:
 
     def handle(self, event: Requested, _client: ClientIdentity, now: Now) -> None:
         """Validate a request and append its batches: at once, or in `resume` if validation takes long."""
-        if self.open_logs is not None:
+        if self.partitions.unopened:
             assert isinstance(event.body, ProduceRequest)
             self.open_logs(event.body, now)
         validated = self.backlog.submit(event, now)
@@ -196,7 +198,7 @@ class ProduceHandler:
         if event.body.transactional_id is None:
             self.serve(event, validated, now)
         else:
-            self.serve_transactional(event, validated, now)
+            self.serve_transactional(self, event, validated, now)
 
     def serve(self, event: Requested, validated: list[Validated], now: Now) -> None:
         """Append the batches of a request, and answer it unless it must wait."""

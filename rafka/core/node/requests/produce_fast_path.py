@@ -61,8 +61,8 @@ class ProduceFastPath:
     backlog: Backlog
     refuse: Callable[[PlainProduce, ErrorCode, Partition], None]
     """Answers a produce whose batch is lost, or is not committed in time."""
-    is_verified: Callable[[str, Partition, Header], bool] | None = None
-    """Whether a transactional batch needs no coordinator. None before the first transaction."""
+    is_verified: Callable[[str, Partition, Header], bool]
+    """Whether a transactional batch needs no coordinator."""
     _cohorts: dict[Partition, Cohort] = field(factory=dict)
     """The cohorts that may still grow in this turn."""
 
@@ -198,12 +198,7 @@ class ProduceFastPath:
             return False
         if transactional_id is None:
             return not (header.is_transactional or partition.log.has_open_transaction(header.producer_id))
-        is_verified = self.is_verified
-        return (
-            header.is_transactional
-            and is_verified is not None
-            and is_verified(transactional_id, partition, header)
-        )
+        return header.is_transactional and self.is_verified(transactional_id, partition, header)
 
     def _wait(self, partition: Partition, one: PlainProduce, now: Now, *, may_join: bool) -> Cohort:
         """Park a produce until the last append is committed. may_join: its batch did not start a segment."""

@@ -1,23 +1,21 @@
 """Requests about the metadata quorum: those of other replicas (KIP-595) and those of operators (KIP-853)."""
 
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.events import Requested
 from rafka.core.node.quorum.config import is_replica_fetch
 from rafka.core.node.quorum.raft_manager import RaftManager
-from rafka.core.types import Now
-
-if TYPE_CHECKING:
-    from rafka.core.node.cluster.membership import ClusterMembership
+from rafka.core.types import ConnId, Now
 
 
 class QuorumHandler:
-    """Hands requests to the quorum. member: None on a single node."""
+    """Hands requests to the quorum. follows: takes the connection and id of a replica; None on a single node."""
 
-    def __init__(self, quorum: RaftManager, member: "ClusterMembership | None") -> None:
+    def __init__(self, quorum: RaftManager, follows: Callable[[ConnId, int], None] | None) -> None:
         self._quorum = quorum
-        self._member = member
+        self._follows = follows
 
     def handle_replica(self, event: Requested, _client: ClientIdentity, now: Now) -> None:
         """Serve a request of the Raft protocol."""
@@ -34,7 +32,7 @@ class QuorumHandler:
         body: Any = event.body
         if (body.replica_state.replica_id < 0 and body.replica_id < 0) or not is_replica_fetch(event):
             return False
-        if self._member is not None:
-            self._member.liveness.follows(event.conn, max(body.replica_state.replica_id, body.replica_id))
+        if self._follows is not None:
+            self._follows(event.conn, max(body.replica_state.replica_id, body.replica_id))
         self._quorum.handle(event, now)
         return True

@@ -38,6 +38,7 @@ class Router:
         self,
         try_plain: Callable[[PlainProduce, Now], bool],
         stages: RequestStages,
+        clients: dict[ConnId, ClientIdentity],
         settings: Settings,
         *,
         is_holding: bool,
@@ -46,7 +47,7 @@ class Router:
         self.stages = stages
         self.try_plain = try_plain
         self.is_holding = is_holding
-        self.clients: dict[ConnId, ClientIdentity] = {}
+        self.clients = clients
         self.routes: dict[int, tuple[tuple[RequestCheck, ...], RequestHandler]] = {}
         self.bulk: BulkRequests | None = None
         """None until the first request of an API that can be divided."""
@@ -132,6 +133,10 @@ class Router:
             if check(request, client, now):
                 return
         handler(request, client, now)
+
+    def handle(self, request: Requested, client: ClientIdentity, now: Now) -> None:
+        """Pass a request to its handler: it has passed the checks, or is the node's own."""
+        self.routes[request.api_key][1](request, client, now)
 
     def route_plain(self, produce: PlainProduce, now: Now) -> None:
         """Serve a plain produce. The fast path runs no checks, so it is only for connections that pass them all."""

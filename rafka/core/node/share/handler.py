@@ -8,19 +8,19 @@ Sources: KIP-932, KIP-1206, KIP-1222; Kafka's `KafkaApis.handleShareFetchRequest
 """
 
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from rafka.core.api.share_acknowledge_request import ShareAcknowledgeRequest
 from rafka.core.api.share_acknowledge_response import ShareAcknowledgeResponse
 from rafka.core.api.share_fetch_request import ShareFetchRequest
 from rafka.core.api.share_fetch_response import ShareFetchResponse
+from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.metadata.configs.group_configs import group_config
 from rafka.core.metadata.features import SHARE_FEATURE, disabled_message
-from rafka.core.node.partitions import Partitions
-from rafka.core.node.purgatory import Purgatory
+from rafka.core.node.context import NodeContext
 from rafka.core.node.requests.leader_hints import LeaderHints
 from rafka.core.node.requests.loaded_replies import LOADED_BYTES_MAX, LoadedReplies, SliceLoad
 from rafka.core.node.share.context import ShareContext
@@ -33,14 +33,12 @@ from rafka.core.node.share.responses import (
     share_acknowledge_response,
     share_fetch_response,
 )
+from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.share.acknowledgements import AnyAcknowledgementBatch, acknowledged_ranges
 from rafka.core.share.partition import FetchBudget, ShareError
 from rafka.core.share.session import CLOSING_EPOCH, OPENING_EPOCH, ShareSession
 from rafka.core.types import ConnId, MonoNs, Now, Ticket, TopicIdPartition
-
-if TYPE_CHECKING:
-    from rafka.core.node.security.authorization.records import RecordAccess
 
 STORE_TIMEOUT_NS: Final = 10_000_000_000
 """How long a request waits for the share coordinator or the disk; well below a client's request timeout."""
@@ -84,27 +82,21 @@ class _DelayedRefusal:
 
 
 class ShareFetchHandler:
-    """Serves both APIs. bytes_max: fetch.max.bytes."""
+    """Serves both APIs."""
 
-    def __init__(
-        self,
-        context: ShareContext,
-        partitions: Partitions,
-        purgatory: Purgatory,
-        bytes_max: int,
-        access: "RecordAccess | None",
-    ) -> None:
-        self._access = access
+    def __init__(self, node: NodeContext) -> None:
+        context = ShareContext(node.out, node.image, node.brokers, node.codecs, node.partitions.history)
+        self._access = None if node.authorization is None else node.authorization.records
         self.context = context
-        self.manager = SharePartitionManager(context, partitions, LeaderHints(context.image), self._wake)
-        self._purgatory = purgatory
-        self._bytes_max = bytes_max
+        self.manager = SharePartitionManager(context, node.partitions, LeaderHints(node.image), self._wake)
+        self._purgatory = node.purgatory
+        self._bytes_max = node.settings.fetch_max_bytes
         self._loaded = LoadedReplies(context.out)
         self._woken: dict[Ticket, None] = {}
         self._latest: dict[ShareSession, DelayedShareRequest] = {}
         """Each session's last request, while it is unanswered."""
 
-    def handle(self, event: Requested, now: Now, *, is_native: bool) -> None:
+    def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
         """Begin a request, and answer it if it need not wait."""
         request = event.body
         assert isinstance(request, ShareFetchRequest | ShareAcknowledgeRequest)
@@ -119,6 +111,7 @@ class ShareFetchHandler:
             else:
                 self._refuse(refusal, now)
             return
+        is_native = client.listener.is_native
         delayed = self._latest[session] = DelayedShareRequest(event, session, None, now.mono, is_native)
         self._acknowledge(delayed, request, now)
         if request.share_session_epoch == CLOSING_EPOCH:
@@ -128,13 +121,21 @@ class ShareFetchHandler:
             delayed.fetch = request if request.max_records > 0 and request.max_bytes > 0 else None
         self._proceed(delayed, now)
 
-    def disconnected(self, conn: ConnId, now: Now) -> None:
+    def on_log_moved(self, partition: Partition) -> None:
+        """Wake the fetches that wait for a partition."""
+        self.manager.moved(partition)
+
+    def on_leadership(self, partition: Partition) -> None:
+        """Drop the share partitions of a partition that is led elsewhere now."""
+        self.manager.moved(partition)
+
+    def on_disconnected(self, conn: ConnId, now: Now) -> None:
         """End the sessions of a connection."""
         for session in self.manager.sessions.of_connection(conn):
             self._end_fetch(session, now)
             self.manager.end_session(session, now)
 
-    def close(self, now: Now) -> None:
+    def on_end(self, now: Now) -> None:
         """Answer every request that waits: the node stops."""
         self.manager.close()
         for session in list(self._latest):

@@ -6,9 +6,7 @@ request ─▶ admission ─▶ quota ─▶ namespace ─▶ authorization ─�
 from typing import Final
 
 from rafka.core.config.security.tenants import USAGE_INTERVAL
-from rafka.core.node.coordinators.table import Coordinators
-from rafka.core.node.requests.controller import ControllerRuntime
-from rafka.core.node.routing.router import Router
+from rafka.core.node.context import NodeContext
 from rafka.core.node.routing.stages import StageOrder
 from rafka.core.node.tenants.admission import AdmissionStage
 from rafka.core.node.tenants.expiry import TenantExpiry
@@ -27,8 +25,9 @@ TICK_NS: Final = 1_000_000_000
 class TenantManager:
     """The tenants of one node."""
 
-    def __init__(self, control: ControllerRuntime, router: Router, coordinators: Coordinators) -> None:
-        stages, image, settings = router.stages, control.image, control.controller.settings
+    def __init__(self, node: NodeContext) -> None:
+        router, coordinators = node.router, node.coordinators
+        stages, image, settings = router.stages, node.image, node.settings
         self._out, self._image, self._router = stages.out, image, router
         self._is_broker = "broker" in settings.membership.roles
         self._published: TenantsImage | None = None
@@ -40,7 +39,7 @@ class TenantManager:
         self._writer = UsageWriter(
             coordinators.brokers, self.meter, interval_ms, settings.offsets_topic_replication_factor
         )
-        self._expiry = TenantExpiry(control)
+        self._expiry = TenantExpiry(node.control)
         self._has_ended = False
         limits = LimitStage(stages, coordinators, self.meter, refusals)
         stages.add(StageOrder.TENANT_ADMISSION, self.admission)
@@ -48,7 +47,7 @@ class TenantManager:
         stages.add(StageOrder.TENANT_LIMITS, limits)
         stages.plain_observers.append(limits.plain_appended)
 
-    def publish(self, now: Now) -> None:
+    def on_metadata(self, _topics: list[str], now: Now) -> None:
         """Apply the tenants, if they have changed."""
         if self._image.tenants is self._published or self._has_ended:
             return
@@ -62,7 +61,7 @@ class TenantManager:
             if self._is_broker:
                 self._out.alarms.set(self._tick, now.mono)
 
-    def end(self) -> None:
+    def on_end(self, _now: Now) -> None:
         """Stop the periodic work: the node shuts down."""
         self._has_ended = True
         self._out.alarms.clear(self._tick)

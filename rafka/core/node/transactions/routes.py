@@ -15,6 +15,8 @@ from rafka.core.metadata.topics.names import TRANSACTION_STATE
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.requests.produce import ProduceHandler
 from rafka.core.node.validation.validator import Validated
+from rafka.core.record.batch import Header
+from rafka.core.replication.partition import Partition
 from rafka.core.types import Now
 
 if TYPE_CHECKING:
@@ -24,12 +26,10 @@ if TYPE_CHECKING:
 class TransactionRoutes:
     """Declares the transaction coordinator of a node, and has the handlers for its requests."""
 
-    def __init__(self, coordinators: Coordinators, produces: ProduceHandler, settings: Settings) -> None:
+    def __init__(self, coordinators: Coordinators, settings: Settings) -> None:
         self._coordinators = coordinators
         self._settings = settings
-        self._produces = produces
         self._writes: TransactionalWrites | None = None
-        produces.serve_transactional = self._produce
         coordinators.declare(TRANSACTION_STATE, self._build)
 
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
@@ -50,22 +50,34 @@ class TransactionRoutes:
         self.handle(event, client, now)
         return True
 
-    def write_markers(self, event: Requested, _client: ClientIdentity, now: Now) -> None:
+    def write_markers(
+        self, produces: ProduceHandler, event: Requested, _client: ClientIdentity, now: Now
+    ) -> None:
         """Serve WriteTxnMarkers."""
-        self._leader_side().markers.handle(event, now)
+        self._leader_side(produces).markers.handle(event, now)
 
-    def commit_offsets(self, event: Requested, client: ClientIdentity, now: Now) -> None:
+    def commit_offsets(
+        self, produces: ProduceHandler, event: Requested, client: ClientIdentity, now: Now
+    ) -> None:
         """Serve TxnOffsetCommit."""
-        self._leader_side().commit_offsets(event, client, now)
+        self._leader_side(produces).commit_offsets(event, client, now)
 
-    def _produce(self, event: Requested, validated: list[Validated], now: Now) -> None:
-        self._leader_side().produce(event, validated, now)
+    def is_verified(self, transactional_id: str, partition: Partition, header: Header) -> bool:
+        """Return whether a transactional batch needs no coordinator."""
+        writes = self._writes
+        return writes is not None and writes.verifier.is_verified(transactional_id, partition, header)
 
-    def _leader_side(self) -> "TransactionalWrites":
+    def produce(
+        self, produces: ProduceHandler, event: Requested, validated: list[Validated], now: Now
+    ) -> None:
+        """Verify the transaction of a Produce, and give the request back to its handler."""
+        self._leader_side(produces).produce(event, validated, now)
+
+    def _leader_side(self, produces: ProduceHandler) -> "TransactionalWrites":
         if self._writes is None:
             from rafka.core.node.transactions.writes import TransactionalWrites
 
-            self._writes = TransactionalWrites(self._produces, self._coordinators)
+            self._writes = TransactionalWrites(produces, self._coordinators)
         return self._writes
 
     def _build(self) -> Coordinator[Any]:

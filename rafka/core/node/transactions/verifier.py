@@ -86,8 +86,8 @@ class TransactionVerifier:
 
     def is_verified(self, transactional_id: str, partition: Partition, header: Header) -> bool:
         """Return whether a batch may be appended at once: its transaction is open there, and no earlier write waits."""
-        producer = ProducerIdAndEpoch(header.producer_id, header.producer_epoch)
-        return transactional_id not in self._queues and _verdict_of_log(partition, producer) is ErrorCode.NONE
+        verdict = _verdict_of_log(partition, header.producer_id, header.producer_epoch)
+        return verdict is ErrorCode.NONE and transactional_id not in self._queues
 
     def transaction_ended(self, partition: Partition, producer_id: int) -> None:
         """Void the answers that are on their way, after a marker that may have left the producer's epoch as it was."""
@@ -129,24 +129,25 @@ class TransactionVerifier:
         write.waiter.verified(errors, now)
 
     def _is_open(self, write: Verification) -> bool:
-        return all(_verdict_of_log(one, write.producer) is ErrorCode.NONE for one in write.partitions)
+        producer_id, epoch = write.producer.producer_id, write.producer.epoch
+        return all(_verdict_of_log(one, producer_id, epoch) is ErrorCode.NONE for one in write.partitions)
 
     def _known(self, partition: Partition, producer: ProducerIdAndEpoch) -> ErrorCode | None:
         """Return the verdict that needs no coordinator, if there is one."""
-        code = _verdict_of_log(partition, producer)
+        code = _verdict_of_log(partition, producer.producer_id, producer.epoch)
         if code is None and not has_coordinator(TRANSACTION_STATE, self.brokers.image):
             return ErrorCode.INVALID_TXN_STATE
         return code
 
 
-def _verdict_of_log(partition: Partition, producer: ProducerIdAndEpoch) -> ErrorCode | None:
+def _verdict_of_log(partition: Partition, producer_id: int, producer_epoch: int) -> ErrorCode | None:
     """Return the verdict that follows from a partition alone, if there is one."""
     if partition.following is not None:
         return ErrorCode.NOT_LEADER_OR_FOLLOWER
-    epoch = partition.log.producers.epoch_of(producer.producer_id)
-    if producer.epoch < epoch:
+    epoch = partition.log.producers.epoch_of(producer_id)
+    if producer_epoch < epoch:
         return ErrorCode.INVALID_PRODUCER_EPOCH
-    is_open = producer.epoch == epoch and partition.log.has_open_transaction(producer.producer_id)
+    is_open = producer_epoch == epoch and partition.log.has_open_transaction(producer_id)
     return ErrorCode.NONE if is_open else None
 
 

@@ -38,9 +38,8 @@ class TransactionalWrites:
     def __init__(self, produces: ProduceHandler, coordinators: Coordinators) -> None:
         self._produces = produces
         self._coordinators = coordinators
-        self._verifier = TransactionVerifier(coordinators.brokers)
-        self.markers = MarkerHandler(coordinators, produces.purgatory, produces.hints, self._verifier)
-        produces.fast_path.is_verified = self._verifier.is_verified
+        self.verifier = TransactionVerifier(coordinators.brokers)
+        self.markers = MarkerHandler(coordinators, produces.purgatory, produces.hints, self.verifier)
 
     def produce(self, event: Requested, validated: list[Validated], now: Now) -> None:
         """Serve a validated Produce that has a transactional id."""
@@ -59,7 +58,7 @@ class TransactionalWrites:
                 partitions.append(partition)
         waiter = _WaitingProduce(self._produces, event, validated, producer)
         adds = event.api_version >= _ADDING_PRODUCE
-        self._verifier.verify(
+        self.verifier.verify(
             Verification(event.body.transactional_id or "", producer, partitions, adds, waiter), now
         )
 
@@ -78,9 +77,7 @@ class TransactionalWrites:
         producer = ProducerIdAndEpoch(request.producer_id, request.producer_epoch)
         waiter = _WaitingCommit(coordinators, event, client, partition, self._produces.authorization)
         adds = event.api_version >= _ADDING_COMMIT
-        self._verifier.verify(
-            Verification(request.transactional_id, producer, [partition], adds, waiter), now
-        )
+        self.verifier.verify(Verification(request.transactional_id, producer, [partition], adds, waiter), now)
 
     def _names_a_partition(self, event: Requested) -> bool:
         assert isinstance(event.body, TxnOffsetCommitRequest)

@@ -164,7 +164,7 @@ class AppendCommand(NativeCommand):
         if header.count > RECORDS_MAX or header.is_transactional:
             raise _numbers_in_use(first)  # by a Kafka client
         try:
-            rows = rows_of(batch, self.connection.node.produces.codecs, self._unpacked_bytes_max())
+            rows = rows_of(batch, self.connection.node.codecs, self._unpacked_bytes_max())
         except CorruptRecord:
             raise _numbers_in_use(first) from None
         for key, value, headers, time, offset in rows:

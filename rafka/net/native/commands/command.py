@@ -164,7 +164,7 @@ class NativeCommand:
 
     def _refer(self, partition: PartitionName, response: MetadataResponse) -> None:
         node, leader = self.connection.node, self.leader_of(partition, response)
-        if leader != node.identity.node_id:
+        if leader != node.image.node_id:
             for broker in response.brokers:
                 if broker.node_id == leader:
                     raise referral(broker.node_id, broker.host, broker.port, f"leads {partition}")

@@ -71,7 +71,7 @@ class _GroupCommand(NativeCommand):
         found = only(response.coordinators)
         if found.error_code not in _ELSEWHERE:
             check(found.error_code, found.error_message)
-            if found.node_id != self.connection.node.identity.node_id:
+            if found.node_id != self.connection.node.image.node_id:
                 raise referral(found.node_id, found.host, found.port, "coordinates the group")
         self.retry(ErrorCode.COORDINATOR_NOT_AVAILABLE)
 

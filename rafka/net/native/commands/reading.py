@@ -38,7 +38,7 @@ class LogReader:
     def __init__(self, command: NativeCommand, partition: PartitionName, start: HashedPosition) -> None:
         self.command = command
         self.partition = partition
-        self.cursor = RecordCursor(start, command.connection.node.produces.codecs)
+        self.cursor = RecordCursor(start, command.connection.node.codecs)
         self.end = INT64_MAX
         self.fetched_bytes = 0
         self._leadership = self._current_leadership()

@@ -20,7 +20,7 @@ from rafka.core.api.share_fetch_response import AcquiredRecords, ShareFetchRespo
 from rafka.core.config.setting import INT32_MAX
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import bind
-from rafka.core.node.share.handler import RECORD_LIMIT
+from rafka.core.node.share.handler import RECORD_LIMIT, ShareFetchHandler
 from rafka.core.node.share.leader import SharePartitionLeader
 from rafka.core.share.acknowledgements import GAP, RENEW
 from rafka.core.share.session import CLOSING_EPOCH, OPENING_EPOCH
@@ -48,7 +48,7 @@ class ShareSubscription:
         self._member = uuid_text(Uuid(node.entropy.bytes(16)))
         self._topic_id = ZERO_UUID
         self._epoch = OPENING_EPOCH
-        self._cursor = RecordCursor(HashedPosition(0), node.produces.codecs)
+        self._cursor = RecordCursor(HashedPosition(0), node.codecs)
         self._acquired: deque[AcquiredRecords] = deque()
         """The ranges that are locked for the client, and not yet pushed."""
         self._gaps: list[share_fetch_request.AcknowledgementBatch] = []
@@ -124,7 +124,7 @@ class ShareSubscription:
     def _described(self, response: MetadataResponse) -> None:
         leader = self._command.leader_of(self._partition, response)
         self._topic_id = response.topics[0].topic_id
-        is_here = leader == self._command.connection.node.identity.node_id
+        is_here = leader == self._command.connection.node.image.node_id
         if self._command.is_served(self._partition, 0 if is_here else ErrorCode.NOT_LEADER_OR_FOLLOWER):
             self._fetch(0)  # opens the session
 
@@ -158,7 +158,7 @@ class ShareSubscription:
             if data.acquired_records:
                 self._acquired.extend(data.acquired_records)
                 start = HashedPosition(data.acquired_records[0].first_offset)
-                self._cursor = RecordCursor(start, command.connection.node.produces.codecs)
+                self._cursor = RecordCursor(start, command.connection.node.codecs)
                 self._cursor.load(data.records, None)
         if is_first:
             command.stand()
@@ -193,7 +193,8 @@ class ShareSubscription:
     def _has_lost(self, offset: int) -> bool:
         """Return whether a lock has ended. Kafka's protocol lets anyone acknowledge what the group has finished."""
         connection = self._command.connection
-        shares, key = connection.node.events.shares, (self._topic_id, self._partition.number)
+        shares: ShareFetchHandler | None = connection.node.services["shares"]
+        key = (self._topic_id, self._partition.number)
         leader = None if shares is None else shares.manager.find(connection.client.tenant + self._group, key)
         if not isinstance(leader, SharePartitionLeader) or leader.share is None:
             return False

@@ -125,7 +125,7 @@ class ListCommand(NativeCommand):
 
     def _may_see(self, stored_name: str) -> bool:
         """Leave out what Metadata would deny, so that a list does not fill the audit log with denials."""
-        stage = self.connection.node.security.authorization
+        stage = self.connection.node.authorization
         client = self.connection.client
         return (
             stage is None

@@ -105,4 +105,4 @@ class SaslWorld(World):
         return {one.user: one.error_code for one in self.connect().ask(request).results}
 
     def outcomes(self):
-        return {key[2]: count for key, count in self.node.security.authentication.outcomes.items()}
+        return {key[2]: count for key, count in self.node.context.services["authentication"].outcomes.items()}

@@ -80,7 +80,7 @@ def test_invalid_changes_are_refused_whole():
         (result,) = client.ask(request).entries
         assert (result.error_code, bool(result.error_message)) == (ErrorCode.INVALID_REQUEST, True), request
     assert client.ask(DescribeClientQuotasRequest()).entries == []
-    assert client.world.node.security.quotas.stage is None
+    assert client.world.node.context.services["quotas"] is None
 
 
 def test_the_most_specific_entity_decides():
@@ -154,7 +154,7 @@ def test_reconnecting_gains_nothing():
             world.wait(50)
         client.close()
     assert world.mono_ns == pytest.approx(20e9, rel=0.1)
-    assert not world.node.security.quotas.stage.mutes.muted
+    assert not world.node.context.services["quotas"].stage.mutes.muted
 
 
 @pytest.mark.parametrize(("acks", "requests", "is_read"), [(1, 5, True), (1, 6, False), (0, 1, False)])
@@ -235,7 +235,7 @@ def test_many_long_client_ids_take_little_memory_and_one_series():
     client = world.connect()
     for number in range(50):
         throttle_ms(client, f"{number:30000}")
-    assert len(freeze(world.node.security.quotas.stage.manager.tables, world.chance)) < 10_000
+    assert len(freeze(world.node.context.services["quotas"].stage.manager.tables, world.chance)) < 10_000
     page = Page(openmetrics=False)
     put_quotas(page, world.node)
     assert (

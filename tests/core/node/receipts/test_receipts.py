@@ -128,7 +128,7 @@ def test_a_broker_without_receipts_has_no_key_and_no_service():
     world.create("t")
     write(world, b"a")
     assert not world.connect().ask(proof_request(ProofKind.INCIDENTS)).proof
-    assert world.node.receipts.service is None
+    assert world.node.context.services["receipts"] is None
     assert keys(world) == set()
     assert SECRET_FILE not in world.disk.files
 
@@ -272,7 +272,7 @@ def test_a_tree_starts_at_the_first_intact_offset_and_anew_after_it_was_off():
     for key in "xzz":
         keyed(world, key)
     world.wait(2000)
-    assert (files(world), world.node.receipts.service.trees) == ({}, {})
+    assert (files(world), world.node.context.services["receipts"].trees) == ({}, {})
     assert alter(world.connect(), receipts="on") is None
     assert receipt(world, 2)["head"]["start"] == 2
     assert "older than the partition's tree, which starts at 2" in receipt(world, 1)[1]
@@ -285,7 +285,7 @@ def test_a_topic_that_is_created_again_has_another_tree():
     world.connect().ask(DeleteTopicsRequest(topic_names=["t"]), 5)
     world.create("t", receipts="on")
     world.wait(2000)
-    assert (head(world)["size"], len(world.node.receipts.service.trees)) == (0, 1)
+    assert (head(world)["size"], len(world.node.context.services["receipts"].trees)) == (0, 1)
     assert head(world)["topic_id"] != former["topic_id"]
 
 

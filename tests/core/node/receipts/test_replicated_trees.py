@@ -96,7 +96,7 @@ class Replicas:
 
     def restart(self, node_id):
         self.fleet.hosts[node_id].boot()
-        self.fleet.until(lambda: self.fleet.hosts[node_id].node.receipts.service, 60_000)
+        self.fleet.until(lambda: self.fleet.hosts[node_id].node.context.services["receipts"], 60_000)
         self.fleet.wait(15_000)
 
     def reports(self, node_id, name):

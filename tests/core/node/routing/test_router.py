@@ -18,7 +18,9 @@ CLIENT = ClientIdentity(ClientListener("broker", 9092, "PLAINTEXT"), "127.0.0.1"
 
 def router_of(chain=(), *, is_holding=False):
     """Return a router with two connections, and the list of (API name, client) that its handler fills."""
-    router = Router(lambda *_: False, RequestStages(Outbox()), Settings.from_pairs({}), is_holding=is_holding)
+    router = Router(
+        lambda *_: False, RequestStages(Outbox()), {}, Settings.from_pairs({}), is_holding=is_holding
+    )
     handled = []
 
     def handle(event, client, _now):

@@ -9,7 +9,7 @@ from rafka.core.events import Connected, Requested
 from rafka.core.metadata.configs.encryption import registered_features
 from rafka.core.metadata.configs.protections import protection_gaps
 from rafka.core.metadata.image import ControllerImage, Endpoint, Image
-from rafka.core.node.security.protection_monitor import DIFFER
+from rafka.core.node.cluster.protection_monitor import DIFFER
 from rafka.core.types import ZERO_UUID
 from tests.core.node.fleet import Fleet
 from tests.core.node.quota.test_client_quotas import creating
@@ -39,7 +39,7 @@ def test_every_node_warns_until_the_setting_is_where_it_is_needed():
         assert warnings(host) == {"delete.topic.enable": "true on node 1; false on node 2"}
     fleet.hosts[1].told = {"delete.topic.enable": "false"}
     fleet.hosts[1].boot()
-    fleet.until(lambda: not fleet.hosts[2].node.security.protections.gaps)
+    fleet.until(lambda: not fleet.hosts[2].node.context.services["protections"].gaps)
     assert warnings(fleet.hosts[1]) == {}
 
 

@@ -121,7 +121,8 @@ def test_the_end_of_a_session_gives_its_records_to_a_waiting_fetch(end):
     a.fetch()
     sent = b.client.send(b.fetch_request(max_wait_ms=5000))
     queue.wait(100)
-    assert thaw(freeze(queue.node, queue.chance), queue.chance).events.shares.manager.sessions.count == 2
+    thawed = thaw(freeze(queue.node, queue.chance), queue.chance)
+    assert thawed.context.services["shares"].manager.sessions.count == 2
     end(a)
     queue.wait(1)
     assert deliveries(b.client.answers()[sent]) == {0: 2}
@@ -295,7 +296,11 @@ def test_a_deletion_leaves_no_state(delete):
     assert len(queue.stored) == 2
     delete(a)
     queue.wait(1)
-    assert (queue.stored, queue.node.events.shares.manager.leaders(), a.offsets()) == ({}, [], [])
+    assert (queue.stored, queue.node.context.services["shares"].manager.leaders(), a.offsets()) == (
+        {},
+        [],
+        [],
+    )
 
 
 def test_the_state_topic_shrinks_to_one_snapshot_for_each_share_partition():

@@ -93,8 +93,8 @@ class AuthorizationStage:
         head = produce.head
         return (head.topic or head.topic_id) in grants.writable and _may_use(grants, head.transactional_id)
 
-    def metadata_changed(self, now: Now) -> None:
-        """Have plain produces checked again if the ACLs have changed. The node calls it after applying records."""
+    def on_quorum(self, now: Now) -> None:
+        """Have plain produces checked again if the ACLs have changed."""
         if self._cleared_at != self._acls.changed_at:
             self._end_clearance(now)
 

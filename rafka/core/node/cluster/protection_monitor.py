@@ -2,28 +2,23 @@
 
 from typing import Final
 
-from rafka.core.config.settings import Settings
-from rafka.core.machine import Outbox
 from rafka.core.metadata.configs.protections import ProtectionGap, protection_gaps
-from rafka.core.metadata.image import Image
-from rafka.core.shape import field, mutable
-from rafka.core.types import Uuid
+from rafka.core.node.context import NodeContext
+from rafka.core.types import Now, Uuid
 
 DIFFER: Final = "nodes differ in a security setting"
 
 
-@mutable(repr=False)
 class ProtectionMonitor:
     """The comparison at one node. gaps: the present ones, by setting."""
 
-    out: Outbox
-    image: Image
-    settings: Settings
-    gaps: dict[str, ProtectionGap] = field(factory=dict)
-    _compared: list[Uuid] = field(factory=list)
-    """The incarnations of the last comparison. A node's settings change only with its incarnation."""
+    def __init__(self, node: NodeContext) -> None:
+        self.out, self.image, self.settings = node.out, node.image, node.settings
+        self.gaps: dict[str, ProtectionGap] = {}
+        self._compared: list[Uuid] = []
+        """The incarnations of the last comparison. A node's settings change only with its incarnation."""
 
-    def publish(self) -> None:
+    def on_metadata(self, _topics: list[str], _now: Now) -> None:
         """Compare again if a node has registered or left."""
         image = self.image
         incarnations = [one.incarnation_id for one in image.brokers.values()]

@@ -6,10 +6,9 @@ one frame decides whether the next may be decoded. Only a node that uses SASL im
 
 from base64 import b64encode
 from collections import Counter
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from rafka.core.client_identity import ClientIdentity, UserGroups
+from rafka.core.client_identity import UserGroups
 from rafka.core.config.security.sasl import OAUTHBEARER, PLAIN
 from rafka.core.config.settings import Settings
 from rafka.core.events import KeysFetched, TokenFetched
@@ -23,8 +22,9 @@ from rafka.core.metadata.credentials.lookup import (
     token_key,
 )
 from rafka.core.metadata.image import Image
+from rafka.core.node.authentication.sessions import OpenSessions
+from rafka.core.node.context import NodeContext
 from rafka.core.node.routing.router import Router
-from rafka.core.node.security.sessions import OpenSessions
 from rafka.core.security.sasl.client import SaslCredentials
 from rafka.core.security.sasl.credentials import password_record, signing_key, token_hmac
 from rafka.core.security.sasl.login import LoginDeferred, LoginFailure, ServerMechanism, Subject
@@ -41,10 +41,6 @@ if TYPE_CHECKING:
 NONCE_BYTES: Final = 18
 DERIVED_MAX: Final = 10_000
 KEYS_LOGGED_MAX: Final = 20
-LoginObserver = Callable[[ClientIdentity, str, Now], None]
-"""Takes the client and the mechanism of a connection's first login."""
-FailureObserver = Callable[[ClientIdentity, str, str, Now], None]
-"""Takes the client, mechanism and reason of a refused login."""
 
 
 class Authentication:
@@ -53,16 +49,15 @@ class Authentication:
     logins: this node's own credentials, by the kind of peer. outcomes: counts by listener, mechanism and outcome.
     """
 
-    def __init__(self, settings: Settings, sessions: OpenSessions, entropy: Entropy) -> None:
-        image, router = sessions.image, sessions.router
-        self.sessions = sessions
-        self.out = sessions.out
+    def __init__(self, node: NodeContext) -> None:
+        settings, image, router, entropy = node.settings, node.image, node.router, node.entropy
+        self.sessions: OpenSessions = node.services["sessions"]
+        self.hooks = node.hooks
+        self.out = node.out
         self.router = router
         self.listeners = sasl_listeners(settings)
         self.logins = peer_credentials(settings)
         self.outcomes: Counter[tuple[str, str, str]] = Counter()
-        self.login_observers: list[LoginObserver] = []
-        self.failure_observers: list[FailureObserver] = []
         self.validators: dict[str, JwtValidator] = {}
         self._entropy = entropy
         self._users: dict[tuple[str, str], ScramDirectory] = {}
@@ -106,8 +101,8 @@ class Authentication:
         """Give a connection the identity that its first login has proven."""
         client = self.router.clients[conn]
         self.router.connected(conn, client.with_login(subject.principal, by_token=subject.by_token))
-        for observer in self.login_observers:
-            observer(self.router.clients[conn], mechanism, now)
+        for hook in self.hooks.on_login:
+            hook(self.router.clients[conn], mechanism, now)
 
     def set_groups(self, conn: ConnId, groups: UserGroups) -> None:
         """Give a connection the groups of its latest login, which ends the rights that it has cached."""
@@ -126,7 +121,11 @@ class Authentication:
         if conn in self._alarms:
             self.out.alarms.clear(self._alarms.pop(conn))
 
-    def fetched(self, event: KeysFetched | TokenFetched, now: Now) -> None:
+    def on_disconnected(self, conn: ConnId, _now: Now) -> None:
+        """Forget the deadline of a connection's login."""
+        self.clear_alarm(conn)
+
+    def on_fetched(self, event: KeysFetched | TokenFetched, now: Now) -> None:
         """Take an issuer's keys, or this node's own bearer token."""
         if isinstance(event, KeysFetched):
             for key_id, reason in self.validators[event.listener].update(event.document, now)[

@@ -4,17 +4,16 @@ Each connection with a principal watches the entities of the image that its sess
 revocation, and its SCRAM credential or delegation token. A new password ends no session, so that it can be rotated.
 """
 
+from rafka.core.client_identity import ANONYMOUS, ClientIdentity
 from rafka.core.effects import Close
-from rafka.core.machine import Outbox
 from rafka.core.message import Message
 from rafka.core.metadata.credentials.lookup import revocation_key
-from rafka.core.metadata.image import Image
 from rafka.core.metadata.opaque_records import EntityKey
-from rafka.core.node.routing.router import Router
+from rafka.core.node.context import NodeContext
 from rafka.core.shape import field, mutable
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.delegation_token_record import DelegationTokenRecord
-from rafka.core.types import ConnId
+from rafka.core.types import ConnId, Now
 
 
 @mutable
@@ -25,34 +24,43 @@ class _Watch:
     conns: dict[ConnId, None] = field(factory=dict)
 
 
-@mutable(repr=False)
 class OpenSessions:
     """The connections of one node that have a principal, by whichever protocol and proof."""
 
-    out: Outbox
-    image: Image
-    router: Router
-    _watches: dict[EntityKey, _Watch] = field(factory=dict)
-    _keys: dict[ConnId, list[EntityKey]] = field(factory=dict)
-    _checked_offset: int = -1
+    def __init__(self, node: NodeContext) -> None:
+        self.out, self.image, self.router = node.out, node.image, node.router
+        self._watches: dict[EntityKey, _Watch] = {}
+        self._keys: dict[ConnId, list[EntityKey]] = {}
+        self._checked_offset = -1
+
+    def on_connected(self, conn: ConnId, client: ClientIdentity, _now: Now) -> None:
+        """Begin the session of a connection that has shown a certificate."""
+        if client.principal != ANONYMOUS:
+            self.opened(conn, client.principal)
+
+    def on_disconnected(self, conn: ConnId, _now: Now) -> None:
+        """Forget a connection."""
+        self._forget(conn)
+
+    def on_quorum(self, _now: Now) -> None:
+        """End the sessions that the new records have taken away."""
+        self._check()
 
     def opened(self, conn: ConnId, principal: str, credential: EntityKey = ()) -> None:
         """Begin or renew a connection's session. credential: the key of the stored one that it has used."""
-        self.metadata_changed()
-        self.disconnected(conn)
+        self._check()
+        self._forget(conn)
         self._keys[conn] = [revocation_key(principal), *([credential] if credential else [])]
         for key in self._keys[conn]:
             self._watches.setdefault(key, _Watch(self.image.carried.get(key))).conns[conn] = None
 
-    def disconnected(self, conn: ConnId) -> None:
-        """Forget a connection."""
+    def _forget(self, conn: ConnId) -> None:
         for key in self._keys.pop(conn, ()):
             del self._watches[key].conns[conn]
             if not self._watches[key].conns:
                 del self._watches[key]
 
-    def metadata_changed(self) -> None:
-        """End the sessions that the records since the last call have taken away."""
+    def _check(self) -> None:
         if self._checked_offset == self.image.offset:
             return
         self._checked_offset, carried = self.image.offset, self.image.carried
@@ -65,7 +73,7 @@ class OpenSessions:
         principal = self.router.clients[conns[0]].principal
         self.out.note("info", "sessions ended", principal=principal, connections=len(conns), reason=reason)
         for conn in conns:
-            self.disconnected(conn)
+            self._forget(conn)
             self.router.drop_held(conn)
             self.out.effects.append(Close(conn, reason))
 

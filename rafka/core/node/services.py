@@ -1,0 +1,216 @@
+"""The table of a node's optional parts, and the builder that follows it.
+
+A service is a class that takes a `NodeContext`. Its row says when it is built, and its module is imported only then.
+It hears of events by having methods of `hooks.py`, and may add a stage to the router. Its row gives it requests:
+
+    families  `handle(request, client, now)` serves all of their APIs; the first request builds the service
+    checks    `take(request, client, now)` sees these APIs before they are forwarded or handled; see `RequestCheck`
+
+Services are built, and their hooks called, in the order of the table. A service may use those above it.
+"""
+
+from collections.abc import Callable
+from importlib import import_module
+from typing import Any, Final
+
+from rafka.core.api_rules import API_KEYS, ApiRule, Family
+from rafka.core.client_identity import ANONYMOUS, ClientIdentity
+from rafka.core.config.broker import BROKER_SETTINGS
+from rafka.core.config.loggers import REQUEST_LOGGER, LoggerLevels
+from rafka.core.config.observability import LAG_INTERVAL_ROW, LOGGER_LEVELS, number_of
+from rafka.core.config.resolve import broker_origins
+from rafka.core.config.security.audit import is_audited
+from rafka.core.config.security.tenants import TENANT_LISTENERS
+from rafka.core.config.setting import INT32_MAX
+from rafka.core.config.settings import Settings
+from rafka.core.config.topic import RECEIPTS
+from rafka.core.events import Requested
+from rafka.core.metadata.image import BROKER_LOGGER, Image
+from rafka.core.metadata.opaque_records import QUOTA
+from rafka.core.node.channels import PARTITION_LAG
+from rafka.core.node.context import NodeContext
+from rafka.core.node.routing.router import CheckChain, RequestHandler
+from rafka.core.receipts.documents import ProofKind
+from rafka.core.shape import mutable, value
+from rafka.core.types import ConnId, Now
+
+
+@value
+class ServiceRow:
+    """path: "module:class", below this package. The first `if_…` that holds builds the service."""
+
+    path: str
+    if_set: Callable[[Settings], bool] | None = None
+    """Asked when the node is built."""
+    if_changed: Callable[[Image, list[str]], bool] | None = None
+    """Asked before each `on_metadata`, with its topics."""
+    if_connected: Callable[[ClientIdentity], bool] | None = None
+    """Asked before each `on_connected`."""
+    if_asked: Callable[[Any], bool] | None = None
+    """Asked with each `Requested` of `checks`."""
+    families: tuple[Family, ...] = ()
+    checks: tuple[str, ...] = ()
+
+    def is_checking(self, rule: ApiRule) -> bool:
+        """Return whether the service's `take` sees an API."""
+        return rule.api.name in self.checks
+
+
+def _has_quotas(image: Image, _topics: list[str]) -> bool:
+    if not image.changes.quotas and "" not in image.changes.configured:
+        return False
+    rate = int(broker_origins(BROKER_SETTINGS["max.connection.creation.rate"], image.layers())[0].value)
+    return rate < INT32_MAX or bool(image.tenant_configs) or any(key[0] == QUOTA for key in image.carried)
+
+
+def _logs_requests(settings: Settings) -> bool:
+    return LoggerLevels(settings.given.get(LOGGER_LEVELS, "")).shows(REQUEST_LOGGER, "info")
+
+
+def _measures_lag(settings: Settings) -> bool:
+    return settings.metrics_listen is not None and int(number_of(LAG_INTERVAL_ROW, settings.given)) > 0
+
+
+def _asks_for_proof(request: Any) -> bool:
+    """A node without receipts has no incidents, and the usual answer to that request is empty."""
+    is_describing = request.api_key == API_KEYS["DescribeProducers"]
+    return is_describing and request.body.proof_kind not in (0, ProofKind.INCIDENTS)
+
+
+SERVICES: Final = {
+    "sessions": ServiceRow(
+        "authentication.sessions:OpenSessions",
+        if_set=lambda settings: settings.uses_sasl,
+        if_connected=lambda client: client.principal != ANONYMOUS,
+    ),
+    "authentication": ServiceRow(
+        "authentication.sasl:Authentication", if_set=lambda settings: settings.uses_sasl
+    ),
+    "audit": ServiceRow("audit.stage:AuditStage", if_set=lambda settings: is_audited(settings.given)),
+    "protections": ServiceRow(
+        "cluster.protection_monitor:ProtectionMonitor",
+        if_set=lambda settings: settings.membership.is_clustered,
+    ),
+    "quotas": ServiceRow("quota.service:QuotaService", if_changed=_has_quotas),
+    "tenants": ServiceRow(
+        "tenants.manager:TenantManager",
+        if_set=lambda settings: bool(settings.given.get(TENANT_LISTENERS)),
+        if_changed=lambda image, _: bool(image.tenant_configs),
+    ),
+    "loggers": ServiceRow(
+        "config.broker_loggers:BrokerLoggers",
+        if_set=_logs_requests,
+        if_asked=lambda request: any(one.resource_type == BROKER_LOGGER for one in request.body.resources),
+        checks=("DescribeConfigs", "IncrementalAlterConfigs"),
+    ),
+    "lag_reader": ServiceRow(
+        "lag.reader:LagReader",
+        if_set=_measures_lag,
+        if_asked=lambda request: any(one.resource_type == PARTITION_LAG for one in request.body.resources),
+        checks=("DescribeConfigs",),
+    ),
+    "lag": ServiceRow("lag.monitor:LagMonitor", if_set=_measures_lag),
+    "receipts": ServiceRow(
+        "receipts.service:ReceiptService",
+        if_changed=lambda image, topics: any(image.own_config(one).get(RECEIPTS) == "on" for one in topics),
+        if_asked=_asks_for_proof,
+        checks=("DescribeProducers", "DeleteRecords"),
+    ),
+    "share_state": ServiceRow(
+        "share.routes:ShareRoutes", if_set=lambda _: True, families=(Family.SHARE_STATE,)
+    ),
+    "shares": ServiceRow("share.handler:ShareFetchHandler", families=(Family.SHARE_FETCH,)),
+    "telemetry": ServiceRow("config.telemetry:TelemetryHandler", families=(Family.TELEMETRY,)),
+}
+
+
+@mutable(repr=False)
+class ServiceBuilder:
+    """Builds the services of one node as they are needed. The events that can cause that pass through it."""
+
+    context: NodeContext
+    has_begun: bool = False
+
+    def __attrs_post_init__(self) -> None:
+        context = self.context
+        context.services.update(dict.fromkeys(SERVICES))
+        if context.authorization is not None:
+            context.add("authorization", context.authorization)
+        for name, row in SERVICES.items():
+            if row.if_set is not None and row.if_set(context.settings):
+                self.built(name, context.router.stages.now)
+
+    def built(self, name: str, now: Now) -> Any:
+        """Return a service, after building it if the node lacks it."""
+        context = self.context
+        service = context.services[name]
+        if service is None:
+            module, _, kind = SERVICES[name].path.partition(":")
+            service = getattr(import_module(f"rafka.core.node.{module}"), kind)(context)
+            context.add(name, service)
+            if self.has_begun and hasattr(service, "on_begin"):
+                service.on_begin(now)
+            if context.is_stopping and hasattr(service, "on_end"):
+                service.on_end(now)
+        return service
+
+    def handlers(self) -> dict[Family, RequestHandler]:
+        """Return the handlers of the services' families."""
+        return {
+            family: _ServiceRoute(self, name).handle
+            for name, row in SERVICES.items()
+            for family in row.families
+        }
+
+    def chain(self) -> CheckChain:
+        """Return the services' checks."""
+        return [(_ServiceRoute(self, name).take, row.is_checking) for name, row in SERVICES.items()]
+
+    def begin(self, now: Now) -> None:
+        """Call `on_begin`, once, unless the node stops."""
+        if not self.has_begun and not self.context.is_stopping:
+            self.has_begun = True
+            for hook in self.context.hooks.on_begin:
+                hook(now)
+
+    def end(self, now: Now) -> None:
+        """Call `on_end`, once."""
+        if not self.context.is_stopping:
+            self.context.is_stopping = True
+            for hook in self.context.hooks.on_end:
+                hook(now)
+
+    def metadata_changed(self, topics: list[str], now: Now) -> None:
+        """Build the services that the image asks for, and call `on_metadata`."""
+        context = self.context
+        for name, row in SERVICES.items():
+            if row.if_changed and context.services[name] is None and row.if_changed(context.image, topics):
+                self.built(name, now)
+        for hook in context.hooks.on_metadata:
+            hook(topics, now)
+        context.image.changes.quotas = False
+
+    def connected(self, conn: ConnId, client: ClientIdentity, now: Now) -> None:
+        """Build the services that a client needs, and call `on_connected`."""
+        for name, row in SERVICES.items():
+            if row.if_connected and row.if_connected(client):
+                self.built(name, now)
+        for hook in self.context.hooks.on_connected:
+            hook(conn, client, now)
+
+
+@mutable(repr=False)
+class _ServiceRoute:
+    """Stands in the router's table for a service that may not be built yet."""
+
+    builder: ServiceBuilder
+    name: str
+
+    def handle(self, request: Requested, client: ClientIdentity, now: Now) -> None:
+        self.builder.built(self.name, now).handle(request, client, now)
+
+    def take(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
+        is_asked = SERVICES[self.name].if_asked
+        if self.builder.context.services[self.name] is None and not (is_asked and is_asked(request)):
+            return False
+        return bool(self.builder.built(self.name, now).take(request, client, now))
