@@ -10,9 +10,9 @@ from rafka.client.exports import lazy_exports
 
 if TYPE_CHECKING:
     from rafka.client.admin import BROKER, GROUP
+    from rafka.client.batches.reader import ConsumerBatch, ConsumerRecord
     from rafka.client.blocking import Admin, Consumer, Producer, ShareConsumer
     from rafka.client.consumer.callbacks import Assigned, Lost, Revoked
-    from rafka.client.consumer.partition import ConsumerRecord
     from rafka.client.drivers.factory import make_admin, make_consumer, make_producer, make_share_consumer
     from rafka.client.errors import (
         AuthenticationFailed,
@@ -70,7 +70,7 @@ else:
         {
             "blocking": "Admin Consumer Producer ShareConsumer",
             "consumer.callbacks": "Assigned Lost Revoked",
-            "consumer.partition": "ConsumerRecord",
+            "batches.reader": "ConsumerBatch ConsumerRecord",
             "drivers.factory": "make_admin make_consumer make_producer make_share_consumer",
             "errors": "BrokerError ClientError Closed CommitFailed Fenced LogTruncated NoOffset "
             "CommitUnknown TransactionAborted TimedOut Unanswered Unsupported AuthenticationFailed NotAuthorized",
@@ -123,6 +123,7 @@ __all__ = [
     "CommitUnknown",
     "ConfigEntry",
     "Consumer",
+    "ConsumerBatch",
     "ConsumerRecord",
     "Delivery",
     "Fenced",

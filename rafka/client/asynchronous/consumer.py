@@ -1,13 +1,13 @@
 """The asynchronous consumers: of partitions, and of a share group's queue."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from inspect import isawaitable
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from rafka.client.asynchronous.base import AsyncClient, AsyncDriver
+from rafka.client.batches.reader import ConsumerBatch, ConsumerRecord
 from rafka.client.consumer.callbacks import Callbacks, Notice
 from rafka.client.consumer.machine import ConsumerMachine
-from rafka.client.consumer.partition import ConsumerRecord
 from rafka.client.drivers.system import now, seconds_left
 from rafka.client.offsets import OffsetAndTimestamp, TopicPartition
 from rafka.client.outputs import Pending
@@ -16,6 +16,8 @@ from rafka.client.share.records import AcknowledgeKind, ShareRecord
 
 if TYPE_CHECKING:
     from rafka.client.share.machine import ShareConsumerMachine  # noqa: F401 – a base class names it
+
+T = TypeVar("T")
 
 
 class Consumer(AsyncClient[ConsumerMachine]):
@@ -63,9 +65,16 @@ class Consumer(AsyncClient[ConsumerMachine]):
 
         The records of earlier polls now count as processed. Rebalance callbacks run in this call.
         """
+        return await self._poll(lambda: self.machine.poll(now(), max_records), timeout_s)
+
+    async def poll_batches(self, timeout_s: float | None = None) -> list[ConsumerBatch]:
+        """Like `poll`, but return all records that were fetched, in batches and without an object for each."""
+        return await self._poll(lambda: self.machine.poll_batches(now()), timeout_s)
+
+    async def _poll(self, take: Callable[[], list[T]], timeout_s: float | None) -> list[T]:
         began, may_wait = now(), True
         try:
-            while not (records := self.machine.poll(now(), max_records)):
+            while not (records := take()):
                 if await self._run_callback():
                     may_wait = True
                 elif may_wait:

@@ -1,13 +1,13 @@
 """The blocking consumers: of partitions, and of a share group's queue."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from inspect import iscoroutinefunction
-from typing import TYPE_CHECKING, Self, Unpack
+from typing import TYPE_CHECKING, Self, TypeVar, Unpack
 
+from rafka.client.batches.reader import ConsumerBatch, ConsumerRecord
 from rafka.client.blocking.base import BlockingClient
 from rafka.client.consumer.callbacks import Callback, Notice, callbacks_of
 from rafka.client.consumer.machine import ConsumerMachine
-from rafka.client.consumer.partition import ConsumerRecord
 from rafka.client.drivers.factory import make_consumer, make_share_consumer
 from rafka.client.drivers.system import now, seconds_left
 from rafka.client.offsets import OffsetAndTimestamp, TopicPartition
@@ -22,6 +22,8 @@ from rafka.client.share.records import AcknowledgeKind, ShareRecord
 
 if TYPE_CHECKING:
     from rafka.client.share.machine import ShareConsumerMachine  # noqa: F401 – a base class names it
+
+T = TypeVar("T")
 
 
 class Consumer(BlockingClient[ConsumerMachine]):
@@ -70,8 +72,15 @@ class Consumer(BlockingClient[ConsumerMachine]):
 
         The records of earlier polls now count as processed. Rebalance callbacks run in this call.
         """
+        return self._poll(lambda: self.machine.poll(now(), max_records), timeout_s)
+
+    def poll_batches(self, timeout_s: float | None = None) -> list[ConsumerBatch]:
+        """Like `poll`, but return all records that were fetched, in batches and without an object for each."""
+        return self._poll(lambda: self.machine.poll_batches(now()), timeout_s)
+
+    def _poll(self, take: Callable[[], list[T]], timeout_s: float | None) -> list[T]:
         began, may_wait = now(), True
-        while not (records := self._do(lambda: self.machine.poll(now(), max_records))):
+        while not (records := self._do(take)):
             if self._run_callback():
                 may_wait = True
             elif may_wait:

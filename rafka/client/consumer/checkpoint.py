@@ -22,7 +22,6 @@ class ConsumerCheckpoint:
     def note_reading(self, state: AssignedPartition) -> None:
         """Note that records of a partition are about to be returned."""
         if state not in self._starts:
-            assert state.position is not None
             self._starts[state] = state.at(state.position)
 
     def note_removal(self, state: AssignedPartition) -> None:
@@ -34,7 +33,7 @@ class ConsumerCheckpoint:
     def positions(self) -> dict[TopicPartition, Position]:
         """Return the positions after the records."""
         self._committing, self._starts = self._starts | self._committing, {}
-        return {one.place: one.at(one.position) for one in self._committing if one.position is not None}
+        return {one.place: one.at(one.position) for one in self._committing if one.has_position}
 
     def advance(self) -> None:
         """Note that the last `positions` are committed."""
@@ -47,5 +46,5 @@ class ConsumerCheckpoint:
                 state.clear_position(None, ignores_committed=False)
                 state.fallback = start
             else:
-                state.seek_to_offset(*start)
+                state.seek(*start)
         self._starts, self._committing, self.lost = {}, {}, None

@@ -3,20 +3,18 @@
 A record counts as processed when the application polls again. Only then may its offset be committed automatically
 (`safe`), or its partition be revoked. So a member joins a rebalance in a poll, as in Kafka. Rebalance callbacks
 (`callbacks.py`) delay the join further.
-
-The prefetch (`fetcher.py`) buffers at most one response plus `max_poll_records` records per partition.
 """
 
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, TypeAlias
 
+from rafka.client.batches.reader import ConsumerBatch, ConsumerRecord
 from rafka.client.consumer.callbacks import Assigned, CallbackQueue, Lost, Notice, Revoked
 from rafka.client.consumer.checkpoint import ConsumerCheckpoint
-from rafka.client.consumer.fetcher import ConsumerFetcher
-from rafka.client.consumer.partition import AssignedPartition, ConsumerRecord
+from rafka.client.consumer.partition import AssignedPartition, ConsumerFetcher
 from rafka.client.consumer.position_lookup import PositionLookup, Positions
-from rafka.client.consumer.position_validation import PositionValidator
 from rafka.client.errors import (
     ClientError,
     Closed,
@@ -67,10 +65,10 @@ class ConsumerMachine(ClientMachine):
         self._is_processing = False
         """Whether the application may still be processing records."""
         self._polled_at = MonoNs(0)
-        self._fetcher = ConsumerFetcher(self.cluster, consuming, codecs)
+        self._fetcher = ConsumerFetcher(self.cluster, consuming)
         policy = RESETS[consuming.auto_offset_reset]
         self._lookup = PositionLookup(self.cluster, self.scripts, self._member, policy, consuming.isolation)
-        self._validator = PositionValidator(self.cluster, may_rewind=policy is not None)
+        self._new_partition = partial(AssignedPartition, codecs=codecs, may_rewind=policy is not None)
         self._fenced: Fenced | None = None
         """Raised by every poll until the user subscribes again: joining would fence the other consumer in turn."""
         self._refusals = 0
@@ -155,7 +153,7 @@ class ConsumerMachine(ClientMachine):
 
     def seek(self, place: TopicPartition, offset: int) -> None:
         """Set the offset of the next record to read. Raises ClientError if the partition is not assigned."""
-        self._state_of(place).seek_to_offset(offset)
+        self._state_of(place).seek(offset)
         self._forget_offset_error()
 
     def seek_to(self, partitions: Iterable[TopicPartition], timestamp: int) -> None:
@@ -181,6 +179,33 @@ class ConsumerMachine(ClientMachine):
         Returns none while a callback of `listener` is due.
         Raises: NoOffset, Fenced, BrokerError for a permanent error, ClientError for a corrupt record.
         """
+        limit = self.consuming.max_poll_records if max_records is None else max_records
+        given: list[ConsumerRecord] = []
+        for state in self._with_records(now):
+            if len(given) >= limit:
+                break
+            self._note_reading(state)
+            try:
+                while state.has_records and len(given) < limit:
+                    given += state.take_records(limit - len(given))
+            except ClientError:  # it is fetched again, and raised by a poll that has nothing to return
+                if not given:
+                    raise
+        self._is_processing = bool(given)
+        return given
+
+    def poll_batches(self, now: Now) -> list[ConsumerBatch]:
+        """Like `poll`, but return all buffered records, as batches that are not decoded yet."""
+        given: list[ConsumerBatch] = []
+        for state in self._with_records(now):
+            self._note_reading(state)
+            while state.has_records:
+                given.append(state.take_batch())
+        self._is_processing = bool(given)
+        return given
+
+    def _with_records(self, now: Now) -> list[AssignedPartition]:
+        """Begin a poll, and return the partitions that have records for it."""
         self._begin_poll(now)
         if self.listener.is_busy:
             return []
@@ -189,17 +214,11 @@ class ConsumerMachine(ClientMachine):
         if self._error is not None:
             error, self._error = self._error, None
             raise error
-        limit = self.consuming.max_poll_records if max_records is None else max_records
-        given: list[ConsumerRecord] = []
-        for place, state in list(self._assigned.items()):
-            if len(given) >= limit:
-                break
-            if state.records and not state.is_paused:
-                self._checkpoint.note_reading(state)
-                given += state.take_records(limit - len(given))
-                self._assigned[place] = self._assigned.pop(place)  # rotate, for fairness
-        self._is_processing = bool(given)
-        return given
+        return [state for state in self._assigned.values() if state.has_records and not state.is_paused]
+
+    def _note_reading(self, state: AssignedPartition) -> None:
+        self._checkpoint.note_reading(state)
+        self._assigned[state.place] = self._assigned.pop(state.place)  # rotate, for fairness
 
     def readable(self, now: Now) -> Pending[None]:
         """Wait until `poll` has something to return or to raise, or a callback is due."""
@@ -220,16 +239,15 @@ class ConsumerMachine(ClientMachine):
             raise Closed("the consumer is closing: poll cannot be called while a rebalance callback runs")
         if self.listener.is_running:
             raise ClientError("poll cannot be called while a rebalance callback runs")
-        self._needs_tick = True
+        self._needs_tick, self._is_processing = True, False
         self._polled_at = now.mono
-        self._is_processing = False
         for state in self._assigned.values():
             state.safe = state.position
         self._tick_group(now, is_in_poll=True)
 
     def _wake_readers(self) -> None:
         has_news = self._error is not None or self._fenced is not None or self.listener.is_busy
-        is_there = has_news or any(state.records and not state.is_paused for state in self._assigned.values())
+        is_there = has_news or any(one.has_records and not one.is_paused for one in self._assigned.values())
         if is_there and self._readers and not self._will_close:
             for pending in self._readers:
                 self.out.settle(pending, None)
@@ -351,8 +369,8 @@ class ConsumerMachine(ClientMachine):
         self._tick_auto_commit(now)
         states = list(self._assigned.values())
         self._needs_tick |= self._lookup.tick(states, now)
-        self._fetcher.fetch(self._validator.fetchable(states, now), now)
-        for part in (self._lookup, self._validator, self._fetcher):
+        self._fetcher.tick(states, now)
+        for part in (self._lookup, self._fetcher):
             if part.error is not None:
                 self._error, part.error = part.error, None
         self._wake_readers()
@@ -488,7 +506,7 @@ class ConsumerMachine(ClientMachine):
         return self._member is not None and self.consuming.enable_auto_commit
 
     def _positions(self) -> Positions:
-        return {place: r.at(r.position) for place, r in self._assigned.items() if r.position is not None}
+        return {place: r.at(r.position) for place, r in self._assigned.items() if r.has_position}
 
     def _with_epochs(self, offsets: Mapping[TopicPartition, int]) -> Positions:
         return {
@@ -512,7 +530,7 @@ class ConsumerMachine(ClientMachine):
     def _offsets_to_commit(self) -> Positions:
         if not self._commits_automatically():
             return {}
-        return {place: r.at(r.safe) for place, r in self._assigned.items() if r.safe is not None}
+        return {place: r.at(r.safe) for place, r in self._assigned.items() if r.has_position}
 
     def _tick_auto_commit(self, now: Now) -> None:
         if self._commit is not None and self._commit.is_done:
@@ -535,7 +553,7 @@ class ConsumerMachine(ClientMachine):
     def _set_assignment(self, places: Iterable[TopicPartition]) -> None:
         before = self._assigned
         self._assigned = {
-            place: self._assigned.get(place) or AssignedPartition(place)
+            place: self._assigned.get(place) or self._new_partition(place)
             for place in (TopicPartition(*place) for place in places)
         }
         self._is_processing &= bool(self._topics and self._assigned)
@@ -561,11 +579,11 @@ class ConsumerMachine(ClientMachine):
     def _position(self, place: TopicPartition) -> Steps[int]:
         def is_decided() -> bool:
             state = self._assigned.get(place)
-            return state is None or state.position is not None
+            return state is None or state.has_position
 
-        while (position := self._state_of(place).position) is None:
+        while not (state := self._state_of(place)).has_position:
             yield Until(is_decided)
-        return position
+        return state.position
 
     def _partitions(self, topic: str) -> Steps[list[TopicPartition]]:
         yield from await_metadata(self.cluster, [topic])

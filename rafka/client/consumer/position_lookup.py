@@ -1,5 +1,6 @@
 """Starting offsets: the group's committed offset, or else the one that `auto_offset_reset` or a seek asks for."""
 
+from rafka.client.batches.fetcher import back_off
 from rafka.client.consumer.partition import AssignedPartition
 from rafka.client.errors import ClientError, NoOffset, TimedOut, is_retriable
 from rafka.client.group.coordinator import CoordinatorClient
@@ -44,7 +45,7 @@ class PositionLookup:
                 return False
             self._take(self._pending, now)
             self._pending = None
-        lost = [state for state in states if state.next_fetch is None and state.retry_at <= now.mono]
+        lost = [state for state in states if not state.has_position and state.retry_at <= now.mono]
         topics = self._cluster.topology.topics
         there = [one for one in lost if one.place.topic in topics and not topics[one.place.topic].error]
         lost = there or lost  # a missing topic holds up no other
@@ -86,9 +87,9 @@ class PositionLookup:
             if state.version != version:
                 continue
             if state.place in found:
-                state.seek_to_offset(*found[state.place])
+                state.seek(*found[state.place])
                 state.failures = 0
                 continue
-            state.failed(self._cluster, now)
+            back_off(state, self._cluster, now)
             if error is not None and not isinstance(error, TimedOut) and not is_retriable(error):
                 self.error = error

@@ -10,8 +10,8 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import Final
 
+from rafka.client.batches.fetcher import FETCH_LANE
 from rafka.client.consumer.completed_fetch import records_from
-from rafka.client.consumer.fetcher import FETCH_LANE
 from rafka.client.errors import BrokerError, ClientError, CommitFailed, Unsupported, is_retriable
 from rafka.client.network.link import InFlightRequest
 from rafka.client.network.network_client import MS, NetworkClient

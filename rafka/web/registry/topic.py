@@ -11,6 +11,7 @@ from typing import TypeVar
 import attrs
 
 from rafka.client.admin import REQUEST_MS, TOPIC
+from rafka.client.batches.fetch import FetchPosition, fetch_partition
 from rafka.client.consumer.completed_fetch import records_from
 from rafka.client.errors import ClientError, Unanswered, check
 from rafka.client.network.discovery import fetch_metadata
@@ -21,8 +22,6 @@ from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicC
 from rafka.core.api.create_topics_response import CreateTopicsResponse
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
-from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
-from rafka.core.api.fetch_response import FetchResponse
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.api.produce_response import ProduceResponse
 from rafka.core.errors import CorruptRecord, ErrorCode
@@ -163,18 +162,11 @@ class SchemasTopic:
 
     def _fetch(self, topology: Topology, topic_id: Uuid, offset: int) -> Steps[tuple[list[Record], int, int]]:
         """Return records, the offset after them, and the high watermark."""
-        wanted = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=FETCH_BYTES)
-        topic = FetchTopic(topic=self.name, topic_id=topic_id, partitions=[wanted])
-        request = FetchRequest(max_bytes=FETCH_BYTES, topics=[topic])
-        response = yield from call(request, FetchResponse, node=self._leader(topology))
-        check(response.error_code, self.name)
-        if not response.responses:
-            raise Unanswered(f"{self.name}: a quota throttles this user")
-        (found,) = response.responses[0].partitions
-        if found.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+        at = FetchPosition(TopicPartition(self.name, 0), topic_id, offset)
+        found = yield from fetch_partition(topology, at, FETCH_BYTES)
+        if found is None:
             self._images.pop(topic_id, None)
             raise Unanswered(f"{self.name} was truncated")
-        check(found.error_code, self.name)
         data = found.records or b""
         assert isinstance(data, bytes | bytearray | memoryview), "a response arrives as one buffer"
         try:

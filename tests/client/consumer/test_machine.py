@@ -116,7 +116,7 @@ def test_no_more_is_fetched_of_a_partition_than_waits_to_be_polled():
     machine, net = reading(cluster, max_poll_records=15, max_partition_fetch_bytes=150)
     machine.assign([T0])
     net.run(1_000)
-    waiting = len(machine._assigned[T0].records)
+    waiting = machine._assigned[T0].buffered_records
     assert 15 <= waiting < 40
     assert len(machine.poll(net.now)) == 15
     assert len(machine.poll(net.now, 3)) == 3
@@ -515,3 +515,22 @@ def test_a_consumer_waits_for_offsets_in_an_open_transaction():
     machine.assign([T0])
     assert [record.value for record in poll(net, 1)] == [b"b"]
     assert [request.require_stable for request in asked(cluster, "OffsetFetch")] == [True] * 4
+
+
+def test_batches_continue_where_records_were_polled_and_move_the_position():
+    cluster = Cluster({"t": 1})
+    write(cluster, T0, b"a", b"b", b"c")
+    write(cluster, T0, b"d")
+    write(cluster, T0, b"\0\0\0\1", control=True, transactional=True)
+    machine, net = reading(cluster)
+    machine.assign([T0])
+    machine.seek(T0, 1)
+    net.run(100)
+    assert [record.value for record in machine.poll(net.now, 1)] == [b"b"]
+    batches = machine.poll_batches(net.now)
+    assert [(len(one), one.values(), one.offsets()) for one in batches] == [
+        (1, [b"c"], [2]),
+        (1, [b"d"], [3]),
+    ]
+    assert net.result(machine.position(T0, net.now)) == 5
+    assert machine.poll_batches(net.now) == []

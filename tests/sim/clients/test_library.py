@@ -124,7 +124,7 @@ def test_a_consumer_that_commits_unprocessed_records_is_caught(monkeypatch: pyte
     def ahead(self):
         if not self._commits_automatically():
             return {}
-        return {place: r.at(r.next_fetch) for place, r in self._assigned.items() if r.next_fetch is not None}
+        return {place: r.at(r.next_fetch) for place, r in self._assigned.items() if r.has_position}
 
     monkeypatch.setattr(ConsumerMachine, "_offsets_to_commit", ahead)
     wanted = profile(**NO_LOSS, members=3, session_ms=400, batch_records=10, think_ms=100)

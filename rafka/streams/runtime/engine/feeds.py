@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Final
 
-from rafka.client.consumer.fetcher import FETCH_GRACE_MS, FETCH_LANE
+from rafka.client.batches.fetcher import FETCH_GRACE_MS, FETCH_LANE
 from rafka.client.errors import RETRIABLE, BrokerError, ClientError
 from rafka.client.network.link import InFlightRequest
 from rafka.client.network.network_client import NetworkClient

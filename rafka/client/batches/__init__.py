@@ -1,0 +1,17 @@
+"""Whole batches, read from leaders without I/O.
+
+fetch.py     the Fetch request, and the batches in its response
+reader.py    `BatchReader`: one partition's position, leader epochs and unread batches
+fetcher.py   fills readers from a machine, with one fetch in flight for each leader
+"""
+
+from typing import TYPE_CHECKING
+
+from rafka.client.exports import lazy_exports
+
+if TYPE_CHECKING:
+    from rafka.client.producer.batches import Delivery
+else:
+    __getattr__ = lazy_exports("rafka.client", {"producer.batches": "Delivery"})  # its path in version 0.1.0
+
+__all__ = ["Delivery"]

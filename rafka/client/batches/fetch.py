@@ -1,0 +1,133 @@
+"""The Fetch request, and the batches in its response.
+
+A broker sends the file's bytes unchanged. The first batch contains the fetch offset but may begin before it, and the
+last may be cut off at the byte limit. Markers and aborted records are sent like any others.
+Sources: KIP-74, KIP-98; Kafka's `CompletedFetch`.
+"""
+
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from rafka.client.errors import Unanswered, check
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import TopicPartition
+from rafka.client.script import Steps, call
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.fetch_response import AbortedTransaction, FetchResponse, PartitionData
+from rafka.core.errors import CorruptRecord, ErrorCode
+from rafka.core.record import batch
+from rafka.core.record.compression import Codecs
+from rafka.core.record.isolation import BatchFilter
+from rafka.core.record.reader import RecordRow, rows_of
+from rafka.core.shape import value
+from rafka.core.types import Uuid
+
+UNPACKED_BYTES_MAX: Final = 32 << 20
+"""The largest decompressed batch that a look-up reads."""
+
+
+class FetchLimits(NamedTuple):
+    """The bytes to fetch of one partition and of all, and how long a broker may wait for `min_bytes`."""
+
+    partition_bytes: int
+    response_bytes: int
+    isolation: int = 0
+    wait_ms: int = 0
+    min_bytes: int = 1
+
+
+class FetchPosition(NamedTuple):
+    """Where to fetch a partition. leader_epoch: the one that the leader must have; -1 for any."""
+
+    place: TopicPartition
+    topic_id: Uuid
+    offset: int
+    leader_epoch: int = -1
+
+
+@value
+class FetchedBatch:
+    """A checked batch. is_hidden: a transaction marker or, with read_committed, aborted."""
+
+    header: batch.Header
+    data: memoryview
+    is_hidden: bool
+
+    def rows(self, codecs: Codecs, start: int, stop: int) -> list[RecordRow]:
+        """Return the visible records from offset `start` up to `stop`. Raises CorruptRecord."""
+        rows = [] if self.is_hidden else rows_of(self.data, codecs, UNPACKED_BYTES_MAX)
+        return [row for row in rows if start <= row[4] < stop]
+
+
+def fetch_request(positions: Iterable[FetchPosition], limits: FetchLimits) -> FetchRequest:
+    """Return the request for one leader. Only the first partition with records may exceed its limit."""
+    topics: dict[str, FetchTopic] = {}
+    for (name, index), topic_id, offset, leader_epoch in positions:
+        wanted = FetchPartition(
+            partition=index,
+            current_leader_epoch=leader_epoch,
+            fetch_offset=offset,
+            partition_max_bytes=limits.partition_bytes,
+        )
+        topics.setdefault(name, FetchTopic(topic=name, topic_id=topic_id)).partitions.append(wanted)
+    return FetchRequest(
+        max_wait_ms=limits.wait_ms,
+        min_bytes=limits.min_bytes,
+        max_bytes=limits.response_bytes,
+        isolation_level=limits.isolation,
+        topics=list(topics.values()),
+    )
+
+
+def fetch_results(
+    positions: Iterable[FetchPosition], response: FetchResponse
+) -> list[tuple[FetchPosition, PartitionData]]:
+    """Pair the partitions of a response with what was asked of them. A throttled response has none."""
+    asked = {
+        (key, at.place.partition): at for at in positions for key in (at.place.topic, bytes(at.topic_id))
+    }
+    return [
+        (at, data)
+        for topic in response.responses
+        for data in topic.partitions
+        if (at := asked.get((topic.topic or bytes(topic.topic_id), data.partition_index)))
+    ]
+
+
+def batches_in(
+    content: object, offset: int, aborted: Iterable[AbortedTransaction] | None = None
+) -> list[FetchedBatch]:
+    """Return the whole batches of the `records` fetched at an offset. Raises CorruptRecord if its batch is damaged.
+
+    A later damaged batch ends the list, so that the next fetch begins at the damage.
+    """
+    assert isinstance(content, bytes | bytearray | memoryview | None), "what is received is one buffer"
+    data = memoryview(bytes(content or b""))  # a view would keep the whole response alive
+    hidden, batches = BatchFilter(aborted), list[FetchedBatch]()
+    try:
+        while len(data) >= batch.LENGTH_OVERHEAD and (size := batch.size_at(data, 0)[1]) <= len(data):
+            header = batch.check(data)
+            batches.append(FetchedBatch(header, data[:size], hidden.skips(header)))
+            data = data[size:]
+    except CorruptRecord:
+        if not batches or batches[-1].header.last_offset < offset:
+            raise
+    return batches
+
+
+def fetch_partition(
+    topology: Topology, at: FetchPosition, bytes_max: int, isolation: int = 0
+) -> Steps[PartitionData | None]:
+    """Fetch one partition without waiting for records; None if the offset is outside its log."""
+    leader = topology.leader(*at.place)
+    if leader not in topology.addresses:
+        raise Unanswered(f"{at.place} has no leader now")
+    request = fetch_request([at], FetchLimits(bytes_max, bytes_max, isolation, min_bytes=0))
+    response = yield from call(request, FetchResponse, node=leader)
+    check(response.error_code, str(at.place))
+    for _, data in fetch_results([at], response):
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            return None
+        check(data.error_code, str(at.place))
+        return data
+    raise Unanswered(f"{at.place}: a quota throttles this client")

@@ -1,0 +1,169 @@
+"""Keeps the readers of a machine filled: it validates them with each new leader, and then fetches.
+
+Each leader has one validation and one fetch in flight. Fetches have their own lane, because a broker delays them until
+there are records. A response is used only if its reader still stands where it asked.
+"""
+
+from collections.abc import Iterable
+from typing import Final, Generic, TypeVar
+
+from rafka.client.batches.fetch import FetchLimits, FetchPosition, fetch_request, fetch_results
+from rafka.client.batches.reader import BatchReader, EpochQuery, epoch_request
+from rafka.client.errors import RETRIABLE, BrokerError, ClientError, Unsupported
+from rafka.client.network.link import InFlightRequest
+from rafka.client.network.network_client import NetworkClient
+from rafka.client.offsets import TopicPartition
+from rafka.core.api.fetch_request import FetchRequest
+from rafka.core.api.fetch_response import FetchResponse, PartitionData
+from rafka.core.api.offset_for_leader_epoch_response import OffsetForLeaderEpochResponse
+from rafka.core.errors import ErrorCode
+from rafka.core.types import MonoNs, Now
+
+R = TypeVar("R", bound=BatchReader)
+
+FETCH_LANE: Final = "fetch"
+FETCH_GRACE_MS: Final = 30_000
+"""The time added to a fetch's wait for its timeout."""
+REFRESHES_MAX: Final = 8
+"""A position newer than the metadata waits for this many refreshes. Then its epoch is taken for another log's."""
+
+
+def back_off(reader: BatchReader, cluster: NetworkClient, now: Now) -> None:
+    """Delay a reader's next request, for longer with each failure."""
+    reader.failures += 1
+    reader.retry_at = MonoNs(now.mono + cluster.backoff_ns(reader.failures))
+
+
+class BatchFetcher(Generic[R]):
+    """A subclass says when a reader is full, and what an offset out of range means. error: for the machine to take."""
+
+    def __init__(self, cluster: NetworkClient, timeout_ms: int) -> None:
+        self.error: ClientError | None = None
+        self._cluster = cluster
+        self._timeout_ms = timeout_ms
+        self._queries: dict[int, list[tuple[R, EpochQuery]]] = {}
+        self._fetches: dict[int, tuple[dict[TopicPartition, R], list[FetchPosition]]] = {}
+
+    def fetch(self, readers: Iterable[R], limits: FetchLimits, now: Now) -> None:
+        """Send a fetch to each leader that has none in flight.
+
+        A leader is skipped while one of its readers is full, as in Kafka's consumer. A fetch for the others could
+        wait for long, and that reader could not be refilled meanwhile.
+        """
+        wanted: dict[int, list[R]] = {}
+        full: set[int] = set()
+        for reader in self._validated(readers, now):
+            if reader.is_paused or reader.retry_at > now.mono:
+                continue
+            leader = self._cluster.topology.leader(*reader.place)
+            if self._is_full(reader):
+                full.add(leader)
+            elif leader < 0:
+                self._retry(reader, now)
+            elif leader not in self._fetches:
+                wanted.setdefault(leader, []).append(reader)
+        for node, some in wanted.items():
+            if node not in full:
+                self._fetch_from(node, some, limits, now)
+
+    def answered(self, call: InFlightRequest, now: Now) -> None:
+        """Handle a response, or its loss."""
+        assert call.node is not None
+        if isinstance(call.request, FetchRequest):
+            self._take_fetch(call.node, call.answer, now)
+        else:
+            self._take_epochs(self._queries.pop(call.node), call, now)
+
+    def _is_full(self, reader: R) -> bool:
+        raise NotImplementedError
+
+    def _out_of_range(self, reader: R, now: Now) -> None:
+        raise NotImplementedError
+
+    def _retry(self, reader: R, now: Now) -> None:
+        self._cluster.refresh()
+        back_off(reader, self._cluster, now)
+
+    def _fail(self, reader: R, error: ClientError, now: Now) -> None:
+        self.error = error
+        back_off(reader, self._cluster, now)
+
+    # ---- fetching ------------------------------------------------------------------------------------
+
+    def _fetch_from(self, node: int, readers: list[R], limits: FetchLimits, now: Now) -> None:
+        positions = [reader.wanted(self._cluster.topology) for reader in readers]
+        self._fetches[node] = {reader.place: reader for reader in readers}, positions
+        request = fetch_request(positions, limits)
+        self._cluster.ask(request, self, now, node=node, lane=FETCH_LANE, timeout_ms=self._timeout_ms)
+
+    def _take_fetch(self, node: int, answer: object, now: Now) -> None:
+        readers, positions = self._fetches.pop(node)
+        if isinstance(answer, FetchResponse):
+            if answer.error_code and answer.error_code not in RETRIABLE:
+                self.error = BrokerError(answer.error_code, f"a fetch from node {node}")
+            for at, data in fetch_results(positions, answer):
+                reader = readers.pop(at.place, None)
+                if reader is not None and reader.next_fetch == at.offset:
+                    self._take(reader, data, at.leader_epoch, now)
+            if answer.throttle_time_ms and not answer.error_code:
+                return  # the link waits
+        for reader in readers.values():
+            self._retry(reader, now)
+
+    def _take(self, reader: R, data: PartitionData, leader_epoch: int, now: Now) -> None:
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            self._out_of_range(reader, now)
+        elif data.error_code in RETRIABLE:
+            self._retry(reader, now)
+        elif data.error_code:
+            self._fail(reader, BrokerError(data.error_code, str(reader.place)), now)
+        else:
+            try:
+                reader.add(data, leader_epoch)
+            except ClientError as error:
+                self._fail(reader, error, now)
+
+    # ---- validation ----------------------------------------------------------------------------------
+
+    def _validated(self, readers: Iterable[R], now: Now) -> list[R]:
+        """Return the readers that need no validation, and start to validate the others."""
+        topology = self._cluster.topology
+        valid: list[R] = []
+        by_leader: dict[int, list[tuple[R, EpochQuery]]] = {}
+        for reader in readers:
+            epoch = topology.epoch(*reader.place)
+            if not reader.needs_validation(epoch):
+                valid.append(reader)
+            elif reader.retry_at <= now.mono:
+                query, leader = reader.query(epoch), topology.leader(*reader.place)
+                if query.fetched.leader_epoch > epoch and reader.failures >= REFRESHES_MAX:
+                    reader.forget_epochs()
+                    valid.append(reader)
+                elif query.fetched.leader_epoch > epoch or leader < 0:
+                    self._retry(reader, now)
+                elif leader not in self._queries:
+                    by_leader.setdefault(leader, []).append((reader, query))
+        for leader, queries in by_leader.items():
+            self._queries[leader] = queries
+            self._cluster.ask(epoch_request(query for _, query in queries), self, now, node=leader)
+        return valid
+
+    def _take_epochs(self, queries: list[tuple[R, EpochQuery]], call: InFlightRequest, now: Now) -> None:
+        topics = call.answer.topics if isinstance(call.answer, OffsetForLeaderEpochResponse) else []
+        ends = {(topic.topic, end.partition): end for topic in topics for end in topic.partitions}
+        for reader, query in queries:
+            end = ends.get(reader.place)
+            if reader.query(query.leader_epoch) != query:
+                continue  # a seek or a late fetch response came in between
+            if isinstance(call.error, Unsupported):
+                reader.validated_epoch = query.leader_epoch
+            elif end is None or end.error_code in RETRIABLE:
+                self._retry(reader, now)
+            elif end.error_code:
+                self.error = BrokerError(end.error_code, str(reader.place))
+                self._retry(reader, now)
+            else:
+                try:
+                    reader.validate(query, end)
+                except ClientError as error:
+                    self._fail(reader, error, now)

@@ -1,0 +1,292 @@
+"""The reader of one partition: its position, the batches fetched ahead of it, and the detection of truncation.
+
+After an unclean election the new leader may hold other records at offsets that were already fetched. So a reader
+remembers the leader epochs of its batches, and each new leader is asked where the last of them ends. If that is before
+the fetch offset, the logs diverge there. No election goes unnoticed, because a fetch names the epoch that it expects.
+Sources: KIP-320; Kafka's `OffsetFetcher` and `SubscriptionState`.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import NamedTuple, TypeVar
+
+from rafka.client.batches.fetch import FetchPosition, batches_in
+from rafka.client.errors import ClientError
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import CONSUMER, Position, TopicPartition
+from rafka.core.api.fetch_response import PartitionData
+from rafka.core.api.offset_for_leader_epoch_request import (
+    OffsetForLeaderEpochRequest,
+    OffsetForLeaderPartition,
+    OffsetForLeaderTopic,
+)
+from rafka.core.api.offset_for_leader_epoch_response import EpochEndOffset
+from rafka.core.errors import CorruptRecord
+from rafka.core.record.batch import Header
+from rafka.core.record.compression import Codecs
+from rafka.core.record.reader import Headers, RecordRow, rows_of, values_of
+from rafka.core.shape import value
+from rafka.core.types import MonoNs
+
+T = TypeVar("T")
+
+
+@value
+class ConsumerRecord:
+    """A record that was read. timestamp: ms; key, value: None where they are null."""
+
+    topic: str
+    partition: int
+    offset: int
+    timestamp: int
+    key: bytes | None
+    value: bytes | None
+    headers: tuple[tuple[str, bytes | None], ...]
+
+
+class ConsumerBatch:
+    """The records of one partition from offset `start` up to `end`, as one batch of the log holds them.
+
+    They are decoded when they are asked for, which raises ClientError if they are corrupt.
+    """
+
+    def __init__(
+        self, place: TopicPartition, header: Header, data: memoryview, codecs: Codecs, start: int, end: int
+    ) -> None:
+        self.place = place
+        self.topic, self.partition = place
+        self.start, self.end = max(start, header.base_offset), min(end, header.last_offset + 1)
+        self.size_bytes = len(data)
+        self._header, self._data, self._codecs = header, data, codecs
+        self._is_whole = (self.start, self.end) == (header.base_offset, header.last_offset + 1)
+        self._rows: list[RecordRow] | None = None
+
+    def __len__(self) -> int:
+        if self._header.count == self._header.last_offset_delta + 1:
+            return max(self.end - self.start, 0)
+        return self._header.count if self._is_whole else len(self.rows())  # compaction has left gaps
+
+    def __repr__(self) -> str:
+        return f"<ConsumerBatch of {self.place}, offsets {self.start} to {self.end - 1}>"
+
+    def between(self, start: int, end: int) -> "ConsumerBatch":
+        """Return its records from offset `start` up to `end`."""
+        start, end = max(start, self.start), min(end, self.end)
+        return ConsumerBatch(self.place, self._header, self._data, self._codecs, start, end)
+
+    def values(self) -> list[bytes | None]:
+        """Return the values. This is the fastest way to read, as it skips all other fields."""
+        if self._rows is None and self._is_whole:
+            return self._decoded(values_of)
+        return [row[1] for row in self.rows()]
+
+    def keys(self) -> list[bytes | None]:
+        """Return the keys."""
+        return [row[0] for row in self.rows()]
+
+    def headers(self) -> list[Headers]:
+        """Return the headers of each record."""
+        return [row[2] for row in self.rows()]
+
+    def timestamps(self) -> list[int]:
+        """Return the timestamps, in ms."""
+        return [row[3] for row in self.rows()]
+
+    def offsets(self) -> list[int]:
+        """Return the offsets, which have gaps in a compacted topic."""
+        return [row[4] for row in self.rows()]
+
+    def records(self) -> list[ConsumerRecord]:
+        """Return the records as `poll` does."""
+        return records_at(self.place, self.rows())
+
+    def rows(self) -> list[RecordRow]:
+        """Return a tuple for each record: key, value, headers, timestamp and offset."""
+        if self._rows is None:
+            rows = self._decoded(rows_of)
+            self._rows = rows if self._is_whole else [row for row in rows if self.start <= row[4] < self.end]
+        return self._rows
+
+    def _decoded(self, decode: Callable[[memoryview, Codecs], T]) -> T:
+        try:
+            return decode(self._data, self._codecs)
+        except CorruptRecord as error:
+            raise ClientError(f"{self.place} at {self.start}: {error}") from error
+
+
+def records_at(place: TopicPartition, rows: Iterable[RecordRow]) -> list[ConsumerRecord]:
+    """Return an object for each row of a partition."""
+    topic, index = place
+    return [
+        ConsumerRecord(topic, index, at, time, key, content, pairs) for key, content, pairs, time, at in rows
+    ]
+
+
+class EpochQuery(NamedTuple):
+    """A question to a new leader. fetched: the position to check; leader_epoch: that of the leader."""
+
+    place: TopicPartition
+    fetched: Position
+    leader_epoch: int
+
+
+class BatchReader:
+    """Keeps fetched batches as they came, without markers and aborted ones, and hands them out whole or by records.
+
+    position: the offset after what was taken; next_fetch: the offset after what was fetched.
+    """
+
+    def __init__(self, place: TopicPartition, codecs: Codecs, start: Position) -> None:
+        self.place = place
+        self.position = self.next_fetch = start.offset
+        self.buffered_records = self.buffered_bytes = 0
+        self.is_paused = False
+        self.failures = 0
+        self.retry_at = MonoNs(0)
+        self.validated_epoch = -1
+        """The epoch of the last leader whose log is known to match up to `next_fetch`."""
+        self._epochs = [(start.offset - 1, start.leader_epoch)]
+        """First offset and leader epoch of each run of records fetched since the last seek: one per leader."""
+        self._codecs = codecs
+        self._batches: deque[ConsumerBatch] = deque()
+        self._taken = 0
+        """The number of records that were taken of the first batch."""
+
+    @property
+    def has_records(self) -> bool:
+        """Whether something is buffered."""
+        return bool(self._batches)
+
+    def seek(self, offset: int, leader_epoch: int = -1) -> None:
+        """Set the position. leader_epoch: that of the record before it."""
+        self._epochs, self.validated_epoch = [(offset - 1, leader_epoch)], -1
+        self.position = offset
+        self._keep_before(offset)
+
+    def at(self, offset: int) -> Position:
+        """Return an offset with the leader epoch of the record before it, if that record was fetched."""
+        if offset <= self.next_fetch:
+            for first, epoch in reversed(self._epochs):
+                if first < offset:
+                    return Position(offset, epoch)
+        return Position(offset)
+
+    # ---- fetching ------------------------------------------------------------------------------------
+
+    def wanted(self, topology: Topology) -> FetchPosition:
+        """Return where to fetch next, once no validation is needed."""
+        place = self.place
+        return FetchPosition(place, topology.topic_id(place.topic), self.next_fetch, topology.epoch(*place))
+
+    def add(self, data: PartitionData, leader_epoch: int = -1) -> None:
+        """Buffer a leader's response to a fetch at `next_fetch`. Raises ClientError if it begins with damage."""
+        try:
+            batches = batches_in(data.records, self.next_fetch, data.aborted_transactions)
+        except CorruptRecord as error:
+            raise ClientError(f"{self.place} at {self.next_fetch}: {error}") from error
+        for one in batches:
+            header, end = one.header, one.header.last_offset + 1
+            if not one.is_hidden:
+                self._buffer(ConsumerBatch(self.place, header, one.data, self._codecs, self.next_fetch, end))
+            if self._epochs[-1][1] != header.leader_epoch:
+                self._epochs.append((header.base_offset, header.leader_epoch))
+            self.next_fetch = max(self.next_fetch, end)
+            self.validated_epoch, self.failures = leader_epoch, 0
+        if not self._batches:
+            self.position = self.next_fetch  # the skipped offsets hold no records for the application
+
+    def _buffer(self, batch: ConsumerBatch) -> None:
+        if count := len(batch):
+            self._batches.append(batch)
+            self.buffered_records += count
+            self.buffered_bytes += batch.size_bytes
+
+    def _keep_before(self, offset: int) -> None:
+        """Drop what is buffered from an offset on, and fetch it again."""
+        self.position, self.next_fetch = min(self.position, offset), offset
+        kept = [one.between(self.position, offset) for one in self._batches if self.position < offset]
+        self._batches.clear()
+        self._taken = self.buffered_records = self.buffered_bytes = 0
+        for batch in kept:
+            self._buffer(batch)
+        if not self._batches:
+            self.position = offset
+
+    # ---- taking --------------------------------------------------------------------------------------
+
+    def take_batch(self) -> ConsumerBatch:
+        """Remove and return what is left of the first batch, if it `has_records`."""
+        first = self._batches[0]
+        batch = first.between(self.position, first.end) if self._taken else first
+        self._pop()
+        self.position = first.end if self._batches else self.next_fetch
+        return batch
+
+    def peek(self, count: int) -> list[RecordRow]:
+        """Return up to `count` of the next records, all of one batch.
+
+        Raises ClientError for a corrupt batch, which is then fetched again.
+        """
+        try:
+            return self._batches[0].rows()[self._taken : self._taken + count] if self._batches else []
+        except ClientError:
+            self._keep_before(self.position)
+            raise
+
+    def advance(self, count: int) -> None:
+        """Take records that `peek` has returned."""
+        rows = self._batches[0].rows()
+        self._taken += count
+        self.buffered_records -= count
+        self.position = rows[self._taken - 1][4] + 1
+        if self._taken == len(rows):
+            self._pop()
+            if not self._batches:
+                self.position = self.next_fetch
+
+    def _pop(self) -> None:
+        first = self._batches.popleft()
+        self.buffered_records -= len(first) - self._taken
+        self.buffered_bytes -= first.size_bytes
+        self._taken = 0
+
+    # ---- validation ----------------------------------------------------------------------------------
+
+    def needs_validation(self, leader_epoch: int) -> bool:
+        """Return whether the leader of this epoch may lack records that were fetched."""
+        return leader_epoch not in (self.validated_epoch, -1) and self._epochs[-1][1] not in (
+            leader_epoch,
+            -1,
+        )
+
+    def query(self, leader_epoch: int) -> EpochQuery:
+        """Return the question for the leader of this epoch."""
+        return EpochQuery(self.place, self.at(self.next_fetch), leader_epoch)
+
+    def forget_epochs(self) -> None:
+        """Take the epochs for those of another log: the topic was recreated, or the offset was copied."""
+        self._epochs = [(self.position - 1, -1)]
+
+    def validate(self, query: EpochQuery, end: EpochEndOffset) -> None:
+        """Take the leader's answer, and go back to where its log diverges."""
+        # A leader without epoch history answers -1. The fetch then tells whether the offset is in range.
+        if 0 <= end.end_offset < query.fetched.offset:
+            self.truncate(Position(end.end_offset, end.leader_epoch))
+        self.validated_epoch, self.failures = query.leader_epoch, 0
+
+    def truncate(self, end: Position) -> None:
+        """Forget all from an offset on, and read it again. A subclass raises ClientError if it must not go back."""
+        self._epochs = [run for run in self._epochs if run[0] < end.offset - 1]
+        self._epochs.append((end.offset - 1, end.leader_epoch))
+        self._keep_before(end.offset)
+
+
+def epoch_request(queries: Iterable[EpochQuery]) -> OffsetForLeaderEpochRequest:
+    """Return the request that asks one leader where epochs end."""
+    topics: dict[str, OffsetForLeaderTopic] = {}
+    for (name, index), fetched, leader_epoch in queries:
+        asked = OffsetForLeaderPartition(
+            partition=index, current_leader_epoch=leader_epoch, leader_epoch=fetched.leader_epoch
+        )
+        topics.setdefault(name, OffsetForLeaderTopic(topic=name)).partitions.append(asked)
+    return OffsetForLeaderEpochRequest(replica_id=CONSUMER, topics=list(topics.values()))
