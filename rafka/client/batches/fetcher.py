@@ -44,11 +44,13 @@ class BatchFetcher(Generic[R]):
         self._queries: dict[int, list[tuple[R, EpochQuery]]] = {}
         self._fetches: dict[int, tuple[dict[TopicPartition, R], list[FetchPosition]]] = {}
 
-    def fetch(self, readers: Iterable[R], limits: FetchLimits, now: Now) -> None:
+    def fetch(
+        self, readers: Iterable[R], limits: FetchLimits, now: Now, brief_wait_ms: int | None = None
+    ) -> None:
         """Send a fetch to each leader that has none in flight.
 
         A leader is skipped while one of its readers is full, as in Kafka's consumer. A fetch for the others could
-        wait for long, and that reader could not be refilled meanwhile.
+        wait for long, and that reader could not be refilled meanwhile. brief_wait_ms: fetch anyway, with this wait.
         """
         wanted: dict[int, list[R]] = {}
         full: set[int] = set()
@@ -65,6 +67,8 @@ class BatchFetcher(Generic[R]):
         for node, some in wanted.items():
             if node not in full:
                 self._fetch_from(node, some, limits, now)
+            elif brief_wait_ms is not None:
+                self._fetch_from(node, some, limits._replace(wait_ms=brief_wait_ms), now)
 
     def answered(self, call: InFlightRequest, now: Now) -> None:
         """Handle a response, or its loss."""
@@ -116,7 +120,9 @@ class BatchFetcher(Generic[R]):
         elif data.error_code in RETRIABLE:
             self._retry(reader, now)
         elif data.error_code:
-            self._fail(reader, BrokerError(data.error_code, str(reader.place)), now)
+            self._fail(
+                reader, BrokerError(data.error_code, str(reader.place), resource=reader.place.topic), now
+            )
         else:
             try:
                 reader.add(data, leader_epoch)

@@ -128,4 +128,4 @@ class SimulationAuditor(AdminMachine):
         ]
 
     def _tick(self, now: Now) -> None:
-        self._fetcher.fetch([feed for feed in self._feeds if feed.is_behind], now)
+        self._fetcher.tick([feed for feed in self._feeds if feed.is_behind], now)

@@ -7,7 +7,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from rafka.client.offsets import TopicPartition
+from rafka.client.network.network_client import NetworkClient
+from rafka.client.offsets import Position, TopicPartition
+from rafka.client.settings import ClientSettings
 from rafka.core.api.fetch_response import PartitionData
 from rafka.core.types import Now
 from rafka.streams.runtime.engine.errors import StateUnusable
@@ -147,7 +149,19 @@ def test_a_standby_that_has_heard_nothing_for_a_day_is_stale_however_it_wakes(si
     with closing(SqliteStorage(":memory:")) as storage:
         copy = StoreRestoration(storage, feed, 7, 1)
         copy.write()
-        FeedFetcher(None, 1, 1)._take(feed, PartitionData(last_stable_offset=7), Now(0, 1 + silent_ms))
+        cluster = NetworkClient(ClientSettings("node1:9092"), None, None)
+        FeedFetcher(cluster, 1, 1)._take(feed, PartitionData(last_stable_offset=7), -1, Now(0, 1 + silent_ms))
         assert bool(feed.break_reason) is not is_fresh
         copy.write()
         assert is_usable(storage.checkpoints[LOG], PartitionExtent(ID, 0, 20), silent_ms + 5) is is_fresh
+
+
+def test_a_copy_is_dropped_when_its_changelog_has_lost_records_that_it_holds():
+    feed = PartitionFeed(LOG, ID, 7, 7, None)
+    with closing(SqliteStorage(":memory:")) as storage:
+        copy = StoreRestoration(storage, feed, 7, 1)
+        copy.write()
+        feed.truncate(Position(3, 0))
+        copy.write()
+        assert "truncated to offset 3" in feed.break_reason
+        assert LOG not in storage.checkpoints

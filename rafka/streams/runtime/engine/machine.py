@@ -298,7 +298,7 @@ class StreamsEngine(ClientMachine):
         return RESTORE_RECORDS - budget
 
     def _fetch(self, now: Now) -> None:
-        self._fetcher.fetch([feed for one in self.replicas.values() for feed in one.feeds], now)
+        self._fetcher.tick([feed for one in self.replicas.values() for feed in one.feeds], now)
         for task, replica in list(self.replicas.items()):
             if reason := next((feed.break_reason for feed in replica.feeds if feed.break_reason), ""):
                 self._needs_tick = True

@@ -53,6 +53,9 @@ class StoreRestoration:
     def write(self) -> None:
         """Write what was read, with the offset that it reaches. It is as old as the broker's last answer."""
         feed, wall_ms = self.feed, self.feed.heard_ms
+        if feed.is_diverged:
+            self._storage.drop(feed.place)
+            return
         before = self._storage.checkpoints.get(feed.place)
         if before is not None and feed.position < feed.end:
             wall_ms = before.wall_ms
