@@ -181,7 +181,7 @@ class _Connection:
         }
         if status == HTTPStatus.SERVICE_UNAVAILABLE:
             headers["Retry-After"] = "1"
-        if parser.their_state not in (h11.DONE, h11.MIGHT_SWITCH_PROTOCOL) or self._limit.is_reached:
+        if parser.their_state in (h11.IDLE, h11.SEND_BODY, h11.ERROR) or self._limit.is_reached:
             headers["Connection"] = "close"
         data = parser.send(h11.Response(status_code=status, reason=status.phrase, headers=[*headers.items()]))
         if has_body:
