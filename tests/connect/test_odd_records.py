@@ -13,7 +13,7 @@ from rafka.connect.connectors.files.source import FileSource
 from rafka.connect.connectors.sql.changes import topic_of_table
 from rafka.connect.supervisor.child import ConnectorProcess, RunSettings
 from rafka.connect.testing import SinkHarness, SourceHarness
-from tests.cli.process import ENVIRONMENT, until
+from tests.cli.process import until
 from tests.connect.support import values
 from tests.connect.test_pipeline import ENDS, parsed, transformed
 from tests.connect.test_sqlite import Sqlite
@@ -110,8 +110,6 @@ def test_a_file_in_the_working_directory_replaces_no_module(tmp_path, monkeypatc
     monkeypatch.setattr("sys.path", [one for one in sys.path if one])
     pipeline = attrs.evolve(parsed(ENDS), text="?")  # so the process ends before it looks for a cluster
     with selectors.DefaultSelector() as selector:
-        child = ConnectorProcess(
-            pipeline, 0, RunSettings(ConnectCluster(""), "0", ENVIRONMENT, print), selector
-        )
+        child = ConnectorProcess(pipeline, 0, RunSettings(ConnectCluster(""), "0", print), selector)
         until(lambda: child.tend() or child.status.restarts, "the process ends")
     assert "this is not TOML" in child.status.error

@@ -16,7 +16,6 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -24,8 +23,8 @@ from typing import Any, Final
 
 import attrs
 
-from rafka.cli.child_process import same_import_path
 from rafka.core.errors import RafkaError
+from rafka.hosting.python_process import start_python
 
 STATE: Final = "cluster.json"
 PROC: Final = Path("/proc")
@@ -108,26 +107,12 @@ class LocalCluster:
         Variables such as RAFKA_LISTEN are meant for a single broker, and are not passed on.
         """
         self._ready(node).unlink(missing_ok=True)
-        command = [
-            sys.executable,
-            "-m",
-            "rafka",
-            "run",
-            "--config",
-            str(self.directory / f"node-{node.id}.toml"),
-        ]
+        command = ["-m", "rafka", "run", "--config", str(self.directory / f"node-{node.id}.toml")]
         command += ["--data-dir", str(self.data_dir(node))]
         command += ["--ready-file", str(self._ready(node))]
         environment = {name: text for name, text in os.environ.items() if not name.startswith("RAFKA_")}
         with (self.directory / f"node-{node.id}.log").open("ab") as log:
-            process = subprocess.Popen(  # noqa: S603 – this Python, with our own arguments
-                command,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-                env=environment | same_import_path(),
-            )
+            process = start_python(command, environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         found = _process(process.pid)
         node.pid, node.began = process.pid, found[1] if found else 0
         self.save()

@@ -1,7 +1,5 @@
 """`rafka connect`: run, validate and test pipeline files, and list the types that they may name."""
 
-import os
-import signal
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from itertools import islice, zip_longest
@@ -120,7 +118,6 @@ def run(
 
     Each connector has a process of its own. The exit code is 1 if one has failed.
     """
-    from rafka.cli.child_process import same_import_path
     from rafka.connect.supervisor.child import RunSettings
     from rafka.connect.supervisor.publisher import StatusPublisher
     from rafka.connect.supervisor.supervision import ConnectSupervisor
@@ -129,12 +126,8 @@ def run(
     pipelines, cluster = _pipelines(files), _cluster(bootstrap)
     if instance and (single := next((one for one in pipelines if one.tasks[0].reads is None), None)):
         raise click.UsageError(f"--instance goes with pipelines that read topics, and {single.name} does not")
-    settings = RunSettings(cluster, str(instance), os.environ | same_import_path(), _log)
+    settings = RunSettings(cluster, str(instance), _log)
     supervisor = ConnectSupervisor(pipelines, settings, once=once)
-
-    def stop(*_signal: object) -> None:
-        supervisor.stop_requests += 1
-
     with ExitStack() as stack:
         if metrics_listen is not None:
             from rafka.connect.supervisor.metrics import serving_metrics
@@ -147,8 +140,7 @@ def run(
                 ) from error
             _log(f"metrics at http://{join_address(metrics_listen[0], port)}/metrics")
         stack.enter_context(closing(StatusPublisher(cluster, supervisor.statuses, _log)))
-        for number in (signal.SIGINT, signal.SIGTERM):
-            stack.callback(signal.signal, number, signal.signal(number, stop))
+        stack.enter_context(supervisor.counting_signals())
         _log(f"running {', '.join(one.name for one in pipelines)}; Ctrl-C stops")
         _warn_of_absence(bootstrap)
         supervisor.run()

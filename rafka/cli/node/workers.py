@@ -18,19 +18,16 @@ import json
 import os
 import signal
 import socket
-import subprocess
 import sys
 import threading
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from queue import Empty, SimpleQueue
-from typing import IO, Final
+from subprocess import DEVNULL, PIPE, Popen
+from typing import IO, ClassVar, Final
 
-import attrs
 import click
 
-from rafka.cli.child_process import same_import_path
 from rafka.cli.main import main
 from rafka.core.config.advertised import with_advertised_hosts
 from rafka.core.config.quorum import BOOTSTRAP, BROKER, CLUSTER_ID, CONTROLLER_NAMES, OFFSETS_REPLICAS, ROLES
@@ -39,6 +36,8 @@ from rafka.core.config.setting import entries
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError, RafkaError
 from rafka.hosting.ports import steady_port
+from rafka.hosting.python_process import start_python
+from rafka.hosting.supervisor import QUICK_TURN_S, TURN_S, SupervisedChild, Supervisor
 from rafka.io.broker import DEFAULT_DATA_DIR, StartupReporter, remove_ready_file, settings_of
 from rafka.io.log_output import keep_recent, open_log_output
 from rafka.io.signals import handled_signals
@@ -50,41 +49,52 @@ OWN_VARIABLES: Final = ("RAFKA_LISTEN", "RAFKA_DATA_DIR", "RAFKA_METRICS_LISTEN"
 BEGIN: Final = f"from {__name__} import begin; begin()"
 PR_SET_PDEATHSIG: Final = 1
 """The Linux option that signals a process when its parent ends."""
-PAUSE_S: Final = 1.0
-LOOK_S: Final = 0.02
-SIGNAL_LOOK_S: Final = 0.5
-"""The longest wait of the main thread. A signal that another thread receives does not wake it to run the handler."""
+LAST_OUTPUT_S: Final = 5.0
+"""The longest wait for the rest of an ended worker's log output."""
 
 
-@attrs.define(eq=False)
-class Worker:
-    """A broker process. directory: its data. While it serves, a file beside the directory holds its address."""
+class Worker(SupervisedChild[Popen[bytes]]):
+    """A broker process. directory: its data. ready: the file that holds its address while it serves."""
 
-    number: int
-    directory: Path
-    settings: dict[str, str]
-    process: subprocess.Popen[bytes] | None = None
+    pauses_s: ClassVar[tuple[float, float]] = 1.0, 1.0
+    _forwarder: threading.Thread
 
-    @property
-    def ready(self) -> Path:
-        """Return the file that exists while the worker serves."""
-        return self.directory.with_name(self.directory.name + ".ready")
+    def __init__(
+        self, number: int, directory: Path, settings: dict[str, str], options: list[str], *, is_json: bool
+    ) -> None:
+        super().__init__()
+        self.directory, self.settings = directory, settings
+        self.ready = directory.with_name(directory.name + ".ready")
+        self.may_restart = False
+        self._number, self._options, self._is_json = number, options, is_json
 
-    def signal_process(self, number: int) -> None:
-        """Send a signal to the worker, if it runs."""
-        if self.process is not None and self.process.poll() is None:
-            self.process.send_signal(number)
+    def launch(self) -> Popen[bytes]:
+        self.ready.unlink(missing_ok=True)
+        command = ["-c", BEGIN, "run", "--data-dir", str(self.directory), "--ready-file", str(self.ready)]
+        command += ["--console", "none", *self._options]
+        environment = {name: text for name, text in os.environ.items() if name not in OWN_VARIABLES}
+        process = start_python(command, environment, stdin=PIPE, stdout=DEVNULL, stderr=PIPE)
+        assert process.stdin is not None
+        with contextlib.suppress(BrokenPipeError), process.stdin as pipe:  # `ps` must not show passwords
+            pipe.write(json.dumps(self.settings).encode())
+        self._forwarder = threading.Thread(
+            target=forward_output, args=[process.stderr, self._number, self._is_json], daemon=True
+        )
+        self._forwarder.start()
+        return process
+
+    def note_end(self, _process: Popen[bytes], _code: int, /) -> bool:
+        self._forwarder.join(LAST_OUTPUT_S)
+        if self.may_restart and not self.is_stopping:
+            click.echo(f"worker {self._number} has died, and is started again", err=True)
+        return self.may_restart
 
 
 class Workers:
-    """The supervisor of the workers, with the interface of `BrokerLauncher`."""
+    """Runs the workers, with the interface of `BrokerLauncher`."""
 
     def __init__(self, count: int) -> None:
         self.count = count
-        self._events: SimpleQueue[Worker | int] = SimpleQueue()
-        """Workers that have ended, and signals."""
-        self._options: list[str] = []
-        self._form = ""
 
     def run(  # noqa: PLR0913 – one keyword for each option of the command
         self,
@@ -110,84 +120,39 @@ class Workers:
             raise click.UsageError("--record covers a single broker: run it without --workers")
         base = settings_of(settings, data_dir, listen, advertise, node_id)
         root = Path(base.log_dirs or DEFAULT_DATA_DIR).absolute()
+        options = ["--driver", driver, "--log-level", log_level, "--log-format", log_format]
         workers = [
-            Worker(number, root / f"worker-{number}", one)
+            Worker(number, root / f"worker-{number}", one, options, is_json=log_format == "json")
             for number, one in enumerate(plan(base, self.count), 1)
         ]
         check_root(root, self.count)
         if not base.membership.is_clustered or is_only_controller(base):
             prepare(workers)
-        self._form = log_format
-        self._options = ["--driver", driver, "--log-level", log_level, "--log-format", log_format]
-        for number in handled_signals():
-            signal.signal(number, lambda number, _: self._events.put(number))
-        reporter = StartupReporter(open_log_output(log_level, log_format), ready_file, on_ready)
-        try:
-            return self._serve(workers, reporter)
-        finally:
-            remove_ready_file(ready_file)
+        supervisor = Supervisor(workers)
+        with supervisor.counting_signals(handled_signals()):
+            reporter = StartupReporter(open_log_output(log_level, log_format), ready_file, on_ready)
+            try:
+                return _serve(supervisor, workers, reporter)
+            finally:
+                supervisor.stop(workers[1:])
+                supervisor.stop(workers[:1])
+                remove_ready_file(ready_file)
 
-    def _serve(self, workers: list[Worker], reporter: StartupReporter) -> int:
-        for worker in workers:
-            self._start(worker)
-        has_told = False
-        while True:
-            if not has_told and all(worker.ready.exists() for worker in workers):
-                has_told = True
-                reporter.tell(",".join(worker.ready.read_text("utf-8").strip() for worker in workers))
-            if (event := self._next_event(SIGNAL_LOOK_S if has_told else LOOK_S)) is None:
-                continue
-            if isinstance(event, int) or not has_told:
-                self._end(workers)
-                return 0 if isinstance(event, int) else 1
-            click.echo(f"worker {event.number} has died, and is started again", err=True)
-            time.sleep(PAUSE_S)
-            self._start(event)
 
-    def _next_event(self, timeout_s: float) -> Worker | int | None:
-        try:
-            return self._events.get(timeout=timeout_s)
-        except Empty:
-            return None
-
-    def _start(self, worker: Worker) -> None:
-        worker.ready.unlink(missing_ok=True)
-        command = [sys.executable, "-c", BEGIN, "run", "--data-dir", str(worker.directory)]
-        command += ["--ready-file", str(worker.ready), "--console", "none", *self._options]
-        environment = {name: text for name, text in os.environ.items() if name not in OWN_VARIABLES}
-        environment |= same_import_path()
-        worker.process = subprocess.Popen(  # noqa: S603 – this Python, with our own arguments
-            command,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.PIPE,
-            env=environment,
-            start_new_session=True,  # a terminal's Ctrl-C is for this process, which ends them in order
-        )
-        assert worker.process.stdin is not None
-        with (
-            contextlib.suppress(BrokenPipeError),
-            worker.process.stdin as pipe,
-        ):  # `ps` must not show passwords
-            pipe.write(json.dumps(worker.settings).encode())
-        threading.Thread(target=self._watch, args=(worker, worker.process), daemon=True).start()
-
-    def _watch(self, worker: Worker, process: subprocess.Popen[bytes]) -> None:
-        """Forward a worker's log output until it ends."""
-        assert process.stderr is not None
-        forward_output(process.stderr, worker.number, is_json=self._form == "json")
-        process.wait()
-        self._events.put(worker)
-
-    def _end(self, workers: list[Worker]) -> None:
-        """Stop all workers, the first one last. Each further signal is passed on."""
-        for group in (workers[1:], workers[:1]):
-            for worker in group:
-                worker.signal_process(signal.SIGTERM)
-            while any(worker.process is not None and worker.process.poll() is None for worker in group):
-                if isinstance(self._next_event(SIGNAL_LOOK_S), int):
-                    for worker in workers:
-                        worker.signal_process(signal.SIGTERM)
+def _serve(supervisor: Supervisor, workers: list[Worker], reporter: StartupReporter) -> int:
+    """Return the exit code at the first signal, or when a worker ends before all have served."""
+    has_told = False
+    while not supervisor.stop_requests:
+        supervisor.tend()
+        if any(worker.has_ended for worker in workers):
+            return 1
+        if not has_told and all(worker.ready.exists() for worker in workers):
+            has_told = True
+            reporter.tell(",".join(worker.ready.read_text("utf-8").strip() for worker in workers))
+            for worker in workers:
+                worker.may_restart = True
+        time.sleep(TURN_S if has_told else QUICK_TURN_S)
+    return 0
 
 
 def begin() -> None:
@@ -290,7 +255,7 @@ def prepare(workers: list[Worker]) -> None:
             format_node(str(worker.directory), Settings.from_pairs(worker.settings), cluster_id)
 
 
-def forward_output(lines: IO[bytes], worker: int, *, is_json: bool) -> None:
+def forward_output(lines: IO[bytes], worker: int, is_json: bool) -> None:
     """Write log output to standard error, line by line, with the number of its worker."""
     for line in lines:
         text = line.rstrip(b"\n")

@@ -6,17 +6,14 @@ later connection starts it again.
 """
 
 import json
-import os
 import select
 import socket
-import sys
 import threading
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from rafka.cli.child_process import same_import_path
 from rafka.cli.web.options import CONSOLE
 from rafka.core.config.quorum import EVERYWHERE
 from rafka.core.config.security.sasl import ENABLED_MECHANISMS
@@ -107,23 +104,16 @@ class ConsoleActivator:
 
     def _run_process(self, bootstrap: str) -> str:
         """Run the console until it ends, and return the reason."""
-        from subprocess import PIPE, Popen
+        from subprocess import PIPE
+
+        from rafka.hosting.python_process import start_python
 
         descriptors = {name: sock.fileno() for name, sock in self._sockets.items()}
         access, trust = _access(self._settings(), bootstrap, self._tls)
         orders = {"sockets": descriptors, "words": self._words, "log_format": self._log_format, **access}
-        command = [sys.executable, "-c", "from rafka.cli.web.activated import begin; begin()"]
-        variables = os.environ | same_import_path()
-        # In its own session it does not get the terminal's Ctrl-C.
-        with Popen(  # noqa: S603 – this Python, with our own arguments
-            command,
-            0,
-            stdin=PIPE,
-            stdout=PIPE,
-            env=variables,
-            pass_fds=list(descriptors.values()),
-            start_new_session=True,
-        ) as process:
+        command = ["-c", "from rafka.cli.web.activated import begin; begin()"]
+        passed = list(descriptors.values())
+        with start_python(command, bufsize=0, stdin=PIPE, stdout=PIPE, pass_fds=passed) as process:
             assert process.stdin is not None
             assert process.stdout is not None
             ending = select.poll()

@@ -4,14 +4,12 @@ import json
 import os
 import selectors
 import signal
-import subprocess
-import sys
-import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Any
+from subprocess import PIPE, STDOUT, Popen
+from typing import Any, ClassVar
 
 import attrs
 
@@ -20,10 +18,9 @@ from rafka.connect.cluster import ConnectCluster
 from rafka.connect.pipeline.file import ConnectPipeline
 from rafka.connect.worker.process import STOP_S
 from rafka.formats.units import counted, size_text
+from rafka.hosting.python_process import start_python
+from rafka.hosting.supervisor import SupervisedChild
 
-PAUSE_S_MIN, PAUSE_S_MAX = 0.5, 60.0
-STEADY_S = 60.0
-"""After a life this long, the pauses begin anew."""
 IDLE_STOP_S = 3.0
 """The time to end for a connector that is not running, and so has no batch to finish."""
 LINE_BYTES_MAX = 1 << 20
@@ -32,98 +29,101 @@ COUNTS = ("read", "written", "rejected", "retries")
 
 @attrs.frozen
 class RunSettings:
-    """What all connectors of one `rafka connect run` share. environment: that of their processes."""
+    """What all connectors of one `rafka connect run` share."""
 
     cluster: ConnectCluster
     instance: str
-    environment: Mapping[str, str]
     log: Callable[[str], None]
 
 
-class ConnectorProcess:
+class ConnectorProcess(SupervisedChild[Popen[bytes]]):
     """status: the state of the present process, and the counts of all."""
+
+    pauses_s: ClassVar[tuple[float, float]] = 0.5, 60.0
 
     def __init__(
         self, pipeline: ConnectPipeline, index: int, settings: RunSettings, selector: selectors.BaseSelector
     ) -> None:
+        super().__init__()
         self.pipeline, self.task = pipeline, pipeline.tasks[index]
         self.status = ConnectorStatus(pipeline.name, self.task.role, self.task.type_name, settings.instance)
         self._index, self._settings, self._selector = index, settings, selector
-        self._process: subprocess.Popen[bytes] | None = None
         self._pipes: dict[int, tuple[bytearray, Callable[[str], None]]] = {}
         self._earlier = dict.fromkeys(COUNTS, 0)
         self._last_report: dict[str, Any] = {}
-        self._start_at = self._started_at = 0.0
-        self._pause_s = PAUSE_S_MIN
-        self._kill_at: float | None = None
         self._kill_reason = ""
         self._is_draining = False
 
-    @property
-    def has_ended(self) -> bool:
-        return self.status.state in ENDED
-
     def tend(self) -> None:
-        """Start the process if that is due, enforce its limits, and notice its end."""
-        process, now = self._process, time.monotonic()
-        if process is None:
-            if not self.has_ended and now >= self._start_at:
-                self._start()
-        elif process.poll() is not None:
-            self._bury(process)
-        else:
-            self.status.memory_bytes = _resident_bytes(process.pid)
+        """Also enforce the limit on memory."""
+        super().tend()
+        if self.process is not None:
+            self.status.memory_bytes = _resident_bytes(self.process.pid)
             if self.status.memory_bytes > self.pipeline.memory_bytes:
-                self._kill(f"it used more than its memory of {size_text(self.pipeline.memory_bytes)}")
-            elif self._kill_at is not None and now >= self._kill_at:
-                self._kill("it did not end in time")
+                self._kill_reason = f"it used more than its memory of {size_text(self.pipeline.memory_bytes)}"
+                self.kill(self.process)
 
     def drain(self) -> None:
         """Have a connector that reads topics end once it has reached their end."""
         if not self._is_draining:
             self._is_draining = True
-            self._tell("drain")
+            if self.process is not None:
+                _tell(self.process, "drain")
 
-    def stop(self, *, at_once: bool = False) -> None:
+    def finish(self, *, at_once: bool = False) -> None:
         """Have the connector end after its present batch, or at once."""
-        if self._process is None:
-            if not self.has_ended:
-                self.status.state = "stopped"
-        elif at_once or self._kill_at is None:
-            patience_s = STOP_S if self.status.state == "running" else IDLE_STOP_S
-            self._kill_at = time.monotonic() + (0 if at_once else patience_s)
-            self._tell("stop")
+        if self.process is None and not self.has_ended:
+            self.status.state = "stopped"
+        if at_once or not self.is_stopping:
+            self.stop(0 if at_once else STOP_S if self.status.state == "running" else IDLE_STOP_S)
 
-    def _start(self) -> None:
+    def launch(self) -> Popen[bytes]:
         reports, their_end = os.pipe()
-        imports_from_here = not {"", str(Path.cwd())}.isdisjoint(sys.path)
+        command = ["-u", "-m", "rafka.connect.worker.process", self.pipeline.name, self.task.role]
         try:
-            self._process = process = subprocess.Popen(  # noqa: S603 – this interpreter, and a fixed module
-                [
-                    sys.executable,
-                    "-u" if imports_from_here else "-uP",
-                    "-m",
-                    "rafka.connect.worker.process",
-                    self.pipeline.name,
-                    self.task.role,
-                ],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.STDOUT,
-                env=self._settings.environment,
-                pass_fds=[their_end],
-                start_new_session=True,  # Ctrl-C is for the supervisor
-            )
+            process = start_python(command, stdin=PIPE, stdout=PIPE, stderr=STDOUT, pass_fds=[their_end])
         finally:
             os.close(their_end)
         assert process.stdout is not None
         with process.stdout:
             self._watch(os.dup(process.stdout.fileno()), self._log)
         self._watch(reports, self._take_report)
-        self._started_at, self._last_report, self._kill_reason = time.monotonic(), {}, ""
-        self._tell(json.dumps(self._orders() | {"reports": their_end}))
+        self._last_report, self._kill_reason = {}, ""
+        _tell(process, json.dumps(self._orders() | {"reports": their_end}))
         if self._is_draining:
-            self._tell("drain")
+            _tell(process, "drain")
+        return process
+
+    def ask_to_stop(self, process: Popen[bytes]) -> None:
+        _tell(process, "stop")
+
+    def kill(self, process: Popen[bytes]) -> None:
+        """Kill the process and its children. It has not been waited for, so its id is still its own."""
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+
+    def note_end(self, process: Popen[bytes], code: int) -> bool:
+        for pipe in list(self._pipes):
+            self._read(pipe, is_last=True)
+        assert process.stdin is not None
+        with suppress(BrokenPipeError):
+            process.stdin.close()
+        status, last = self.status, self._last_report
+        self._earlier = {name: getattr(status, name) for name in COUNTS}
+        status.memory_bytes = 0
+        if last.get("state") == "failed":
+            status.state, status.error = "failed", last["error"]
+            self._log(f"failed: {status.error}")
+        elif last.get("state") == "finished" or self.is_stopping:
+            status.state, status.error = "finished" if last.get("state") == "finished" else "stopped", ""
+            rejected = f", {status.rejected:,} rejected" if status.rejected else ""
+            self._log(f"{status.state}: {counted(status.written, 'record')} written{rejected}")
+        else:
+            own = last["error"] if last.get("state") == "restarting" else ""
+            status.state, status.error = "restarting", self._kill_reason or own or _exit_text(code)
+            status.restarts += 1
+            self._log(f"{status.error}; starting again in {self.pause_s:g} s")
+        return status.state not in ENDED
 
     def _orders(self) -> dict[str, object]:
         cluster = self._settings.cluster
@@ -136,12 +136,6 @@ class ConnectorProcess:
             "client_id": cluster.client_id,
             "security": None if cluster.security is None else cluster.security.properties,
         }
-
-    def _tell(self, line: str) -> None:
-        if self._process is not None and self._process.stdin is not None:
-            with suppress(BrokenPipeError):
-                self._process.stdin.write(line.encode() + b"\n")
-                self._process.stdin.flush()
 
     def _watch(self, pipe: int, take: Callable[[str], None]) -> None:
         os.set_blocking(pipe, False)
@@ -186,41 +180,12 @@ class ConnectorProcess:
                 self._log("running again")
             status.state, status.error = report["state"], report["error"]
 
-    def _kill(self, reason: str) -> None:
-        """Kill the process and its children. It has not been waited for, so its id is still its own."""
-        assert self._process is not None
-        self._kill_reason = reason
-        with suppress(ProcessLookupError):
-            os.killpg(self._process.pid, signal.SIGKILL)
 
-    def _bury(self, process: "subprocess.Popen[bytes]") -> None:
-        for pipe in list(self._pipes):
-            self._read(pipe, is_last=True)
-        assert process.stdin is not None
-        with suppress(BrokenPipeError):
-            process.stdin.close()
-        status, last, self._process = self.status, self._last_report, None
-        self._earlier = {name: getattr(status, name) for name in COUNTS}
-        status.memory_bytes = 0
-        if last.get("state") == "failed":
-            status.state, status.error = "failed", last["error"]
-            self._log(f"failed: {status.error}")
-        elif last.get("state") == "finished" or self._kill_at is not None:
-            status.state, status.error = "finished" if last.get("state") == "finished" else "stopped", ""
-            rejected = f", {status.rejected:,} rejected" if status.rejected else ""
-            self._log(f"{status.state}: {counted(status.written, 'record')} written{rejected}")
-        else:
-            own = last["error"] if last.get("state") == "restarting" else ""
-            self._plan_restart(self._kill_reason or own or _exit_text(process.returncode))
-
-    def _plan_restart(self, error: str) -> None:
-        now = time.monotonic()
-        if now - self._started_at > STEADY_S:
-            self._pause_s = PAUSE_S_MIN
-        self.status.state, self.status.error = "restarting", error
-        self.status.restarts += 1
-        self._log(f"{error}; starting again in {self._pause_s:g} s")
-        self._start_at, self._pause_s = now + self._pause_s, min(2 * self._pause_s, PAUSE_S_MAX)
+def _tell(process: Popen[bytes], line: str) -> None:
+    assert process.stdin is not None
+    with suppress(BrokenPipeError):
+        process.stdin.write(line.encode() + b"\n")
+        process.stdin.flush()
 
 
 def _exit_text(code: int) -> str:

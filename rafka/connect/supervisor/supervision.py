@@ -6,49 +6,46 @@ from collections.abc import Sequence
 from rafka.client.reports.pipelines import ConnectorStatus
 from rafka.connect.pipeline.file import ConnectPipeline
 from rafka.connect.supervisor.child import ConnectorProcess, RunSettings
+from rafka.hosting.supervisor import TURN_S, Supervisor
 
-TURN_S = 0.1
 
-
-class ConnectSupervisor:
-    """stop_requests: raise it from a signal handler. At 1 the connectors finish their batches, at 2 they are killed."""
+class ConnectSupervisor(Supervisor):
+    """At the first signal the connectors finish their batches, and at the second they are killed."""
 
     def __init__(self, pipelines: Sequence[ConnectPipeline], settings: RunSettings, *, once: bool) -> None:
-        self.stop_requests = 0
         self._once = once
         self._selector = selectors.DefaultSelector()
         self._pipelines = [
             [ConnectorProcess(one, index, settings, self._selector) for index in range(len(one.tasks))]
             for one in pipelines
         ]
-        self._children = [child for pipeline in self._pipelines for child in pipeline]
+        super().__init__([child for pipeline in self._pipelines for child in pipeline])
 
     @property
     def statuses(self) -> list[ConnectorStatus]:
         """The objects that the supervisor keeps up to date. Other threads may read them."""
-        return [child.status for child in self._children]
+        return [child.status for pipeline in self._pipelines for child in pipeline]
 
     def run(self) -> None:
         """Return when every connector has finished, failed or been stopped."""
         with self._selector:
-            while not all(child.has_ended for child in self._children):
+            while not all(child.has_ended for child in self.children):
                 for key, _ in self._selector.select(TURN_S):
                     key.data()
                 for pipeline in self._pipelines:
                     self._direct(pipeline[0], pipeline[-1])
-                for child in self._children:
-                    child.tend()
+                self.tend()
 
     def _direct(self, first: ConnectorProcess, last: ConnectorProcess) -> None:
         if self.stop_requests:
-            first.stop(at_once=self.stop_requests > 1)
-            last.stop(at_once=self.stop_requests > 1)
+            first.finish(at_once=self.stop_requests > 1)
+            last.finish(at_once=self.stop_requests > 1)
         elif first is last:
             if self._once:
                 last.drain()
         elif first.status.state == "failed" and last.status.state == "waiting":
-            last.stop()
+            last.finish()
         elif first.has_ended:
             last.drain()
         elif last.has_ended and self._once:
-            first.stop()
+            first.finish()

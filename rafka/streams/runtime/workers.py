@@ -8,37 +8,66 @@ import sys
 import threading
 import time
 from collections.abc import Sequence
-from contextlib import ExitStack
-from multiprocessing.connection import Connection, wait
-from multiprocessing.process import BaseProcess
-from typing import Any, Final
-
-import attrs
+from contextlib import suppress
+from multiprocessing.connection import Connection
+from multiprocessing.context import SpawnProcess
+from typing import Any, ClassVar
 
 from rafka.core.errors import RafkaError
 from rafka.formats.address import join_address
+from rafka.hosting.supervisor import TURN_S, SupervisedChild, Supervisor
 from rafka.streams.errors import ProcessingFailed
 from rafka.streams.runtime.application import LOG, Application
 from rafka.streams.runtime.engine.machine import STOP_MS
 from rafka.streams.runtime.http_queries import listen_address
 from rafka.streams.runtime.loading import default_name, load_topology, user_traceback
 
-LOOK_S: Final = 0.2
-PAUSE_S_MAX: Final = 30.0
-STEADY_S: Final = 60.0
-"""A worker that has lived this long is restarted without a pause."""
+
+class _Spawned(SpawnProcess):
+    """It imports the main module anew, so options and topologies may come from there."""
+
+    def poll(self) -> int | None:
+        return self.exitcode
 
 
-@attrs.define(eq=False)
-class _Worker:
-    """process: None between two lives; failures: where it reports what has stopped it."""
+class _Worker(SupervisedChild[_Spawned]):
+    """`tend` raises RafkaError with what has made it fail."""
 
-    number: int
-    options: dict[str, Any]
-    process: BaseProcess | None = None
-    failures: Connection | None = None
-    started_s: float = 0.0
-    pause_s: float = 0.0
+    pauses_s: ClassVar[tuple[float, float]] = 0.1, 30.0
+    _failures: Connection
+
+    def __init__(self, target: str, number: int, options: dict[str, Any]) -> None:
+        super().__init__()
+        self._target, self._number, self._options = target, number, options
+
+    def launch(self) -> _Spawned:
+        self._failures, theirs = multiprocessing.Pipe(duplex=False)
+        with theirs:
+            process = _Spawned(target=_main, args=(self._target, self._number, self._options, theirs))
+            process.start()
+        LOG.info("worker %d is process %s", self._number, process.pid)
+        return process
+
+    def tend(self) -> None:
+        if self.process is not None:
+            self._raise_failure()  # a message that fills the pipe keeps its sender alive
+        super().tend()
+
+    def ask_to_stop(self, process: _Spawned) -> None:
+        self._failures.close()
+        process.terminate()
+
+    def note_end(self, _process: _Spawned, code: int, /) -> bool:
+        with self._failures:
+            self._raise_failure()
+        if not self.is_stopping:
+            LOG.warning("worker %d has ended with %s, and starts again", self._number, code)
+        return True
+
+    def _raise_failure(self) -> None:
+        with suppress(EOFError, OSError):
+            if self._failures.poll():
+                raise RafkaError(self._failures.recv_bytes().decode())
 
 
 def run_workers(
@@ -61,16 +90,14 @@ def run_workers(
         _work(target, options, None)
         return
     Application(load_topology(target), **options)  # a mistake is reported once
-    crew = [_Worker(number + 1, _with_port(options, number)) for number in range(workers)]
-    stopping = threading.Event()
-    with ExitStack() as stack:
-        for number in (signal.SIGINT, signal.SIGTERM):
-            stack.callback(signal.signal, number, signal.signal(number, lambda *_: stopping.set()))
-        stack.callback(_stop, crew)
-        while not stopping.is_set():
-            for worker in crew:
-                _supervise(worker, target)
-            wait([one.process.sentinel for one in crew if one.process], LOOK_S)
+    supervisor = Supervisor([_Worker(target, at + 1, _with_port(options, at)) for at in range(workers)])
+    with supervisor.counting_signals():
+        try:
+            while not supervisor.stop_requests:
+                supervisor.tend()
+                time.sleep(TURN_S)
+        finally:
+            supervisor.stop(supervisor.children, 2 * STOP_MS / 1000)
 
 
 def log_to_stderr(speaker: str = "") -> None:
@@ -86,50 +113,6 @@ def _with_port(options: dict[str, Any], step: int) -> dict[str, Any]:
         return options
     host, port = listen_address(options["http"])
     return options | {"http": join_address(host, port and port + step)}
-
-
-def _supervise(worker: _Worker, target: str) -> None:
-    if worker.process is None:
-        if time.monotonic() >= worker.started_s:
-            context = multiprocessing.get_context("spawn")
-            worker.failures, theirs = context.Pipe(duplex=False)
-            worker.process = context.Process(
-                target=_main, args=(target, worker.number, worker.options, theirs)
-            )
-            worker.process.start()
-            theirs.close()
-            LOG.info("worker %d is process %s", worker.number, worker.process.pid)
-        return
-    assert worker.failures is not None
-    has_ended = not worker.process.is_alive()
-    if failure := _failure(worker.failures):
-        raise RafkaError(failure)
-    if has_ended:
-        is_steady = time.monotonic() - worker.started_s > STEADY_S
-        worker.pause_s = 0.0 if is_steady else min(2 * worker.pause_s + 0.1, PAUSE_S_MAX)
-        LOG.warning("worker %d has ended with %s, and starts again", worker.number, worker.process.exitcode)
-        worker.failures.close()
-        worker.process, worker.started_s = None, time.monotonic() + worker.pause_s
-
-
-def _failure(pipe: Connection) -> str:
-    try:
-        return pipe.recv_bytes().decode() if pipe.poll() else ""
-    except (EOFError, OSError):
-        return ""
-
-
-def _stop(crew: list[_Worker]) -> None:
-    due = time.monotonic() + 2 * STOP_MS / 1000
-    for worker in crew:
-        if worker.process is not None:
-            worker.process.terminate()
-    for worker in crew:
-        if worker.process is not None and worker.failures is not None:
-            worker.failures.close()
-            worker.process.join(max(due - time.monotonic(), 0))
-            worker.process.kill()
-            worker.process.join()
 
 
 def _main(target: str, number: int, options: dict[str, Any], failures: Connection) -> None:

@@ -1,0 +1,21 @@
+"""Starts this Python in a child process."""
+
+import os
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+
+def start_python(
+    arguments: Sequence[str], environment: Mapping[str, str] = os.environ, **options: Any
+) -> "subprocess.Popen[bytes]":
+    """Start a child with this process's import path. options: those of Popen. Raises OSError.
+
+    `python -m` and `-c` would put the current directory first, where a user's `secrets.py` hides the standard one.
+    The child has a session of its own, so a terminal's Ctrl-C is for its parent, which ends it in good order.
+    """
+    variables = {**environment, "PYTHONSAFEPATH": "1", "PYTHONPATH": os.pathsep.join(sys.path)}
+    return subprocess.Popen(  # noqa: S603 – this Python, with our own arguments
+        [sys.executable, *arguments], env=variables, start_new_session=True, **options
+    )

@@ -1,0 +1,123 @@
+"""Keeps child processes running: starts each again after a growing pause, and stops it within a time limit.
+
+    due ──▶ running ──▶ due         it has died, and `note_end` wants it back
+     │         │
+     └─────────┴──────▶ ended       it was stopped, or `note_end` has had enough
+
+All of this happens in the main thread, which calls `tend` every so often. A signal is only counted.
+"""
+
+import math
+import signal
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
+
+STEADY_S: Final = 60.0
+"""After a life this long, the pauses begin anew."""
+TURN_S: Final = 0.1
+QUICK_TURN_S: Final = 0.02
+"""While a person waits for a start or a stop."""
+
+
+class ProcessHandle(Protocol):
+    """The part of `subprocess.Popen` that supervision needs."""
+
+    def poll(self) -> int | None: ...
+    def terminate(self) -> None: ...
+    def kill(self) -> None: ...
+
+
+P = TypeVar("P", bound=ProcessHandle)
+
+
+class SupervisedChild(ABC, Generic[P]):
+    """One child through all its lives. process: None between them."""
+
+    pauses_s: ClassVar[tuple[float, float]]
+    """The first pause before a restart, and the longest that it doubles to."""
+
+    def __init__(self) -> None:
+        self.process: P | None = None
+        self.is_stopping = self.has_ended = False
+        self.pause_s = self.pauses_s[0]
+        """The pause that follows the present life."""
+        self._start_at, self._kill_at = -math.inf, math.inf
+
+    @abstractmethod
+    def launch(self) -> P:
+        """Start a process."""
+
+    @abstractmethod
+    def note_end(self, process: P, code: int, /) -> bool:
+        """Return whether to start again, unless it is stopping. code: the exit code, or a signal's negative."""
+
+    def ask_to_stop(self, process: P) -> None:
+        process.terminate()
+
+    def kill(self, process: P) -> None:
+        process.kill()
+
+    def stop(self, patience_s: float = math.inf) -> None:
+        """Ask the child to end for good, and kill it after a while. A further call asks again."""
+        self.is_stopping = True
+        self._kill_at = min(self._kill_at, time.monotonic() + patience_s)
+        if self.process is None:
+            self.has_ended = True
+        else:
+            self.ask_to_stop(self.process)
+
+    def tend(self) -> None:
+        """Start or kill the process if that is due, and notice its end."""
+        process, now = self.process, time.monotonic()
+        if process is None:
+            if not self.has_ended and now >= self._start_at:
+                self._start_at, self.process = now, self.launch()
+        elif (code := process.poll()) is not None:
+            if now - self._start_at > STEADY_S:
+                self.pause_s = self.pauses_s[0]
+            self.process = None
+            self.has_ended = not self.note_end(process, code) or self.is_stopping
+            self._start_at, self.pause_s = now + self.pause_s, min(2 * self.pause_s, self.pauses_s[1])
+        elif now >= self._kill_at:
+            self.kill(process)
+
+
+class Supervisor:
+    """stop_requests: the number of signals so far."""
+
+    def __init__(self, children: Sequence[SupervisedChild[Any]]) -> None:
+        self.children = children
+        self.stop_requests = 0
+
+    @contextmanager
+    def counting_signals(self, numbers: Iterable[int] = (signal.SIGINT, signal.SIGTERM)) -> Iterator[None]:
+        """Count these signals during the block, in place of what they usually do."""
+
+        def count(*_: object) -> None:
+            self.stop_requests += 1
+
+        with ExitStack() as stack:
+            for number in numbers:
+                stack.callback(signal.signal, number, signal.signal(number, count))
+            yield
+
+    def tend(self) -> None:
+        for child in self.children:
+            child.tend()
+
+    def stop(self, children: Sequence[SupervisedChild[Any]], patience_s: float = math.inf) -> None:
+        """Stop some children, and wait for their end. Each further signal is passed on to all."""
+        seen = self.stop_requests
+        for child in children:
+            child.stop(patience_s)
+        while not all(child.has_ended for child in children):
+            time.sleep(QUICK_TURN_S)
+            if self.stop_requests > seen:
+                seen += 1
+                for child in self.children:
+                    child.stop(patience_s)
+            for child in children:
+                child.tend()
