@@ -86,16 +86,12 @@ test: setup
 	@$(MAKE) --no-print-directory sim SEEDS=150
 	$(BIN)/rafka sim --seeds 1..20 --nodes 3 --time 1000 --jobs 2
 
-WORKLOADS := transactions consumer-groups share streams pipeline authentication acls quotas tenants audit encryption native receipts space restore
+# All workloads share these seeds in turn, so a new one does not lengthen the run.
+WORKLOAD_SEEDS ?= 264
 test-sim: setup
 	$(BIN)/python -m pytest -n 2 --dist worksteal -m 'simulator and not ($(SEPARATE))'
 	$(BIN)/rafka sim --seeds 21..60 --nodes 3 --time 1000 --jobs 2
-	$(BIN)/rafka sim --seeds 1..4 --nodes 3 --profile protocol --time 1000 --jobs 2
-	set -e; for profile in $(WORKLOADS); do \
-		$(BIN)/rafka sim --seeds 101..112 --profile $$profile --time 2000 --jobs 2; \
-		$(BIN)/rafka sim --seeds 101..104 --nodes 3 --profile $$profile --time 2000 --jobs 2; done
-	set -e; for profile in outage operator; do \
-		$(BIN)/rafka sim --seeds 101..104 --nodes 3 --profile $$profile --time 2000 --jobs 2; done
+	@$(MAKE) --no-print-directory sim SEEDS=$(WORKLOAD_SEEDS) SIM='--profile all --time 2000'
 	$(BIN)/python -m tools.streams_seeds 1..40 --jobs 2
 
 # Two tests are left out, because they assert which nodes are stopped. Rarely, the end of a stall undoes a test's own SIGSTOP.
@@ -103,12 +99,13 @@ test-stalls: setup
 	$(BIN)/python -m tools.stalls $(BIN)/python -m pytest -q -rfE -n 6 --dist worksteal -m 'not (simulator or $(SEPARATE))' \
 		$(addprefix --ignore tests/,core net sim) -k 'not (looked_at_hurt_and_stopped or followed_with_and_without_proc)'
 
+# Without --fresh, the verdicts that the pure build has left for the same seeds would be taken over.
 test-fast: export RAFKA_PURE := 0
 test-fast: fast
 	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m 'not (pure or $(SEPARATE))' \
 		tests/package/test_builds.py $(addprefix tests/core/,test_*.py log node record replication coordinator/transaction) tests/net tests/io tests/clients
-	@$(MAKE) --no-print-directory sim
-	@$(MAKE) --no-print-directory sim NODES=3 SEEDS=30
+	@$(MAKE) --no-print-directory sim SEEDS=150 SIM='--time 1000 --fresh'
+	@$(MAKE) --no-print-directory sim SEEDS=30 SIM='--nodes 3 --time 1000 --fresh'
 
 SINCE ?= HEAD
 check: lint
@@ -146,9 +143,10 @@ bench: setup
 # Every commit has seeds of its own; the command that is printed runs them again, anywhere.
 SEEDS ?= 300
 NODES ?= 1
+SIM ?= --nodes $(NODES) --time 1000
 sim: setup
 	@first=$$(printf '%d' 0x$$(git rev-parse --short=6 HEAD 2>/dev/null || echo 1)); \
-	words="sim --seeds $$first..$$((first + $(SEEDS) - 1)) --nodes $(NODES) --time 1000 --jobs 2"; \
+	words="sim --seeds $$first..$$((first + $(SEEDS) - 1)) $(SIM) --jobs 2"; \
 	echo "rafka $$words"; $(BIN)/rafka $$words
 
 sim-nodes:
