@@ -103,7 +103,7 @@ class Pipeline:
         self._consumer.close()
 
 
-@pytest.mark.parametrize("protocol", ["classic", "streams"])
+@pytest.mark.parametrize("protocol", [pytest.param("classic", marks=pytest.mark.long), "streams"])
 def test_a_word_count_counts_every_word_once(broker, tmp_path, protocol):
     settings = [f"group.protocol={protocol}", "processing.guarantee=exactly_once_v2", "num.stream.threads=2"]
     settings += ["session.timeout.ms=6000", "heartbeat.interval.ms=300"] if protocol == "classic" else []

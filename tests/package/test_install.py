@@ -103,8 +103,17 @@ def pipx(source, home):
     run(sys.executable, "-m", "pipx", "install", source, cwd=home, PIPX_HOME=home / "pipx", **places)
 
 
-@pytest.mark.parametrize("origin", ["wheel", "git"])
-@pytest.mark.parametrize("install", [pip, uv, pipx])
+@pytest.mark.parametrize(
+    ("install", "origin"),
+    [
+        (pip, "wheel"),
+        (uv, "git"),
+        (pipx, "wheel"),
+        pytest.param(pip, "git", marks=pytest.mark.long),
+        pytest.param(uv, "wheel", marks=pytest.mark.long),
+        pytest.param(pipx, "git", marks=pytest.mark.long),
+    ],
+)
 def test_the_installed_command_works_outside_the_checkout(install, origin, checkout, dist, tmp_path):
     install(next(dist.glob("*.whl")) if origin == "wheel" else f"git+{checkout.as_uri()}", tmp_path)
     rafka = tmp_path / "bin" / "rafka"

@@ -20,7 +20,7 @@ from tests.jvm.support import MARKS, jars, made, maven
 from tests.jvm.test_exactly_once import is_accepted
 from tests.test_docs import ROOT
 
-pytestmark = [*MARKS, pytest.mark.services]
+pytestmark = [*MARKS, pytest.mark.services, pytest.mark.long]
 PAGE = "connect/kafka-connect.md"
 TOPIC = "shop.public.orders"
 QUICK = """

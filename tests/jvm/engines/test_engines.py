@@ -137,6 +137,7 @@ def kill_and_resume_flink(shop, folder, *command, **environment):
         shop.close_and_compare(flink)
 
 
+@pytest.mark.long
 def test_flink_sql_commits_each_result_once_although_it_is_killed(shop, tmp_path):
     client = ["java", "-cp", f"{jars('engines/flink')}/*", "org.apache.flink.table.client.SqlClient"]
     options = ["-i", "tables.sql", "-f", "totals.sql", "--history", tmp_path / "history"]

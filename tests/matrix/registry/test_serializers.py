@@ -24,7 +24,11 @@ async def decoded(url, results):
 
 
 @pytest.mark.parametrize(
-    "language", [pytest.param("go", marks=needs("go", "gcc")), pytest.param("js", marks=needs("node", "npm"))]
+    "language",
+    [
+        pytest.param("go", marks=[needs("go", "gcc"), pytest.mark.long]),
+        pytest.param("js", marks=needs("node", "npm")),
+    ],
 )
 def test_each_format_is_registered_found_and_read(language):
     command = (
