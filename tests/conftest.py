@@ -1,7 +1,9 @@
 """What all tests share: property tests without a clock, and scripts that can be recorded anew."""
 
 import gc
+import os
 import signal
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -43,6 +45,13 @@ def pytest_collection():
         gc.freeze()
         gc.set_threshold(20_000)
         gc.enable()
+
+
+def pytest_runtest_logreport(report) -> None:
+    """Append the time of each phase of a test to the file that TEST_TIMES names, for `tools/ci_times.py`."""
+    if (path := os.environ.get("TEST_TIMES")) and "PYTEST_XDIST_WORKER" not in os.environ:
+        with Path(path).open("a", encoding="utf-8") as file:
+            file.write(f"{report.duration:.3f} {report.fspath}\n")
 
 
 @pytest.fixture(scope="module", autouse=True)
