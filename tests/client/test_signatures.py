@@ -20,4 +20,5 @@ def methods_of(kind):
 def test_both_forms_of_a_client_have_the_same_methods(name):
     expected = methods_of(getattr(blocking, name))
     del expected["close"]  # `async with` closes
+    expected.pop("perform", None)  # the command line's way to run its scripts
     assert methods_of(getattr(asynchronous, name)) == expected
