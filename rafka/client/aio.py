@@ -23,6 +23,8 @@ from rafka.client.outputs import Pending
 from rafka.client.settings import ClientOptions, ConsumerOptions, ProducerOptions, ShareConsumerOptions
 from rafka.core.types import Buffer
 
+__all__ = ["Admin", "Consumer", "Producer", "ShareConsumer"]
+
 NEXT_AFTER_S = 2.0
 """The longest wait for one address of a host before the next is tried."""
 

@@ -4,6 +4,26 @@ from typing import Final, Self
 
 from rafka.core.errors import ErrorCode, RafkaError
 
+__all__ = [
+    "AuthenticationFailed",
+    "BrokerError",
+    "BufferFull",
+    "ClientError",
+    "Closed",
+    "CommitFailed",
+    "CommitUnknown",
+    "Fenced",
+    "HandshakeRefused",
+    "LogTruncated",
+    "NoOffset",
+    "NotAuthorized",
+    "NotThere",
+    "TimedOut",
+    "TransactionAborted",
+    "Unanswered",
+    "Unsupported",
+]
+
 RETRIABLE: Final = frozenset(
     (
         ErrorCode.CORRUPT_MESSAGE,

@@ -28,6 +28,8 @@ from rafka.client.settings import ClientOptions, ConsumerOptions, ProducerOption
 from rafka.core.shape import field, mutable
 from rafka.core.types import Buffer
 
+__all__ = ["Admin", "Consumer", "Producer", "ShareConsumer"]
+
 RECEIVE_BYTES = 256 << 10
 
 

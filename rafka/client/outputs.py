@@ -11,6 +11,8 @@ from rafka.client.errors import ClientError
 from rafka.core.shape import field, mutable, value
 from rafka.core.types import Buffer
 
+__all__ = ["Dial", "FetchToken", "HangUp", "Output", "Pending", "Settled", "Transmit"]
+
 T = TypeVar("T")
 
 

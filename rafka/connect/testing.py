@@ -24,6 +24,8 @@ from rafka.connect.worker.loops import TaskRun, run_sink, run_source
 from rafka.connect.worker.memory import MemoryInput, MemoryOutput
 from rafka.connect.worker.task import ConnectTask
 
+__all__ = ["SinkHarness", "SourceHarness", "check_sink", "check_source"]
+
 SettingsTable: TypeAlias = Mapping[str, Any]
 SettingsMaker: TypeAlias = SettingsTable | Callable[[], SettingsTable]
 TIMEOUT_S = 60.0

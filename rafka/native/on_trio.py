@@ -8,6 +8,8 @@ from rafka.native.asynchronous import AsyncNativeClient
 from rafka.native.factory import make_native
 from rafka.native.settings import NativeClientOptions
 
+__all__ = ["Client"]
+
 
 class Client(AsyncNativeClient):
     """A client of the native protocol. servers: host:port, or several; options: see `rafka.native.settings`."""

@@ -33,6 +33,8 @@ from rafka.sim.workloads.table import fault_kinds
 from rafka.sim.world.process import MS
 from rafka.sim.world.trace import TraceEntry
 
+__all__ = ["Case", "CaseError", "Shrunk", "case_of", "shrink"]
+
 RUNS_MAX = 200
 EVENTS_MAX = 8_000_000
 """The budget of one shrink, in runs and in total events (a few minutes of one core)."""

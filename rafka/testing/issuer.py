@@ -12,6 +12,8 @@ from joserfc import jwk, jwt
 from rafka.core.config.security.sasl import OAUTH
 from rafka.hosting.http_server import HttpCall, HttpReply, HttpServer
 
+__all__ = ["Issuer"]
+
 AUDIENCE = "kafka"
 FORM_BYTES_MAX = 64 << 10
 

@@ -11,6 +11,8 @@ from typing import Final, NamedTuple
 
 from rafka.core.errors import RafkaError
 
+__all__ = ["History", "HistoryError"]
+
 OK: Final = 0
 """The operation took effect and was acknowledged."""
 FAIL: Final = 1

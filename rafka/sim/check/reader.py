@@ -25,6 +25,8 @@ from rafka.sim.check.history import (
     Watermarks,
 )
 
+__all__ = ["Recorder", "read"]
+
 VERSION: Final = 1
 OUTCOME_OF: Final = {name: number for number, name in enumerate(OUTCOMES)}
 CALLS: Final = frozenset(
