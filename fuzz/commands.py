@@ -127,7 +127,6 @@ def attack(seed: int) -> None:
         if not guest.client.closed:
             guest.client.close()
     world.wait(100)
-    assert not world.node.produces.conditions
     assert not world.node.fetches._of_conn  # noqa: SLF001
     assert not world.server.listener_protocols["NATIVE"].journal.followers
     assert world.server.room.held == 0

@@ -8,10 +8,13 @@ with the same result (tests/core/node/test_plain.py compares both paths).
 """
 
 from collections.abc import Sequence
-from typing import ClassVar
+from typing import TYPE_CHECKING, ClassVar
 
 from rafka.core.shape import value
 from rafka.core.types import ConnId, Uuid
+
+if TYPE_CHECKING:
+    from rafka.core.append import AppendOptions
 
 PRODUCE = 0
 PLAIN_FROM = 7
@@ -23,7 +26,7 @@ class PlainHead:
     """The fields of a Produce besides its batch.
 
     acks: 1 or -1; topic: "" from version 13; topic_id: zeros before version 13.
-    is_built_here: this broker has built the batch, so its CRC needs no check.
+    is_built_here: this broker has built the batch, so its CRC needs no check. options: None for a Kafka client.
     """
 
     api_version: int
@@ -35,6 +38,7 @@ class PlainHead:
     index: int
     is_built_here: bool = False
     transactional_id: str | None = None
+    options: "AppendOptions | None" = None
 
 
 class PlainProduce:

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from rafka.core.api import APIS
+from rafka.core.append import AppendOptions
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Close, Reply
 from rafka.core.errors import ErrorCode
@@ -23,7 +24,7 @@ from rafka.core.node.routing.produce_messages import requested
 from rafka.core.plain_produce import PlainHead, PlainProduce
 from rafka.core.replication.partition import Partition
 from rafka.core.script import run
-from rafka.core.shape import field, mutable
+from rafka.core.shape import evolve, field, mutable
 from rafka.core.types import ZERO_UUID, ConnId, MonoNs, Now
 from rafka.net.native.arguments import PartitionName
 from rafka.net.native.syntax import sentence
@@ -35,6 +36,8 @@ if TYPE_CHECKING:
 MS: Final = 1_000_000
 TIMEOUT_MS: Final = 30_000
 _PRODUCE_VERSION: Final = 12
+_AT_END: Final = AppendOptions(compares_repeats=True)
+"""A command compares a repeat itself, because the times of the records count too."""
 _VERSIONS: Final = {"Fetch": 10, "OffsetCommit": 9, "OffsetFetch": 9, "InitProducerId": 5}
 """The versions that name topics, where later ones take ids. From version 11 followers would answer a Fetch."""
 
@@ -94,8 +97,6 @@ class NativeConnection:
     requests: list[ClientRequest] = field(factory=list)
     waiting: dict[int, tuple[Waiter, Continuation]] = field(factory=dict)
     last_correlation: int = 0
-    repeats: set[int] = field(factory=set)
-    """Shared with the node; see `ProduceHandler`."""
     _timers: set[int] = field(factory=set)
 
     @property
@@ -139,7 +140,7 @@ class NativeConnection:
         version = _VERSIONS.get(APIS[key].name, self.node.served[key][1])
         self.requests.append(Requested(self.conn, correlation, key, version, self.client_id, request))
 
-    def produce_head(self, partition: PartitionName) -> PlainHead:
+    def produce_head(self, partition: PartitionName, expected_offset: int | None = None) -> PlainHead:
         """Return the fields of a Produce besides its batch."""
         return PlainHead(
             _PRODUCE_VERSION,
@@ -150,24 +151,17 @@ class NativeConnection:
             ZERO_UUID,
             partition.number,
             is_built_here=True,
+            options=_AT_END if expected_offset is None else evolve(_AT_END, expected_offset=expected_offset),
         )
 
-    def produce(
-        self, head: PlainHead, batch: bytearray, correlation: int, *, may_be_plain: bool = True
-    ) -> None:
+    def produce(self, head: PlainHead, batch: bytearray, correlation: int) -> None:
         """Send a Produce to the node."""
         produce = PlainProduce()
         produce.conn = self.conn
         produce.correlation = correlation
         produce.head = head
         produce.records = memoryview(batch)
-        self.requests.append(produce if may_be_plain and self.has_plain else requested(produce))
-
-    def was_repeat(self, correlation: int) -> bool:
-        """Return whether the log had the sequence numbers of an answered Produce already, and forget that."""
-        is_repeat = correlation in self.repeats
-        self.repeats.discard(correlation)
-        return is_repeat
+        self.requests.append(produce if self.has_plain else requested(produce))
 
     def sleep(self, delay_ms: int, owner: Waiter, then: Continuation) -> int:
         """Start a timer, and return it. With a delay of 0, other clients are served in between."""

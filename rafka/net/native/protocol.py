@@ -43,7 +43,6 @@ class NativeProtocol:
         """Return the session for a new connection."""
         connection = NativeConnection(conn, self.node, self.kafka.has_plain, self.outcomes)
         self.node.produces.backlog.validator.sampler.exempt(conn)
-        self.node.produces.repeats[conn] = connection.repeats
         reader = CommandReader(frame_bytes_max)
         transport = NativeTransport(reader, None if self.origins is None else WebSocket(self.origins))
         context = CommandContext(

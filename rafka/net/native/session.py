@@ -124,7 +124,6 @@ class NativeSession:
             if isinstance(owner, NativeCommand) and not owner.is_done:
                 owner.complete("NO [CLOSED]")
         connection.cancel_timers()
-        connection.node.produces.repeats.pop(connection.conn, None)
         return self._requests()
 
     def _requests(self) -> Sequence[ClientRequest]:

@@ -60,10 +60,13 @@ class Converter:
             self._fill(self._unfilled.popleft())
         return new
 
-    def check(self) -> None:
-        """Raise RecordingError unless every object has all of today's fields."""
+    def check(self, *gradual: type) -> None:
+        """Raise RecordingError unless every object has all of today's fields.
+
+        gradual: classes whose objects get their fields as their work proceeds.
+        """
         for old, new in self.objects.items():
-            for name in declared_fields(new.__class__):
+            for name in () if isinstance(new, gradual) else declared_fields(new.__class__):
                 if not hasattr(new, name):
                     raise RecordingError(
                         f"{old.name} has no value for the new field {name}: "

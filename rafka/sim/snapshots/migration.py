@@ -3,7 +3,7 @@
     1  read the snapshot as stand-ins
     2  construct a node with the recorded settings, which has today's parts, routes and callbacks
     3  copy the recorded state into that node, under the names in `renames.toml`
-    4  translate the state whose shape has changed, which only d79be88 needs
+    4  translate the state whose shape has changed
     5  check that every object has all of today's fields
 
 A new field needs nothing here if it has an attrs default, or if the node's constructor builds its object. Any other
@@ -18,11 +18,14 @@ from rafka.core.api import APIS
 from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest
 from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
 from rafka.core.api.broker_registration_response import BrokerRegistrationResponse
+from rafka.core.api.produce_request import ProduceRequest
+from rafka.core.append import AppendOptions, AppendResult
 from rafka.core.client_identity import FORWARDED_CLIENT, ClientIdentity
 from rafka.core.config.broker import AUTO_UPGRADE
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.shard import ShardDecision
 from rafka.core.counters import Histogram
+from rafka.core.events import Requested
 from rafka.core.log.compaction.removals import Removals
 from rafka.core.log.log import Log
 from rafka.core.log.segment import Segment
@@ -43,6 +46,7 @@ from rafka.core.node.requests.partition_queries import DelayedDeleteRecords
 from rafka.core.node.requests.produce import DelayedProduce, PartitionAppend
 from rafka.core.node.requests.produce_fast_path import Cohort
 from rafka.core.node.startup import Stage
+from rafka.core.plain_produce import PlainHead, PlainProduce
 from rafka.core.quota.entity import CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE
 from rafka.core.record.encryption import NO_KEYS
 from rafka.core.recording.format import RecordingError
@@ -53,6 +57,7 @@ from rafka.core.security.sasl.client import SaslLogin
 from rafka.net.kafka.client_session import ClientSession
 from rafka.net.kafka.request_order import WRITES
 from rafka.net.kafka.session import KafkaSession, _PlainSlot
+from rafka.net.native.commands.command import NativeCommand
 from rafka.net.native.connection import NativeConnection
 from rafka.net.native.protocol import NativeProtocol
 from rafka.net.native.shared_batches import SharedBatches
@@ -166,6 +171,30 @@ def _give_context(new: Any, node: Node) -> None:
             pass
 
 
+def _carry_options(new: object, produces: dict[str, Any]) -> None:
+    """Give a native session's append what the produce handler kept for it. produces: that handler's recorded fields."""
+    conditions, repeats = produces["conditions"], produces["repeats"]
+    match new:
+        case PlainHead(is_built_here=True):
+            object.__setattr__(new, "options", AppendOptions(compares_repeats=True))
+        case Requested(body=ProduceRequest() as body) if new.conn in repeats:
+            options = AppendOptions(conditions.get((new.conn, new.correlation)), compares_repeats=True)
+            for topic in body.topic_data:
+                topic.partition_data = [
+                    options.append_of(one.index, one.records or b"") for one in topic.partition_data
+                ]
+        case DelayedProduce() if new.correlation in repeats.get(new.conn, ()):
+            (topic,) = new.response.responses
+            (former,) = topic.partition_responses
+            result = AppendResult(**{name: getattr(former, name) for name in former.__slots__})
+            result.is_repeat = True
+            topic.partition_responses = [result]
+            for part in new.parts:
+                part.result = result
+        case _:
+            pass
+
+
 def _migrate_second(server: StandIn, recorded: Settings | None) -> Machine:
     converter = Converter(ADDED, RENAMES["cd8a2fb"])
     if recorded is not None:
@@ -174,10 +203,11 @@ def _migrate_second(server: StandIn, recorded: Settings | None) -> Machine:
     machine, node = _converted(server, converter, "config")
     for new in converter.objects.values():
         _give_context(new, node)
+        _carry_options(new, server.fields["node"].fields["produces"].fields)
         if isinstance(new, _OpenRequest):
             is_fetch = APIS[new.api_key].name in ("Fetch", "ShareFetch")
             new.key = CONSUMER_BYTE_RATE if is_fetch else _QUOTA_KEYS.get(new.api_key, REQUEST_PERCENTAGE)
-    converter.check()
+    converter.check(NativeCommand, PlainProduce)
     return machine
 
 

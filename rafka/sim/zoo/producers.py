@@ -10,7 +10,6 @@ from rafka.core.log.producers import SEQUENCES, Duplicate, Producers
 from rafka.core.log.recovery import loader
 from rafka.core.metadata.producer_ids import BLOCK, ProducerIds
 from rafka.core.node.requests.produce import ProduceHandler
-from rafka.core.types import Now
 from rafka.sim.zoo.registry import Plant, family
 
 BUGS, bug = family("producers")
@@ -133,9 +132,8 @@ def _ids_twice(plant: Plant) -> None:
     client_timeout_ms=300,
 )
 def _early_duplicate(plant: Plant) -> None:
-    def append(
-        original: Any, produces: Any, partition: Any, data: Any, event: Any, now: Now, part: Any
-    ) -> Any:
+    def append(original: Any, produces: Any, part: Any, *others: Any) -> Any:
+        partition = part.partition
         seen: list[Any] = []
 
         def check(producers: Any, header: Any) -> Any:
@@ -146,7 +144,7 @@ def _early_duplicate(plant: Plant) -> None:
         waited = len(partition.acks)
         Producers.check = check  # type: ignore[method-assign, assignment]
         try:
-            original(produces, partition, data, event, now, part)
+            original(produces, part, *others)
         finally:
             Producers.check = genuine  # type: ignore[method-assign]
         if seen and isinstance(seen[0], Duplicate) and len(partition.acks) > waited:

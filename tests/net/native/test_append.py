@@ -81,7 +81,6 @@ def test_of_a_hundred_racers_one_wins(world, by_hash):
     answers = sorted(racer.say()[0][:17] for racer in racers)
     assert answers == ["t NO [CONFLICT 2]"] * 99 + ["t OK [APPENDED 1 "]
     assert len(stored(world)) == 2
-    assert not world.node.produces.conditions
 
 
 def test_a_condition_with_a_wrong_hash_or_beyond_the_end_stores_nothing(world):

@@ -159,7 +159,7 @@ def test_other_records_under_numbers_in_use_are_refused(config):
 
 
 def test_each_part_of_a_shared_batch_that_repeats_another_is_compared():
-    world, client = with_topic()()
+    _world, client = with_topic()()
     client.say(sequenced(0))
     both = sequenced(1, record(), record(b"x"))
     lines = client.say(both, sequenced(1), sequenced(2, record(b"other")))
@@ -167,7 +167,6 @@ def test_each_part_of_a_shared_batch_that_repeats_another_is_compared():
         ["a1", "OK", "[APPENDED", "1", last] for last in "12"
     ]
     assert [line for line in lines if line.startswith("a2 NO [SEQUENCE]") and "at offset 2" in line]
-    assert list(world.node.produces.repeats.values()) == [set()]
 
 
 def test_gaps_epochs_and_the_last_sequence_number():

@@ -25,7 +25,7 @@ from rafka.sim.snapshots.migration import ADDED, SECOND_SOURCE, migrate
 from rafka.sim.snapshots.stand_ins import read_stand_ins
 from tests.cli.process import ENVIRONMENT, ROOT
 from tests.process.test_released_version import FIRST, SECOND, source_of
-from tests.sim.snapshots import stable_read
+from tests.sim.snapshots import stable_read, waiting_appends
 
 ALTER_REASSIGNMENTS = 45
 PARTS = ("Outbox", "Image", "Partitions", "Controller", "Raft", "Purgatory", "Settings")
@@ -187,6 +187,20 @@ def test_a_split_stable_read_behind_a_commit_is_answered(released):
         for group in response.groups
     }
     assert offsets == {"a": [7], "b": []}
+
+
+def test_waiting_appends_keep_their_conditions_and_remain_repeats(tmp_path_factory):
+    source = source_of(SECOND, tmp_path_factory.getbasetemp())
+    helpers = subprocess.check_output(["git", "archive", SECOND, "tests"], cwd=ROOT)
+    subprocess.run(["tar", "-x"], input=helpers, cwd=source, check=True)
+    snapshot = run_released(source, waiting_appends.__file__)
+    world, clients = waiting_appends.begin()
+    world.server = migrate(snapshot, world.chance, SECOND_SOURCE, world.node.settings)
+    world.node = world.server.node
+    answers = [client.say(wait_ms=100)[0].split()[1:3] for client in clients]
+    assert [f"{status} {code.strip('[]')}" for status, code in answers] == list(
+        waiting_appends.ANSWERS.values()
+    )
 
 
 def test_the_tables_also_fit_the_classes_that_the_recordings_lack(released):

@@ -12,13 +12,14 @@ An idempotent producer's repeat of a batch that is already there is answered lik
 committed and `validation/repeats.py` has compared the two. A request with a transactional id first passes
 `node/transactions/writes.py`.
 
-A `PlainProduce` comes this way only if the fast path (`produce_fast_path.py`) leaves it.
+A `PlainProduce` comes this way only if the fast path (`produce_fast_path.py`) leaves it. A sender inside the node
+may give a batch options (`core/append.py`).
 Sources: KIP-98; Kafka's `ReplicaManager.appendRecords` and `LogValidator`.
 """
 
 from collections import Counter
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.api.produce_response import (
@@ -50,6 +51,7 @@ from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, Now, Ticket
 
 if TYPE_CHECKING:
+    from rafka.core.append import Append, AppendOptions, AppendResult
     from rafka.core.node.security.authorization.stage import AuthorizationStage
     from rafka.core.node.validation.repeats import RepeatChecker
     from rafka.core.node.validation.schema_check import SchemaCheck
@@ -129,10 +131,6 @@ class ProduceHandler:
     errors: Counter[int] = field(factory=Counter)
     """How often each error code was given to a partition."""
     authorization: "AuthorizationStage | None" = None
-    conditions: dict[tuple[ConnId, int], int] = field(factory=dict)
-    """By connection and correlation: the offset at which a native session's request must begin."""
-    repeats: dict[ConnId, set[int]] = field(factory=dict)
-    """For each native session: the correlations of its requests that were taken for repeats. It removes them."""
     _is_sent_on: bool = False
     """Whether any request has been refused because another broker leads."""
     backlog: Backlog = field(init=False)
@@ -214,14 +212,13 @@ class ProduceHandler:
             found = self.partitions.by_id(topic.topic_id) if by_id else self.partitions.by_name(topic.name)
             results = []
             for data in topic.partition_data:
-                result = accepted(data.index)
+                options: AppendOptions | None = getattr(data, "options", None)
+                result = accepted(data.index) if options is None else cast("Append", data).new_result()
                 results.append(result)
                 batch = next(batches)
                 partition = None if found is None else found.get(data.index)
                 if partition is not None and refusal is None:
-                    self._append(
-                        partition, batch, event, now, PartitionAppend(self, parked, result, partition)
-                    )
+                    self._append(PartitionAppend(self, parked, result, partition), batch, options, event, now)
                 elif refusal is not None:
                     self._refuse(result, refusal)
                 else:
@@ -287,13 +284,13 @@ class ProduceHandler:
 
     def _append(
         self,
-        partition: Partition,
+        part: PartitionAppend,
         validated: Validated,
+        options: "AppendOptions | None",
         event: Requested,
         now: Now,
-        part: PartitionAppend,
     ) -> None:
-        result, request = part.result, part.request
+        partition, result, request = part.partition, part.result, part.request
         batch = accept(partition, validated, event.client_id, request.acks, now)
         if isinstance(batch, BatchRejection):
             self._refuse(result, batch, None if validated[1] is None else partition)
@@ -312,8 +309,8 @@ class ProduceHandler:
             return
         if isinstance(duplicate, Duplicate):
             result.base_offset = duplicate.base_offset
-            self._await_original(part, batch, event, now)
-        elif self.conditions and self.conditions.get((event.conn, event.correlation), end) != end:
+            self._await_original(part, batch, options, now)
+        elif options is not None and options.expected_offset not in (None, end):
             log.producers.refused(header, now.wall)
             self._fail(result, ErrorCode.OFFSET_OUT_OF_RANGE)
             result.base_offset = end
@@ -335,13 +332,15 @@ class ProduceHandler:
         if header.attributes & LOG_APPEND_TIME:
             result.log_append_time_ms = header.max_timestamp
 
-    def _await_original(self, part: PartitionAppend, batch: Batch, event: Requested, now: Now) -> None:
+    def _await_original(
+        self, part: PartitionAppend, batch: Batch, options: "AppendOptions | None", now: Now
+    ) -> None:
         """Complete a repeat once the batch at its offset is committed, and has proved to be the same."""
         partition, offset, acks = part.partition, part.result.base_offset, part.request.acks
         waiter: CommitWaiter = part
-        if event.conn in self.repeats:  # a native session compares the records itself, with their times
-            self.repeats[event.conn].add(event.correlation)
-        elif acks:
+        if options is not None:
+            cast("AppendResult", part.result).is_repeat = True
+        if acks and (options is None or not options.compares_repeats):
             from rafka.core.node.validation.repeats import PendingRepeat, RepeatChecker
 
             self._checker = self._checker or RepeatChecker(self.out, self.partitions, self.codecs)

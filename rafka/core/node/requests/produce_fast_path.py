@@ -110,6 +110,7 @@ class ProduceFastPath:
             partition is None
             or partition.topic in INTERNAL_TOPICS
             or one.conn in self.backlog.queues
+            or (head.options is not None and not head.options.allows_plain())
             or partition.append_refusal(acks=head.acks, now=now) is not None
         ):
             return None

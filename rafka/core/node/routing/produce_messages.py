@@ -77,6 +77,8 @@ def requested(one: PlainProduce) -> Requested:
     """Convert a plain produce into a general request."""
     head = one.head
     assert head.api_version >= PLAIN_FROM
-    topic = topic_data(head.topic, head.topic_id, [partition_data(head.index, one.records)])
+    index, options = head.index, head.options
+    data = partition_data(index, one.records) if options is None else options.append_of(index, one.records)
+    topic = topic_data(head.topic, head.topic_id, [data])
     body = produce_request(head.transactional_id, head.acks, head.timeout_ms, [topic])
     return Requested(one.conn, one.correlation, PRODUCE, head.api_version, head.client_id, body)

@@ -8,6 +8,7 @@ from rafka.core.api.describe_producers_response import DescribeProducersResponse
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.init_producer_id_response import InitProducerIdResponse
 from rafka.core.api.produce_response import ProduceResponse
+from rafka.core.append import is_repeat
 from rafka.core.config.setting import INT32_MAX, INT64_MAX
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.producers import SEQUENCES
@@ -36,7 +37,6 @@ class AppendCommand(NativeCommand):
         'APPEND [partition] [AT position] [SEQUENCE id epoch n] [RECEIPT] record..., where a record is "value" or '
         '(KEY "key" VALUE "value" TIME time HEADERS ("name" "value"))'
     )
-    _correlation = 0
     _producer = _epoch = _sequence = -1
     _wants_receipt = False
     _before: int | None = None
@@ -80,12 +80,7 @@ class AppendCommand(NativeCommand):
         self._records = [_unscanned(one) for one in append.records]
         self._time, self._before = append.records[-1].time, before
         self.overlap()
-        self.resume(bind(self._answered, True), response)
-
-    def ended(self) -> None:
-        """See `NativeCommand`."""
-        if self._correlation:
-            self.connection.node.produces.conditions.pop((self.connection.conn, self._correlation), None)
+        self.resume(self._answered, response)
 
     def _verify(self, has_more: bool | None) -> None:
         cursor = self._reader.cursor
@@ -102,21 +97,19 @@ class AppendCommand(NativeCommand):
     def _produce(self) -> None:
         connection = self.connection
         batch, self._batch = self._batch, bytearray()
-        self._correlation = connection.expect(self, self._produced)
-        if self._at is not None:
-            connection.node.produces.conditions[connection.conn, self._correlation] = self._at.offset
+        correlation = connection.expect(self, self._produced)
         self.overlap()
-        head = connection.produce_head(self._partition)
-        connection.produce(head, batch, self._correlation, may_be_plain=self._at is None)
+        head = connection.produce_head(self._partition, None if self._at is None else self._at.offset)
+        connection.produce(head, batch, correlation)
 
     def _produced(self, response: ProduceResponse | PlainProduce) -> None:
         if isinstance(response, PlainProduce):
             stamped = response.log_append_time_ms
             self._acknowledge(response.base_offset, self._time if stamped < 0 else stamped)
         else:
-            self._answered(self.connection.was_repeat(self._correlation), response)
+            self._answered(response)
 
-    def _answered(self, is_repeat: bool, response: ProduceResponse) -> None:
+    def _answered(self, response: ProduceResponse) -> None:
         result = only(only(response.responses).partition_responses)
         if result.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             raise _conflict(result.base_offset)
@@ -127,7 +120,7 @@ class AppendCommand(NativeCommand):
         if not self.is_served(self._partition, result.error_code, cause or result.error_message):
             return
         first, stamped = result.base_offset, result.log_append_time_ms
-        if is_repeat:
+        if is_repeat(result):
             self._read_back(first + (self._before or 0))
         else:
             self._acknowledge(first, self._time if stamped < 0 else stamped)
@@ -200,8 +193,8 @@ def answer_run(
 ) -> None:
     """Complete the APPENDs of a batch of the fast path that the node has served on its general path."""
     results = [one for topic in response.responses for one in topic.partition_responses]
-    run, is_repeat = appender.runs.pop(correlation), context.connection.was_repeat(correlation)
-    if results and not results[0].error_code and not is_repeat:
+    run = appender.runs.pop(correlation)
+    if results and not results[0].error_code and not is_repeat(results[0]):
         appender.acknowledge(run, results[0].base_offset, results[0].log_append_time_ms)
         return
     context.connection.appends -= len(run)

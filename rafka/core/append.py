@@ -1,0 +1,60 @@
+"""What a sender inside the node can ask of an append, and learn of it, beyond Kafka's Produce.
+
+Both ride on a partition's entry in the request and in the response. So they pass every stage, wait wherever the request
+waits, and end with it. No codec knows them: a client of Kafka's protocol can neither send nor receive them.
+"""
+
+from rafka.core.api.produce_request import PartitionProduceData
+from rafka.core.api.produce_response import PartitionProduceResponse
+from rafka.core.shape import value
+from rafka.core.types import Buffer
+
+
+@value
+class AppendOptions:
+    """How one batch is appended."""
+
+    expected_offset: int | None = None
+    """Unless the log ends there, the result is OFFSET_OUT_OF_RANGE, with the log's end as its base offset."""
+    compares_repeats: bool = False
+    """The sender compares a repeat with the stored records, so the node does not."""
+
+    def allows_plain(self) -> bool:
+        """Return whether the fast path, which appends at the log's end and takes no repeat, obeys them all."""
+        return self.expected_offset is None
+
+    def append_of(self, index: int, records: Buffer) -> "Append":
+        """Return the entry of a partition in a Produce."""
+        append = Append(index=index, records=records)
+        append.options = self
+        return append
+
+
+class Append(PartitionProduceData):
+    """A batch for one partition, with its options."""
+
+    __slots__: tuple[str, ...] = ("options",)
+    options: AppendOptions
+
+    def new_result(self) -> "AppendResult":
+        """Return its entry in the response, without an error."""
+        result = AppendResult(index=self.index)
+        result.is_repeat = False
+        return result
+
+
+class AppendResult(PartitionProduceResponse):
+    """is_repeat: nothing was stored, because the batch at the base offset has these sequence numbers."""
+
+    __slots__: tuple[str, ...] = ("is_repeat",)
+    is_repeat: bool
+
+
+# A message is copied, compared and shown by this list.
+Append.__slots__ += PartitionProduceData.__slots__
+AppendResult.__slots__ += PartitionProduceResponse.__slots__
+
+
+def is_repeat(result: PartitionProduceResponse) -> bool:
+    """Return whether an append was a repeat. A stage that refuses a request gives Kafka's plain result."""
+    return isinstance(result, AppendResult) and result.is_repeat
