@@ -90,11 +90,14 @@ def add(*, nodes: tuple[int, ...], address: str | None, bootstrap: str, as_json:
     """Add running controllers to the quorum as voters.
 
     The leader first asks each at its address. The command waits up to 30 seconds for one that is still starting.
+    Of several nodes it skips those that vote already, so an interrupted command can be run again.
     """
     if address is not None and len(nodes) > 1:
         raise click.UsageError("--address needs exactly one node")
     with BrokerConnection(bootstrap) as wire:
-        for node in nodes:
+        found = _status(wire)
+        left = [node for node in nodes if found.voter(node) is None or _running_observer(found, node)]
+        for node in left or nodes:
             add_voter(wire, node, address)
         _show_voters(wire, as_json=as_json)
 
@@ -190,11 +193,14 @@ def remove_voter(wire: BrokerConnection, node: int) -> bool:
     return True
 
 
+def _running_observer(found: QuorumStatus, node: int) -> QuorumReplica | None:
+    observer = found.observer(node)
+    return None if observer is None or observer.is_silent else observer
+
+
 def _candidate(found: QuorumStatus, node: int) -> QuorumReplica | None:
     """Return the running observer with this id. Raises RafkaError if the id votes."""
-    voter, observer = found.voter(node), found.observer(node)
-    if observer is not None and observer.is_silent:
-        observer = None
+    voter, observer = found.voter(node), _running_observer(found, node)
     if voter is not None and observer is not None:
         raise RafkaError(
             f"node {node} votes with the directory {uuid_text(voter.directory_id)}, and has another now: "

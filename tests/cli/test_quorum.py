@@ -103,6 +103,15 @@ def test_an_existing_voter_or_an_absent_node_is_not_added(scripted, ask):
     assert {type(one).__name__ for one in scripted.asked} == {"DescribeQuorumRequest"}
 
 
+def test_adding_several_goes_on_past_those_that_vote(scripted, ask, monkeypatch):
+    monkeypatch.setattr(quorum, "_registered", lambda _, node: (f"c{node}", 9093))
+    scripted.answers["DescribeQuorumRequest"] = described([state(1), state(2)], [state(3, NEW)])
+    scripted.answers["AddRaftVoterRequest"] = AddRaftVoterResponse(error_message=None)
+    assert ask("add", "2", "3").exit_code == 0
+    assert [one.voter_id for one in scripted.asked if type(one).__name__ == "AddRaftVoterRequest"] == [3]
+    assert "node 1 is already a voter" in ask("add", "1", "2").output
+
+
 def test_the_voter_is_removed_with_its_own_directory(scripted, ask):
     scripted.answers["DescribeQuorumRequest"] = described([state(1), state(2)], [state(2, NEW)])
     scripted.answers["RemoveRaftVoterRequest"] = RemoveRaftVoterResponse(error_message=None)
