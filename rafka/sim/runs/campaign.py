@@ -1,6 +1,6 @@
 """Runs many seeds in several processes and saves each result at once, so that an interrupt loses nothing.
 
-A results file has JSON lines. Its header holds the profiles, the options and a digest of Rafka's source. The
+A results file has JSON lines. Its header holds the profiles, the options, the build and a digest of the source. The
 file name has a digest of the header, so different jobs never share a file. Each further line is the verdict of
 one seed. Only the most recently used results files are kept.
 """
@@ -15,6 +15,7 @@ from typing import Any
 import attrs
 
 import rafka
+from rafka.compiled import FINDER
 from rafka.core.shape import value
 from rafka.sim.fault_profiles import OF_CLUSTERS
 from rafka.sim.profile import Profile, profile_of, with_nodes
@@ -170,7 +171,7 @@ def results_file_in(folder: Path, job: Job) -> Path:
 
 def _header(job: Job) -> str:
     turns = [attrs.asdict(turn) | {"profile": attrs.asdict(turn.found())} for turn in job.turns()]  # type: ignore[arg-type]
-    return json.dumps({"rafka": source_digest(), "turns": turns})
+    return json.dumps({"rafka": source_digest(), "build": FINDER.build, "turns": turns})
 
 
 def _resume(results_file: Path, job: Job) -> dict[int, Verdict]:
