@@ -261,6 +261,42 @@ def test_rights_by_subject(access, broker, user):
         assert code(plain.get("/subjects/shop.b/versions", auth=shop)) == 40301
 
 
+def test_a_reference_does_not_reveal_a_subject_that_the_caller_may_not_read(access, broker, user):
+    admin = "admin", broker.client_settings()["sasl.password"]
+    maker = user("maker", "acl add --for {} all subject:maker. --prefix")
+    part = "/subjects/maker.part"
+    with served(registry_app(access, has_subject_acls=True)) as api:
+
+        def register(subject, fields, references=()):
+            schema = {"type": "record", "name": subject, "fields": fields}
+            body = {"schema": json.dumps(schema), "references": references}
+            return ok(api.post(f"/subjects/{subject}/versions", json=body, auth=admin))["id"]
+
+        def refer(subject):
+            reference = {"name": "maker.part", "subject": "maker.part", "version": 1}
+            return register(subject, [{"name": "part", "type": "maker.part"}], [reference])
+
+        def referrers(auth, query=""):
+            return ok(api.get(f"{part}/versions/1/referencedby{query}", auth=auth))
+
+        def refusals(auth):
+            responses = [api.delete(path, auth=auth) for path in (part, f"{part}/versions/1")]
+            assert list(map(code, responses)) == [42206, 42206]
+            (message,) = {one.json()["message"] for one in responses}
+            return message
+
+        register("maker.part", [])
+        secret = refer("merger")
+        assert referrers(maker) == []
+        assert refusals(maker).startswith("A subject that you may not read references")
+        assert "'merger'" in refusals(admin)
+        own = refer("maker.whole")
+        assert (referrers(maker, "?limit=1"), referrers(admin)) == ([own], [secret, own])
+        assert "'maker.whole'" in refusals(maker)
+        ok(api.delete("/subjects/merger", auth=admin))
+        assert referrers(maker, "?deleted=true") == [own]
+
+
 def test_rights_by_subject_stay_inside_a_tenant(access, broker, user):
     boss = user("boss", "tenant create firm --admin boss --user clerk")
     clerk = user("clerk", "acl add --for {} read,write subject:desk")

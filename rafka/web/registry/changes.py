@@ -1,6 +1,6 @@
 """Decides deletions, and changes of settings and modes. Each decision gives records and a response."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 import attrs
 
@@ -41,19 +41,23 @@ def check_writable(image: RegistryImage, subject: str | None) -> None:
         raise RegistryError(RegistryCode.NOT_PERMITTED, f"{about} is in read-only mode.")
 
 
-def delete_version(image: RegistryImage, subject: str, number: int, *, permanent: bool) -> RegistryChange:
-    """Hide a version, or remove one that is hidden."""
+def delete_version(
+    image: RegistryImage, subject: str, number: int, shows: Callable[[str], bool], *, permanent: bool
+) -> RegistryChange:
+    """Hide a version, or remove one that is hidden. shows: whether a refusal may name another subject."""
     one = image.version(subject, number, deleted=permanent or number != LATEST)
     check_writable(image, subject)
     if one.is_deleted != permanent:
         code = RegistryCode.VERSION_NOT_SOFT_DELETED if permanent else RegistryCode.VERSION_SOFT_DELETED
         raise _wrong_step(code, f"Version {one.version} of '{subject}'", permanent=permanent)
-    _refuse_referrers(image.referrers(subject, one.version, deleted=permanent))
+    _refuse_referrers(image.referrers(subject, one.version, deleted=permanent), shows)
     records = _removal(image, subject, [one]) if permanent else [attrs.evolve(one, is_deleted=True).record()]
     return records, one.version
 
 
-def delete_subject(image: RegistryImage, subject: str, *, permanent: bool) -> RegistryChange:
+def delete_subject(
+    image: RegistryImage, subject: str, shows: Callable[[str], bool], *, permanent: bool
+) -> RegistryChange:
     """Hide all versions, or remove a subject whose versions are all hidden."""
     every, live = image.existing_versions(subject, deleted=True), image.versions(subject)
     check_writable(image, subject)
@@ -61,7 +65,7 @@ def delete_subject(image: RegistryImage, subject: str, *, permanent: bool) -> Re
         code = RegistryCode.SUBJECT_NOT_SOFT_DELETED if permanent else RegistryCode.SUBJECT_SOFT_DELETED
         raise _wrong_step(code, f"Subject '{subject}'", permanent=permanent)
     _refuse_referrers(
-        one for one in image.referrers(subject, None, deleted=permanent) if one.subject != subject
+        (one for one in image.referrers(subject, None, deleted=permanent) if one.subject != subject), shows
     )
     if permanent:
         return _removal(image, subject, every), [one.version for one in every]
@@ -123,9 +127,14 @@ def _removal(image: RegistryImage, subject: str, versions: list[SubjectVersion])
     return [*records, max_id_record(image.max_id)]
 
 
-def _refuse_referrers(referrers: Iterable[SubjectVersion]) -> None:
+def _refuse_referrers(referrers: Iterable[SubjectVersion], shows: Callable[[str], bool]) -> None:
+    why = None
     for one in referrers:
-        why = f"Version {one.version} of '{one.subject}' references this schema: delete it first."
+        if shows(one.subject):
+            why = f"Version {one.version} of '{one.subject}' references this schema: delete it first."
+            break
+        why = "A subject that you may not read references this schema: its owner must delete that first."
+    if why is not None:
         raise RegistryError(RegistryCode.REFERENCED, why)
 
 

@@ -53,14 +53,18 @@ class SubjectDelegate:
         async def query(image: RegistryImage) -> object:
             return await QUERIES[name](await _checked_query(name, attrs.evolve(asked, image=image), access))
 
-        async def check_change(image: RegistryImage, keep_s: float = 0) -> RegistryError | None:
-            return await _check_change(
-                name, attrs.evolve(asked, image=image), attrs.evolve(access, keep_s=keep_s)
-            )
+        async def check_change(
+            image: RegistryImage, keep_s: float = 0
+        ) -> tuple[RegistryCall, RegistryError | None]:
+            checked, kept = attrs.evolve(asked, image=image), attrs.evolve(access, keep_s=keep_s)
+            refusal = await _check_change(name, checked, kept)
+            if name.startswith("DELETE /subjects/"):
+                checked = await _with_readable_referrers(checked, kept)
+            return checked, refusal
 
         async def decide(image: RegistryImage) -> RegistryChange:
-            refusal = await check_change(image, CHANGE_S)
-            records, result = await DECISIONS[name](attrs.evolve(asked, image=image))
+            checked, refusal = await check_change(image, CHANGE_S)
+            records, result = await DECISIONS[name](checked)
             if records and refusal is not None:
                 raise refusal
             return records, result
@@ -105,6 +109,8 @@ async def _checked_query(name: str, asked: RegistryCall, access: SubjectAccess) 
     path = asked.request.path_params
     if "subject" in path:
         await access.need(AclOperation.READ, {*_named(name, asked), *_referenced(asked)})
+        if name.endswith("/referencedby"):
+            asked = await _with_readable_referrers(asked, access)
     elif path:  # an id or a guid
         visible = await access.allowed(AclOperation.READ, {one.subject for one in asked.uses()})
         if not visible:
@@ -113,6 +119,12 @@ async def _checked_query(name: str, asked: RegistryCall, access: SubjectAccess) 
     elif name in ("GET /subjects", "GET /schemas"):
         asked = attrs.evolve(asked, visible=await access.allowed(AclOperation.READ, asked.subjects()))
     return asked
+
+
+async def _with_readable_referrers(asked: RegistryCall, access: SubjectAccess) -> RegistryCall:
+    """Return a call that shows, of the subjects that reference its own, those that its caller may read."""
+    referrers = {one.subject for one in asked.image.referrers(asked.subject, None, deleted=True)}
+    return attrs.evolve(asked, visible=await access.allowed(AclOperation.READ, referrers))
 
 
 async def _check_change(name: str, asked: RegistryCall, access: SubjectAccess) -> RegistryError | None:

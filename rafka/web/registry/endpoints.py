@@ -25,7 +25,7 @@ DEFAULT_CONTEXT = ":.:"
 
 @attrs.frozen
 class RegistryCall:
-    """A request, and the image that answers it. visible: the only subjects that listings may show, unless None."""
+    """A request, and the image that answers it. visible: the only subjects that it may show, unless None."""
 
     request: Request
     body: JsonObject
@@ -133,7 +133,7 @@ async def _version_text(call: RegistryCall) -> object:
 async def _referrers(call: RegistryCall) -> object:
     target = call.image.version(call.subject, call.number, deleted=call.number != LATEST)
     found = call.image.referrers(target.subject, target.version, deleted=call.flag("deleted"))
-    return call.page(sorted({one.schema_id for one in found}))
+    return call.page(sorted({one.schema_id for one in found if call.shows(one.subject)}))
 
 
 async def _latest_with_metadata(call: RegistryCall) -> object:
@@ -243,11 +243,13 @@ QUERIES: dict[str, Callable[[RegistryCall], Awaitable[object]]] = {
 DECISIONS: dict[str, Callable[[RegistryCall], Awaitable[RegistryChange]]] = {
     "POST /subjects/{subject}/versions": _register,
     "DELETE /subjects/{subject}": _at_once(
-        lambda call: changes.delete_subject(call.image, call.subject, permanent=call.flag("permanent"))
+        lambda call: changes.delete_subject(
+            call.image, call.subject, call.shows, permanent=call.flag("permanent")
+        )
     ),
     "DELETE /subjects/{subject}/versions/{version}": _at_once(
         lambda call: changes.delete_version(
-            call.image, call.subject, call.number, permanent=call.flag("permanent")
+            call.image, call.subject, call.number, call.shows, permanent=call.flag("permanent")
         )
     ),
     "PUT /config /config/{subject}": _at_once(
