@@ -1,7 +1,8 @@
 """The small HTTP/1.1 server of processes that have no event loop. Each connection has a thread, and h11 parses.
 
 It bounds connections (`connection_limit.py`), the size of a head, and the time of a request and of a response. A body
-is read only if the handler asks for it, so that it can refuse a stranger first.
+is read only if the handler asks for it, so that it can refuse a stranger first. A head that h11 refuses gets a second
+chance in `loose_request.py`.
 """
 
 import os
@@ -20,6 +21,7 @@ import h11
 
 from rafka.formats.http_error import HttpError
 from rafka.hosting.connection_limit import LOOK_S, ConnectionLimit
+from rafka.hosting.loose_request import rewritten
 
 HEAD_BYTES_MAX: Final = 128 << 10
 RECEIVE_BYTES: Final = 64 << 10
@@ -125,7 +127,7 @@ class _Connection:
     def __init__(self, sock: socket.socket, limit: ConnectionLimit) -> None:
         self._sock, self._limit = sock, limit
         self._parser = h11.Connection(h11.SERVER, HEAD_BYTES_MAX)
-        self._deadline = 0.0
+        self._deadline, self._wants_head = 0.0, True
 
     def serve(self, answer: _Answer, refuse: _Refuse) -> None:
         with self._sock, self._limit.holding(self._sock), suppress(OSError):
@@ -141,7 +143,7 @@ class _Connection:
         """Answer one request; return whether another may follow."""
         self._deadline, method = time.monotonic() + REQUEST_S, ""
         try:
-            if not isinstance(head := self._next_event(), h11.Request):
+            if not isinstance(head := self._read_head(), h11.Request):
                 return False
             self._limit.note_work(self._sock)
             method, headers = head.method.decode(), dict(head.headers)
@@ -154,6 +156,20 @@ class _Connection:
         self._limit.note_idle(self._sock)
         self._send(reply, has_body=method != "HEAD")
         return self._parser.our_state is h11.DONE and self._parser.their_state is h11.DONE
+
+    def _read_head(self) -> object:
+        received = bytearray(self._parser.trailing_data[0])
+        try:
+            while (event := self._parser.next_event()) is h11.NEED_DATA:
+                received += (data := self._receive())
+                self._parser.receive_data(data)
+        except h11.RemoteProtocolError:
+            if (request := rewritten(bytes(received), is_at_end=self._parser.trailing_data[1])) is None:
+                raise
+            self._parser, self._wants_head = h11.Connection(h11.SERVER, HEAD_BYTES_MAX), request.wants_head
+            self._parser.receive_data(request.data)
+            return self._parser.next_event()
+        return event
 
     def _read_body(self, announced: int, bytes_max: int) -> bytes:
         if announced <= bytes_max:
@@ -187,7 +203,8 @@ class _Connection:
         if has_body:
             data += parser.send(h11.Data(data=reply.body))
         self._sock.settimeout(REQUEST_S)
-        self._sock.sendall(data + parser.send(h11.EndOfMessage()))
+        data += parser.send(h11.EndOfMessage())
+        self._sock.sendall(data if self._wants_head else reply.body)
 
     def _next_event(self) -> object:
         while (event := self._parser.next_event()) is h11.NEED_DATA:
@@ -208,4 +225,4 @@ def _fault(error: h11.RemoteProtocolError) -> str:
     """Return what is wrong with a request. h11's own words would quote it."""
     if error.error_status_hint == HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE:
         return f"a request's line and headers have at most {HEAD_BYTES_MAX} bytes"
-    return "this is not a whole request of HTTP/1.1, with a Host header and a percent-encoded path"
+    return "this is not a whole request of HTTP/1.1"

@@ -61,7 +61,8 @@ def serving_metrics(address: tuple[str, int], statuses: Sequence[ConnectorStatus
             request.headers.get(b"authorization", b"").decode("latin-1"), login
         ):
             return text_reply(HTTPStatus.UNAUTHORIZED, "log in", {"WWW-Authenticate": CHALLENGE})
-        return HttpReply(metrics_text(statuses), PROMETHEUS)
+        # A script may read until the connection ends.
+        return HttpReply(metrics_text(statuses), PROMETHEUS, headers={"Connection": "close"})
 
     with closing(HttpServer(address)) as server:
         server.serve(answer)
