@@ -5,12 +5,13 @@ from collections.abc import Callable, Iterator
 from hashlib import sha256
 from pathlib import Path
 from string import punctuation
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote
 
 import attrs
 
 from rafka.connect.errors import FatalError, SettingError
 from rafka.connect.records import ConnectRecord, SinkBatch
+from rafka.formats.urls import url_problem
 from rafka.tls.https import default_context_for
 from rafka.tls.renewal import DelegatingContext, Renewal
 
@@ -55,15 +56,8 @@ class TlsFiles:
 
 def check_url(setting: str, url: str) -> None:
     """Raise SettingError unless it is a URL of HTTP without a login. The message never quotes it."""
-    try:
-        parts = urlsplit(url)
-        is_valid = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
-    except ValueError:
-        is_valid = False
-    if not is_valid or not url.isprintable() or " " in url:
-        raise SettingError(setting, "expected http://host[:port][/path], or https://")
-    if "@" in urlsplit(url).netloc:
-        raise SettingError(setting, "a login does not belong in a URL: it has settings of its own")
+    if problem := url_problem(url):
+        raise SettingError(setting, problem)
 
 
 def header_text(content: bytes | str | None) -> str:

@@ -17,11 +17,11 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from rafka.connect import RetriableError
-from rafka.connect.connectors.s3.bucket import BucketSettings, store_errors
 from rafka.connect.pipeline.file import parse_pipeline
 from rafka.connect.settings import SettingsReader
 from rafka.hosting.ports import steady_port, steady_ports
+from rafka.objects.bucket import BucketSettings, store_errors
+from rafka.objects.errors import ObjectStoreUnavailable
 from tests.connect.services import CACHE, Service, wait_until
 from tests.connect.support import unique
 
@@ -187,7 +187,7 @@ def store_of(settings):
 
 
 def _takes_data(settings):
-    with suppress(RetriableError), store_errors():
+    with suppress(ObjectStoreUnavailable), store_errors():
         return store_of(settings).put("first", b"x")
     return False
 

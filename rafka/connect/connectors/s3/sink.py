@@ -22,11 +22,12 @@ from rafka.connect import (
     to_bytes,
 )
 from rafka.connect.connectors.endpoints import header_text
-from rafka.connect.connectors.s3.bucket import BucketSettings, check_bucket, store_errors
+from rafka.connect.connectors.s3.errors import connector_errors
 from rafka.connect.connectors.s3.manifest import PartitionManifest, check_conditions
 from rafka.connect.connectors.s3.parquet import EPOCH, ParquetType, parquet_file, typed_row
 from rafka.connect.records import to_json
 from rafka.connect.settings import check_range
+from rafka.objects.bucket import BucketSettings, check_bucket
 
 FOLDERS = {"none": "", "day": "date=%Y-%m-%d/", "hour": "date=%Y-%m-%d/hour=%H/"}
 TIME_MS_MAX = 253_402_300_799_999
@@ -57,7 +58,8 @@ class S3SinkSettings(BucketSettings):
     """Or this many bytes."""
 
     def __attrs_post_init__(self) -> None:
-        super().__attrs_post_init__()
+        with connector_errors():
+            super().__attrs_post_init__()
         check_range("max_records", self.max_records, 1, 10_000_000)
         check_range("max_bytes", self.max_bytes, 1, 1 << 30)
         if self.columns and self.format != "parquet":
@@ -68,23 +70,25 @@ class S3Sink(SinkConnector):
     settings: S3SinkSettings
 
     def check(self) -> None:
-        check_bucket(self.settings)
+        with connector_errors():
+            check_bucket(self.settings)
 
     def open(self) -> None:
         settings = self.settings
         self.batch_records, self.batch_bytes = settings.max_records, settings.max_bytes
         self.batch_s = settings.every.total_seconds()
         self._columns = settings.columns | (METADATA if settings.metadata else {})
-        self._store = settings.store()
+        with connector_errors():
+            self._store = settings.store()
         self._manifests: dict[TopicPartition, PartitionManifest] = {}
-        with store_errors():
+        with connector_errors():
             check_conditions(self._store, self.context.pipeline)
 
     def stored_offsets(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int]:
         offsets = {}
         for place in partitions:
             manifest = self._manifests[place] = PartitionManifest(self._store, self.context.pipeline, place)
-            with store_errors():
+            with connector_errors():
                 manifest.take_over()
             if manifest.next_offset is not None:
                 offsets[place] = manifest.next_offset
@@ -115,7 +119,7 @@ class S3Sink(SinkConnector):
                 (f"{folder}{stem}.{self.settings.format}", self._file(some))
                 for folder, some in rows[place].items()
             )
-            with store_errors():
+            with connector_errors():
                 manifest.commit(files, covered.stop)
 
     def _folder(self, record: ConnectRecord) -> str:

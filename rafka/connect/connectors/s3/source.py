@@ -30,8 +30,9 @@ from rafka.connect import (
     to_bytes,
 )
 from rafka.connect.connectors.files.reader import FORMATS, FileEntry, FileMark, FileRound, FileSourceSettings
-from rafka.connect.connectors.s3.bucket import BucketSettings, check_bucket, store_errors
+from rafka.connect.connectors.s3.errors import connector_errors
 from rafka.connect.connectors.s3.parquet import parquet_rows
+from rafka.objects.bucket import BucketSettings, check_bucket
 
 BATCH_RECORDS, BATCH_BYTES = 5000, 8 << 20
 CHUNK_BYTES = 1 << 20
@@ -55,7 +56,8 @@ class S3SourceSettings(BucketSettings):
     """A larger object, packed or unpacked, is rejected."""
 
     def __attrs_post_init__(self) -> None:
-        super().__attrs_post_init__()
+        with connector_errors():
+            super().__attrs_post_init__()
         FileSourceSettings(path=Path(), encoding=self.encoding)
 
 
@@ -71,21 +73,23 @@ class S3Source(SourceConnector):
         self._listing_due = 0.0
 
     def check(self) -> None:
-        check_bucket(self.settings)
+        with connector_errors():
+            check_bucket(self.settings)
 
     def open(self, positions: SourcePositions) -> None:
-        self._store, self._positions = self.settings.store(), dict(positions)
+        with connector_errors():
+            self._store, self._positions = self.settings.store(), dict(positions)
 
     def poll(self, timeout_s: float) -> SourceBatch | None:
         if self._unread:
-            with store_errors():
+            with connector_errors():
                 return self._read(self._unread[0]["path"], self._unread[0]["e_tag"])
         if self._listing_due and not self.settings.follow:
             return SourceBatch(is_last=True)
         if time.monotonic() < self._listing_due:
             self.context.stopping.wait(timeout_s)
             return None
-        with store_errors():
+        with connector_errors():
             gone = self._list()
         self._listing_due = time.monotonic() + self.settings.every.total_seconds()
         return SourceBatch(positions=dict.fromkeys(gone))

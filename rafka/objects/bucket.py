@@ -17,8 +17,9 @@ from obstore.exceptions import (
 )
 from obstore.store import S3Store
 
-from rafka.connect import FatalError, RetriableError, Secret, SettingError
-from rafka.connect.connectors.endpoints import check_url
+from rafka.core.config.security.secret import Secret
+from rafka.formats.urls import url_problem
+from rafka.objects.errors import BucketSettingError, ObjectStoreRefusal, ObjectStoreUnavailable
 
 REFUSAL = re.compile(r"status code: (?:301|400|401|403|501)\b|InvalidAccessKeyId|SignatureDoesNotMatch")
 CODE = re.compile(r"<Code>(\w+)</Code>")
@@ -40,17 +41,17 @@ class BucketSettings:
 
     def __attrs_post_init__(self) -> None:
         if not re.fullmatch(r"[\w.-]{1,255}", self.bucket, re.ASCII):
-            raise SettingError("bucket", "expected the name alone; a folder goes into prefix")
+            raise BucketSettingError("bucket", "expected the name alone; a folder goes into prefix")
         parts = self.prefix.strip("/").split("/") if self.prefix.strip("/") else []
         if not self.prefix.isprintable() or any(part in ("", ".", "..") for part in parts):
-            raise SettingError("prefix", 'expected folders with "/" between them')
+            raise BucketSettingError("prefix", 'expected folders with "/" between them')
         if not re.fullmatch(r"[\w-]+", self.region, re.ASCII):
-            raise SettingError("region", 'expected a name such as "eu-west-1"')
-        if self.endpoint is not None:
-            check_url("endpoint", self.endpoint)
+            raise BucketSettingError("region", 'expected a name such as "eu-west-1"')
+        if self.endpoint is not None and (problem := url_problem(self.endpoint)):
+            raise BucketSettingError("endpoint", problem)
         for name, text in self._credentials().items():
             if not re.fullmatch(r"[ -~]+", text):
-                raise SettingError(
+                raise BucketSettingError(
                     name.removesuffix("_id").replace("secret_access", "secret"), "expected ASCII text"
                 )
 
@@ -67,7 +68,7 @@ class BucketSettings:
         }
 
     def store(self) -> S3Store:
-        """Return a client. It retries only briefly, since the worker does the waiting."""
+        """Return a client. It retries only briefly, since its user does the waiting. Raises ObjectStoreRefusal."""
         config: Any = self._credentials() | {"region": self.region}
         options: Any = {"timeout": timedelta(minutes=30), "read_timeout": timedelta(seconds=60)}
         if self.endpoint is not None:
@@ -85,7 +86,7 @@ class BucketSettings:
                 retry_config={"max_retries": 2, "retry_timeout": timedelta(seconds=10)},
             )
         except (OSError, ValueError, BaseError) as error:
-            raise FatalError(f"cannot make a client for the bucket: {_summary(error)}") from error
+            raise ObjectStoreRefusal(f"cannot make a client for the bucket: {_summary(error)}") from error
 
 
 def _summary(error: Exception) -> str:
@@ -98,21 +99,23 @@ def _summary(error: Exception) -> str:
 
 @contextmanager
 def store_errors() -> Iterator[None]:
-    """Raise FatalError for a refusal of the store, and RetriableError for its other failures."""
+    """Raise ObjectStoreRefusal for a refusal of the store, and ObjectStoreUnavailable for its other failures."""
     try:
         yield
     except InvalidPathError as error:
-        raise FatalError(f"{_summary(error)}: rename that object, or set a prefix without it") from error
+        raise ObjectStoreRefusal(
+            f"{_summary(error)}: rename that object, or set a prefix without it"
+        ) from error
     except (BaseError, FileNotFoundError) as error:
         is_refusal = isinstance(error, PermissionDeniedError | UnauthenticatedError | NotSupportedError)
         if (is_refusal or REFUSAL.search(str(error))) and "RequestTimeout" not in str(error):
-            raise FatalError(
+            raise ObjectStoreRefusal(
                 f"the store refuses; check the keys and the region: {_summary(error)}"
             ) from error
-        raise RetriableError(f"the store: {_summary(error)}") from error
+        raise ObjectStoreUnavailable(f"the store: {_summary(error)}") from error
 
 
 def check_bucket(settings: BucketSettings) -> None:
-    """List the bucket's first objects. Raises FatalError and RetriableError."""
+    """List the bucket's first objects. Raises ObjectStoreRefusal and ObjectStoreUnavailable."""
     with store_errors():
         next(iter(settings.store().list(chunk_size=1)), None)

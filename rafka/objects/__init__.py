@@ -1,0 +1,1 @@
+"""Object stores: buckets, their settings and their errors. `bucket.py` needs the extra `s3`."""

@@ -1,0 +1,19 @@
+"""The errors of an object store, by what their receiver should do."""
+
+from rafka.core.errors import RafkaError
+
+
+class BucketSettingError(RafkaError):
+    """A setting of a bucket is wrong. name: its field in `BucketSettings`. The message never quotes a value."""
+
+    def __init__(self, name: str, problem: str) -> None:
+        super().__init__(f"{name}: {problem}")
+        self.name, self.problem = name, problem
+
+
+class ObjectStoreRefusal(RafkaError):
+    """Another attempt would fail too. A person must act, and the message says how."""
+
+
+class ObjectStoreUnavailable(RafkaError):
+    """Another attempt may succeed. A write that fails so may have been stored."""
