@@ -12,6 +12,7 @@ from rafka.streams.runtime.engine.machine import StreamsEngine
 from rafka.streams.runtime.engine.restoration import StoreRestoration
 from rafka.streams.runtime.engine.storage import StateUpdate
 from rafka.streams.runtime.engine.transactions import TransactionWriter
+from rafka.streams.simulation.instance import MUTE, SimulatedInstance
 from rafka.streams.simulation.journal import JOURNAL_TOPIC
 from rafka.streams.simulation.oracle import ExactlyOnceOracle
 from rafka.streams.simulation.run import SimulationFailed, StreamsSchedule
@@ -132,14 +133,31 @@ def keeps_the_output_of_a_failed_transaction(monkeypatch):
     monkeypatch.setattr(TransactionWriter, "restart", TransactionWriter._renewing)
 
 
+def make_zombies_common(monkeypatch):
+    """Lose heartbeats often, as the only fault of instances: the usual mix seldom lets a zombie commit."""
+
+    def construct(instance, name, world, chance, _rates, *rest, real=SimulatedInstance.__init__):
+        real(instance, name, world, chance, {MUTE: 0.03}, *rest)
+
+    monkeypatch.setattr(SimulatedInstance, "__init__", construct)
+
+
+@pytest.mark.simulator
+def test_zombies_commit_nothing_twice(monkeypatch):
+    make_zombies_common(monkeypatch)
+    trial = ScheduleSearch(lambda simulate: sent(simulate(COUNTING))).check(StreamsSchedule(4))
+    assert trial.runs[0].world.book.fired[MUTE]
+
+
 def commits_as_nobody(monkeypatch):
     def consumed(*words, real=StreamsEngine._consumed):
         return real(*words)._replace(generation=-1, member_id="")
 
     monkeypatch.setattr(StreamsEngine, "_consumed", consumed)
+    make_zombies_common(monkeypatch)
 
 
-BUGS = {starts_before_it_has_restored: 5, keeps_the_output_of_a_failed_transaction: 58, commits_as_nobody: 15}
+BUGS = {starts_before_it_has_restored: 5, keeps_the_output_of_a_failed_transaction: 58, commits_as_nobody: 4}
 """A seed that finds each. If the engine's requests change, a later one will."""
 
 
