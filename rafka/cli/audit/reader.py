@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from rafka.cli.network.offsets import NO_EPOCH
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.records.bounds import Start, StopCondition
-from rafka.cli.records.consumer import ConsoleConsumer, Fetched
+from rafka.cli.records.consumer import ConsoleConsumer
+from rafka.client.batches.reader import ConsumerBatch
 from rafka.client.network.topology import metadata_request
 from rafka.client.offsets import EARLIEST, Position
 from rafka.core.api.metadata_response import MetadataResponse
@@ -28,7 +29,7 @@ def read_records(
         raise RafkaError(
             "this cluster has no audit log, or the user is in a tenant: the nodes need audit.log.enable=true"
         )
-    batches: list[Fetched] = []
+    batches: list[ConsumerBatch] = []
     with ConnectionPool(cluster.any.address, [AUDIT_TOPIC]) as pool:
         consumer = ConsoleConsumer(pool, batches.append, StopCondition(to_end=not follows), [AUDIT_TOPIC])
         start = Start(EARLIEST if since_ms is None else since_ms).offsets(pool, [_PLACE])[_PLACE]

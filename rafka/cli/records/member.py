@@ -90,7 +90,7 @@ def read_generation(session: PollLoop, member: "ConsoleMember") -> bool:
     while member.heartbeat() and (is_more := session.poll()):
         member.commit_when_due(consumer.positions)
         if session.refresh_when_due():
-            is_same = session.subscription.topics(cluster) == topics and len(consumer.positions) == len(
+            is_same = session.subscription.topics(cluster) == topics and len(consumer.readers) == len(
                 assigned
             )
             if not is_same or member.has_stale_assignment():

@@ -9,11 +9,11 @@ from typing import NamedTuple
 import click
 
 from rafka.cli.network.offsets import PartitionKey
-from rafka.cli.records.consumer import Fetched
 from rafka.cli.records.formats import Template
 from rafka.cli.records.options import at_most_one
 from rafka.cli.terminal.progress import ProgressLine
-from rafka.core.record.reader import RecordRow, values_of
+from rafka.client.batches.reader import ConsumerBatch
+from rafka.core.record.reader import RecordRow
 
 
 class OutputFormat(NamedTuple):
@@ -69,17 +69,17 @@ class RecordPrinter:
         """How many more records may be printed."""
         return (self._limit or sys.maxsize) - self.progress.records
 
-    def take(self, batch: Fetched) -> int | None:
-        """Print a batch, as the consumer's sink. Raises CorruptRecord, BrokenPipeError."""
-        if self._is_plain and batch.is_whole and 0 < batch.header.count < self.room:
-            values = [value or b"" for value in values_of(batch.data, batch.codecs)]
+    def take(self, batch: ConsumerBatch) -> int | None:
+        """Print a batch, as the consumer's sink. Raises ClientError, BrokenPipeError."""
+        if self._is_plain and 0 < len(batch) < self.room:
+            values = [value or b"" for value in batch.values()]
             self._write(b"\n".join(values) + b"\n", len(values))
             return None
         rows = self.select(batch)[: self.room]
         self.show(batch.place, rows)
         return None if self.room else rows[-1][4] + 1
 
-    def select(self, batch: Fetched) -> list[RecordRow]:
+    def select(self, batch: ConsumerBatch) -> list[RecordRow]:
         """Return the records whose key or value matches --grep."""
         if self._grep is None:
             return batch.rows()

@@ -54,7 +54,7 @@ class PollLoop:
         while self.poll():
             if self.refresh_when_due():
                 places = self.subscription.places(consumer.cluster)
-                if new := [place for place in places if place not in consumer.positions]:
+                if new := [place for place in places if place not in consumer.readers]:
                     consumer.assign(consumer.positions | self.starts(new))
 
     def poll(self) -> bool:

@@ -11,7 +11,8 @@ from heapq import merge
 from rafka.cli.network.offsets import PartitionKey
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.records.bounds import StopCondition, offsets_at
-from rafka.cli.records.consumer import ConsoleConsumer, Fetched
+from rafka.cli.records.consumer import ConsoleConsumer
+from rafka.client.batches.reader import ConsumerBatch
 from rafka.client.offsets import EARLIEST, Position
 from rafka.core.record.reader import RecordRow
 
@@ -22,7 +23,7 @@ def last_records(
     cluster: ConnectionPool,
     ends: Mapping[PartitionKey, int],
     count: int,
-    select: Callable[[Fetched], list[RecordRow]],
+    select: Callable[[ConsumerBatch], list[RecordRow]],
 ) -> deque[tuple[PartitionKey, RecordRow]]:
     """Return the last `count` selected records before the ends, oldest first. Raises RafkaError."""
     window: deque[RecordRow] = deque(maxlen=count)

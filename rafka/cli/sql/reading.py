@@ -8,11 +8,12 @@ import click
 from rafka.cli.network.offsets import PartitionKey
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.records.bounds import Start, StopCondition, offsets_at
-from rafka.cli.records.consumer import NO_END, ConsoleConsumer, Fetched
+from rafka.cli.records.consumer import NO_END, ConsoleConsumer
 from rafka.cli.records.session import PollLoop
 from rafka.cli.records.subscription import Subscription
 from rafka.cli.sql.output import ResultPrinter
 from rafka.cli.terminal.progress import ProgressLine
+from rafka.client.batches.reader import ConsumerBatch
 from rafka.client.offsets import EARLIEST, ISOLATION_LEVELS, LATEST, Position
 from rafka.formats.units import counted
 from rafka.sql.columns import FIELDS_MAX
@@ -51,7 +52,7 @@ class SpoolFiller:
         self._places = self._subscription.places(cluster)
         self._warned: set[str] = set()
 
-    def _take(self, batch: Fetched) -> None:
+    def _take(self, batch: ConsumerBatch) -> None:
         rows, (topic, partition) = batch.rows(), batch.place
         since, until = self._bounds.since, self._bounds.until
         if since is not None or until is not None:  # times need not rise with offsets
@@ -115,9 +116,7 @@ class SpoolFiller:
         consumer.assign(starts)
         while printer.rows != limit and loop.poll():
             if loop.refresh_when_due():
-                new = [
-                    one for one in self._subscription.places(self._cluster) if one not in consumer.positions
-                ]
+                new = [one for one in self._subscription.places(self._cluster) if one not in consumer.readers]
                 consumer.assign(consumer.positions | loop.starts(new))
             if not spool.rows:
                 continue

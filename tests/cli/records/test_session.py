@@ -11,6 +11,7 @@ from rafka import testing
 from rafka.cli.main import rafka
 from rafka.cli.network.coordinator import CoordinatorConnection
 from rafka.cli.records import session
+from rafka.cli.records.output import RecordPrinter
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest
 from rafka.core.errors import ErrorCode
 from tests.cli.process import until
@@ -75,6 +76,28 @@ def test_a_member_commits_all_that_it_has_printed_when_sigterm_comes(run, topic,
     between_polls(monkeypatch, lambda: signal.raise_signal(signal.SIGTERM))
     assert run("consume", topic, "-g", topic, "--from-beginning", code=143).stdout == "a\nb\n"
     assert run("consume", topic, "-g", topic, "-e").stdout == ""
+
+
+def test_a_member_does_not_commit_a_batch_whose_printing_is_interrupted(run, topic, monkeypatch):
+    for value in "abc":
+        run("produce", topic, "-p", 0, value)
+
+    def take(printer, batch, real=RecordPrinter.take):
+        if batch.start == 1:
+            signal.raise_signal(signal.SIGTERM)
+        return real(printer, batch)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(RecordPrinter, "take", take)
+        assert run("consume", topic, "-g", topic, "-e", code=143).stdout == "a\n"
+    assert run("consume", topic, "-g", topic, "-e").stdout == "b\nc\n"
+
+
+def test_a_member_commits_no_further_than_its_end_inside_a_batch(run, topic):
+    lines = "".join(json.dumps({"value": value, "timestamp": 1000 * ord(value)}) + "\n" for value in "abc")
+    run("produce", topic, "-p", 0, "--json-lines", stdin=lines)
+    assert run("consume", topic, "-g", topic, "--until", "1970-01-01T00:01:38").stdout == "a\n"
+    assert run("consume", topic, "-g", topic, "-e").stdout == "b\nc\n"
 
 
 def test_a_member_waits_for_a_pending_commit(run, topic, monkeypatch):
