@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from rafka.client.blocking import Admin, Consumer, Producer, ShareConsumer
     from rafka.client.consumer.callbacks import Assigned, Lost, Revoked
     from rafka.client.drivers.factory import make_admin, make_consumer, make_producer, make_share_consumer
+    from rafka.client.drivers.system import ClientEnvironment
     from rafka.client.errors import (
         AuthenticationFailed,
         BrokerError,
@@ -72,6 +73,7 @@ else:
             "consumer.callbacks": "Assigned Lost Revoked",
             "batches.reader": "ConsumerBatch ConsumerRecord",
             "drivers.factory": "make_admin make_consumer make_producer make_share_consumer",
+            "drivers.system": "ClientEnvironment",
             "errors": "BrokerError ClientError Closed CommitFailed Fenced LogTruncated NoOffset "
             "CommitUnknown TransactionAborted TimedOut Unanswered Unsupported AuthenticationFailed NotAuthorized",
             "security.settings": "ClientSecurity",
@@ -113,6 +115,7 @@ __all__ = [
     "BrokerAddress",
     "BrokerError",
     "BrokerStatus",
+    "ClientEnvironment",
     "ClientError",
     "ClientQuota",
     "ClientSecurity",

@@ -17,7 +17,7 @@ from rafka.client import asynchronous
 from rafka.client.consumer.callbacks import Callback, callbacks_of
 from rafka.client.drivers.base import LINGER_S, NEVER, ClientDriver
 from rafka.client.drivers.factory import make_admin, make_consumer, make_producer, make_share_consumer
-from rafka.client.drivers.system import now
+from rafka.client.drivers.system import SYSTEM, ClientEnvironment, Clock
 from rafka.client.machine import DrivenMachine
 from rafka.client.outputs import Pending
 from rafka.client.settings import ClientOptions, ConsumerOptions, ProducerOptions, ShareConsumerOptions
@@ -32,9 +32,15 @@ NEXT_AFTER_S = 2.0
 class Producer(asynchronous.Producer):
     """Sends records. bootstrap: host:port, or several; options: the fields of `settings`."""
 
-    def __init__(self, bootstrap: str | Sequence[str], **options: Unpack[ProducerOptions]) -> None:
-        machine = make_producer(bootstrap, options)
-        super().__init__(machine, AsyncioDriver(machine))
+    def __init__(
+        self,
+        bootstrap: str | Sequence[str],
+        *,
+        environment: ClientEnvironment = SYSTEM,
+        **options: Unpack[ProducerOptions],
+    ) -> None:
+        machine = make_producer(bootstrap, options, environment)
+        super().__init__(machine, AsyncioDriver(machine, environment.now))
 
 
 class Consumer(asynchronous.Consumer):
@@ -50,37 +56,48 @@ class Consumer(asynchronous.Consumer):
         on_assign: Callback["Consumer"] | None = None,
         on_revoke: Callback["Consumer"] | None = None,
         on_lost: Callback["Consumer"] | None = None,
+        environment: ClientEnvironment = SYSTEM,
         **options: Unpack[ConsumerOptions],
     ) -> None:
-        machine = make_consumer(bootstrap, options)
+        machine = make_consumer(bootstrap, options, environment)
         callbacks = callbacks_of(on_assign, on_revoke, on_lost, machine.consuming.group_id)
-        super().__init__(machine, AsyncioDriver(machine), topics, callbacks)
+        super().__init__(machine, AsyncioDriver(machine, environment.now), topics, callbacks)
 
 
 class ShareConsumer(asynchronous.ShareConsumer):
     """Takes records from the queue that the share group `group_id` makes of the topics."""
 
     def __init__(
-        self, bootstrap: str | Sequence[str], *topics: str, **options: Unpack[ShareConsumerOptions]
+        self,
+        bootstrap: str | Sequence[str],
+        *topics: str,
+        environment: ClientEnvironment = SYSTEM,
+        **options: Unpack[ShareConsumerOptions],
     ) -> None:
-        machine = make_share_consumer(bootstrap, options)
-        machine.subscribe(topics, now())
-        super().__init__(machine, AsyncioDriver(machine))
+        machine = make_share_consumer(bootstrap, options, environment)
+        machine.subscribe(topics, environment.now())
+        super().__init__(machine, AsyncioDriver(machine, environment.now))
 
 
 class Admin(asynchronous.Admin):
     """Manages topics, groups and configs."""
 
-    def __init__(self, bootstrap: str | Sequence[str], **options: Unpack[ClientOptions]) -> None:
-        machine = make_admin(bootstrap, options)
-        super().__init__(machine, AsyncioDriver(machine))
+    def __init__(
+        self,
+        bootstrap: str | Sequence[str],
+        *,
+        environment: ClientEnvironment = SYSTEM,
+        **options: Unpack[ClientOptions],
+    ) -> None:
+        machine = make_admin(bootstrap, options, environment)
+        super().__init__(machine, AsyncioDriver(machine, environment.now))
 
 
 class AsyncioDriver(ClientDriver):
     """Drives a machine from transport callbacks and one timer. It has tasks only while it connects."""
 
-    def __init__(self, machine: DrivenMachine) -> None:
-        super().__init__(machine)
+    def __init__(self, machine: DrivenMachine, clock: Clock = SYSTEM.now) -> None:
+        super().__init__(machine, clock)
         self._dials: dict[int, asyncio.Task[None]] = {}
         self._links: dict[int, asyncio.Transport] = {}
         self._open: set[AsyncioLink] = set()
@@ -205,7 +222,7 @@ class AsyncioDriver(ClientDriver):
             self._timer = None
         self._timer_due = due
         if due != NEVER:
-            delay_s = max(due - now().mono, 0) / 1e9
+            delay_s = max(due - self.now().mono, 0) / 1e9
             self._timer = self._loop.call_later(delay_s, self._on_time)
 
     def _on_time(self) -> None:

@@ -21,7 +21,7 @@ from rafka.client import asynchronous
 from rafka.client.consumer.callbacks import Callback, callbacks_of
 from rafka.client.drivers.base import LINGER_S, NEVER, ClientDriver
 from rafka.client.drivers.factory import make_admin, make_consumer, make_producer, make_share_consumer
-from rafka.client.drivers.system import now
+from rafka.client.drivers.system import SYSTEM, ClientEnvironment, Clock
 from rafka.client.machine import DrivenMachine
 from rafka.client.outputs import Pending
 from rafka.client.settings import ClientOptions, ConsumerOptions, ProducerOptions, ShareConsumerOptions
@@ -36,9 +36,15 @@ RECEIVE_BYTES = 256 << 10
 class Producer(asynchronous.Producer):
     """Sends records. bootstrap: host:port, or several; options: the fields of `settings`."""
 
-    def __init__(self, bootstrap: str | Sequence[str], **options: Unpack[ProducerOptions]) -> None:
-        machine = make_producer(bootstrap, options)
-        super().__init__(machine, TrioDriver(machine))
+    def __init__(
+        self,
+        bootstrap: str | Sequence[str],
+        *,
+        environment: ClientEnvironment = SYSTEM,
+        **options: Unpack[ProducerOptions],
+    ) -> None:
+        machine = make_producer(bootstrap, options, environment)
+        super().__init__(machine, TrioDriver(machine, environment.now))
 
 
 class Consumer(asynchronous.Consumer):
@@ -54,30 +60,41 @@ class Consumer(asynchronous.Consumer):
         on_assign: Callback["Consumer"] | None = None,
         on_revoke: Callback["Consumer"] | None = None,
         on_lost: Callback["Consumer"] | None = None,
+        environment: ClientEnvironment = SYSTEM,
         **options: Unpack[ConsumerOptions],
     ) -> None:
-        machine = make_consumer(bootstrap, options)
+        machine = make_consumer(bootstrap, options, environment)
         callbacks = callbacks_of(on_assign, on_revoke, on_lost, machine.consuming.group_id)
-        super().__init__(machine, TrioDriver(machine), topics, callbacks)
+        super().__init__(machine, TrioDriver(machine, environment.now), topics, callbacks)
 
 
 class ShareConsumer(asynchronous.ShareConsumer):
     """Takes records from the queue that the share group `group_id` makes of the topics."""
 
     def __init__(
-        self, bootstrap: str | Sequence[str], *topics: str, **options: Unpack[ShareConsumerOptions]
+        self,
+        bootstrap: str | Sequence[str],
+        *topics: str,
+        environment: ClientEnvironment = SYSTEM,
+        **options: Unpack[ShareConsumerOptions],
     ) -> None:
-        machine = make_share_consumer(bootstrap, options)
-        machine.subscribe(topics, now())
-        super().__init__(machine, TrioDriver(machine))
+        machine = make_share_consumer(bootstrap, options, environment)
+        machine.subscribe(topics, environment.now())
+        super().__init__(machine, TrioDriver(machine, environment.now))
 
 
 class Admin(asynchronous.Admin):
     """Manages topics, groups and configs."""
 
-    def __init__(self, bootstrap: str | Sequence[str], **options: Unpack[ClientOptions]) -> None:
-        machine = make_admin(bootstrap, options)
-        super().__init__(machine, TrioDriver(machine))
+    def __init__(
+        self,
+        bootstrap: str | Sequence[str],
+        *,
+        environment: ClientEnvironment = SYSTEM,
+        **options: Unpack[ClientOptions],
+    ) -> None:
+        machine = make_admin(bootstrap, options, environment)
+        super().__init__(machine, TrioDriver(machine, environment.now))
 
 
 @mutable
@@ -103,8 +120,8 @@ class TrioLink:
 class TrioDriver(ClientDriver):
     """Drives a machine with the tasks of a nursery. A task's exception is raised when the client closes."""
 
-    def __init__(self, machine: DrivenMachine) -> None:
-        super().__init__(machine)
+    def __init__(self, machine: DrivenMachine, clock: Clock = SYSTEM.now) -> None:
+        super().__init__(machine, clock)
         self._links: dict[int, TrioLink] = {}
         self._moved = trio.Event()
         """Set when the timer's deadline has changed."""
@@ -172,10 +189,10 @@ class TrioDriver(ClientDriver):
     async def _run_timer(self) -> None:
         while not self.machine.is_closed:
             self._moved = trio.Event()
-            delay_s = float("inf") if self._armed == NEVER else max(self._armed - now().mono, 0) / 1e9
+            delay_s = float("inf") if self._armed == NEVER else max(self._armed - self.now().mono, 0) / 1e9
             with trio.move_on_after(delay_s):
                 await self._moved.wait()
-            if self._armed <= now().mono:
+            if self._armed <= self.now().mono:
                 self._armed = NEVER
                 self._guarded(self.turn)
 

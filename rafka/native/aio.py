@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import Unpack
 
 from rafka.client.aio import AsyncioDriver
+from rafka.client.drivers.system import SYSTEM, ClientEnvironment
 from rafka.native.asynchronous import AsyncNativeClient
 from rafka.native.factory import make_native
 from rafka.native.settings import NativeClientOptions
@@ -14,6 +15,12 @@ __all__ = ["Client"]
 class Client(AsyncNativeClient):
     """A client of the native protocol. servers: host:port, or several; options: see `rafka.native.settings`."""
 
-    def __init__(self, servers: str | Sequence[str], **options: Unpack[NativeClientOptions]) -> None:
-        machine = make_native(servers, options)
-        super().__init__(machine, AsyncioDriver(machine))
+    def __init__(
+        self,
+        servers: str | Sequence[str],
+        *,
+        environment: ClientEnvironment = SYSTEM,
+        **options: Unpack[NativeClientOptions],
+    ) -> None:
+        machine = make_native(servers, options, environment)
+        super().__init__(machine, AsyncioDriver(machine, environment.now))

@@ -9,7 +9,7 @@ from types import TracebackType
 from typing import Generic, Self, TypeVar
 
 from rafka.client.asynchronous import CLOSE_S, RECORDS_PER_CHECKPOINT, AsyncDriver
-from rafka.client.drivers.system import now, seconds_left
+from rafka.client.drivers.system import seconds_left
 from rafka.client.errors import ClientError, Closed
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
@@ -45,7 +45,7 @@ class _Calls:
 
     def do(self, call: Callable[[NativeMachine], T]) -> T:
         try:
-            return call(self.machine.at(now()))
+            return call(self.machine.at(self.driver.now()))
         finally:
             self.driver.schedule_turn()
 
@@ -64,11 +64,11 @@ class _Calls:
 
     async def take(self, take: Callable[[], T], signal: ReaderSignal, timeout_s: float | None) -> T:
         """Repeat `take` until it has something, or the time is up. A cancellation loses nothing."""
-        began = now()
+        began = self.driver.now()
         await self.pass_turn()
         while True:
             taken = self.do(lambda _: take())
-            left_s = seconds_left(timeout_s, began)
+            left_s = seconds_left(timeout_s, began, self.driver.now)
             if taken or left_s == 0:
                 return taken
             await self.driver.wait(signal.news(), left_s)  # type: ignore[arg-type]  # the result is unused

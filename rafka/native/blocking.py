@@ -8,7 +8,7 @@ from contextlib import suppress
 from types import TracebackType
 from typing import Generic, Self, TypeVar, Unpack
 
-from rafka.client.drivers.system import now, seconds_left
+from rafka.client.drivers.system import SYSTEM, ClientEnvironment, Clock, seconds_left
 from rafka.client.drivers.thread import ThreadDriver
 from rafka.client.errors import ClientError, Closed
 from rafka.client.offsets import TopicPartition
@@ -39,14 +39,14 @@ R = TypeVar("R", TopicSubscriber, GroupConsumer, ShareGroupConsumer)
 class _Calls:
     """Calls a machine from the application's threads."""
 
-    def __init__(self, machine: NativeMachine) -> None:
+    def __init__(self, machine: NativeMachine, clock: Clock) -> None:
         self.machine = machine
-        self.driver = ThreadDriver(machine)
+        self.driver = ThreadDriver(machine, clock)
 
     def do(self, call: Callable[[NativeMachine], T]) -> T:
         with self.driver.lock:
             try:
-                return call(self.machine.at(now()))
+                return call(self.machine.at(self.driver.now()))
             finally:
                 self.driver.schedule_turn()
 
@@ -59,10 +59,10 @@ class _Calls:
 
     def take(self, take: Callable[[], T], signal: ReaderSignal, timeout_s: float | None) -> T:
         """Repeat `take` until it has something, or the time is up."""
-        began = now()
+        began = self.driver.now()
         while True:
             taken, news = self.do(lambda _: (take(), signal.news()))
-            left_s = seconds_left(timeout_s, began)
+            left_s = seconds_left(timeout_s, began, self.driver.now)
             if taken or left_s == 0:
                 return taken
             self.driver.wait(news, left_s)
@@ -74,8 +74,14 @@ class Client:
     Calls raise ClientError, at the latest after `operation_timeout_ms`. `with` waits for open appends at its end.
     """
 
-    def __init__(self, servers: str | Sequence[str], **options: Unpack[NativeClientOptions]) -> None:
-        self._calls = _Calls(make_native(servers, options))
+    def __init__(
+        self,
+        servers: str | Sequence[str],
+        *,
+        environment: ClientEnvironment = SYSTEM,
+        **options: Unpack[NativeClientOptions],
+    ) -> None:
+        self._calls = _Calls(make_native(servers, options, environment), environment.now)
 
     def __enter__(self) -> Self:
         return self

@@ -3,7 +3,6 @@
 from typing import TypeVar
 
 from rafka.client.aio import Admin
-from rafka.client.drivers.system import now
 from rafka.client.network.topology import Topology
 from rafka.client.script import Steps
 
@@ -18,4 +17,4 @@ class ScriptAdmin(Admin):
         return self.machine.cluster.topology
 
     async def run(self, steps: Steps[T], about: str, timeout_ms: int | None = None) -> T:
-        return await self._result(self.machine.run(steps, now(), about, timeout_ms))
+        return await self._result(self.machine.run(steps, self._now(), about, timeout_ms))

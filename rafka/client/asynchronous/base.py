@@ -4,6 +4,7 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Generic, Protocol, Self, TypeVar
 
+from rafka.client.drivers.system import Clock
 from rafka.client.machine import ClientMachine
 from rafka.client.outputs import Pending
 
@@ -17,6 +18,8 @@ RECORDS_PER_CHECKPOINT = 64
 
 class AsyncDriver(Protocol):
     """The interface to an event loop."""
+
+    now: Clock
 
     async def start(self) -> None:
         """Start driving the machine."""
@@ -43,6 +46,7 @@ class AsyncClient(Generic[M]):
     def __init__(self, machine: M, driver: AsyncDriver) -> None:
         self.machine = machine
         self._driver = driver
+        self._now = driver.now
 
     async def __aenter__(self) -> Self:
         await self._driver.start()

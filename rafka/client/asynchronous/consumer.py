@@ -8,7 +8,7 @@ from rafka.client.asynchronous.base import AsyncClient, AsyncDriver
 from rafka.client.batches.reader import ConsumerBatch, ConsumerRecord
 from rafka.client.consumer.callbacks import Callbacks, Notice
 from rafka.client.consumer.machine import ConsumerMachine
-from rafka.client.drivers.system import now, seconds_left
+from rafka.client.drivers.system import seconds_left
 from rafka.client.offsets import OffsetAndTimestamp, TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.settings import EARLIEST, LATEST
@@ -65,20 +65,20 @@ class Consumer(AsyncClient[ConsumerMachine]):
 
         The records of earlier polls now count as processed. Rebalance callbacks run in this call.
         """
-        return await self._poll(lambda: self.machine.poll(now(), max_records), timeout_s)
+        return await self._poll(lambda: self.machine.poll(self._now(), max_records), timeout_s)
 
     async def poll_batches(self, timeout_s: float | None = None) -> list[ConsumerBatch]:
         """Like `poll`, but return all records that were fetched, in batches and without an object for each."""
-        return await self._poll(lambda: self.machine.poll_batches(now()), timeout_s)
+        return await self._poll(lambda: self.machine.poll_batches(self._now()), timeout_s)
 
     async def _poll(self, take: Callable[[], list[T]], timeout_s: float | None) -> list[T]:
-        began, may_wait = now(), True
+        began, may_wait = self._now(), True
         try:
             while not (records := take()):
                 if await self._run_callback():
                     may_wait = True
                 elif may_wait:
-                    await self._wait_until_readable(seconds_left(timeout_s, began))
+                    await self._wait_until_readable(seconds_left(timeout_s, began, self._now))
                     may_wait = False
                 else:
                     break
@@ -88,7 +88,7 @@ class Consumer(AsyncClient[ConsumerMachine]):
 
     def subscribe(self, topics: Iterable[str]) -> None:
         """Subscribe to these topics as a member of the group. An empty list leaves the group."""
-        self.machine.subscribe(topics, now())
+        self.machine.subscribe(topics, self._now())
         self._driver.schedule_turn()
 
     def assign(self, partitions: Iterable[TopicPartition]) -> None:
@@ -128,21 +128,21 @@ class Consumer(AsyncClient[ConsumerMachine]):
 
     async def position(self, place: TopicPartition) -> int:
         """Return the offset of the next record that `poll` returns."""
-        return await self._result(self.machine.position(place, now()))
+        return await self._result(self.machine.position(place, self._now()))
 
     async def commit(self, offsets: Mapping[TopicPartition, int] | None = None) -> None:
         """Commit the offsets of the next records to read, by default the current positions. Raises CommitFailed."""
-        await self._result(self.machine.commit(now(), offsets))
+        await self._result(self.machine.commit(self._now(), offsets))
 
     async def committed(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
         """Return the group's committed offsets. Partitions without one are left out."""
-        return await self._result(self.machine.committed(partitions, now()))
+        return await self._result(self.machine.committed(partitions, self._now()))
 
     async def offsets_for_times(
         self, times: Mapping[TopicPartition, int]
     ) -> dict[TopicPartition, OffsetAndTimestamp]:
         """Return the first offset at or after each timestamp (ms); -1 if there is none."""
-        return await self._result(self.machine.offsets_for(times, now()))
+        return await self._result(self.machine.offsets_for(times, self._now()))
 
     async def beginning_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
         """Return the first offset of each partition."""
@@ -154,10 +154,10 @@ class Consumer(AsyncClient[ConsumerMachine]):
 
     async def partitions_for(self, topic: str) -> list[TopicPartition]:
         """Return the partitions of a topic. Raises BrokerError if there is no such topic."""
-        return await self._result(self.machine.partitions_for(topic, now()))
+        return await self._result(self.machine.partitions_for(topic, self._now()))
 
     async def _wait_until_readable(self, timeout_s: float | None) -> None:
-        readable = self.machine.readable(now())
+        readable = self.machine.readable(self._now())
         try:
             await self._driver.wait(readable, timeout_s)  # type: ignore[arg-type]
         finally:
@@ -192,7 +192,7 @@ class Consumer(AsyncClient[ConsumerMachine]):
         return {place: reported.offset for place, reported in found.items()}
 
     def _start_close(self, *, is_clean: bool) -> Pending[object]:
-        return self.machine.close(now(), is_processed=is_clean)  # type: ignore[return-value]
+        return self.machine.close(self._now(), is_processed=is_clean)  # type: ignore[return-value]
 
 
 class ShareConsumer(AsyncClient["ShareConsumerMachine"]):
@@ -208,18 +208,18 @@ class ShareConsumer(AsyncClient["ShareConsumerMachine"]):
 
     async def poll(self, timeout_s: float | None = None, max_records: int | None = None) -> list[ShareRecord]:
         """Return records, waiting up to timeout_s for the first. In implicit mode, accept those of the last poll."""
-        if records := self._do(lambda: self.machine.poll(now(), max_records)):
+        if records := self._do(lambda: self.machine.poll(self._now(), max_records)):
             return records
         readable = self._do(self.machine.readable)
         try:
             await self._driver.wait(readable, timeout_s)  # type: ignore[arg-type]
         finally:
             self._do(lambda: self.machine.stop_waiting(readable))
-        return self._do(lambda: self.machine.poll(now(), max_records))
+        return self._do(lambda: self.machine.poll(self._now(), max_records))
 
     def subscribe(self, topics: Iterable[str]) -> None:
         """Replace the subscription. An empty list leaves the group."""
-        self._do(lambda: self.machine.subscribe(topics, now()))
+        self._do(lambda: self.machine.subscribe(topics, self._now()))
 
     def assignment(self) -> list[TopicPartition]:
         """Return the partitions that this member fetches from. Other members may have them too."""
@@ -227,23 +227,23 @@ class ShareConsumer(AsyncClient["ShareConsumerMachine"]):
 
     def accept(self, record: ShareRecord) -> None:
         """Mark a record as processed, in the explicit acknowledgement mode."""
-        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.ACCEPT, now()))
+        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.ACCEPT, self._now()))
 
     def release(self, record: ShareRecord) -> None:
         """Give a record back for another delivery, to this or another member."""
-        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.RELEASE, now()))
+        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.RELEASE, self._now()))
 
     def reject(self, record: ShareRecord) -> None:
         """Mark a record as unprocessable. It is not delivered again."""
-        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.REJECT, now()))
+        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.REJECT, self._now()))
 
     async def renew(self, record: ShareRecord) -> None:
         """Restart the time of a record's lock. Raises CommitFailed if the lock is lost."""
-        await self._result(self.machine.acknowledge(record, AcknowledgeKind.RENEW, now()))
+        await self._result(self.machine.acknowledge(record, AcknowledgeKind.RENEW, self._now()))
 
     async def commit(self) -> None:
         """Wait for all acknowledgements; in implicit mode, accept the last poll first. Raises CommitFailed."""
-        await self._result(self.machine.commit(now()))
+        await self._result(self.machine.commit(self._now()))
 
     def _start_close(self, *, is_clean: bool) -> Pending[object]:
-        return self.machine.close(now(), is_processed=is_clean)  # type: ignore[return-value]
+        return self.machine.close(self._now(), is_processed=is_clean)  # type: ignore[return-value]

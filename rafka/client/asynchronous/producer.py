@@ -5,7 +5,6 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
 from rafka.client.asynchronous.base import RECORDS_PER_CHECKPOINT, AsyncClient
-from rafka.client.drivers.system import now
 from rafka.client.errors import BufferFull
 from rafka.client.outputs import Pending
 from rafka.client.producer.batches import Delivery, HeadersArgument
@@ -54,7 +53,13 @@ class Producer(AsyncClient[ProducerMachine]):
         while True:
             try:
                 delivery = self.machine.send(
-                    topic, value, now(), key=key, headers=headers, partition=partition, timestamp=timestamp
+                    topic,
+                    value,
+                    self._now(),
+                    key=key,
+                    headers=headers,
+                    partition=partition,
+                    timestamp=timestamp,
                 )
             except BufferFull as full:
                 await self._result(self.machine.room(full.size_bytes))
@@ -83,7 +88,7 @@ class Producer(AsyncClient[ProducerMachine]):
         if consumer is not None:
             consumer.machine.check_transactional()
         try:
-            await self._result(manager.ready(now()))
+            await self._result(manager.ready(self._now()))
             transaction = self._do(manager.begin)
             yield transaction
             await self._driver.checkpoint()  # a cancellation that is pending must abort

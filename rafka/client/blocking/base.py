@@ -4,6 +4,7 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Generic, Self, TypeVar
 
+from rafka.client.drivers.system import Clock
 from rafka.client.drivers.thread import ThreadDriver
 from rafka.client.machine import ClientMachine
 from rafka.client.outputs import Pending
@@ -17,9 +18,10 @@ CLOSE_S = 30.0
 class BlockingClient(Generic[M]):
     """The base of all clients. machine: the state machine, guarded by the driver's lock."""
 
-    def __init__(self, machine: M) -> None:
+    def __init__(self, machine: M, clock: Clock) -> None:
         self.machine = machine
-        self._driver = ThreadDriver(machine)
+        self._now = clock
+        self._driver = ThreadDriver(machine, clock)
 
     def __enter__(self) -> Self:
         return self

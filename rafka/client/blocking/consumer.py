@@ -9,7 +9,7 @@ from rafka.client.blocking.base import BlockingClient
 from rafka.client.consumer.callbacks import Callback, Notice, callbacks_of
 from rafka.client.consumer.machine import ConsumerMachine
 from rafka.client.drivers.factory import make_consumer, make_share_consumer
-from rafka.client.drivers.system import now, seconds_left
+from rafka.client.drivers.system import SYSTEM, ClientEnvironment, seconds_left
 from rafka.client.offsets import OffsetAndTimestamp, TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.settings import (
@@ -40,14 +40,15 @@ class Consumer(BlockingClient[ConsumerMachine]):
         on_assign: Callback["Consumer"] | None = None,
         on_revoke: Callback["Consumer"] | None = None,
         on_lost: Callback["Consumer"] | None = None,
+        environment: ClientEnvironment = SYSTEM,
         **options: Unpack[ConsumerOptions],
     ) -> None:
-        machine = make_consumer(bootstrap, options)
+        machine = make_consumer(bootstrap, options, environment)
         self._callbacks = callbacks_of(on_assign, on_revoke, on_lost, machine.consuming.group_id)
         if any(map(iscoroutinefunction, self._callbacks.values())):
             raise TypeError("a blocking consumer cannot await a callback: use rafka.client.aio or on_trio")
         machine.listener.kinds = tuple(self._callbacks)
-        super().__init__(machine)
+        super().__init__(machine, environment.now)
         try:
             if topics and self.machine.consuming.group_id is not None:
                 self.subscribe(topics)
@@ -72,19 +73,19 @@ class Consumer(BlockingClient[ConsumerMachine]):
 
         The records of earlier polls now count as processed. Rebalance callbacks run in this call.
         """
-        return self._poll(lambda: self.machine.poll(now(), max_records), timeout_s)
+        return self._poll(lambda: self.machine.poll(self._now(), max_records), timeout_s)
 
     def poll_batches(self, timeout_s: float | None = None) -> list[ConsumerBatch]:
         """Like `poll`, but return all records that were fetched, in batches and without an object for each."""
-        return self._poll(lambda: self.machine.poll_batches(now()), timeout_s)
+        return self._poll(lambda: self.machine.poll_batches(self._now()), timeout_s)
 
     def _poll(self, take: Callable[[], list[T]], timeout_s: float | None) -> list[T]:
-        began, may_wait = now(), True
+        began, may_wait = self._now(), True
         while not (records := self._do(take)):
             if self._run_callback():
                 may_wait = True
             elif may_wait:
-                self._wait_until_readable(seconds_left(timeout_s, began))
+                self._wait_until_readable(seconds_left(timeout_s, began, self._now))
                 may_wait = False
             else:
                 break
@@ -92,7 +93,7 @@ class Consumer(BlockingClient[ConsumerMachine]):
 
     def subscribe(self, topics: Iterable[str]) -> None:
         """Subscribe to these topics as a member of the group. An empty list leaves the group."""
-        self._do(lambda: self.machine.subscribe(topics, now()))
+        self._do(lambda: self.machine.subscribe(topics, self._now()))
 
     def assign(self, partitions: Iterable[TopicPartition]) -> None:
         """Replace the assignment with these partitions, without joining a group."""
@@ -128,21 +129,21 @@ class Consumer(BlockingClient[ConsumerMachine]):
 
     def position(self, place: TopicPartition) -> int:
         """Return the offset of the next record that `poll` returns."""
-        return self._wait(lambda: self.machine.position(place, now()))
+        return self._wait(lambda: self.machine.position(place, self._now()))
 
     def commit(self, offsets: Mapping[TopicPartition, int] | None = None) -> None:
         """Commit the offsets of the next records to read, by default the current positions. Raises CommitFailed."""
-        self._wait(lambda: self.machine.commit(now(), offsets))
+        self._wait(lambda: self.machine.commit(self._now(), offsets))
 
     def committed(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
         """Return the group's committed offsets. Partitions without one are left out."""
-        return self._wait(lambda: self.machine.committed(partitions, now()))
+        return self._wait(lambda: self.machine.committed(partitions, self._now()))
 
     def offsets_for_times(
         self, times: Mapping[TopicPartition, int]
     ) -> dict[TopicPartition, OffsetAndTimestamp]:
         """Return the first offset at or after each timestamp (ms); -1 if there is none."""
-        return self._wait(lambda: self.machine.offsets_for(times, now()))
+        return self._wait(lambda: self.machine.offsets_for(times, self._now()))
 
     def beginning_offsets(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:
         """Return the first offset of each partition."""
@@ -154,10 +155,10 @@ class Consumer(BlockingClient[ConsumerMachine]):
 
     def partitions_for(self, topic: str) -> list[TopicPartition]:
         """Return the partitions of a topic. Raises BrokerError if there is no such topic."""
-        return self._wait(lambda: self.machine.partitions_for(topic, now()))
+        return self._wait(lambda: self.machine.partitions_for(topic, self._now()))
 
     def _wait_until_readable(self, timeout_s: float | None) -> None:
-        readable = self._do(lambda: self.machine.readable(now()))
+        readable = self._do(lambda: self.machine.readable(self._now()))
         try:
             self._driver.wait(readable, timeout_s)
         finally:
@@ -189,18 +190,22 @@ class Consumer(BlockingClient[ConsumerMachine]):
         return {place: reported.offset for place, reported in found.items()}
 
     def _start_close(self, *, is_clean: bool) -> Pending[None]:
-        return self.machine.close(now(), is_processed=is_clean)
+        return self.machine.close(self._now(), is_processed=is_clean)
 
 
 class ShareConsumer(BlockingClient["ShareConsumerMachine"]):
     """Takes records from the queue of a share group: `for record in consumer`, or `poll`."""
 
     def __init__(
-        self, bootstrap: str | Sequence[str], *topics: str, **options: Unpack[ShareConsumerOptions]
+        self,
+        bootstrap: str | Sequence[str],
+        *topics: str,
+        environment: ClientEnvironment = SYSTEM,
+        **options: Unpack[ShareConsumerOptions],
     ) -> None:
-        machine = make_share_consumer(bootstrap, options)
-        machine.subscribe(topics, now())
-        super().__init__(machine)
+        machine = make_share_consumer(bootstrap, options, environment)
+        machine.subscribe(topics, environment.now())
+        super().__init__(machine, environment.now)
 
     def __iter__(self) -> Self:
         return self
@@ -212,18 +217,18 @@ class ShareConsumer(BlockingClient["ShareConsumerMachine"]):
 
     def poll(self, timeout_s: float | None = None, max_records: int | None = None) -> list[ShareRecord]:
         """Return records, waiting up to timeout_s for the first. In implicit mode, accept those of the last poll."""
-        if records := self._do(lambda: self.machine.poll(now(), max_records)):
+        if records := self._do(lambda: self.machine.poll(self._now(), max_records)):
             return records
         readable = self._do(self.machine.readable)
         try:
             self._driver.wait(readable, timeout_s)
         finally:
             self._do(lambda: self.machine.stop_waiting(readable))
-        return self._do(lambda: self.machine.poll(now(), max_records))
+        return self._do(lambda: self.machine.poll(self._now(), max_records))
 
     def subscribe(self, topics: Iterable[str]) -> None:
         """Replace the subscription. An empty list leaves the group."""
-        self._do(lambda: self.machine.subscribe(topics, now()))
+        self._do(lambda: self.machine.subscribe(topics, self._now()))
 
     def assignment(self) -> list[TopicPartition]:
         """Return the partitions that this member fetches from. Other members may have them too."""
@@ -231,23 +236,23 @@ class ShareConsumer(BlockingClient["ShareConsumerMachine"]):
 
     def accept(self, record: ShareRecord) -> None:
         """Mark a record as processed, in the explicit acknowledgement mode."""
-        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.ACCEPT, now()))
+        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.ACCEPT, self._now()))
 
     def release(self, record: ShareRecord) -> None:
         """Give a record back for another delivery, to this or another member."""
-        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.RELEASE, now()))
+        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.RELEASE, self._now()))
 
     def reject(self, record: ShareRecord) -> None:
         """Mark a record as unprocessable. It is not delivered again."""
-        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.REJECT, now()))
+        self._do(lambda: self.machine.acknowledge(record, AcknowledgeKind.REJECT, self._now()))
 
     def renew(self, record: ShareRecord) -> None:
         """Restart the time of a record's lock. Raises CommitFailed if the lock is lost."""
-        self._wait(lambda: self.machine.acknowledge(record, AcknowledgeKind.RENEW, now()))
+        self._wait(lambda: self.machine.acknowledge(record, AcknowledgeKind.RENEW, self._now()))
 
     def commit(self) -> None:
         """Wait for all acknowledgements; in implicit mode, accept the last poll first. Raises CommitFailed."""
-        self._wait(lambda: self.machine.commit(now()))
+        self._wait(lambda: self.machine.commit(self._now()))
 
     def _start_close(self, *, is_clean: bool) -> Pending[None]:
-        return self.machine.close(now(), is_processed=is_clean)
+        return self.machine.close(self._now(), is_processed=is_clean)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Unpack
 
 from rafka.client.blocking.base import BlockingClient
 from rafka.client.drivers.factory import make_producer
-from rafka.client.drivers.system import now
+from rafka.client.drivers.system import SYSTEM, ClientEnvironment
 from rafka.client.errors import BufferFull
 from rafka.client.outputs import Pending
 from rafka.client.producer.batches import Delivery, HeadersArgument
@@ -24,8 +24,14 @@ if TYPE_CHECKING:
 class Producer(BlockingClient[ProducerMachine]):
     """Sends records. `with` flushes at the end. bootstrap: host:port, or several; options: see `settings`."""
 
-    def __init__(self, bootstrap: str | Sequence[str], **options: Unpack[ProducerOptions]) -> None:
-        super().__init__(make_producer(bootstrap, options))
+    def __init__(
+        self,
+        bootstrap: str | Sequence[str],
+        *,
+        environment: ClientEnvironment = SYSTEM,
+        **options: Unpack[ProducerOptions],
+    ) -> None:
+        super().__init__(make_producer(bootstrap, options, environment), environment.now)
 
     def send(
         self,
@@ -63,7 +69,7 @@ class Producer(BlockingClient[ProducerMachine]):
                     delivery = self.machine.send(
                         topic,
                         value,
-                        now(),
+                        self._now(),
                         key=key,
                         headers=headers,
                         partition=partition,
@@ -97,7 +103,7 @@ class Producer(BlockingClient[ProducerMachine]):
         if consumer is not None:
             consumer.machine.check_transactional()
         try:
-            self._wait(lambda: manager.ready(now()))
+            self._wait(lambda: manager.ready(self._now()))
             transaction = self._do(manager.begin)
             yield transaction
             consumed = None if consumer is None else consumer._do(consumer.machine.consumed)  # noqa: SLF001

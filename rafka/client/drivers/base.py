@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from rafka.client.drivers.security import providers_of
-from rafka.client.drivers.system import now
+from rafka.client.drivers.system import SYSTEM, Clock
 from rafka.client.errors import ClientError
 from rafka.client.machine import DrivenMachine
 from rafka.client.outputs import Dial, FetchToken, HangUp, Output, Settled, Transmit
@@ -24,8 +24,9 @@ LINGER_S = 1.0
 class ClientDriver(ABC):
     """Drives one machine. A subclass connects, sends, disconnects, wakes callers and sets the timer."""
 
-    def __init__(self, machine: DrivenMachine) -> None:
+    def __init__(self, machine: DrivenMachine, clock: Clock = SYSTEM.now) -> None:
         self.machine = machine
+        self.now = clock
         machine.unsent_bytes = self.unsent_bytes
         self._armed = NEVER
         """The time of the next turn, unless an event comes first."""
@@ -40,7 +41,7 @@ class ClientDriver(ABC):
         If the tick raises, the machine is closed so that no caller waits forever, and the error propagates.
         """
         try:
-            self.machine.tick(now())
+            self.machine.tick(self.now())
         except BaseException:
             self.machine.abandon()
             raise
@@ -62,13 +63,13 @@ class ClientDriver(ABC):
         """Handle received bytes."""
         channel = self._channels.get(link)
         if channel is None:
-            self.machine.received(link, data, now())
+            self.machine.received(link, data, self.now())
         else:
             if plain := channel.decrypt(data):
-                self.machine.received(link, memoryview(plain), now())
+                self.machine.received(link, memoryview(plain), self.now())
             self._send(link, b"")
             if channel.failure is not None:
-                self.machine.failed(link, channel.failure, now())
+                self.machine.failed(link, channel.failure, self.now())
         self.turn()
 
     def on_connected(self, link: int) -> None:
@@ -77,14 +78,14 @@ class ClientDriver(ABC):
         if self._providers.tls is not None and host is not None:
             self._channels[link] = self._providers.tls.open(host)
             self._send(link, b"")  # the handshake begins even if the machine waits for a greeting
-        self.machine.connected(link, now())
+        self.machine.connected(link, self.now())
         self.turn()
 
     def on_closed(self, link: int, reason: str) -> None:
         """Handle a closed connection, or a failure to connect."""
         self._hosts.pop(link, None)
         channel = self._channels.pop(link, None)
-        self.machine.lost(link, now(), reason if channel is None else channel.explain_end(reason))
+        self.machine.lost(link, self.now(), reason if channel is None else channel.explain_end(reason))
         self.turn()
 
     @abstractmethod
@@ -125,7 +126,7 @@ class ClientDriver(ABC):
         self._call_from_thread(partial(self._deliver, event))
 
     def _deliver(self, event: Callable[[Now], None]) -> None:
-        event(now())
+        event(self.now())
         self.schedule_turn()
 
     @abstractmethod

@@ -1,11 +1,11 @@
-"""Constructors of the state machines from keyword settings, with the system's randomness and codecs."""
+"""Constructors of the state machines from keyword settings."""
 
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from rafka.client.admin import AdminMachine
 from rafka.client.consumer.machine import ConsumerMachine
-from rafka.client.drivers.system import ClientEntropy
+from rafka.client.drivers.system import SYSTEM, ClientEnvironment
 from rafka.client.producer.machine import ProducerMachine
 from rafka.client.settings import (
     ClientSettings,
@@ -23,33 +23,39 @@ if TYPE_CHECKING:
     from rafka.client.share.machine import ShareConsumerMachine
 
 
-def make_producer(bootstrap: str | Sequence[str], options: Mapping[str, object]) -> ProducerMachine:
+def make_producer(
+    bootstrap: str | Sequence[str], options: Mapping[str, object], environment: ClientEnvironment = SYSTEM
+) -> ProducerMachine:
     """Make a producer's machine. Raises ConfigError."""
     names = ProducerOptions.__annotations__
     settings, producing = settings_from(ProducerSettings, names, bootstrap, options)
-    return ProducerMachine(settings, producing, ClientEntropy(), Compression())
+    return ProducerMachine(settings, producing, environment.entropy, Compression())
 
 
-def make_consumer(bootstrap: str | Sequence[str], options: Mapping[str, object]) -> ConsumerMachine:
+def make_consumer(
+    bootstrap: str | Sequence[str], options: Mapping[str, object], environment: ClientEnvironment = SYSTEM
+) -> ConsumerMachine:
     """Make a consumer's machine. Raises ConfigError."""
     names = ConsumerOptions.__annotations__
     settings, consuming = settings_from(ConsumerSettings, names, bootstrap, options)
-    return ConsumerMachine(settings, consuming, ClientEntropy(), Compression())
+    return ConsumerMachine(settings, consuming, environment.entropy, Compression())
 
 
 def make_share_consumer(
-    bootstrap: str | Sequence[str], options: Mapping[str, object]
+    bootstrap: str | Sequence[str], options: Mapping[str, object], environment: ClientEnvironment = SYSTEM
 ) -> "ShareConsumerMachine":
     """Make a share consumer's machine. Raises ConfigError."""
     from rafka.client.share.machine import ShareConsumerMachine
 
     names = ShareConsumerOptions.__annotations__
     settings, sharing = settings_from(ShareConsumerSettings, names, bootstrap, options)
-    return ShareConsumerMachine(settings, sharing, ClientEntropy(), Compression())
+    return ShareConsumerMachine(settings, sharing, environment.entropy, Compression())
 
 
-def make_admin(bootstrap: str | Sequence[str], options: Mapping[str, object]) -> AdminMachine:
+def make_admin(
+    bootstrap: str | Sequence[str], options: Mapping[str, object], environment: ClientEnvironment = SYSTEM
+) -> AdminMachine:
     """Make an admin's machine. Raises ConfigError."""
     settings, _ = settings_from(dict, (), bootstrap, options)
     assert isinstance(settings, ClientSettings)
-    return AdminMachine(settings, ClientEntropy())
+    return AdminMachine(settings, environment.entropy)

@@ -2,8 +2,13 @@
 
 import random
 import time
+from collections.abc import Callable
 
+from rafka.core.machine import Entropy
+from rafka.core.shape import value
 from rafka.core.types import MonoNs, Now, WallMs
+
+Clock = Callable[[], Now]
 
 
 def now() -> Now:
@@ -26,6 +31,17 @@ class ClientEntropy:
         return self._random.randbytes(count)
 
 
-def seconds_left(timeout_s: float | None, since: Now) -> float | None:
+@value
+class ClientEnvironment:
+    """The clock and the randomness of a client. The clock must advance while the client's event loop waits."""
+
+    now: Clock = now
+    entropy: Entropy = ClientEntropy()
+
+
+SYSTEM = ClientEnvironment()
+
+
+def seconds_left(timeout_s: float | None, since: Now, clock: Clock) -> float | None:
     """Return the rest of a timeout; None for no limit."""
-    return None if timeout_s is None else max(timeout_s - (now().mono - since.mono) / 1e9, 0.0)
+    return None if timeout_s is None else max(timeout_s - (clock().mono - since.mono) / 1e9, 0.0)

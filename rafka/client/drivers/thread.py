@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import Any, TypeVar, cast
 
 from rafka.client.drivers.base import LINGER_S, NEVER, ClientDriver
-from rafka.client.drivers.system import now
+from rafka.client.drivers.system import SYSTEM, Clock
 from rafka.client.machine import DrivenMachine
 from rafka.client.network.network_client import MS
 from rafka.client.outputs import Pending
@@ -51,8 +51,8 @@ class SocketLink:
 class ThreadDriver(ClientDriver):
     """Drives a machine in a thread of its own, from now until `stop`."""
 
-    def __init__(self, machine: DrivenMachine) -> None:
-        super().__init__(machine)
+    def __init__(self, machine: DrivenMachine, clock: Clock = SYSTEM.now) -> None:
+        super().__init__(machine, clock)
         self.lock = threading.RLock()
         self._selector = selectors.DefaultSelector()
         self._links: dict[int, SocketLink] = {}
@@ -131,7 +131,7 @@ class ThreadDriver(ClientDriver):
             self._give_up_overdue()
             ends = [min(link.give_up_at, link.next_at) for link in self._links.values()]
             due = MonoNs(0) if self._is_stopping else min(self._armed, *ends, NEVER)
-        timeout_s = None if due == NEVER else max(due - now().mono, 0) / 1e9
+        timeout_s = None if due == NEVER else max(due - self.now().mono, 0) / 1e9
         for key, mask in self._selector.select(timeout_s):
             if key.data is None:
                 self._drain_wakeups()
@@ -141,8 +141,8 @@ class ThreadDriver(ClientDriver):
     def _send_the_rest(self) -> None:
         with self.lock:
             self.turn()
-        give_up = now().mono + int(LINGER_S * 1e9)
-        while any(link.unsent for link in self._links.values()) and now().mono < give_up:
+        give_up = self.now().mono + int(LINGER_S * 1e9)
+        while any(link.unsent for link in self._links.values()) and self.now().mono < give_up:
             for key, mask in self._selector.select(LINGER_S):
                 if key.data is not None and mask & selectors.EVENT_WRITE:
                     self._serve(key.data, selectors.EVENT_WRITE)
@@ -181,7 +181,7 @@ class ThreadDriver(ClientDriver):
 
     def _try_next_addresses(self) -> None:
         """Try the next address of each link whose current attempt has timed out."""
-        for link in [link for link in self._links.values() if link.next_at <= now().mono]:
+        for link in [link for link in self._links.values() if link.next_at <= self.now().mono]:
             self._drop(link)
             self._connect(link, "no answer")
 
@@ -192,7 +192,7 @@ class ThreadDriver(ClientDriver):
                 NEXT_AFTER_MS, self.machine.settings.connect_timeout_ms // (len(link.addresses) + 1)
             )
             family, address = link.addresses.popleft()
-            link.next_at = MonoNs(now().mono + wait_ms * MS) if link.addresses else NEVER
+            link.next_at = MonoNs(self.now().mono + wait_ms * MS) if link.addresses else NEVER
             try:
                 link.sock = socket.socket(family, socket.SOCK_STREAM)
                 link.sock.setblocking(False)
@@ -309,14 +309,14 @@ class ThreadDriver(ClientDriver):
         if known is None:
             return
         known.is_ending = True
-        known.give_up_at = MonoNs(now().mono + int(LINGER_S * 1e9))
+        known.give_up_at = MonoNs(self.now().mono + int(LINGER_S * 1e9))
         if not known.unsent:
             self._drop(known)
             del self._links[link]
 
     def _give_up_overdue(self) -> None:
         """Close the ending links whose peers have not read the remaining bytes in time."""
-        for link in [link for link in self._links.values() if link.give_up_at <= now().mono]:
+        for link in [link for link in self._links.values() if link.give_up_at <= self.now().mono]:
             self._drop(link)
             del self._links[link.number]
 
