@@ -8,16 +8,17 @@ client. Records without a key go round robin by batch, from a random partition o
 import os
 import time
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from rafka.cli.network.errors import CONTROLLER_HINT, Unavailable, check
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.retry import answer_ms
+from rafka.client.batches.produce import SEQUENCES, TOO_LARGE, produce_request, results_of
+from rafka.client.offsets import TopicPartition
 from rafka.client.partitioner import partition_of
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.init_producer_id_response import InitProducerIdResponse
-from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.api.produce_response import PartitionProduceResponse, ProduceResponse
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.record.builder import Record, build_batch
@@ -30,13 +31,10 @@ BATCH_BYTES = 900 << 10
 """A little below the default `max.message.bytes`, before compression. A batch that a topic refuses is split."""
 RECORD_OVERHEAD = 16
 """About the size of a record without its contents."""
-SEQUENCES = 1 << 31
-"""Sequence numbers wrap here. Importing the constant from the client library would load half of it."""
 TRANSACTION_MS = 30_000
 ALL = -1
 NO_IDS = f"the broker has none, and gets none from a controller: {CONTROLLER_HINT}"
 STORED = (ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER)
-TOO_LARGE = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
 UNKNOWN = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
 """The leader may not have heard of a new topic yet. Fresh metadata tells that from a deletion."""
 
@@ -123,9 +121,10 @@ class ConsoleProducer:
         def attempt() -> None:
             if self._cluster.topics[self.topic].topic_id != self._topic_id:  # deleted, and created again
                 check(ErrorCode.UNKNOWN_TOPIC_ID, self.topic, None)
-            leaders: dict[int, list[PartitionProduceData]] = defaultdict(list)
+            leaders: dict[int, dict[TopicPartition, bytes]] = defaultdict(dict)
             for partition, data in unsent.items():
-                leaders[self._cluster.leader(self.topic, partition)].append(data)
+                place = TopicPartition(self.topic, partition)
+                leaders[self._cluster.leader(*place)][place] = data
             for node, parts in leaders.items():
                 # Stored batches come first: they are counted even if another one is refused.
                 for result in sorted(
@@ -151,7 +150,7 @@ class ConsoleProducer:
             self._send({partition: records[: len(records) // 2]})
             self._send({partition: records[len(records) // 2 :]})
 
-    def _build(self, partition: int, records: BatchContent) -> PartitionProduceData:
+    def _build(self, partition: int, records: BatchContent) -> bytes:
         batch = build_batch(
             records,
             timestamp=time.time_ns() // 1_000_000,
@@ -162,17 +161,17 @@ class ConsoleProducer:
             base_sequence=self._sequences[partition] if self._id >= 0 else -1,
             transactional=self._transaction is not None,
         )
-        return PartitionProduceData(index=partition, records=bytes(batch))
+        return bytes(batch)
 
-    def _request(self, node: int, parts: list[PartitionProduceData]) -> list[PartitionProduceResponse]:
-        data = TopicProduceData(name=self.topic, topic_id=self._topic_id, partition_data=parts)
-        request = ProduceRequest(acks=self._acks, timeout_ms=answer_ms(), topic_data=[data])
+    def _request(self, node: int, parts: dict[TopicPartition, bytes]) -> Iterable[PartitionProduceResponse]:
+        topology = self._cluster.topology
+        request = produce_request(parts, topology.topic_id, timeout_ms=answer_ms(), acks=self._acks)
         limit = None
         if self._transaction is not None:
             request.transactional_id = self._transaction.requests.transactional_id
             limit = self._transaction.requests.produce_version_max
         answer = self._cluster.node(node).call(request, ProduceResponse, version_max=limit)
-        return [result for topic in answer.responses for result in topic.partition_responses]
+        return results_of(answer, topology).values()
 
     def _identify(self) -> tuple[int, int]:
         request = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=TRANSACTION_MS)
