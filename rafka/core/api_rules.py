@@ -2,7 +2,7 @@
 
 To serve another API, add a row here, a handler to its family, and its rights to
 `node/security/authorization/rules.py`. `node/routes.py` names the handler of each family, and
-`node/routing/router.py` runs the checks that the rules ask for. Keys, versions and listener types come from Kafka's
+`node/routing/router.py` runs the checks that the rules ask for. Keys, versions and listener types come from the
 message definitions (`api/table.py`).
 """
 
@@ -28,6 +28,8 @@ class Family(Enum):
     TELEMETRY = auto()
     SHARE_FETCH = auto()
     SHARE_STATE = auto()
+    LAG = auto()
+    SESSIONS = auto()
     CONTROLLER = auto()
     QUORUM_ADMIN = auto()
     RAFT = auto()
@@ -123,6 +125,12 @@ _TABLE: Final = {
         "DeleteShareGroupState": CONCURRENT,
         "ReadShareGroupStateSummary": CONCURRENT,
     },
+    Family.LAG: {
+        "DescribeLag": CONCURRENT,
+    },
+    Family.SESSIONS: {
+        "DescribeUser": CONCURRENT,
+    },
     Family.CONTROLLER: {
         "Metadata": EXCLUSIVE | DISCOVERY,
         "FindCoordinator": EXCLUSIVE | DISCOVERY,
@@ -148,6 +156,7 @@ _TABLE: Final = {
         "RenewDelegationToken": EXCLUSIVE | FORWARDED | ONE_ERROR,
         "ExpireDelegationToken": EXCLUSIVE | FORWARDED | ONE_ERROR,
         "DescribeDelegationToken": CONCURRENT,
+        "RevokeUser": EXCLUSIVE | FORWARDED | ONE_ERROR,
         "SaslHandshake": CONCURRENT | EARLY,
         "SaslAuthenticate": CONCURRENT | EARLY,
         "UpdateFeatures": EXCLUSIVE | FORWARDED | ONE_ERROR,

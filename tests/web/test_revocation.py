@@ -72,6 +72,12 @@ def test_an_administrator_revokes_itself_and_forgets_it(run):
     assert json.loads(run("user revoke admin --forget --json")) == {"user": "admin", "revoked": False}
 
 
+def test_a_name_that_nobody_knows_is_pointed_out(run):
+    assert "User:anne had no revocation: check the name" in run("user revoke anne --forget")
+    assert "User:anne had no SCRAM credential, delegation token or open connection" in run("user revoke anne")
+    assert "warning" not in run("user revoke anne --forget")
+
+
 def test_a_deletion_names_what_older_nodes_leave_of_the_user(broker, run, monkeypatch):
     for name in ("first", "second"):
         run(f"user create {name} --generate")

@@ -8,7 +8,7 @@ import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from types import TracebackType
-from typing import Self, TypeVar
+from typing import TYPE_CHECKING, Self, TypeVar
 
 import click
 
@@ -19,10 +19,16 @@ from rafka.client.drivers.direct import DirectConnection
 from rafka.client.errors import AuthenticationFailed, Unanswered
 from rafka.client.network.topology import tenant_refusal
 from rafka.client.security.refusals import NEEDS_TLS
+from rafka.core.api import APIS
+from rafka.core.api.api_versions_request import ApiVersionsRequest
+from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.errors import RafkaError, RemoteProtocolError
 from rafka.core.message import Message
 from rafka.formats.address import split_address
 from rafka.net.kafka.client_session import ClientSession
+
+if TYPE_CHECKING:
+    from rafka.core.metadata.capabilities import Capability
 
 R = TypeVar("R", bound=Message)
 
@@ -92,6 +98,8 @@ class BrokerConnection:
 
         waits_for_others: the response depends on other clients, so --retry-for does not shorten its timeout.
         """
+        if (api := APIS[request.API_KEY]).is_own:  # type: ignore[attr-defined]  # every request has a key
+            self._require(api.name)
         if (pause_s := self._direct.throttled_s) >= THROTTLE_NOTICE_S:
             click.echo(f"waiting {pause_s:.0f} s: this client is over its quota at {self.address}", err=True)
         self._direct.socket.settimeout(
@@ -103,6 +111,20 @@ class BrokerConnection:
             raise RafkaError(f"{self.address} refuses the tenant: {refusal.message}")
         assert isinstance(response, answer), "the request decides the class of its answer"
         return response
+
+    def has(self, capability: "Capability") -> bool:
+        """Ask whether the broker's version has a capability. Raises like `call`."""
+        request = ApiVersionsRequest(client_software_name="rafka", client_software_version="0")
+        features = self.call(request, ApiVersionsResponse).supported_features
+        return capability.is_in({one.name: (one.min_version, one.max_version) for one in features})
+
+    def _require(self, api: str) -> None:
+        """Raise RafkaError if the broker does not know one of Rafka's own APIs, and would close the connection."""
+        from rafka.core.metadata.capabilities import BY_API
+
+        needed = BY_API[api]
+        if not self.has(needed):
+            raise RafkaError(f"{self.address} runs a version without {needed.subject}: {needed.remedy}")
 
     def unblock(self) -> tuple[socket.socket, ClientSession]:
         """Hand the socket, non-blocking, and the session to a caller that pipelines requests instead of `call`."""

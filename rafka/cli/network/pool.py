@@ -9,8 +9,6 @@ from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.errors import Unavailable, check
 from rafka.cli.network.retry import CREATION_S, START_S, RetryTimer, at_most, persist, until_ready
 from rafka.client.network.topology import Topology, metadata_request
-from rafka.core.api.api_versions_request import ApiVersionsRequest
-from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.formats.address import join_address
@@ -70,11 +68,9 @@ class ConnectionPool:
 
     def brokers_without(self, capability: "Capability") -> Iterator[int]:
         """Yield the brokers that answer, and whose version lacks a capability."""
-        request = ApiVersionsRequest(client_software_name="rafka", client_software_version="0")
         for node in self.nodes:
             with suppress(RafkaError):
-                features = self.node(node).call(request, ApiVersionsResponse).supported_features
-                if not capability.is_in({one.name: (one.min_version, one.max_version) for one in features}):
+                if not self.node(node).has(capability):
                     yield node
 
     def learn(self) -> None:

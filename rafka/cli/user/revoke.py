@@ -1,22 +1,20 @@
 """`rafka user revoke`: end a user's sessions and tokens."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import suppress
 
 import click
 
-from rafka.cli.broker import configs
 from rafka.cli.command import Command
 from rafka.cli.network.connection import BrokerConnection
-from rafka.cli.network.errors import check
+from rafka.cli.network.errors import Unavailable, check
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.text import printable
-from rafka.core.errors import RafkaError
-from rafka.core.metadata.credentials.lookup import REVOKED_AT
-from rafka.core.metadata.credentials.revocations import NOW
-from rafka.core.metadata.opaque_records import USER
+from rafka.core.api.describe_user_request import DescribeUserRequest
+from rafka.core.api.describe_user_response import DescribeUserResponse
+from rafka.core.api.revoke_user_request import RevokeUserRequest
+from rafka.core.api.revoke_user_response import RevokeUserResponse
 from rafka.core.security.acl.names import principal_of, why_no_user
 
 
@@ -37,47 +35,54 @@ def revoke(*, name: str, forget: bool, bootstrap: str, as_json: bool) -> None:
     if not forget and (why := why_no_user(name)):
         raise click.UsageError(printable(f"{why}; if a user has exactly this name, put User: before it"))
     principal = principal_of(name)
-    target = configs.ConfigTarget(USER, principal if principal.startswith("User:") else f"User:{name}")
-    with ConnectionPool(bootstrap, []) as cluster, _naming_older_nodes():
-        before = _revoked_at_ms(cluster.any, target)
+    principal = principal if principal.startswith("User:") else f"User:{name}"
+    with ConnectionPool(bootstrap, []) as cluster:
+        found = _describe(cluster.any, principal)
+        before = found.revoked_at_ms
+        is_known = forget or found.credentials or found.tokens or _has_sessions(cluster, principal)
 
-        def alter() -> None:
+        def send() -> None:
             # A user that revokes itself may lose the response with its connection.
-            if forget or _revoked_at_ms(cluster.any, target) <= before:
-                steps = configs.steps_of({REVOKED_AT: None if forget else NOW})
-                code, message = configs.apply_steps(cluster.any, target, steps)
-                check(code, printable(target.name), message)
+            if forget or _describe(cluster.any, principal).revoked_at_ms <= before:
+                request = RevokeUserRequest(principal=principal, forget=forget)
+                response = cluster.any.call(request, RevokeUserResponse)
+                check(response.error_code, printable(principal), response.error_message)
 
-        cluster.persist(alter)
-        for node in () if forget else _unconfirmed(cluster, target, before):
+        cluster.persist(send)
+        for node in () if forget else _unconfirmed(cluster, principal, before):
             click.echo(f"warning: broker {node} has not confirmed it, and may still serve the user", err=True)
+    if forget and not before:
+        click.echo(f"warning: {printable(principal)} had no revocation: check the name", err=True)
+    elif not is_known:
+        why = "no SCRAM credential, delegation token or open connection"
+        click.echo(f"warning: {printable(principal)} had {why}: check the name", err=True)
     if as_json:
         show_json({"user": name, "revoked": not forget})
     else:
         click.echo(f"{'forgot the revocation of' if forget else 'revoked'} {printable(name)}")
 
 
-@contextmanager
-def _naming_older_nodes() -> Iterator[None]:
-    """Explain the refusal of a broker or controller that does not know users as a resource."""
-    try:
-        yield
-    except RafkaError as error:
-        if "resource type" not in str(error).lower():
-            raise
-        raise RafkaError(f"revocations need Rafka 0.2.0 or later on all nodes ({error})") from error
+def _describe(wire: BrokerConnection, principal: str) -> DescribeUserResponse:
+    response = wire.call(DescribeUserRequest(principal=principal), DescribeUserResponse)
+    check(response.error_code, printable(principal), response.error_message)
+    return response
 
 
-def _revoked_at_ms(wire: BrokerConnection, target: configs.ConfigTarget) -> int:
-    return max((int(one.value or 0) for one in configs.describe(wire, target)), default=0)
+def _has_sessions(cluster: ConnectionPool, principal: str) -> bool:
+    """Whether the user is connected to one of the brokers that answer."""
+    for node in cluster.nodes:
+        with suppress(Unavailable):
+            if _describe(cluster.node(node), principal).sessions:
+                return True
+    return False
 
 
-def _unconfirmed(cluster: ConnectionPool, target: configs.ConfigTarget, before: int) -> list[int]:
+def _unconfirmed(cluster: ConnectionPool, principal: str, before: int) -> list[int]:
     """Wait briefly for each running broker to apply the revocation, and return those that do not."""
     times = dict.fromkeys(cluster.nodes, before)
 
     def has_applied(node: int) -> bool:
-        times[node] = _revoked_at_ms(cluster.node(node), target)
+        times[node] = _describe(cluster.node(node), principal).revoked_at_ms
         return times[node] > before
 
     cluster.await_brokers(has_applied)

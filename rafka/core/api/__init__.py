@@ -1,4 +1,4 @@
-"""Kafka's requests and responses, one module each, and the table of APIs.
+"""Kafka's requests and responses and Rafka's own, one module each, and the table of APIs.
 
 Importing this package imports no message: `APIS[key].request` and `.response` do, when asked. The modules are
 written by tools/generate_messages.py; their versions are what Kafka 4.4 serves, not what this broker does.
@@ -17,6 +17,7 @@ from rafka.core.message.base import Message
 from rafka.core.message.lazy import load
 
 _API_VERSIONS: Final = 18
+FIRST_OWN_KEY: Final = 10_000
 
 
 class Api:
@@ -40,6 +41,11 @@ class Api:
     def __init__(self, row: tuple[int, str, int, int, int, tuple[str, ...], bool]) -> None:
         self.key, self.name, self.first_version, self.last_version = row[:4]
         self.flexible_from, self.listeners, self.latest_version_unstable = row[4:]
+
+    @property
+    def is_own(self) -> bool:
+        """Whether it is Rafka's own. ApiVersions never lists those: `metadata/capabilities.py` says who serves them."""
+        return self.key >= FIRST_OWN_KEY
 
     @property
     def last_stable_version(self) -> int:

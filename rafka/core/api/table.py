@@ -95,4 +95,7 @@ ROWS: tuple[tuple[int, str, int, int, int, tuple[str, ...], bool], ...] = (
     (92, "DeleteShareGroupOffsets", 0, 0, 0, ("broker",), False),
     (93, "StreamsGroupTopologyDescriptionUpdate", 0, 0, 0, ("broker",), False),
     (94, "UnregisterController", 0, 0, 0, ("broker", "controller"), False),
+    (10000, "DescribeLag", 0, 0, 0, ("broker",), False),
+    (10001, "RevokeUser", 0, 0, 0, ("broker", "controller"), False),
+    (10002, "DescribeUser", 0, 0, 0, ("broker",), False),
 )

@@ -5,6 +5,8 @@ advertised from version 0, because librdkafka otherwise disables compression; ve
 still refused. Each listener advertises only its own APIs, so clients do not see the controller's. Telemetry
 is advertised only with metrics.listen or a subscription, because librdkafka prints a line for each client that uses it.
 
+Rafka's own APIs are served and never listed, because some clients fail on a key that they do not know.
+
 Only supported features are listed. An omitted feature is at level 0.
 
 From version 5 a client may name the cluster and node that it expects. On a mismatch it is told to bootstrap
@@ -78,7 +80,7 @@ def _keys(
     return [
         ApiVersion(api_key=key, min_version=0 if key == _PRODUCE else low, max_version=high)
         for key, (low, high) in sorted(served)
-        if listener in APIS[key].listeners and key not in hidden
+        if listener in APIS[key].listeners and key not in hidden and not APIS[key].is_own
     ]
 
 

@@ -133,12 +133,15 @@ OUTDATED_LOGS: Final = Capability("requests to copy an outdated log anew", 200)
 GROUP_ACLS: Final = Capability("ACLs for groups of users", 200, is_required=denies_groups)
 SETTING_COMPARISON: Final = Capability("the security settings of other nodes", 200)
 TOPIC_BOUNDS: Final = Capability("ceilings and floors of topics", 200, is_required=_bounds_topics)
-REVOCATIONS: Final = Capability("revocations", 200, is_required=_has_revocations)
+REVOCATIONS: Final = Capability(
+    "revocations", 200, is_required=_has_revocations, apis=("RevokeUser", "DescribeUser")
+)
+LAG_REQUESTS: Final = Capability("typed requests for lag", 200, apis=("DescribeLag",))
 
 CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(ACLS, QUOTAS, SCRAM, TOKENS),
     *(TENANTS, RECEIPTS, SCHEMA_CHECKS, ENCRYPTION),
-    *(LOG_COMPARISON, OUTDATED_LOGS, GROUP_ACLS, SETTING_COMPARISON, TOPIC_BOUNDS, REVOCATIONS),
+    *(LOG_COMPARISON, OUTDATED_LOGS, GROUP_ACLS, SETTING_COMPARISON, TOPIC_BOUNDS, REVOCATIONS, LAG_REQUESTS),
 )
 BY_API: Final = {name: one for one in CAPABILITIES for name in one.apis}
 

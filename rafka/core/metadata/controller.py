@@ -78,6 +78,7 @@ _HANDLERS: Final[dict[str, Callable[[Any, ControllerContext], ControllerResult] 
     "RenewDelegationToken": ("credentials.delegation_tokens", "renew_token"),
     "ExpireDelegationToken": ("credentials.delegation_tokens", "expire_token"),
     "DescribeDelegationToken": ("credentials.delegation_tokens", "describe_tokens"),
+    "RevokeUser": ("credentials.revocations", "revoke_user"),
     "SaslHandshake": ("credentials.late_logins", "sasl_handshake"),
     "SaslAuthenticate": ("credentials.late_logins", "sasl_authenticate"),
     "AlterPartition": ("partitions.alter_partition", "alter_partition"),

@@ -17,7 +17,7 @@ OpaqueRecords = dict[EntityKey, Message]
 CONFIG: Final = 4
 QUOTA: Final = 14
 USER: Final = 125
-"""Rafka's own resource type for the settings of users, which the image keeps here."""
+"""The resource type of the ConfigRecords that store revocations, which the image keeps here."""
 _KEY_FIELDS: Final = {10: ("token_id",), 11: ("name", "mechanism"), 18: ("id",)}
 """The identifying fields of DelegationTokenRecord, UserScramCredentialRecord and AccessControlEntryRecord."""
 _REMOVED_TYPES: Final = {26: 10, 22: 11, 19: 18}

@@ -98,6 +98,6 @@ DEAD_LETTERS: Final = Channel("dead-letters", INTER_BROKER, ("Produce",), timeou
 AUDIT: Final = Channel("audit", INTER_BROKER, ("Produce",), timeout_ms=5_000, backoff_ms=20)
 TENANT_USAGE: Final = Channel("tenant-usage", INTER_BROKER, ("DescribeConfigs",), timeout_ms=5_000)
 HASH_TREES: Final = Channel("hash-trees", INTER_BROKER, ("DescribeProducers",), timeout_ms=10_000)
-LAG: Final = Channel("lag", INTER_BROKER, ("DescribeConfigs",), timeout_ms=10_000)
+LAG: Final = Channel("lag", INTER_BROKER, ("DescribeLag", "DescribeConfigs"), timeout_ms=10_000)
 PARTITION_LAG: Final = 120
-"""The resource type of the requests on LAG; see `lag/messages.py`."""
+"""The resource type of a DescribeConfigs on LAG; see `lag/messages.py`."""

@@ -82,6 +82,7 @@ SERVICES: Final = {
         "authentication.sessions:OpenSessions",
         if_set=lambda settings: settings.uses_sasl,
         if_connected=lambda client: client.principal != ANONYMOUS,
+        families=(Family.SESSIONS,),
     ),
     "authentication": ServiceRow(
         "authentication.sasl:Authentication", if_set=lambda settings: settings.uses_sasl
@@ -107,6 +108,7 @@ SERVICES: Final = {
         "lag.reader:LagReader",
         if_set=_measures_lag,
         if_asked=lambda request: any(one.resource_type == PARTITION_LAG for one in request.body.resources),
+        families=(Family.LAG,),
         checks=("DescribeConfigs",),
     ),
     "lag": ServiceRow("lag.monitor:LagMonitor", if_set=_measures_lag),

@@ -7,6 +7,9 @@ a protocol error.
 With SASL the caller passes a login to `authenticate`, and sends `login_request` after each response until the session
 is ready. It does the same again before a request if the session `is_expiring`, once all responses have arrived.
 
+Rafka's own APIs are not in that response. Their sender checks the broker's capability, and they go in their first
+version unless it names another.
+
 Producers, consumers and admin clients use this session, and so do brokers among themselves (`rafka.net.peers`).
 Sources: the Kafka protocol guide, KIP-35, KIP-368, KIP-511.
 """
@@ -168,6 +171,8 @@ class ClientSession:
     def _choose(self, api: Api) -> int:
         if self._served is None:
             raise LocalProtocolError("the broker has not said yet what it serves")
+        if api.is_own:
+            return api.first_version
         lowest, highest = self._served.get(api.key, (0, -1))
         version = min(highest, api.last_stable_version)
         if api.key not in self._served and BROKER_REGISTRATION in self._served:

@@ -20,15 +20,9 @@ from rafka.core.api.alter_user_scram_credentials_request import (
 from rafka.core.api.create_delegation_token_request import CreateDelegationTokenRequest
 from rafka.core.api.create_delegation_token_response import CreateDelegationTokenResponse
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
-from rafka.core.api.incremental_alter_configs_request import (
-    AlterableConfig,
-    AlterConfigsResource,
-    IncrementalAlterConfigsRequest,
-)
 from rafka.core.api.metadata_request import MetadataRequest
-from rafka.core.metadata.credentials.lookup import REVOKED_AT, revoked_at_ms, scram_credential
-from rafka.core.metadata.credentials.revocations import NOW
-from rafka.core.metadata.opaque_records import USER as USER_RESOURCE
+from rafka.core.api.revoke_user_request import RevokeUserRequest
+from rafka.core.metadata.credentials.lookup import revoked_at_ms, scram_credential
 from rafka.core.node.node import Node
 from rafka.core.security.sasl.client import SaslCredentials, SaslLogin
 from rafka.core.security.sasl.scram import ITERATIONS_MIN, SCRAM_MECHANISMS
@@ -142,13 +136,9 @@ class LoginClient:
             yield DropConnection()
             yield from self._log_in(_by_token(token))
         name, number = credentials.username, SCRAM_MECHANISMS[SCRAM].number
-        step = AlterableConfig(name=REVOKED_AT, value=NOW)
-        resource = AlterConfigsResource(
-            resource_type=USER_RESOURCE, resource_name=f"User:{name}", configs=[step]
-        )
         yield from ask(
             self.chance.one_of(
-                IncrementalAlterConfigsRequest(resources=[resource]),
+                RevokeUserRequest(principal=f"User:{name}"),
                 AlterUserScramCredentialsRequest(
                     deletions=[ScramCredentialDeletion(name=name, mechanism=number)]
                 ),

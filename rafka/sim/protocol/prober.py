@@ -1,4 +1,4 @@
-"""A client that sends one listener every API it advertises, in every version, with valid and invalid input.
+"""A client that sends one listener every API it serves, in every version, with valid and invalid input.
 
 Each listener of each node has its own prober, so admin requests take every path: forwarded by a broker, decided by
 the active controller, refused by another. While faults strike, a prober sends a random sample. After they end, it
@@ -82,8 +82,12 @@ class Prober:
             api = APIS[one.api_key]
             versions = range(max(one.min_version, api.first_version), one.max_version + 1)
             self._cases += [(api, version) for version in versions]
+        role = "broker" if any(api.name == "Metadata" for api, _ in self._cases) else "controller"
+        for api in APIS.values():
+            if api.is_own and role in api.listeners:
+                self._cases += [(api, version) for version in api.request.VERSIONS]
         topic = CreatableTopic(name=NAME, num_partitions=1, replication_factor=self._shared.knobs.replicas)
-        while self._topic_id == ZERO_UUID and any(api.name == "Metadata" for api, _ in self._cases):
+        while self._topic_id == ZERO_UUID and role == "broker":
             keys = enumerate(
                 [NAME, NAME, f"{NAME}:{'A' * 22}:0"]
             )  # a group, a transaction, a share partition

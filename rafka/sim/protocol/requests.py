@@ -78,6 +78,7 @@ _VALID: Final[dict[str, Any]] = {
     "iterations": 4096,
     **dict.fromkeys(("salt", "salted_password"), b"probe"),
     "AlterUserScramCredentials.mechanism": 1,
+    **{f"{verb}User.principal": f"User:{NAME}" for verb in ("Revoke", "Describe")},
     "value": "86400000",
     "resource_type": 2,
     "entity_type": "user",

@@ -6,11 +6,10 @@ import pytest
 
 from rafka.client.security.acls import creation, deletion
 from rafka.core.api.alter_user_scram_credentials_request import AlterUserScramCredentialsRequest
-from rafka.core.metadata.opaque_records import USER
+from rafka.core.api.revoke_user_request import RevokeUserRequest
 from rafka.core.security.sasl.client import SaslCredentials, ScramClient
 from rafka.sim.tenants.listeners import tenant_change
 from tests.core.node.authentication.world import upsertion
-from tests.core.node.encryption.test_encrypted_topics import alter
 from tests.core.node.quota.quota_requests import altering
 from tests.core.node.security.acl_cases import acl
 from tests.core.tenant.tenant_world import produce
@@ -108,7 +107,7 @@ def test_a_revocation_ends_an_idle_before_the_next_record():
     clients = logged_in(world), logged_in(world, "bob")
     for client in clients:
         client.say("i IDLE t/0 * CREDIT 9")
-    assert alter(world.connect(), "User:alice", USER, revoked_at_ms="now") is None
+    assert world.connect().ask(RevokeUserRequest(principal="User:alice")).error_code == 0
     produce(world.connect(), topic_id)
     assert [(bool(one.closed), bool(one.say())) for one in clients] == [(True, False), (False, True)]
 

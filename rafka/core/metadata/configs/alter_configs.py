@@ -46,10 +46,9 @@ from rafka.core.metadata.configs.receipts import accept_proposal, forgotten_star
 from rafka.core.metadata.configs.subscription_configs import subscription_checked
 from rafka.core.metadata.configs.topic_bounds import refusal_of_bounds
 from rafka.core.metadata.configs.topic_configs import checked, refused
-from rafka.core.metadata.credentials.revocations import alter_user
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import BROKER, CLIENT_METRICS, GROUP, RECEIPT_FACTS, TOPIC, Image
-from rafka.core.metadata.opaque_records import USER, config_key
+from rafka.core.metadata.opaque_records import config_key
 from rafka.core.metadata.tenants.admin import alter_tenant
 from rafka.core.metadata.tenants.limits import reserve_group_settings
 from rafka.core.metadata.tenants.settings import TENANT_SETTINGS
@@ -99,8 +98,6 @@ def incremental_alter_configs(
             if resource[0] == TENANT
             else accept_proposal(resource[1], asked.configs, context.image)
             if resource[0] == RECEIPT_FACTS
-            else alter_user(resource[1], asked.configs, context)
-            if resource[0] == USER
             else _altered(resource, asked.configs, context)
         )
         code, message = _result_of(outcome, records)

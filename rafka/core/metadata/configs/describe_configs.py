@@ -40,10 +40,8 @@ from rafka.core.message import encode
 from rafka.core.message.base import EncodedArray
 from rafka.core.metadata.configs.group_configs import group_values
 from rafka.core.metadata.configs.subscription_configs import subscription_values
-from rafka.core.metadata.credentials.revocations import user_values
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC
-from rafka.core.metadata.opaque_records import USER
 from rafka.core.metadata.tenants.admin import tenant_values, unknown_tenant
 from rafka.core.metadata.topics.names import wrong_with
 from rafka.core.shape import field, mutable
@@ -138,8 +136,6 @@ def _refusal(resource: DescribeConfigsResource, context: ControllerContext) -> R
             return None if name else _bad("Client metrics subscription name must not be empty")
         case 32:
             return None if name else _bad("Group name must not be empty")
-        case 125:  # USER
-            return None
         case 126:  # TENANT
             return None if not name or name in context.image.tenant_configs else unknown_tenant(name)
         case other:
@@ -191,8 +187,6 @@ def _values(
         yield from subscription_values(context.image, resource.resource_name)
     elif resource.resource_type == TENANT:
         yield from tenant_values(context.image, resource.resource_name)
-    elif resource.resource_type == USER:
-        yield from user_values(context.image, resource.resource_name)
     elif resource.resource_type == GROUP:
         yield from group_values(context.image, resource.resource_name)
 

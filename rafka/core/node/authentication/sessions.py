@@ -4,10 +4,18 @@ Each connection with a principal watches the entities of the image that its sess
 revocation, and its SCRAM credential or delegation token. A new password ends no session, so that it can be rotated.
 """
 
+from rafka.core.api.describe_user_request import DescribeUserRequest
+from rafka.core.api.describe_user_response import DescribeUserResponse
 from rafka.core.client_identity import ANONYMOUS, ClientIdentity
-from rafka.core.effects import Close
+from rafka.core.effects import Close, Reply
+from rafka.core.events import Requested
 from rafka.core.message import Message
-from rafka.core.metadata.credentials.lookup import revocation_key
+from rafka.core.metadata.credentials.lookup import (
+    revocation_key,
+    revoked_at_ms,
+    scram_credentials,
+    token_removals,
+)
 from rafka.core.metadata.opaque_records import EntityKey
 from rafka.core.node.context import NodeContext
 from rafka.core.shape import field, mutable
@@ -45,6 +53,19 @@ class OpenSessions:
     def on_quorum(self, _now: Now) -> None:
         """End the sessions that the new records have taken away."""
         self._check()
+
+    def handle(self, request: Requested, _client: ClientIdentity, _now: Now) -> None:
+        """Answer a DescribeUser, with what this node knows."""
+        assert isinstance(request.body, DescribeUserRequest)
+        principal = request.body.principal
+        watch = self._watches.get(revocation_key(principal))
+        response = DescribeUserResponse(
+            revoked_at_ms=revoked_at_ms(self.image, principal),
+            credentials=sum(f"User:{one.name}" == principal for one in scram_credentials(self.image)),
+            tokens=len(token_removals(self.image, {principal})),
+            sessions=0 if watch is None else len(watch.conns),
+        )
+        self.out.effects.append(Reply(request.conn, request.correlation, response))
 
     def opened(self, conn: ConnId, principal: str, credential: EntityKey = ()) -> None:
         """Begin or renew a connection's session. credential: the key of the stored one that it has used."""

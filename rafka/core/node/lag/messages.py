@@ -1,7 +1,8 @@
 """The lag at an offset, and the messages in which a group's coordinator asks a partition's leader for it.
 
-Kafka has no API for this, so it is a DescribeConfigs of a resource type of Rafka's own: the resource is the topic,
-each key is `partition:offset`, and each value lists the fields of an `OffsetLag`. An older broker refuses the type.
+The request is DescribeLag. Brokers without that capability ask and answer by a DescribeConfigs of a resource type of
+Rafka's own: the resource is the topic, each key is `partition:offset`, and each value lists the fields of an
+`OffsetLag`. A broker that knows neither form refuses the type.
 """
 
 import re
@@ -14,7 +15,10 @@ from rafka.core.api.describe_configs_response import (
     DescribeConfigsResponse,
     DescribeConfigsResult,
 )
+from rafka.core.api.describe_lag_request import DescribeLagRequest, LagOffset
+from rafka.core.api.describe_lag_response import DescribeLagResponse, LagResult
 from rafka.core.errors import ErrorCode
+from rafka.core.message import Message
 from rafka.core.node.channels import PARTITION_LAG
 
 OFFSETS_MAX: Final = 500
@@ -39,8 +43,15 @@ class OffsetLag(NamedTuple):
     retention_ms: int
 
 
-def lag_request(offsets: Iterable[ReadOffset]) -> DescribeConfigsRequest:
+def lag_request(offsets: Iterable[ReadOffset]) -> DescribeLagRequest:
     """Build the request for the lag at these offsets."""
+    return DescribeLagRequest(
+        offsets=[LagOffset(topic=topic, partition_index=index, offset=at) for topic, index, at in offsets]
+    )
+
+
+def legacy_lag_request(offsets: Iterable[ReadOffset]) -> DescribeConfigsRequest:
+    """Build the same request for a broker without DescribeLag."""
     keys: dict[str, list[str]] = {}
     for topic, index, offset in offsets:
         keys.setdefault(topic, []).append(f"{index}:{offset}")
@@ -52,8 +63,14 @@ def lag_request(offsets: Iterable[ReadOffset]) -> DescribeConfigsRequest:
     )
 
 
-def offsets_in(request: DescribeConfigsRequest) -> list[ReadOffset] | None:
-    """Return the offsets of a request; None if it is malformed or too large."""
+def offsets_in(request: object) -> list[ReadOffset] | None:
+    """Return the offsets of a request in either form; None if it is malformed or too large."""
+    if isinstance(request, DescribeLagRequest):
+        asked = request.offsets
+        if len(asked) > OFFSETS_MAX or any(one.partition_index < 0 or one.offset < 0 for one in asked):
+            return None
+        return [(one.topic, one.partition_index, one.offset) for one in asked]
+    assert isinstance(request, DescribeConfigsRequest)
     offsets: list[ReadOffset] = []
     for resource in request.resources:
         for key in resource.configuration_keys or ("",):
@@ -64,9 +81,16 @@ def offsets_in(request: DescribeConfigsRequest) -> list[ReadOffset] | None:
 
 
 def lag_response(
-    request: DescribeConfigsRequest, lags: Mapping[ReadOffset, OffsetLag], code: ErrorCode = ErrorCode.NONE
-) -> DescribeConfigsResponse:
-    """Build the response. It omits the offsets whose lag is unknown."""
+    request: object, lags: Mapping[ReadOffset, OffsetLag], code: ErrorCode = ErrorCode.NONE
+) -> Message:
+    """Build the response, in the form of its request. It omits the offsets whose lag is unknown."""
+    if isinstance(request, DescribeLagRequest):
+        known = [
+            LagResult(topic=topic, partition_index=index, offset=offset, **lag._asdict())
+            for (topic, index, offset), lag in lags.items()
+        ]
+        return DescribeLagResponse(error_code=code, lags=known)
+    assert isinstance(request, DescribeConfigsRequest)
     results = {
         one.resource_name: DescribeConfigsResult(
             error_code=code, error_message=None, resource_type=PARTITION_LAG, resource_name=one.resource_name
@@ -79,8 +103,16 @@ def lag_response(
     return DescribeConfigsResponse(results=list(results.values()))
 
 
-def lags_in(response: DescribeConfigsResponse) -> dict[ReadOffset, OffsetLag]:
-    """Read a response. Fields that a later version appends to a value are ignored."""
+def lags_in(response: Message) -> dict[ReadOffset, OffsetLag]:
+    """Read a response in either form."""
+    if isinstance(response, DescribeLagResponse):
+        return {
+            (one.topic, one.partition_index, one.offset): OffsetLag(
+                one.records, one.deleted, one.age_ms, one.retention_ms
+            )
+            for one in response.lags
+        }
+    assert isinstance(response, DescribeConfigsResponse)
     return {
         (result.resource_name, int(key[1]), int(key[2])): OffsetLag(*map(int, fields.groups()))
         for result in response.results

@@ -6,16 +6,23 @@ earlier one: the lag is then unknown instead of stale. Only a broker that serves
 
 from typing import Final
 
-from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.config.observability import LAG_INTERVAL_ROW, number_of
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import bind
+from rafka.core.metadata.capabilities import LAG_REQUESTS
 from rafka.core.metadata.image import NO_LEADER, Image, PartitionImage
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, SHARE_GROUP_STATE
 from rafka.core.node import channels
 from rafka.core.node.context import NodeContext
 from rafka.core.node.coordinators.table import Coordinators
-from rafka.core.node.lag.messages import OFFSETS_MAX, OffsetLag, ReadOffset, lag_request, lags_in
+from rafka.core.node.lag.messages import (
+    OFFSETS_MAX,
+    OffsetLag,
+    ReadOffset,
+    lag_request,
+    lags_in,
+    legacy_lag_request,
+)
 from rafka.core.node.lag.reader import LagReader, OffsetLags
 from rafka.core.sweep import Sweep
 from rafka.core.types import MonoNs, Now, Token
@@ -113,13 +120,16 @@ class LagMonitor:
         brokers = self.coordinators.brokers
         if leader == brokers.image.node_id:
             self.reader.read(offsets, bind(self._measured, leader), now)
-        else:
-            self._asked[brokers.send(self, leader, lag_request(offsets), channels.LAG)] = leader
+            return
+        registered = brokers.image.brokers.get(leader)
+        is_typed = registered is not None and LAG_REQUESTS.is_in(registered.features)
+        request = lag_request(offsets) if is_typed else legacy_lag_request(offsets)
+        self._asked[brokers.send(self, leader, request, channels.LAG)] = leader
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Take a leader's response. Without one, all its remaining offsets are unknown."""
         leader = self._asked.pop(event.token)
-        if isinstance(event, Answered) and isinstance(event.body, DescribeConfigsResponse):
+        if isinstance(event, Answered):
             self._measured(leader, lags_in(event.body), now)
         else:
             self._store(self._queues.pop(leader), {})

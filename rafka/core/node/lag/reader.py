@@ -53,16 +53,16 @@ class LagReader:
         self._ends: dict[tuple[Uuid, int], tuple[_LogEnd, _LogEnd]] = {}
         """The ends of each log with a size limit, at the start of the previous and of the current window."""
 
-    def take(self, request: Requested, _client: ClientIdentity, now: Now) -> bool:
-        """Answer another broker's DescribeConfigs for lag. It is a `RequestCheck`."""
+    def take(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
+        """Answer an older broker's DescribeConfigs for lag. It is a `RequestCheck`."""
         assert isinstance(request.body, DescribeConfigsRequest)
         is_for_lag = {one.resource_type for one in request.body.resources} == {PARTITION_LAG}
         if is_for_lag:
-            self._answer(request, now)
+            self.handle(request, client, now)
         return is_for_lag
 
-    def _answer(self, request: Requested, now: Now) -> None:
-        assert isinstance(request.body, DescribeConfigsRequest)
+    def handle(self, request: Requested, _client: ClientIdentity, now: Now) -> None:
+        """Answer a request for lag."""
         offsets = offsets_in(request.body)
         if offsets is None or self._serving >= READS_MAX:
             code = ErrorCode.INVALID_REQUEST if offsets is None else ErrorCode.THROTTLING_QUOTA_EXCEEDED
@@ -73,7 +73,6 @@ class LagReader:
         self.read(offsets, bind(self._reply, request), now)
 
     def _reply(self, request: Requested, lags: OffsetLags, _now: Now) -> None:
-        assert isinstance(request.body, DescribeConfigsRequest)
         self._serving -= 1
         self._out.effects.append(Reply(request.conn, request.correlation, lag_response(request.body, lags)))
 

@@ -18,7 +18,6 @@ from rafka.core.config.setting import ConfigType
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.errors import code_of
 from rafka.core.message import Message
-from rafka.core.metadata.credentials.revocations import USER_SETTINGS
 from rafka.core.metadata.tenants.settings import TENANT_SETTINGS
 from rafka.core.security.acl.model import AclOperation, AclPermission, PatternType, ResourceType
 from rafka.core.security.audit.entry import shortened
@@ -34,7 +33,6 @@ _PUBLIC_SETTINGS: Final = frozenset(
         GROUP_SETTINGS,
         SUBSCRIPTION_SETTINGS,
         TENANT_SETTINGS,
-        USER_SETTINGS,
     )
     for name, setting in table.items()
     if setting.kind is not ConfigType.PASSWORD

@@ -4,16 +4,13 @@ import pytest
 
 from rafka.core.api.alter_user_scram_credentials_request import ScramCredentialDeletion
 from rafka.core.api.create_delegation_token_request import CreateDelegationTokenRequest
+from rafka.core.api.describe_user_request import DescribeUserRequest
 from rafka.core.api.expire_delegation_token_request import ExpireDelegationTokenRequest
-from rafka.core.api.incremental_alter_configs_request import (
-    AlterableConfig,
-    AlterConfigsResource,
-    IncrementalAlterConfigsRequest,
-)
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.api.renew_delegation_token_request import RenewDelegationTokenRequest
+from rafka.core.api.revoke_user_request import RevokeUserRequest
 from rafka.core.api.sasl_authenticate_response import SaslAuthenticateResponse
-from rafka.core.errors import LoginRefused
+from rafka.core.errors import ErrorCode, LoginRefused
 from rafka.core.events import Connected, KeysFetched, Requested
 from rafka.core.message import encode
 from rafka.core.metadata.capabilities import lacks_required
@@ -39,8 +36,10 @@ def world():
     return world
 
 
-def revoke(world, name, value="now"):
-    return alter(world.connect(), f"User:{name}", USER, revoked_at_ms=value)
+def revoke(world, name, *, forget=False):
+    response = world.connect().ask(RevokeUserRequest(principal=f"User:{name}", forget=forget))
+    assert bool(response.error_code) == bool(response.error_message)
+    return response.error_message
 
 
 def delete(world, mechanism):
@@ -64,7 +63,7 @@ def test_each_revocation_counts_once_also_within_a_millisecond(world):
         client = world.dial(ALICE)
         world.create(f"t{len(world.clients)}")
         assert client.is_served()
-    revoke(world, "alice", None)
+    revoke(world, "alice", forget=True)
     assert client.is_served()
     revoke(world, "alice")
     assert client.closed == "the user is revoked"
@@ -111,7 +110,7 @@ def test_a_bearer_token_from_before_the_revocation_is_refused():
     revoke(world, "dave")
     world.wait(1000)
     assert (client.closed, world.accepts(old), world.accepts(token())) == ("the user is revoked", False, True)
-    revoke(world, "dave", None)
+    revoke(world, "dave", forget=True)
     assert world.accepts(old)
 
 
@@ -147,23 +146,39 @@ def test_a_tenants_user_is_revoked_by_its_own_name_and_only_by_the_operator():
     world.change("alpha", users="User:ann")
     ann = world.enter("users", "ann")
     assert topics_of(ann) == []
-    assert "only for its topics and groups" in alter(ann, "User:root", USER, revoked_at_ms="now")
+    for request in (RevokeUserRequest(principal="User:root"), DescribeUserRequest(principal="User:root")):
+        assert ann.ask(request).error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+    assert world.connect().ask(DescribeUserRequest(principal="User:ann")).sessions == 1
     assert (revoke(world, "ann"), ann.closed) == (None, "the user is revoked")
 
 
 @pytest.mark.parametrize(
-    ("name", "value", "reason"),
+    ("name", "reason"),
     [
-        ("*", "now", "Name one user"),
-        ("_tenant.a.1.ann", "now", "Name one user"),
-        ("ANONYMOUS", "now", "no sessions"),
-        ("x" * 5000, "now", "4096 bytes"),
-        ("alice", "5", "set it to now"),
+        ("*", "Name one user"),
+        ("_tenant.a.1.ann", "Name one user"),
+        ("ANONYMOUS", "no sessions"),
+        ("x" * 5000, "4096 bytes"),
     ],
     ids=lambda text: text[:20],
 )
-def test_a_revocation_that_would_end_nothing_is_refused(world, name, value, reason):
-    assert reason in revoke(world, name, value)
+def test_a_revocation_that_would_end_nothing_is_refused(world, name, reason):
+    assert reason in revoke(world, name)
+
+
+def test_a_revocation_is_no_setting(world):
+    assert "resource type" in alter(world.connect(), "User:alice", USER, revoked_at_ms="now").lower()
+
+
+def test_a_user_is_described_by_its_credentials_tokens_and_sessions(world):
+    def described(name):
+        found = world.connect().ask(DescribeUserRequest(principal=f"User:{name}"))
+        return found.credentials, found.tokens, found.sessions, found.revoked_at_ms > 0
+
+    world.dial(token_login(world.dial(CAROL).ask(CREATE)))
+    assert (described("carol"), described("carl")) == ((1, 1, 2, False), (0, 0, 0, False))
+    revoke(world, "carol")
+    assert described("carol") == (1, 0, 0, True)
 
 
 def test_a_revocation_waits_for_every_node_to_know_it(world):
@@ -172,17 +187,15 @@ def test_a_revocation_waits_for_every_node_to_know_it(world):
 
 
 def test_an_older_broker_stays_out_until_the_revocations_are_forgotten(world):
-    for value, is_refused in (("now", True), (None, False)):
-        revoke(world, "alice", value)
-        assert lacks_required({}, world.node.image) == is_refused
+    for forget in (False, True):
+        revoke(world, "alice", forget=forget)
+        assert lacks_required({}, world.node.image) != forget
 
 
 def test_every_node_closes_a_certificates_connection_also_one_that_was_starting():
     fleet = Fleet(1)
     hosts = [fleet.found(1), fleet.add(2, "broker"), fleet.add(3, "broker")]
     fleet.serve()
-    step = AlterableConfig(name="revoked.at.ms", value="now")
-    resource = AlterConfigsResource(resource_type=USER, resource_name="User:CN=eve", configs=[step])
     conn = 10**6
 
     def connect(host):
@@ -190,7 +203,7 @@ def test_every_node_closes_a_certificates_connection_also_one_that_was_starting(
 
     for host in hosts:
         connect(host)
-    hosts[1].answer(IncrementalAlterConfigsRequest(resources=[resource]))
+    hosts[1].answer(RevokeUserRequest(principal="User:CN=eve"))
     fleet.until(lambda: all(conn in host.closed for host in hosts))
     late = fleet.add(4, "broker")
     connect(late)

@@ -62,7 +62,7 @@ def test_a_controller_serves_what_controllers_do_and_nothing_else() -> None:
     controller, broker = fleet.hosts[1], fleet.hosts[11]
     request = ApiVersionsRequest(client_software_name="a", client_software_version="1")
     told = {one.api_key for one in controller.answer(request, CONTROLLERS).api_keys}
-    assert told == set(controller.node.served)
+    assert told == {key for key in controller.node.served if not APIS[key].is_own}
     assert {FETCH, REGISTRATION} <= told
     assert all("controller" in APIS[key].listeners for key in told)
     assert {METADATA, PRODUCE} <= set(broker.node.served)

@@ -247,6 +247,7 @@ def test_only_what_is_served_is_advertised_and_unknown_versions_are_told_so():  
     answer = client.ask(request)
     advertised = {k.api_key: (k.min_version, k.max_version) for k in answer.api_keys}
     served = {key: span for key, span in world.node.served.items() if "broker" in APIS[key].listeners}
+    served = {key: span for key, span in served.items() if not APIS[key].is_own}
     assert advertised == served | {0: (0, world.node.served[0][1])}
     assert not {62, 63} & set(advertised), "what brokers ask the controller is not told to clients"
     client.asked[77] = (18, 0)

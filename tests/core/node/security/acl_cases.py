@@ -63,8 +63,8 @@ _TABLE = {
     "User.CreateTokens": "CreateDelegationToken",
     "Cluster.Describe": """DescribeAcls DescribeLogDirs DescribeQuorum ListPartitionReassignments
         DescribeUserScramCredentials""",
-    "Cluster.DescribeConfigs": "DescribeClientQuotas ListConfigResources",
-    "Cluster.AlterConfigs": "AlterClientQuotas",
+    "Cluster.DescribeConfigs": "DescribeClientQuotas ListConfigResources DescribeLag DescribeUser",
+    "Cluster.AlterConfigs": "AlterClientQuotas RevokeUser",
     "Cluster.Alter": """CreateAcls DeleteAcls AlterReplicaLogDirs ElectLeaders AlterPartitionReassignments
         UpdateFeatures AlterUserScramCredentials UnregisterBroker UnregisterController AddRaftVoter RemoveRaftVoter""",
     "Cluster.ClusterAction": """WriteTxnMarkers Vote BeginQuorumEpoch EndQuorumEpoch FetchSnapshot UpdateRaftVoter

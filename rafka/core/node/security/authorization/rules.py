@@ -100,8 +100,9 @@ _TABLE: Final = {
     "DescribeDelegationToken": _rule(after=[cluster.visible_tokens]),
     """DescribeAcls DescribeLogDirs DescribeQuorum DescribeUserScramCredentials
     ListPartitionReassignments""": _rule(_whole(rights.DESCRIBE_CLUSTER)),
-    "DescribeClientQuotas ListConfigResources": _rule(_whole(rights.DESCRIBE_CLUSTER_CONFIGS)),
-    "AlterClientQuotas": _rule(_whole(rights.ALTER_CLUSTER_CONFIGS)),
+    """DescribeClientQuotas ListConfigResources DescribeLag
+    DescribeUser""": _rule(_whole(rights.DESCRIBE_CLUSTER_CONFIGS)),
+    "AlterClientQuotas RevokeUser": _rule(_whole(rights.ALTER_CLUSTER_CONFIGS)),
     """CreateAcls DeleteAcls AlterUserScramCredentials AlterReplicaLogDirs AlterPartitionReassignments ElectLeaders
     UpdateFeatures UnregisterBroker UnregisterController AddRaftVoter
     RemoveRaftVoter""": _rule(_whole(rights.ALTER_CLUSTER)),

@@ -1,0 +1,48 @@
+"""Rafka's own APIs are generated from their definitions, never listed, and sent only to nodes that know them."""
+
+from pathlib import Path
+
+import pytest
+
+from rafka.core.api import APIS
+from rafka.core.api.api_versions_request import ApiVersionsRequest
+from rafka.core.metadata.capabilities import BY_API
+from rafka.core.metadata.features import ADVERTISED_FEATURES, SUPPORTED
+from rafka.core.tenant.rules import NAME_FIELDS
+from tests.core.node.fleet import Fleet
+from tests.core.node.test_quorum_nodes import CLIENTS, CONTROLLERS
+from tools.generate_messages import generate
+
+OWN = {key: api for key, api in APIS.items() if api.is_own}
+
+
+def test_the_generated_code_matches_the_definitions():
+    files, root = generate([]), Path(__file__).parents[2]
+    rows = [line for line in files.pop("rafka/core/api/table.py").splitlines() if line.startswith("    (")]
+    table = (root / "rafka/core/api/table.py").read_text("utf-8").splitlines()
+    assert table[-len(OWN) - 1 : -1] == rows
+    messages = {name: text for name, text in files.items() if name.startswith("rafka/core/api/")}
+    assert len(messages) == 2 * len(OWN)
+    assert messages == {name: (root / name).read_text("utf-8") for name in messages}
+
+
+def test_api_versions_lists_none_of_them():
+    fleet = Fleet(1)
+    host = fleet.found(1)
+    fleet.serve()
+    assert OWN.keys() <= host.node.served.keys()
+    request = ApiVersionsRequest(client_software_name="a", client_software_version="1")
+    for port in (CLIENTS, CONTROLLERS):
+        listed = {one.api_key for one in host.answer(request, port).api_keys}
+        assert ApiVersionsRequest.API_KEY in listed
+        assert not listed & OWN.keys()
+
+
+@pytest.mark.parametrize("name", [api.name for api in OWN.values()])
+def test_each_needs_a_capability_that_only_newer_releases_have(name):
+    assert BY_API[name].is_in(ADVERTISED_FEATURES)
+    assert not BY_API[name].is_in(SUPPORTED)
+
+
+def test_they_are_closed_to_tenants():
+    assert not {api.name for api in OWN.values()} & NAME_FIELDS.keys()
