@@ -67,6 +67,7 @@ _VALID: Final[dict[str, Any]] = {
     },
     **dict.fromkeys(("ConsumerGroupHeartbeat.topic_partitions", "acknowledgement_batches"), ()),
     **dict.fromkeys(("ShareAcknowledge.share_session_epoch", "max_records", "batch_size"), 1),
+    **{f"{verb}ShareGroupState.leader_epoch": 0 for verb in ("Read", "Write")},
     "subscribed_topic_names": (NAME,),
     "transaction_timeout_ms": 1000,
     "Subtopology.source_topics": (NAME,),
@@ -142,7 +143,7 @@ class RequestBuilder:
         return message
 
     def _valid_value(self, field: Field, owner: Message) -> object:
-        if field.name in _CONFINED:
+        if field.name in _CONFINED and f"{self._api.name}.{field.name}" not in _VALID:
             return _CONFINED[field.name][0]
         for key in (f"{self._api.name}.{field.name}", f"{type(owner).__name__}.{field.name}", field.name):
             if key in self._valid and (field.nullable or self._valid[key] is not None):

@@ -4,8 +4,8 @@ import pytest
 
 from rafka.core.effects import Close
 from rafka.core.metadata.credentials import scram_users
+from rafka.core.node.authentication import sasl
 from rafka.core.node.authentication.sessions import OpenSessions
-from rafka.core.node.security import authentication
 from rafka.core.security.sasl import jwt
 from rafka.core.security.sasl.login import LoginFailure, Subject
 from rafka.net.kafka.sasl import SaslAuthenticator
@@ -13,7 +13,7 @@ from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
 
 PROFILE = profile_of("authentication")
-ACCEPT, LOOK_UP = SaslAuthenticator._accept, authentication.scram_credential
+ACCEPT, LOOK_UP = SaslAuthenticator._accept, sasl.scram_credential
 
 
 @pytest.mark.parametrize(("nodes", "seeds"), [(1, 4), (3, 2)])
@@ -49,9 +49,9 @@ def caches_users(image, name, mechanism, cached={}):  # noqa: B006 – the bug
     ("invariant", "nodes", "bug"),
     [
         ("AU1", 1, (jwt, "_is_signed_by", lambda *_: True)),
-        ("AU2", 3, (authentication, "LoginDeferred", LoginFailure)),
+        ("AU2", 3, (sasl, "LoginDeferred", LoginFailure)),
         ("AU3", 1, (SaslAuthenticator, "_accept", ignores_expiry)),
-        ("AU4", 1, (authentication, "scram_credential", caches_users)),
+        ("AU4", 1, (sasl, "scram_credential", caches_users)),
         ("AU5", 1, (SaslAuthenticator, "_accept", closes_at_expiry)),
         ("AU6", 1, (OpenSessions, "_end", lambda *_: None)),
         ("AU6", 1, (scram_users, "token_removals", lambda *_: [])),
