@@ -32,19 +32,26 @@ OF_CLIENTS = ("client.crash", "client.zombie", "client.hang-up", "net.clog")
 
 
 class Nemesis:
-    """The fault injector of one run. `clients`: the clients that can take faults, by name.
+    """The fault injector of one cluster. `clients`: the clients that can take faults, by name.
 
-    is_beyond: whether more than a minority of hosts can be faulty at once; respite_ms: see FaultBudget.
+    is_beyond: whether more than a minority of hosts can be faulty at once; respite_ms: see FaultBudget;
+    cluster: its name, if the world has several.
     """
 
     def __init__(
-        self, world: World, chance: RandomStream, *, is_beyond: bool = False, respite_ms: int = 0
+        self,
+        world: World,
+        chance: RandomStream,
+        *,
+        is_beyond: bool = False,
+        respite_ms: int = 0,
+        cluster: str = "",
     ) -> None:
         self.world = world
         self.clients: dict[str, SimClient] = {}
         self.killed_clients: list[str] = []
         """The names of killed clients, which the run restarts."""
-        hosts = world.hosts
+        hosts = self._hosts = world.clusters[cluster]
         self.budget = FaultBudget(hosts, len(hosts) if is_beyond else minority(len(hosts)), respite_ms)
         self._chance = chance
         self._unanswered = chance.fork("unanswered")
@@ -53,12 +60,14 @@ class Nemesis:
         self.host_faults = [
             HostFaults(host, chance if alone else chance.fork(host.name), self.budget) for host in hosts
         ]
-        self._swizzle = world.book.source("net.swizzle", "clients")
+        self._swizzle = world.book.source("net.swizzle", cluster or "clients")
         self._of_clients: dict[str, list[Source]] = {}
         """The enabled fault sources of each client."""
-        self.partitions = None if alone else NetworkPartitions(world, chance.fork("partitions"), self.budget)
-        self._rolling = None if alone else world.book.source("node.rolling", "nodes")
-        self._all = None if alone else world.book.source("node.all", "nodes")
+        self.partitions = (
+            None if alone else NetworkPartitions(world, chance.fork("partitions"), self.budget, cluster)
+        )
+        self._rolling = None if alone else world.book.source("node.rolling", cluster or "nodes")
+        self._all = None if alone else world.book.source("node.all", cluster or "nodes")
         self._to_roll: list[HostFaults] = []
         """The hosts that the rolling restart has yet to restart."""
         if self.partitions is not None:
@@ -88,7 +97,7 @@ class Nemesis:
 
     def of(self, host: Host) -> HostFaults:
         """Return the faults of a host."""
-        return self.host_faults[host.number - 1]
+        return self.host_faults[host.number - self._hosts[0].number]
 
     def start(self, host: Host) -> None:
         """Start a broker if it is down and not permanently dead."""
@@ -97,12 +106,13 @@ class Nemesis:
     def heal(self, core: Iterable[Host] | None = None) -> None:
         """End all faults, or only those within a core of hosts. Faults outside the core become permanent.
 
-        The core's hosts are then up or about to start, and can reach each other and all clients.
+        The core's hosts are then up or about to start, and can reach each other and all clients. No new fault
+        strikes anywhere in the world.
         """
         self.is_active = False
         world = self.world
         world.book.quiet = True
-        hosts = world.hosts if core is None else list(core)
+        hosts = self._hosts if core is None else list(core)
         if core is None:
             world.links.heal_all()
         else:
@@ -121,7 +131,7 @@ class Nemesis:
                     wire.quality.remove_limits()
                     if isinstance(wire, HostConnection) and isinstance(wire.peer, HostConnection):
                         wire.peer.quality.remove_limits()
-        for host in world.hosts:
+        for host in self._hosts:
             if host not in hosts and self.budget.is_faulty(host):
                 self._keep_faulty(host)
 

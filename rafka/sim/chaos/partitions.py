@@ -87,15 +87,16 @@ SHAPES: dict[str, PartitionShape] = {
 
 
 class NetworkPartitions:
-    """The network partitions of one run."""
+    """The network partitions of one cluster."""
 
-    def __init__(self, world: World, chance: RandomStream, budget: FaultBudget) -> None:
+    def __init__(self, world: World, chance: RandomStream, budget: FaultBudget, cluster: str) -> None:
         self._world = world
+        self._hosts = world.clusters[cluster]
         self._chance = chance
         self._budget = budget
         self._sources: dict[str, Source] = {}
         for kind in (*SHAPES, "clients", "swizzle"):
-            source = world.book.source(f"part.{kind}", "links")
+            source = world.book.source(f"part.{kind}", cluster or "links")
             if source is not None:
                 self._sources[kind] = source
 
@@ -118,7 +119,7 @@ class NetworkPartitions:
 
     def isolate(self, name: str, strength: float) -> None:
         """Cut one host off from the others for a while."""
-        others = [host.name for host in self._world.hosts if host.name != name]
+        others = [host.name for host in self._hosts if host.name != name]
         self._keep(between([name], others), 1 + int(strength**3 * CUT_NS))
 
     def _keep(self, paths: Iterable[LinkPath], duration_ns: int) -> None:
@@ -126,7 +127,7 @@ class NetworkPartitions:
         world.at(world.time_ns + duration_ns, world.links.heal, world.links.cut(paths))
 
     def _shuffled(self, chance: RandomStream) -> list[str]:
-        drawn = [(chance.draw(), host.name) for host in self._world.hosts]
+        drawn = [(chance.draw(), host.name) for host in self._hosts]
         return [name for _, name in sorted(drawn)]
 
     def _from_clients(

@@ -43,13 +43,12 @@ from rafka.sim.oracles.views import PartitionView
 from rafka.sim.runs.multi_host import STEP_MS, MultiHostRun
 from rafka.sim.runs.single_node import SETTLE_EVENTS, SETTLE_MS
 from rafka.sim.world.broker import METADATA, CheckedBroker, beyond_bounds
+from rafka.sim.world.cluster import CLUSTER, PORT, node_settings
 from rafka.sim.world.disk import SimDisk
 from rafka.sim.world.host import Host
 from rafka.sim.world.process import MS, Boot
 from rafka.sim.world.world import World
 
-CLUSTER = "c2ltdWxhdGVkLWNsdXN0ZXI"
-PORT, CONTROLLERS = 9092, 9093
 OPERATOR_TIMEOUT_MS = 2_000
 """The operator's request timeout, after which it tries another node."""
 REST_MS = 300
@@ -57,18 +56,6 @@ REST_MS = 300
 BATCHWISE_BYTES = 1000
 SLOW_NS = 5 * MS
 """A follower gets extra time if its fetches are below BATCHWISE_BYTES, or its segments are and a disk is this slow."""
-TIMES = {
-    "log.cleaner.delete.retention.ms": "300",
-    "broker.session.timeout.ms": "1500",
-    "broker.heartbeat.interval.ms": "300",
-    "replica.lag.time.max.ms": "1500",
-    "replica.fetch.wait.max.ms": "200",
-    "controller.quorum.election.timeout.ms": "300",
-    "controller.quorum.fetch.timeout.ms": "600",
-    "controller.quorum.election.backoff.max.ms": "300",
-    "controller.quorum.request.timeout.ms": "600",
-}
-"""Shortened timeouts, so that a run of ten seconds has many restarts, epochs and leaders."""
 
 
 class ClusterLedger(Ledger):
@@ -160,11 +147,7 @@ class ReplicatedRun(MultiHostRun):
 
     def _settings(self, number: int, address: str) -> Settings:
         replicas = self.knobs.replicas
-        own = TIMES | {
-            "node.id": str(number),
-            "process.roles": "broker,controller",
-            "listeners": f"PLAINTEXT://{address}:{PORT},CONTROLLER://{address}:{CONTROLLERS}",
-            "controller.listener.names": "CONTROLLER",
+        own = node_settings(number, address) | {
             "default.replication.factor": str(replicas),
             "offsets.topic.replication.factor": str(replicas),
             "min.insync.replicas": str(self.knobs.min_isr),

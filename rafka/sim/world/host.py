@@ -82,7 +82,7 @@ class Host:
         self.slices_missed = 0
         self._chance = chance
         book = world.book
-        disk_name = name.replace("node", "disk") if name.startswith("node") else "disk"
+        disk_name = "disk" if name == "broker" else f"disk-{name.removeprefix('node-')}"
         self.disk_faults = DiskFaults(book, self.disk, chance.fork("harm"), self._damage, disk_name)
         self._losses: dict[str, Source | None] = {
             loss: book.source(f"loss.{loss}", disk_name) for loss in (*LOSSES, "names")

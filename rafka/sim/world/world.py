@@ -2,6 +2,7 @@
 
     world = World(seed, boot)                  # boot creates the machine: a Server around a node
     world = World(seed, [boot, boot, boot])    # three hosts, which can dial one another
+    world = World(seed, {"east": boots, "west": others, "store": [boot]})    # hosts east-1, …, store-1
     world.add_script("producer", script)       # see clients/scripted_client.py
     world.run()                                # until every script is done
     world.trace.digest                         # the same for the same seed, on every machine
@@ -13,6 +14,7 @@ properties refer to the first host.
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from heapq import heappop, heappush
+from itertools import count
 from typing import Any
 
 from rafka.core.machine import Address
@@ -40,7 +42,7 @@ class World:
     def __init__(
         self,
         seed: int,
-        boot: Boot | Sequence[Boot],
+        boot: Boot | Sequence[Boot] | Mapping[str, Sequence[Boot]],
         *,
         keep_trace: bool = False,
         levels: Mapping[str, int] | None = None,
@@ -73,9 +75,21 @@ class World:
         self.conns = 0
         """The last id given to a connection that was accepted."""
         self._dials = 0
-        boots = [boot] if callable(boot) else list(boot)
-        self._is_single = len(boots) == 1
-        self.hosts = [self._host(number, one, latencies) for number, one in enumerate(boots, 1)]
+        named = boot if isinstance(boot, Mapping) else {"": [boot] if callable(boot) else boot}
+        self._is_single = "" in named and sum(map(len, named.values())) == 1
+        self._identities = [
+            ("broker", "127.0.0.1") if self._is_single else (f"{name or 'node'}-{at}", f"10.{net}.0.{at}")
+            for net, (name, boots) in enumerate(named.items())
+            for at in range(1, len(boots) + 1)
+        ]
+        """The name and the first address of each host."""
+        numbers = count(1)
+        self.clusters = {
+            name: [self._host(next(numbers), one, latencies) for one in boots]
+            for name, boots in named.items()
+        }
+        """The hosts of each cluster or other service. Hosts that were given without a name are under the empty one."""
+        self.hosts = [host for hosts in self.clusters.values() for host in hosts]
         self.links = Links(self, self._chance.fork("links"))
         self._places = {place: host for host in self.hosts for place in (host.name, host.address)}
         self.start()
@@ -83,20 +97,19 @@ class World:
     def _host(self, number: int, boot: Boot, latencies: HostLatencies | None) -> Host:
         """Create a host. The first host uses the world's stream, so that adding hosts does not shift its draws."""
         chance = self._chance if number == 1 else self._chance.fork(f"host {number}")
-        name = "broker" if self._is_single else f"node-{number}"
-        return Host(self, number, boot, chance, name=name, latencies=latencies)
+        return Host(self, number, boot, chance, name=self._identities[number - 1][0], latencies=latencies)
 
     def address_of(self, number: int) -> str:
         """Return the address of a host."""
-        return "127.0.0.1" if self._is_single else f"10.0.0.{number}"
+        return self._identities[number - 1][1]
 
     # ---- time ----------------------------------------------------------------------------------------
 
     def at(self, time_ns: int, action: Callable[[Any], None], subject: Any) -> None:
         """Call `action` with `subject` at a time. Actions with equal times run in scheduling order."""
         assert time_ns >= self.time_ns, "time does not go back"
-        self._count = count = self._count + 1
-        heappush(self._heap, (time_ns, count, action, subject))
+        self._count = order = self._count + 1
+        heappush(self._heap, (time_ns, order, action, subject))
 
     def run(
         self,
@@ -163,7 +176,7 @@ class World:
     def dial(self, client: Peer, address: Address | None = None) -> SimConnection | None:
         """Connect a client; None if the broker is down or does not listen yet, or the network refuses.
 
-        address: the host to dial; None selects the hosts round-robin.
+        address: the host to dial; None selects the hosts of the first cluster round-robin.
         """
         host = self.host_at(address)
         if (
@@ -189,7 +202,8 @@ class World:
             return self.hosts[0]
         if address is None:
             self._dials += 1
-            return self.hosts[self._dials % len(self.hosts)]
+            first = next(iter(self.clusters.values()))
+            return first[self._dials % len(first)]
         return self._places.get(address[0])
 
     # ---- hosts ---------------------------------------------------------------------------------------

@@ -1,0 +1,63 @@
+"""A cluster of real brokers as a world boots it. Each node is a broker and a controller."""
+
+from collections.abc import Mapping, Sequence
+
+import attrs
+
+from rafka.core.config.settings import Settings
+from rafka.core.machine import Entropy
+from rafka.core.node.node import Node, NodeIdentity
+from rafka.core.node.quorum.bootstrap import controller_endpoints, quorum_config_of
+from rafka.core.raft.voters import ReplicaKey, Voter, VoterSet
+from rafka.core.types import Now, Uuid
+from rafka.net.assembly import peers_of, protocol_of
+from rafka.net.compression import Compression
+from rafka.net.server import Limits
+from rafka.sim.world.broker import CheckedBroker
+from rafka.sim.world.process import Boot
+
+CLUSTER = "c2ltdWxhdGVkLWNsdXN0ZXI"
+PORT, CONTROLLERS = 9092, 9093
+TIMES = {
+    "log.cleaner.delete.retention.ms": "300",
+    "broker.session.timeout.ms": "1500",
+    "broker.heartbeat.interval.ms": "300",
+    "replica.lag.time.max.ms": "1500",
+    "replica.fetch.wait.max.ms": "200",
+    "controller.quorum.election.timeout.ms": "300",
+    "controller.quorum.fetch.timeout.ms": "600",
+    "controller.quorum.election.backoff.max.ms": "300",
+    "controller.quorum.request.timeout.ms": "600",
+}
+"""Shortened timeouts, so that a run of ten seconds has many restarts, epochs and leaders."""
+
+
+def node_settings(number: int, address: str) -> dict[str, str]:
+    """Return the settings that make a broker a node of a simulated cluster."""
+    return TIMES | {
+        "node.id": str(number),
+        "process.roles": "broker,controller",
+        "listeners": f"PLAINTEXT://{address}:{PORT},CONTROLLER://{address}:{CONTROLLERS}",
+        "controller.listener.names": "CONTROLLER",
+    }
+
+
+def cluster(addresses: Sequence[str], pairs: Mapping[str, str], cluster_id: str = CLUSTER) -> list[Boot]:
+    """Return a boot function for each address or name of a host. pairs: the settings that all nodes have."""
+    nodes = [Settings.from_pairs({**node_settings(*place), **pairs}) for place in enumerate(addresses, 1)]
+    voters = VoterSet(Voter(ReplicaKey(one.node_id, _disk(one)), controller_endpoints(one)) for one in nodes)
+    return [_boot(one, voters, cluster_id) for one in nodes]
+
+
+def _disk(settings: Settings) -> Uuid:
+    return Uuid(b"simulated-disk%02d" % settings.node_id)
+
+
+def _boot(settings: Settings, voters: VoterSet, cluster_id: str) -> Boot:
+    def boot(entropy: Entropy, _now: Now) -> CheckedBroker:
+        number, disk = settings.node_id, _disk(settings)
+        quorum = attrs.evolve(quorum_config_of(settings, cluster_id, number, disk), voters=voters)  # type: ignore[misc]
+        node = Node(settings, NodeIdentity(number, cluster_id, disk, "/sim"), entropy, Compression(), quorum)
+        return CheckedBroker(node, protocol_of(node.served), Limits(), peers_of(settings, number, entropy))
+
+    return boot
