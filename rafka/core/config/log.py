@@ -1,7 +1,7 @@
-"""The typed settings of one partition's log, built by `resolve.py`."""
+"""The typed settings of one partition's log, built by `resolve.py`, and the shortcuts that they allow an append."""
 
 from rafka.core.config.throttled import Quota
-from rafka.core.shape import value
+from rafka.core.shape import field, value
 
 INT64_MAX = (1 << 63) - 1
 SEGMENT_BYTES_MIN = 1 << 20
@@ -14,6 +14,38 @@ UNPACK_BYTES = 64 << 20
 UNPACK_RATIO = 32
 UNPACK_BYTES_HIGH = 256 << 20
 INDEX_BYTES = 10 << 20
+
+SHORTCUTS: dict[str, dict[str, tuple[object, ...]]] = {
+    "allows_plain": {},
+    "stores_unread": {
+        "cleanup_compact": (False,),
+        "compression_type": ("producer",),
+        "message_timestamp_before_max_ms": (INT64_MAX,),
+        "message_timestamp_type": ("CreateTime",),
+        "record_validation": ("auto", "header"),
+    },
+    "shares_batches": {
+        "key_schema_validation": (False,),
+        "message_timestamp_before_max_ms": (INT64_MAX,),
+        "message_timestamp_type": ("CreateTime",),
+        "value_schema_validation": (False,),
+    },
+    "has_roll_limits": {"encryption_key_ids": ((),)},
+}
+"""For each shortcut, which is a flag of `LogConfig`: the values that it needs of some settings."""
+_OBEYED = """
+    index_interval_bytes max_compaction_lag_ms max_decompressed_message_bytes max_message_bytes
+    message_timestamp_after_max_ms segment_bytes segment_index_bytes segment_jitter_ms segment_ms
+"""
+"""The shortcuts compare a batch with these themselves."""
+_APPLIED_ELSEWHERE = """
+    cleanup_delete compression_gzip_level compression_lz4_level compression_zstd_level delete_retention_ms
+    file_delete_delay_ms flush_fsync follower_quota leader_quota min_cleanable_dirty_ratio min_compaction_lag_ms
+    min_insync_replicas receipts retention_bytes retention_ms unpack_bytes_max
+"""
+"""These concern no append, or only code that no shortcut bypasses."""
+CLASSIFIED = frozenset((_OBEYED + _APPLIED_ELSEWHERE).split()).union(*SHORTCUTS.values())
+"""While `LogConfig` has a setting that is not among these, no topic allows any shortcut."""
 
 
 @value
@@ -64,3 +96,20 @@ class LogConfig:
     receipts: bool = False
     unpack_bytes_max: int = UNPACK_BYTES
     """The broker's UNPACK_LIMIT. No client can change it, so bounds on memory follow it and no topic setting."""
+
+    allows_plain: bool = field(init=False, repr=False)
+    """A produce may take the fast path at all."""
+    stores_unread: bool = field(init=False, repr=False)
+    """The fast path may store a batch as it came, without reading its records."""
+    shares_batches: bool = field(init=False, repr=False)
+    """A connection's native APPENDs may share a batch, because the session can tell which of them would be refused."""
+    has_roll_limits: bool = field(init=False, repr=False)
+    """The log may append a batch unchanged after comparing it with `RollLimits`."""
+
+    def __attrs_post_init__(self) -> None:
+        is_classified = CLASSIFIED.issuperset(self.__match_args__)
+        for shortcut, needs in SHORTCUTS.items():
+            is_allowed = is_classified and all(
+                getattr(self, name) in values for name, values in needs.items()
+            )
+            object.__setattr__(self, shortcut, is_allowed)

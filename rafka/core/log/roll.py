@@ -60,8 +60,8 @@ def must_roll(segment: Segment, header: Header, config: LogConfig, wall_ms: int)
 
 
 def limits_of(segment: Segment | None, config: LogConfig, epoch: int) -> RollLimits | None:
-    """Compute the limits of the active segment; None if it is new, encrypted, or its age goes by the wall clock."""
-    if config.encryption_key_ids:
+    """Compute the active segment's limits; None if it is new, its topic has none, or the wall clock ages it."""
+    if not config.has_roll_limits:
         return None
     if segment is None or segment.size_bytes == 0 or segment.first_timestamp < 0 or segment.begun_ms < 0:
         return None

@@ -10,7 +10,7 @@ repeat of a part of a batch, and refuses it as out of order; `AppendCommand` the
 
 from typing import Final
 
-from rafka.core.config.log import INT64_MAX, LogConfig
+from rafka.core.config.log import LogConfig
 from rafka.core.log.producers import SEQUENCES
 from rafka.net.native.append_scanner import AppendScanner, ScannedAppend
 from rafka.net.native.command_reader import CommandReader
@@ -150,12 +150,7 @@ class PlainAppender:
         if partition is None:
             return None
         config = partition.log.config
-        if (
-            config.key_schema_validation
-            or config.value_schema_validation
-            or config.message_timestamp_type != "CreateTime"
-            or config.message_timestamp_before_max_ms != INT64_MAX
-        ):
+        if not config.shares_batches:
             return None
         if target.producer >= 0:
             batches = partition.log.producers.batches_of(target.producer, target.epoch)

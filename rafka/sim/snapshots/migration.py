@@ -22,6 +22,7 @@ from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.append import AppendOptions, AppendResult
 from rafka.core.client_identity import FORWARDED_CLIENT, ClientIdentity
 from rafka.core.config.broker import AUTO_UPGRADE
+from rafka.core.config.log import LogConfig
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.shard import ShardDecision
 from rafka.core.counters import Histogram
@@ -136,6 +137,9 @@ def _converted(server: StandIn, converter: Converter, quorum_config: str) -> tup
     converter.adopt(server.fields["node"], node)
     _adopt_services(server, converter, node)
     machine = converter.convert(server)
+    for new in converter.objects.values():
+        if isinstance(new, LogConfig):
+            new.__attrs_post_init__()  # finds its shortcuts
     context = node.context
     context.entropy, context.served, context.is_stopping = node.entropy, node.served, node.shutdown.has_begun
     node.services.has_begun = node.startup.stage is Stage.SERVING

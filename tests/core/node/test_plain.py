@@ -55,12 +55,12 @@ TOPICS = {
 class Twin(World):
     """A broker whose appends are held back, or fail, when a test says so; heard: all that it has asked for."""
 
-    def __init__(self, *, has_plain):
+    def __init__(self, *, has_plain, **settings):
         self.has_plain = has_plain
         self.held = None
         self.failing = 0
         self.heard = []
-        super().__init__(transaction_state_log_num_partitions="1")
+        super().__init__(transaction_state_log_num_partitions="1", **settings)
 
     def perform(self, effect):
         is_append = (

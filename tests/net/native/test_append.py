@@ -19,16 +19,14 @@ def world():
 
 def stored(world, topic="t"):
     """Return the batches that a Kafka client reads."""
-    wanted = FetchTopic(topic=topic, partitions=[FetchPartition(partition=0, partition_max_bytes=1 << 24)])
-    data = (
-        world.connect()
-        .ask(FetchRequest(max_bytes=1 << 24, topics=[wanted]), 12)
-        .responses[0]
-        .partitions[0]
-        .records
-    )
-    codecs = world.node.produces.codecs
-    return [records_of(batch, codecs) for batch, _ in split(memoryview(data))] if data else []
+    client, codecs, batches = world.connect(), world.node.produces.codecs, []
+    wanted = FetchPartition(partition=0, partition_max_bytes=1 << 24)
+    request = FetchRequest(max_bytes=1 << 24, topics=[FetchTopic(topic=topic, partitions=[wanted])])
+    while data := client.ask(request, 12).responses[0].partitions[0].records:  # one segment at a time
+        for batch, header in split(memoryview(data)):
+            batches.append(records_of(batch, codecs))
+            wanted.fetch_offset = header.last_offset + 1
+    return batches
 
 
 def plain(tag, value, partition="t/0"):

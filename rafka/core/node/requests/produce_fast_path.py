@@ -13,7 +13,7 @@ from rafka.core.machine import Outbox
 from rafka.core.metadata.topics.names import INTERNAL_TOPICS
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.purgatory import RECHECK_MS, Purgatory
-from rafka.core.node.validation.acceptance import stores_unread, timed
+from rafka.core.node.validation.acceptance import timed
 from rafka.core.node.validation.backlog import Backlog
 from rafka.core.node.validation.validator import IDS_FROM, SMALL_BYTES
 from rafka.core.plain_produce import Acknowledge, PlainProduce
@@ -114,9 +114,12 @@ class ProduceFastPath:
             or partition.append_refusal(acks=head.acks, now=now) is not None
         ):
             return None
-        if head.transactional_id is None and stores_unread(partition.log.config):
+        config = partition.log.config
+        if head.transactional_id is None and config.stores_unread:
             return self._take(partition, one, now)
-        return self._take_checked(partition, one, now) if len(one.records) <= SMALL_BYTES else None
+        if config.allows_plain and len(one.records) <= SMALL_BYTES:
+            return self._take_checked(partition, one, now)
+        return None
 
     def _take(self, partition: Partition, one: PlainProduce, now: Now) -> Cohort | None:
         """Append a batch as it came; None, and nothing is done, if it needs a second look.

@@ -1,6 +1,6 @@
 """The rules for a batch that depend on the moment of its append, which may be some turns after its validation."""
 
-from rafka.core.config.log import INT64_MAX, SEGMENT_BYTES_MIN, LogConfig
+from rafka.core.config.log import SEGMENT_BYTES_MIN, LogConfig
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.topics.names import AUDIT_TOPIC, INTERNAL_TOPICS
 from rafka.core.node.validation.validator import Validated
@@ -11,17 +11,6 @@ from rafka.core.types import Now
 
 ADMIN_CLIENT_ID = "__admin_client"
 """The only client that may write to internal topics; Kafka's own exception."""
-
-
-def stores_unread(config: LogConfig) -> bool:
-    """Return whether a topic may store a batch as it came, without reading its records."""
-    return (
-        config.message_timestamp_type == "CreateTime"
-        and config.compression_type == "producer"
-        and config.record_validation != "full"
-        and config.message_timestamp_before_max_ms == INT64_MAX
-        and not config.cleanup_compact
-    )
 
 
 def accept(
