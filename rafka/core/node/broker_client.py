@@ -34,7 +34,6 @@ _CHANNELS: Final = {
         channels.SHARE_STATE,
         channels.SCHEMA_IDS,
         channels.TENANT_USAGE,
-        channels.DEAD_LETTERS,
     )
     for api in channel.apis
 }

@@ -94,7 +94,7 @@ SHARE_STATE: Final = Channel(
     timeout_ms=10_000,
 )
 SCHEMA_IDS: Final = Channel("schema-ids", INTER_BROKER, ("Fetch",), timeout_ms=10_000)
-DEAD_LETTERS: Final = Channel("dead-letters", INTER_BROKER, ("Produce",), timeout_ms=10_000)
+DEAD_LETTERS: Final = Channel("dead-letters", INTER_BROKER, ("Produce",), timeout_ms=10_000, backoff_ms=20)
 AUDIT: Final = Channel("audit", INTER_BROKER, ("Produce",), timeout_ms=5_000, backoff_ms=20)
 TENANT_USAGE: Final = Channel("tenant-usage", INTER_BROKER, ("DescribeConfigs",), timeout_ms=5_000)
 HASH_TREES: Final = Channel("hash-trees", INTER_BROKER, ("DescribeProducers",), timeout_ms=10_000)

@@ -46,6 +46,7 @@ from rafka.core.node.requests.delayed_fetch import DelayedFetch
 from rafka.core.node.requests.partition_queries import DelayedDeleteRecords
 from rafka.core.node.requests.produce import DelayedProduce, PartitionAppend
 from rafka.core.node.requests.produce_fast_path import Cohort
+from rafka.core.node.share.dead_letters import DeadLetterWriter
 from rafka.core.node.startup import Stage
 from rafka.core.plain_produce import PlainHead, PlainProduce
 from rafka.core.quota.entity import CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE
@@ -188,11 +189,11 @@ def _carry_options(new: object, produces: dict[str, Any]) -> None:
                     options.append_of(one.index, one.records or b"") for one in topic.partition_data
                 ]
         case DelayedProduce() if new.correlation in repeats.get(new.conn, ()):
-            (topic,) = new.response.responses
-            (former,) = topic.partition_responses
+            results = new.response.responses[0].partition_responses
+            (former,) = results
             result = AppendResult(**{name: getattr(former, name) for name in former.__slots__})
             result.is_repeat = True
-            topic.partition_responses = [result]
+            results[0] = result
             for part in new.parts:
                 part.result = result
         case _:
@@ -208,7 +209,9 @@ def _migrate_second(server: StandIn, recorded: Settings | None) -> Machine:
     for new in converter.objects.values():
         _give_context(new, node)
         _carry_options(new, server.fields["node"].fields["produces"].fields)
-        if isinstance(new, _OpenRequest):
+        if isinstance(new, DeadLetterWriter):
+            new.brokers = node.context.brokers
+        elif isinstance(new, _OpenRequest):
             is_fetch = APIS[new.api_key].name in ("Fetch", "ShareFetch")
             new.key = CONSUMER_BYTE_RATE if is_fetch else _QUOTA_KEYS.get(new.api_key, REQUEST_PERCENTAGE)
     converter.check(NativeCommand, PlainProduce)

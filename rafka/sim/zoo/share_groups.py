@@ -7,6 +7,7 @@ from rafka.core.coordinator.share.shard import ShareShard
 from rafka.core.node.share.dead_letters import DeadLetterWriter
 from rafka.core.node.share.leader import SharePartitionLeader
 from rafka.core.node.share.persister import StatePersister
+from rafka.core.node.topic_writer import TopicWriter
 from rafka.core.share.in_flight import InFlightRange
 from rafka.core.share.partition import SharePartition
 from rafka.core.share.state import ACQUIRED, ARCHIVING
@@ -128,12 +129,12 @@ def _drops_letters(plant: Plant) -> None:
     def answered(original: Any, writer: Any, *args: Any) -> None:
         failures = writer._failures
         original(writer, *args)
-        if writer._failures > failures:
+        if isinstance(writer, DeadLetterWriter) and writer._failures > failures:
             plant.hit()
             for offset in writer._offsets:
                 writer.share.archive(offset, offset)
 
-    plant.patch(DeadLetterWriter, "answered", answered)
+    plant.patch(TopicWriter, "answered", answered)
 
 
 @bug(

@@ -1,7 +1,6 @@
 """Numbers a node's audit entries, and sends them to the topic's leader until they are committed.
 
-One batch is in flight at a time, so entries keep their order; a retry may store one twice. Requests never wait for the
-audit log. Events that find the queue full are counted in an entry of their own.
+Requests never wait for the audit log. Events that find the queue full are counted in an entry of their own.
 """
 
 from collections import Counter, deque
@@ -9,16 +8,11 @@ from itertools import islice
 from typing import Final
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
-from rafka.core.api.create_topics_response import CreateTopicsResponse
-from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
-from rafka.core.errors import ErrorCode, code_of
-from rafka.core.events import Answered, PeerEvent
+from rafka.core.errors import ErrorCode
 from rafka.core.metadata.topics.names import AUDIT_TOPIC
 from rafka.core.node import channels
 from rafka.core.node.audit.appender import AuditAppender
-from rafka.core.node.broker_client import BrokerClient
-from rafka.core.node.routing.summary import SUCCESS, outcomes
-from rafka.core.record.builder import build_batch
+from rafka.core.node.topic_writer import TopicWriter
 from rafka.core.security.audit.entry import LOST, AuditEntry
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
@@ -28,7 +22,6 @@ CHAINED_ACKS: Final = -2
 QUEUE_BYTES_MAX: Final = 8 << 20
 """Entries of administration may use twice as much, so that no flood of denials displaces them."""
 BATCH_BYTES: Final = 64 << 10
-_WARNING_NS: Final = 30_000_000_000
 _LOGGED_MAX: Final = 1_000
 _NO_LISTENER: Final = (
     "give this controller the brokers' inter.broker.listener.name, with its settings of TLS and SASL"
@@ -36,10 +29,14 @@ _NO_LISTENER: Final = (
 
 
 @mutable(repr=False)
-class AuditSender:
+class AuditSender(TopicWriter):
     """The queue of one node. incarnation: names this process. counts: events by kind; LOST for dropped ones."""
 
-    brokers: BrokerClient
+    WARNING = "audit log unavailable"
+    ACKS = CHAINED_ACKS
+    TIMEOUT_MS = 0  # the leader's audit stage has none
+    CHANNEL = channels.AUDIT
+
     appender: AuditAppender
     incarnation: str
     queue: deque[bytes] = field(factory=deque)
@@ -51,8 +48,6 @@ class AuditSender:
     _is_busy: bool = False
     """Whether a request is in flight, or an alarm is set for the next."""
     _in_flight: int = 0
-    _failures: int = 0
-    _warn_at: int = 0
 
     def add(self, entry: AuditEntry, now: Now, *, is_important: bool = False) -> None:
         """Queue an entry, or count it as lost."""
@@ -66,29 +61,17 @@ class AuditSender:
     def open(self) -> None:
         """Begin to send, once the node serves."""
         self.is_open = True
-        self._schedule(0)
+        self._schedule()
 
     def close(self) -> None:
         """Stop sending, and leave the entries that remain in the log output."""
         self.is_open = False
+        self.stop()
         out = self.brokers.out
         for entry in islice(self.queue, _LOGGED_MAX):
             out.note("warning", "audit entry not stored", entry=entry.decode())
         if others := max(0, len(self.queue) - _LOGGED_MAX) + self._lost:
             out.note("error", "audit entries lost", count=others)
-
-    def answered(self, event: PeerEvent, now: Now) -> None:
-        """Handle the response of the leader, or that to the topic's creation."""
-        if not isinstance(event, Answered):
-            self._retry(event.reason, now)
-        elif isinstance(event.body, CreateTopicsResponse):
-            self._retry(
-                "".join(one.error_message or code_of(one.error_code).name for one in event.body.topics), now
-            )
-        elif (names := list(outcomes(event.body))) == [SUCCESS]:
-            self._appended(ErrorCode.NONE, now)
-        else:
-            self._retry(f"the topic's leader answers {' '.join(names)}", now)
 
     def _enqueue(self, entry: AuditEntry, now: Now) -> None:
         node = self.brokers.image.node_id
@@ -98,37 +81,27 @@ class AuditSender:
         self._sequence += 1
         self._queue_bytes += len(data)
         self.queue.append(data)
-        self._schedule(0)
+        self._schedule()
 
-    def _schedule(self, at_ns: int) -> None:
+    def _schedule(self) -> None:
         if self.is_open and self.queue and not self._is_busy:
             self._is_busy = True
-            self.brokers.out.alarms.set(self._send, MonoNs(at_ns))
+            self.brokers.out.alarms.set(self._resume, MonoNs(0))
 
-    def _send(self, now: Now) -> None:
-        if not self.is_open:
+    def _resume(self, now: Now) -> None:
+        if not self.is_open or (topic := self.find_topic(creation().topics[0])) is None:
             return
         image = self.brokers.image
-        topic = image.topic(AUDIT_TOPIC)
-        if topic is None or not topic.partitions:
-            self.brokers.send(self, image.node_id, creation())
-            return
         entries, leader = self._next_batch(), topic.partitions[0].leader
         self._in_flight = len(entries)
         if leader == image.node_id:
             self.appender.append(entries, f"node {leader}", self._appended, now)
-        elif (broker := image.brokers.get(leader)) is None or not (
-            address := broker.address(self.brokers.listener)
-        ):
+        elif (broker := image.brokers.get(leader)) is None or not broker.address(self.brokers.listener):
             self._retry("the topic has no leader", now)
         elif not self.brokers.listener and broker.endpoints[0].security_protocol:
             self._retry(_NO_LISTENER, now)
         else:
-            data = PartitionProduceData(index=0, records=bytes(build_batch(entries, timestamp=now.wall)))
-            topics = [TopicProduceData(name=AUDIT_TOPIC, topic_id=topic.topic_id, partition_data=[data])]
-            channels.AUDIT.send(
-                self.brokers.out, self, address, ProduceRequest(acks=CHAINED_ACKS, topic_data=topics)
-            )
+            self.produce(topic, 0, entries, now)
 
     def _next_batch(self) -> list[bytes]:
         entries, size_bytes = [], 0
@@ -138,27 +111,17 @@ class AuditSender:
                 break
         return entries
 
-    def _appended(self, code: ErrorCode, now: Now) -> None:
-        if code:
-            self._retry(code.name, now)
-            return
+    def _written(self, _code: ErrorCode, now: Now, /) -> None:
         for _ in range(self._in_flight):
             self._queue_bytes -= len(self.queue.popleft())
-        self._is_busy, self._failures = False, 0
+        self._is_busy = False
         if self._lost:
             self._enqueue(AuditEntry(LOST, times=self._lost), now)
             self._lost = 0
-        self._schedule(0)
+        self._schedule()
 
-    def _retry(self, reason: str, now: Now) -> None:
-        if not self._failures:
-            self._warn_at = now.mono + _WARNING_NS
-        elif now.mono >= self._warn_at:
-            self._warn_at = now.mono + 10 * _WARNING_NS
-            self.brokers.out.note("warning", "audit log unavailable", queued=len(self.queue), reason=reason)
-        self._is_busy = False
-        self._schedule(now.mono + (channels.AUDIT.backoff_ms << min(self._failures, 6)) * 1_000_000)
-        self._failures += 1
+    def _details(self) -> dict[str, str | int]:
+        return {"queued": len(self.queue)}
 
 
 def creation() -> CreateTopicsRequest:

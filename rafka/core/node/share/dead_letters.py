@@ -8,21 +8,19 @@ Source: KIP-1191; Kafka's `ShareGroupDLQStateManager`.
 """
 
 from collections.abc import Iterator, Mapping
-from typing import Final
+from typing import ClassVar, Final
 
-from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
-from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
-from rafka.core.api.produce_response import ProduceResponse
+from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
-from rafka.core.errors import CorruptRecord, ErrorCode, code_of
-from rafka.core.events import Answered, PeerEvent
+from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.machine import Alarm, bind
 from rafka.core.metadata.configs.group_configs import group_config
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.names import wrong_with
-from rafka.core.node.share.context import ShareContext, retry_time
+from rafka.core.node.share.context import ShareContext
+from rafka.core.node.topic_writer import TopicWriter
 from rafka.core.record.batch import HEADER_BYTES, Header
-from rafka.core.record.builder import Record, build_batch
+from rafka.core.record.builder import Record
 from rafka.core.record.reader import rows_of
 from rafka.core.replication.partition import Partition
 from rafka.core.script import run
@@ -40,21 +38,23 @@ _RECORD_OVERHEAD: Final = 64
 """An upper bound on the bytes of a letter's lengths and deltas."""
 _REJECTED: Final = "Offset rejected by client."
 _EXHAUSTED: Final = "Offset delivery count exceeded the threshold."
-_PERMANENT: Final = (
-    ErrorCode.MESSAGE_TOO_LARGE,
-    ErrorCode.RECORD_LIST_TOO_LARGE,
-    ErrorCode.INVALID_RECORD,
-    ErrorCode.INVALID_TIMESTAMP,
-    ErrorCode.TOPIC_AUTHORIZATION_FAILED,
-)
 
 _Originals = Mapping[int, tuple[bytes | None, bytes | None]]
 """Key and value by offset."""
 
 
 @mutable(repr=False)
-class DeadLetterWriter:
+class DeadLetterWriter(TopicWriter):
     """Writes one batch at a time for one share partition. on_progress: called when it can write the next."""
+
+    WARNING = "dead letters not written"
+    PERMANENT: ClassVar[tuple[ErrorCode, ...]] = (
+        ErrorCode.MESSAGE_TOO_LARGE,
+        ErrorCode.RECORD_LIST_TOO_LARGE,
+        ErrorCode.INVALID_RECORD,
+        ErrorCode.INVALID_TIMESTAMP,
+        ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+    )
 
     context: ShareContext
     group_id: str
@@ -64,8 +64,6 @@ class DeadLetterWriter:
     is_busy: bool = False
     _offsets: list[int] = field(factory=list)
     """The offsets whose letters are in flight."""
-    _failures: int = 0
-    _is_stopped: bool = False
     _warned_of: str = ""
 
     def advance(self, now: Now) -> None:
@@ -85,26 +83,13 @@ class DeadLetterWriter:
         else:
             self._produce(range(first, ENDLESS), {}, now)
 
-    def stop(self) -> None:
-        """Write nothing more."""
-        self._is_stopped = True
-        self.context.out.alarms.clear(self._resume)
-
-    def answered(self, event: PeerEvent, now: Now) -> None:
-        """Archive the offsets of the letters in flight, or retry."""
-        if self._is_stopped:
-            return
-        code = _result_of(event)
-        if code is ErrorCode.NONE:
-            self.context.counters.dead_letters += len(self._offsets)
-        elif code in _PERMANENT:
+    def _written(self, code: ErrorCode, now: Now, /) -> None:
+        if code:
             self._dropped(len(self._offsets), f"the topic refuses the records with {code.name}")
         else:
-            self._back_off(now)
-            return
+            self.context.counters.dead_letters += len(self._offsets)
         for offset in self._offsets:
             self.share.archive(offset, offset)
-        self._failures = 0
         self._resume(now)
 
     def _copy(self, first: int, batch: memoryview | ErrorCode | None, now: Now) -> None:
@@ -112,8 +97,10 @@ class DeadLetterWriter:
         if self._is_stopped:
             return
         is_unreadable = batch is ErrorCode.KAFKA_STORAGE_ERROR or self.source.log.is_offline
-        if is_unreadable or _misconfiguration(self.context.image, self.group_id):
-            self._back_off(now)
+        if is_unreadable:
+            self._retry("the records cannot be read", now)
+        elif reason := _misconfiguration(self.context.image, self.group_id):
+            self._retry(reason, now)
         elif isinstance(batch, memoryview):
             try:
                 rows = rows_of(batch, self.context.codecs, SOURCE_BYTES_MAX)
@@ -126,10 +113,8 @@ class DeadLetterWriter:
     def _produce(self, offsets: range, originals: _Originals, now: Now) -> None:
         image = self.context.image
         name = prefix_of(self.group_id) + group_config(image, self.group_id).errors_deadletterqueue_topic_name
-        topic = image.topic(name)
-        if topic is None or not topic.partitions:
-            creation = _creation(name, image.own_config(self.source.topic).get(ENCRYPTION_KEY))
-            self.context.brokers.send(self, image.node_id, creation)  # any response leads to a retry
+        topic = self.find_topic(_wanted(name, image.own_config(self.source.topic).get(ENCRYPTION_KEY)))
+        if topic is None:
             return
         config = image.log_config(name)
         if originals and self.source.log.config.encryption_key_ids and not config.encryption_key_ids:
@@ -143,14 +128,7 @@ class DeadLetterWriter:
                 break
             letters.append(letter)
         self._offsets = [letter.offset for letter in letters]
-        target = topic.partitions[self.source.index % len(topic.partitions)]
-        data = PartitionProduceData(
-            index=target.index, records=bytes(build_batch(letters, timestamp=now.wall))
-        )
-        topics = [TopicProduceData(name=name, topic_id=topic.topic_id, partition_data=[data])]
-        self.context.brokers.send(
-            self, target.leader, ProduceRequest(acks=-1, timeout_ms=5_000, topic_data=topics)
-        )
+        self.produce(topic, self.source.index % len(topic.partitions), letters, now)
 
     def _letters(self, offsets: range, originals: _Originals, bytes_max: int) -> Iterator[Record]:
         """Yield the letters that are due among some offsets. One that would be too large has only its headers."""
@@ -178,9 +156,8 @@ class DeadLetterWriter:
             self._warned_of = reason
             self.context.out.note("warning", what, group=self.group_id, reason=reason)
 
-    def _back_off(self, now: Now) -> None:
-        self.context.out.alarms.set(self._resume, retry_time(self._failures, now))
-        self._failures += 1
+    def _details(self) -> dict[str, str | int]:
+        return {"group": self.group_id}
 
     def _resume(self, now: Now) -> None:
         self.is_busy = False
@@ -206,28 +183,16 @@ def _misconfiguration(image: Image, group_id: str) -> str | None:
     )
 
 
-def _creation(name: str, encryption_key: str | None) -> CreateTopicsRequest:
+def _wanted(name: str, encryption_key: str | None) -> CreatableTopic:
     configs = [
         CreatableTopicConfig(name=TOPIC_ENABLED, value="true"),
         CreatableTopicConfig(name="message.timestamp.type", value="CreateTime"),
     ]
     if encryption_key and not prefix_of(name):  # a tenant's topics inherit theirs
         configs.append(CreatableTopicConfig(name=ENCRYPTION_KEY, value=encryption_key))
-    return CreateTopicsRequest(
-        topics=[CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, configs=configs)]
-    )
+    return CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, configs=configs)
 
 
 def _size_of(letter: Record) -> int:
     headers = sum(len(name) + len(text or b"") for name, text in letter.headers)
     return _RECORD_OVERHEAD + len(letter.key or b"") + len(letter.value or b"") + headers
-
-
-def _result_of(event: PeerEvent) -> ErrorCode:
-    topics = (
-        event.body.responses
-        if isinstance(event, Answered) and isinstance(event.body, ProduceResponse)
-        else []
-    )
-    codes = (code_of(one.error_code) for topic in topics for one in topic.partition_responses)
-    return next(codes, ErrorCode.REQUEST_TIMED_OUT)

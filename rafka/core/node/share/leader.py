@@ -139,7 +139,12 @@ class SharePartitionLeader:
         if share is not None and self.persister.error is None:
             if self._dead_letters is None:
                 self._dead_letters = DeadLetterWriter(
-                    self._context, self.key.group_id, self.partition, share, self.advance
+                    self._context.brokers,
+                    self._context,
+                    self.key.group_id,
+                    self.partition,
+                    share,
+                    self.advance,
                 )
             self._dead_letters.advance(now)
             log, epoch = self.partition.log, self.persister.leader_epoch
