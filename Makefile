@@ -125,13 +125,15 @@ test-sdks: setup
 	$(BIN)/python -m pytest -n 2 -m 'sdk and not long' tests/sdk
 
 # The other Python gets an environment of its own, and must simulate the same history as the one in .venv.
+# A few tests import too little to repay the bytecode of every library. A new Python lacks some wheels, and optimising
+# their C would take minutes.
 OTHER = .peers/venv-$(shell $(PYTHON) -c 'import platform; print(platform.python_version())')
 TESTS ?= tests/core tests/net tests/testing
 test-python: setup
-	$(PYTHON) -m venv $(OTHER)
-	$(OTHER)/bin/python -m pip install --quiet --editable '.[web,otel,test,streams,sql,postgres,mysql,http,s3,mqtt,redis,nats,rabbitmq]'
-	$(OTHER)/bin/python -m compileall -q rafka
-	REFERENCE_PYTHON=$(abspath $(BIN))/python $(OTHER)/bin/python -m pytest -q -n 2 -m 'not ($(SEPARATE))' \
+	$(BIN)/uv venv --quiet --allow-existing --python "$$($(PYTHON) -c 'import sys; print(sys.executable)')" $(OTHER)
+	CFLAGS=-O0 $(BIN)/uv pip install --quiet $(if $(TESTS),--compile-bytecode) --python $(OTHER)/bin/python \
+		--editable '.[web,otel,test,streams,sql,postgres,mysql,http,s3,mqtt,redis,nats,rabbitmq]'
+	REFERENCE_PYTHON=$(abspath $(BIN))/python $(OTHER)/bin/python -m pytest -q $(if $(TESTS),-n 2 --dist worksteal) -m 'not ($(SEPARATE))' \
 		tests/package/test_interpreter.py $(TESTS)
 
 # The load generator and the other broker are no part of this project: PEERS says where they are.
