@@ -226,7 +226,15 @@ def test_a_broken_promise_is_exit_code_1_and_leaves_what_a_replay_needs(tmp_path
     assert "replay: rafka sim --seed 3 --time 300" in many.output
 
 
-@pytest.mark.parametrize("options", [(), ("--nodes", "3"), ("--clients", "1"), ("--profile", "exhaustive")])
+@pytest.mark.parametrize(
+    "options",
+    [
+        (),
+        ("--nodes", "3"),
+        ("--clients", "1"),
+        pytest.param(("--profile", "exhaustive"), marks=pytest.mark.long),
+    ],
+)
 def test_a_passing_run_is_drawn_with_its_own_trace_hash(options, tmp_path):
     page = tmp_path / "run.html"
     result = typed("--seed", "7", "--time", "40", "--json", "--timeline", str(page), *options)

@@ -39,9 +39,13 @@ IN_CLUSTERS = {**replication.BUGS, **controllers.BUGS, "T45": BUGS["T45"]}
 """Bugs that need three brokers. A seed takes a second, so few but those that most seeds expose run here."""
 ALWAYS = (BUGS.keys() - IN_CLUSTERS.keys()) | {"I16", "I19", "I20"}
 AT_ONCE = [name for name, known in KNOWN.items() if name in ALWAYS or known.seed <= 2]
+SLOW = {"S20", "P07"}
+"""Their runs take twenty times as long as the average."""
 
 
-@pytest.mark.parametrize("name", AT_ONCE)
+@pytest.mark.parametrize(
+    "name", [pytest.param(one, marks=pytest.mark.long) if one in SLOW else one for one in AT_ONCE]
+)
 def test_a_bug_that_was_found_is_found_again(name) -> None:
     catch = hunt_again(BUGS[name], KNOWN[name])
     assert catch.is_found, catch
