@@ -122,7 +122,7 @@ def polite(command: list[str], directory: Path) -> "subprocess.CompletedProcess[
     return subprocess.run(
         ["nice", "-n", "5", *command],
         cwd=directory,
-        env=os.environ | {"CGO_ENABLED": "0", "CARGO_BUILD_JOBS": "2"},
+        env=os.environ | {"CGO_ENABLED": "0", "GOGC": "400", "CARGO_BUILD_JOBS": "2"},
         capture_output=True,
         text=True,
         timeout=500,
