@@ -16,10 +16,10 @@ from rafka.client.offsets import LATEST, TopicPartition
 from rafka.client.partitioner import partition_of
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
-from rafka.core.record.compression import NONE
+from rafka.core.record.builder import build_batch
+from rafka.core.record.columns import BatchEncoder
 from rafka.formats.address import split_address
 from rafka.streams.runtime.engine.feeds import PartitionFeed
-from rafka.streams.runtime.engine.outgoing import PartitionOutput
 
 HERE = Path(__file__).parent
 PEERS = HERE.parents[1] / ".peers"
@@ -83,11 +83,11 @@ def batches_of(records, place=None):
     parts, place = [[] for _ in range(PARTITIONS)], place or cache(lambda key: partition_of(key, PARTITIONS))
     for number, (key, value, stamp) in enumerate(records):
         parts[number % PARTITIONS if key is None else place(key)].append((key, value, (), stamp))
-    outputs = [PartitionOutput(BATCH_BYTES) for _ in parts]
+    outputs = [BatchEncoder(BATCH_BYTES) for _ in parts]
     for output, rows in zip(outputs, parts, strict=True):
         output.add(rows)
     return [
-        (index, batch.framed((-1, -1), -1, NONE, None))
+        (index, bytes(build_batch(batch, timestamp=0)))
         for index, output in enumerate(outputs)
         for batch in output.batches
     ]

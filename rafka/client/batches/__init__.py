@@ -1,8 +1,10 @@
-"""Whole batches, read from leaders without I/O.
+"""Whole batches, read from leaders and written to them without I/O.
 
 fetch.py     the Fetch request, and the batches in its response
 reader.py    `BatchReader`: one partition's position, leader epochs and unread batches
 fetcher.py   fills readers from a machine, with one fetch in flight for each leader
+produce.py   the Produce request, and the results in its response
+writer.py    `BatchWriter`: the sequence numbers and the splitting of a transaction's batches
 """
 
 from typing import TYPE_CHECKING

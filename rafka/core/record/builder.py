@@ -41,8 +41,20 @@ class Record:
     offset: int = -1
 
 
+class EncodedRecords:
+    """Records that lack only their batch's header, as `columns.py` encodes them. Times are in ms."""
+
+    def __init__(self, time: int) -> None:
+        self.base_time = self.max_time = time
+        self.count = 0
+        self.body = bytearray()
+
+    def __len__(self) -> int:
+        return self.count
+
+
 def build_batch(  # noqa: PLR0913 – a batch header has that many fields
-    records: Sequence[Record] | Sequence[bytes],
+    records: Sequence[Record] | Sequence[bytes] | EncodedRecords,
     *,
     timestamp: int,
     base_offset: int = 0,
@@ -85,9 +97,11 @@ def records_of(batch: Buffer, codecs: Codecs | None = None) -> list[Record]:
 
 
 def _packed(
-    records: Sequence[Record] | Sequence[bytes], timestamp: int
+    records: Sequence[Record] | Sequence[bytes] | EncodedRecords, timestamp: int
 ) -> tuple[list[int], bytes | bytearray]:
-    """Return the timestamps (a single one if all share it) and the encoded records."""
+    """Return timestamps that start with the first and include the latest, and the encoded records."""
+    if isinstance(records, EncodedRecords):
+        return [records.base_time, records.max_time], records.body
     if isinstance(records[0], bytes):
         return [timestamp], pack_values(cast("Sequence[bytes]", records))
     some = cast("Sequence[Record]", records)

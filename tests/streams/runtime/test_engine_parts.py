@@ -1,4 +1,4 @@
-"""The engine's encoder, its merging of inputs, and its pace."""
+"""The engine's merging of inputs, and its pace."""
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -9,32 +9,7 @@ from rafka.core.record.builder import Record, build_batch
 from rafka.core.types import Now
 from rafka.streams.runtime.engine.feeds import PartitionFeed
 from rafka.streams.runtime.engine.merging import InputMerger
-from rafka.streams.runtime.engine.outgoing import PartitionOutput
 from rafka.streams.runtime.engine.pacing import TurnPacing
-
-FIELDS = st.none() | st.binary(max_size=5) | st.sampled_from([bytes(64), bytes(9000)])
-TIMES = st.integers(0, 70) | st.integers(0, 1 << 21) | st.integers(0, 1 << 47)
-ROWS = st.tuples(
-    FIELDS, FIELDS, st.lists(st.tuples(st.text(max_size=2), FIELDS), max_size=2).map(tuple), TIMES
-)
-
-
-@settings(max_examples=60)
-@given(st.lists(st.lists(ROWS, max_size=8), max_size=3), st.sampled_from([100, 400, 1 << 20]), st.booleans())
-def test_batches_are_those_of_the_plain_builder_and_keep_their_limit(parts, limit, halves):
-    output = PartitionOutput(limit)
-    assert sum(map(output.add, parts)) == sum(len(batch.body) for batch in output.batches)
-    if halves and output.batches:
-        output.halve()
-    records = [Record(*row) for rows in parts for row in rows]
-    for batch in output.batches:
-        own, records = records[: batch.count], records[batch.count :]
-        plain = build_batch(
-            own, timestamp=0, producer_id=5, producer_epoch=6, base_sequence=7, transactional=True
-        )
-        assert batch.framed((5, 6), 7, 0, None) == plain
-        assert len(plain) <= output.limit or batch.count == 1
-    assert records == []
 
 
 class Taker(list):

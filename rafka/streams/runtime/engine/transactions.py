@@ -1,9 +1,8 @@
 """The engine's transactions: output, changelogs and input offsets are committed together, one transaction at a time.
 
-Nothing is sent before a transaction is complete, so it is open at the broker for a few round trips only. A partition
-has one batch in flight, which is repeated under its sequence number until it is answered. Whatever else goes wrong
-has one remedy: a new epoch, which settles the transaction one way or the other and fences its delayed requests. The
-engine then reads from the broker which way it went.
+Nothing is sent before a transaction is complete, so it is open at the broker for a few round trips only. A batch
+is repeated until it is answered. Whatever else goes wrong has one remedy: a new epoch, which settles the transaction
+one way or the other and fences its delayed requests. The engine then reads from the broker which way it went.
 Sources: KIP-98, KIP-447, KIP-890.
 """
 
@@ -11,6 +10,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
+from rafka.client.batches.writer import BatchWriter
 from rafka.client.errors import (
     FENCED,
     GAP,
@@ -24,20 +24,15 @@ from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.group.requests import TRANSACTION_KEY
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.offsets import ConsumedOffsets, TopicPartition
-from rafka.client.producer.batches import SEQUENCES
 from rafka.client.producer.transaction_requests import TransactionRequests
-from rafka.client.script import RequestStep, Steps, persist
+from rafka.client.script import Steps, persist
 from rafka.client.settings import CODECS
-from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
-from rafka.core.api.produce_response import PartitionProduceResponse, ProduceResponse
 from rafka.core.errors import ErrorCode
+from rafka.core.record.columns import BatchEncoder
 from rafka.core.record.compression import Codecs
 from rafka.streams.operators.operation import OutputRow
-from rafka.streams.runtime.engine.outgoing import PartitionOutput
 from rafka.streams.runtime.engine.settings import StreamsSettings
 
-REQUEST_BYTES: Final = 8 << 20
-TOO_LARGE: Final = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
 RECOVERABLE: Final = frozenset(
     (
         *FENCED,
@@ -51,7 +46,7 @@ RECOVERABLE: Final = frozenset(
 
 LogEnds = dict[TopicPartition, int]
 """The offset after a transaction's last record, in each partition that it writes."""
-_Outputs = dict[TopicPartition, PartitionOutput]
+_Outputs = dict[TopicPartition, BatchEncoder]
 
 
 def is_recoverable(error: ClientError) -> bool:
@@ -79,12 +74,10 @@ class TransactionWriter:
         self._requests = TransactionRequests(
             transactional_id, settings.transaction_timeout_ms, settings.transaction_version_max
         )
-        self._batch_bytes = settings.batch_bytes
-        self._codec, self._codecs = CODECS[settings.compression_type], codecs
+        self._writer = BatchWriter(
+            self._requests, settings.batch_bytes, CODECS[settings.compression_type], codecs
+        )
         self._open: _Outputs = {}
-        self._limits: dict[str, int] = {}
-        """The batch sizes of topics that have refused `batch_bytes`."""
-        self._sequences: dict[TopicPartition, int] = {}
         self._has_doubts = False
         """Whether a request of this epoch may still be on its way."""
 
@@ -92,7 +85,7 @@ class TransactionWriter:
         """Add records to the open transaction."""
         place = TopicPartition(topic, partition)
         if place not in self._open:
-            self._open[place] = PartitionOutput(self._limits.get(topic, self._batch_bytes))
+            self._open[place] = self._writer.encoder(topic)
         self.size_bytes += self._open[place].add(rows)
 
     def restart(self) -> Steps[LogEnds]:
@@ -111,7 +104,8 @@ class TransactionWriter:
             return self._requests.initialize(node)
 
         yield from self._ask(initialize)
-        self._sequences, self._has_doubts = {}, False
+        self._writer.restart_sequences()
+        self._has_doubts = False
         return {}
 
     def _committing(
@@ -129,7 +123,7 @@ class TransactionWriter:
         )
         yield from self._ask(partial(requests.end, commits=True))
         if requests.version > 1:
-            self._sequences = {}
+            self._writer.restart_sequences()
         elif self._has_doubts:
             # Version 1 keeps its epoch, so a delayed EndTxn could end the next transaction.
             yield from self._renewing()
@@ -157,70 +151,10 @@ class TransactionWriter:
 
     def _produce(self, outputs: _Outputs, ends: LogEnds) -> Steps[None]:
         """Send the first batch of each partition. Raises the gravest error."""
-        by_node: dict[int, dict[TopicPartition, bytes]] = {}
-        errors: list[ClientError] = []
-        identity, size = (self._requests.producer_id, self._requests.epoch), 0
-        for place, output in outputs.items():
-            if output.batches and size < REQUEST_BYTES:
-                data = output.batches[0].framed(
-                    identity, self._sequences.get(place, 0), self._codec, self._codecs
-                )
-                by_node.setdefault(self._cluster.topology.leader(*place), {})[place] = data
-                size += len(data)
-        errors += [BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, str(place)) for place in by_node.pop(-1, ())]
-        limit = self._requests.produce_version_max
-        steps = [RequestStep(self._request(some), node, version_max=limit) for node, some in by_node.items()]
-        for sent, reply in zip(by_node.values(), (yield steps) if steps else (), strict=True):
-            if isinstance(reply, ClientError):
-                errors.append(reply)
-                continue
-            results = self._results(reply)
-            for place in sent:
-                if error := self._take(place, outputs[place], results.get(place), ends):
-                    errors.append(error)
-        if errors:
-            raise min(errors, key=lambda error: (is_recoverable(error), is_retriable(error)))
-
-    def _request(self, batches: dict[TopicPartition, bytes]) -> ProduceRequest:
-        topics: dict[str, TopicProduceData] = {}
-        for (name, index), data in batches.items():
-            topic = topics.setdefault(
-                name, TopicProduceData(name=name, topic_id=self._cluster.topology.topic_id(name))
-            )
-            topic.partition_data.append(PartitionProduceData(index=index, records=data))
-        return ProduceRequest(
-            transactional_id=self._requests.transactional_id,
-            acks=-1,
-            timeout_ms=self._cluster.settings.request_timeout_ms,
-            topic_data=list(topics.values()),
+        cluster = self._cluster
+        outcomes = yield from self._writer.send(
+            cluster.topology, outputs, cluster.settings.request_timeout_ms
         )
-
-    def _results(self, reply: ProduceResponse) -> dict[tuple[str, int], PartitionProduceResponse]:
-        return {
-            (self._cluster.topology.name_of(topic.name, topic.topic_id), result.index): result
-            for topic in reply.responses
-            for result in topic.partition_responses
-        }
-
-    def _take(
-        self,
-        place: TopicPartition,
-        output: PartitionOutput,
-        result: PartitionProduceResponse | None,
-        ends: LogEnds,
-    ) -> ClientError | None:
-        if result is None:
-            return BrokerError(ErrorCode.UNKNOWN_TOPIC_ID, str(place))
-        if result.error_code in TOO_LARGE:
-            if output.batches[0].count == 1:
-                why = f"a record of {len(output.batches[0].body)} bytes exceeds the topic's max.message.bytes"
-                return BrokerError(result.error_code, str(place), why)
-            output.halve()
-            self._limits[place.topic] = output.limit
-            return None
-        if result.error_code:
-            return BrokerError(result.error_code, str(place), result.error_message, place.topic)
-        count = output.batches.popleft().count
-        self._sequences[place] = (self._sequences.get(place, 0) + count) % SEQUENCES
-        ends[place] = result.base_offset + count
-        return None
+        ends |= {place: end for place, end in outcomes.items() if isinstance(end, int)}
+        if errors := [error for error in outcomes.values() if isinstance(error, ClientError)]:
+            raise min(errors, key=lambda error: (is_recoverable(error), is_retriable(error)))

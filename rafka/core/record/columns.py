@@ -1,0 +1,149 @@
+"""Many records, encoded a column at a time, which leaves the loops to C. `builder.py` has the format."""
+
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Iterable, Sequence
+from itertools import accumulate, repeat
+from typing import Final, TypeVar, cast
+
+from rafka.core.record.batch import HEADER_BYTES
+from rafka.core.record.builder import EncodedRecords, build_batch
+from rafka.core.record.reader import Headers, rows_of
+from rafka.core.record.values import pack_values
+from rafka.core.record.varint import write_varint
+from rafka.core.shape import value
+
+T = TypeVar("T")
+Column = Sequence[bytes | None]
+Row = tuple[bytes | None, bytes | None, Headers, int]
+"""Key, value, headers, timestamp in ms."""
+_NULL: Final = b"\x01"
+_NO_HEADERS: Final = b"\0"
+_NO_ATTRIBUTES: Final = b"\0"
+_HEAD_BYTES: Final = 19
+"""The most for a record's length, attributes, time and offset."""
+_STEP: Final = 1024
+
+
+class _Varints(dict[int, bytes]):
+    """Encodes numbers, and remembers the small ones."""
+
+    def __missing__(self, number: int) -> bytes:
+        write_varint(out := bytearray(), number)
+        data = bytes(out)
+        if -(1 << 15) <= number < 1 << 16:
+            self[number] = data
+        return data
+
+
+_VARINTS: Final = _Varints()
+
+
+@value
+class RecordColumns:
+    """Records as columns of one length. keys, headers: None if no record has any; timestamps: ms, or one for all."""
+
+    keys: Column | None
+    values: Column
+    headers: Sequence[Headers] | None
+    timestamps: Sequence[int] | int
+
+    def __len__(self) -> int:
+        return len(self.values)
+
+    def select(self, indices: Sequence[int]) -> "RecordColumns":
+        """Return the records at these indices."""
+        times = self.timestamps
+        return RecordColumns(
+            self.keys and _selected(self.keys, indices),
+            _selected(self.values, indices),
+            self.headers and _selected(self.headers, indices),
+            times if isinstance(times, int) else _selected(times, indices),
+        )
+
+    def encoded(self) -> EncodedRecords:
+        """Encode all records, of which there must be one, for one batch."""
+        times, count = self.timestamps, len(self)
+        batch = EncodedRecords(times if isinstance(times, int) else times[0])
+        if isinstance(times, int) and not (self.keys or self.headers or None in self.values):
+            batch.body += pack_values(cast("Sequence[bytes]", self.values))
+            batch.count = count
+        else:
+            tails = _tails(self.keys or [None] * count, self.values, self.headers or ())
+            _append(batch, tails, [times] * count if isinstance(times, int) else times)
+        return batch
+
+
+class BatchEncoder:
+    """Encodes the records for one partition as they come. limit: the size of a batch, unless one record is larger."""
+
+    def __init__(self, limit: int) -> None:
+        self.batches: deque[EncodedRecords] = deque()
+        self.limit = limit
+
+    def add(self, rows: Sequence[Row]) -> int:
+        """Append records, and return their size."""
+        return sum(self._add_some(rows[at : at + _STEP]) for at in range(0, len(rows), _STEP))
+
+    def _add_some(self, rows: Sequence[Row]) -> int:
+        keys, values, headers, times = zip(*rows, strict=True)
+        tails, size = _tails(keys, values, headers), 0
+        while tails:
+            batch, count = self._room(tails, times[0])
+            size += _append(batch, tails, times[:count])
+            tails, times = tails[count:], times[count:]
+        return size
+
+    def _room(self, tails: list[bytes], time: int) -> tuple[EncodedRecords, int]:
+        """Return the batch for the next records, and how many it takes."""
+        taken = HEADER_BYTES + _HEAD_BYTES + len(tails[0])
+        if not self.batches or taken + len(self.batches[-1].body) > self.limit:
+            self.batches.append(EncodedRecords(time))
+        room = self.limit - HEADER_BYTES - len(self.batches[-1].body)
+        if sum(map(len, tails)) + _HEAD_BYTES * len(tails) <= room:
+            return self.batches[-1], len(tails)
+        sizes = list(accumulate(len(tail) + _HEAD_BYTES for tail in tails))
+        return self.batches[-1], max(bisect_right(sizes, room), 1)
+
+    def halve(self) -> None:
+        """Encode all batches again, at half the size of the first."""
+        batches, self.batches = self.batches, deque()
+        self.limit = (HEADER_BYTES + len(batches[0].body)) // 2
+        for batch in batches:
+            self.add([row[:4] for row in rows_of(build_batch(batch, timestamp=0))])
+
+
+def _selected(column: Sequence[T], indices: Sequence[int]) -> Sequence[T]:
+    if isinstance(indices, range):
+        return column[indices.start : indices.stop : indices.step]
+    return list(map(column.__getitem__, indices))
+
+
+def _tails(keys: Column, values: Column, headers: Sequence[Headers]) -> list[bytes]:
+    """Return the part of each record that does not depend on its batch."""
+    fields = _fields(keys), _fields(values), map(_encoded, headers) if any(headers) else repeat(_NO_HEADERS)
+    return list(map(b"".join, zip(*fields, strict=False)))
+
+
+def _append(batch: EncodedRecords, tails: list[bytes], times: Sequence[int]) -> int:
+    """Append one record for each time, and return their size."""
+    base, first, varint = batch.base_time, batch.count, _VARINTS.__getitem__
+    deltas = map(varint, [time - base for time in times])
+    numbers = map(varint, range(first, first + len(times)))
+    records = list(map(b"".join, zip(repeat(_NO_ATTRIBUTES), deltas, numbers, tails)))
+    parts = records * 2
+    parts[::2], parts[1::2] = map(varint, map(len, records)), records
+    data = b"".join(parts)
+    batch.body += data
+    batch.count, batch.max_time = first + len(times), max(batch.max_time, *times)
+    return len(data)
+
+
+def _fields(contents: Iterable[bytes | None]) -> list[bytes]:
+    varints = _VARINTS
+    return [_NULL if content is None else varints[len(content)] + content for content in contents]
+
+
+def _encoded(headers: Headers) -> bytes:
+    fields = _fields(field for name, content in headers for field in (name.encode(), content))
+    return b"".join([_VARINTS[len(headers)], *fields])
