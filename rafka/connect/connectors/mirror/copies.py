@@ -14,23 +14,22 @@ from typing import TypeVar
 
 import attrs
 
+from rafka.client.batches.produce import SEQUENCES, produce
 from rafka.client.blocking import Admin
-from rafka.client.errors import ClientError, Unanswered, check
+from rafka.client.errors import ClientError
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.network.offset_lookup import await_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
 from rafka.client.reports.records import fetch_batches, next_record
-from rafka.client.script import RequestStep, Steps
+from rafka.client.script import Steps
 from rafka.connect import FatalError, RecordOrigin, RetriableError
-from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import CODEC_NAMES
 from rafka.net.compression import Compression
 
 T = TypeVar("T")
 OFFSET_HEADER = "rafka.mirror.offset"
-SEQUENCES = 1 << 31
 BATCH_BYTES = 256 << 10
 RECORD_OVERHEAD_BYTES = 32
 FILLER_MS = 1
@@ -214,27 +213,9 @@ def _produce(
     topology: Topology, batches: Mapping[TopicPartition, bytearray]
 ) -> Steps[dict[TopicPartition, int]]:
     """Send one batch for each partition, and return their offsets. A repetition gets the same ones."""
-    by_leader: dict[int, dict[str, TopicProduceData]] = {}
-    for place, batch in batches.items():
-        if (leader := topology.leader(*place)) not in topology.addresses:
-            raise Unanswered(f"{place} has no leader now")
-        empty = TopicProduceData(name=place.topic, topic_id=topology.topic_id(place.topic), partition_data=[])
-        topic = by_leader.setdefault(leader, {}).setdefault(place.topic, empty)
-        topic.partition_data.append(PartitionProduceData(index=place.partition, records=batch))
-    answers = yield [
-        RequestStep(
-            ProduceRequest(acks=-1, timeout_ms=PRODUCE_TIMEOUT_MS, topic_data=[*topics.values()]), leader
-        )
-        for leader, topics in by_leader.items()
-    ]
     offsets = {}
-    for answer in answers:
-        if isinstance(answer, ClientError):
-            raise answer
-        for reported in answer.responses:
-            name = topology.name_of(reported.name, reported.topic_id)
-            for result in reported.partition_responses:
-                place = TopicPartition(name, result.index)
-                check(result.error_code, str(place), result.error_message)
-                offsets[place] = result.base_offset
+    for place, outcome in (yield from produce(topology, batches, timeout_ms=PRODUCE_TIMEOUT_MS)).items():
+        if isinstance(outcome, ClientError):
+            raise outcome
+        offsets[place] = outcome
     return offsets
