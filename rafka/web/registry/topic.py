@@ -12,6 +12,7 @@ import attrs
 
 from rafka.client.admin import REQUEST_MS, TOPIC
 from rafka.client.batches.fetch import FetchPosition, fetch_partition
+from rafka.client.batches.produce import produce_request
 from rafka.client.consumer.completed_fetch import records_from
 from rafka.client.errors import ClientError, Unanswered, check
 from rafka.client.network.discovery import fetch_metadata
@@ -22,7 +23,6 @@ from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicC
 from rafka.core.api.create_topics_response import CreateTopicsResponse
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
-from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.api.produce_response import ProduceResponse
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.record.builder import Record, build_batch
@@ -79,9 +79,8 @@ class SchemasTopic:
         batch = build_batch(
             records, timestamp=wall_ms, producer_id=PRODUCER_BASE + end, producer_epoch=0, base_sequence=0
         )
-        data = PartitionProduceData(index=0, records=bytes(batch))
-        topic = TopicProduceData(name=self.name, topic_id=topic_id, partition_data=[data])
-        request = ProduceRequest(acks=-1, timeout_ms=REQUEST_MS, topic_data=[topic])
+        batches = {TopicPartition(self.name, 0): bytes(batch)}
+        request = produce_request(batches, lambda _: topic_id, timeout_ms=REQUEST_MS)
 
         def once() -> Steps[bool]:
             if topology.topic_id(self.name) != topic_id:
