@@ -2,21 +2,22 @@
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
+from operator import add
 
-from rafka.client.errors import check
-from rafka.client.outputs import Pending
+from rafka.client.batches.produce import SEQUENCES
+from rafka.client.errors import ClientError, check
+from rafka.client.outputs import ClientOutbox, Pending
 from rafka.client.script import Steps, call
 from rafka.client.settings import ProducerSettings, codec_of
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.init_producer_id_response import InitProducerIdResponse
 from rafka.core.record.builder import Record, build_batch
+from rafka.core.record.columns import RecordColumns
 from rafka.core.record.compression import Codecs
-from rafka.core.record.reader import TIMES
+from rafka.core.record.reader import TIMES, Headers
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
 
-SEQUENCES = 1 << 31
-"""Sequence numbers wrap to 0 here."""
 RECORD_OVERHEAD = 21
 """The largest size of a record without its contents, for keys and values below 2 MiB."""
 HEADER_OVERHEAD = 10
@@ -49,10 +50,82 @@ class Delivery(Pending[None]):
         return f"<Delivery to {self.topic}-{self.partition}: {state}>"
 
 
+class BatchDelivery(Pending[None]):
+    """The result of sending many records, which is done when each is acknowledged or has failed.
+
+    Records fail in the batches that they travel in, so others may be stored. `result` raises the first error.
+    The methods return an item for each record, in the order given.
+    """
+
+    __slots__ = ("_count", "_first_error", "_parts", "_unsettled", "topic")
+
+    def __init__(self, topic: str, count: int) -> None:
+        super().__init__()
+        self.topic = topic
+        self._count = self._unsettled = count
+        self._parts: list[BatchPart] = []
+        self._first_error: ClientError | None = None
+
+    def partitions(self) -> list[int]:
+        """Return the partitions: -1 until they are chosen."""
+        found = {index: part.partition for part in self._parts for index in part.indices}
+        return [found.get(index, -1) for index in range(self._count)]
+
+    def offsets(self) -> list[int]:
+        """Return the offsets: -1 until acknowledged, or if unknown."""
+        stored = [part for part in self._parts if part.offset >= 0]
+        found = {index: at for part in stored for at, index in enumerate(part.indices, part.offset)}
+        return [found.get(index, -1) for index in range(self._count)]
+
+    def errors(self) -> list[ClientError | None]:
+        """Return the errors: None for a record that has not failed."""
+        found = {index: part.error for part in self._parts for index in part.indices}
+        return [found.get(index, self.error) for index in range(self._count)]
+
+    def new_part(self, partition: int, indices: Sequence[int]) -> "BatchPart":
+        """Return the delivery of the records at these indices."""
+        self._parts.append(part := BatchPart(self, partition, indices))
+        return part
+
+    def part_settled(self, part: "BatchPart", out: ClientOutbox) -> None:
+        """Count a part's result, and complete the whole with the last."""
+        self._unsettled -= len(part.indices)
+        self._first_error = self._first_error or part.error
+        if not self._unsettled:
+            if self._first_error is None:
+                out.settle(self, None)
+            else:
+                out.fail(self, self._first_error)
+
+
+class BatchPart(Delivery):
+    """The delivery of the records of a `BatchDelivery` that share a batch. offset: that of the first."""
+
+    __slots__ = ("indices", "whole")
+
+    def __init__(self, whole: BatchDelivery, partition: int, indices: Sequence[int]) -> None:
+        super().__init__(whole.topic, -1)
+        self.whole, self.partition, self.indices = whole, partition, indices
+
+
 def size_of(record: Record) -> int:
     """Return how many bytes a record takes, at most."""
-    headers = sum(len(name) * 4 + len(content or b"") + HEADER_OVERHEAD for name, content in record.headers)
+    headers = _headers_size(record.headers) if record.headers else 0
     return len(record.key or b"") + len(record.value or b"") + headers + RECORD_OVERHEAD
+
+
+def sizes_of(records: RecordColumns) -> list[int]:
+    """Return `size_of` each record."""
+    sizes = [len(content or b"") + RECORD_OVERHEAD for content in records.values]
+    if records.keys:
+        sizes = list(map(add, sizes, [len(key or b"") for key in records.keys]))
+    if records.headers:
+        sizes = list(map(add, sizes, map(_headers_size, records.headers)))
+    return sizes
+
+
+def _headers_size(headers: Headers) -> int:
+    return sum(len(name) * 4 + len(content or b"") + HEADER_OVERHEAD for name, content in headers)
 
 
 HeadersArgument = Mapping[str, bytes | str | None] | Sequence[tuple[str, bytes | str | None]] | None
@@ -92,6 +165,35 @@ def record_of(
     return Record(key, value, pairs, timestamp)
 
 
+def columns_of(
+    topic: str,
+    keys: Iterable[bytes | None] | None,
+    values: Iterable[bytes | None],
+    headers: Iterable[HeadersArgument] | None,
+    timestamps: Iterable[int] | int,
+) -> RecordColumns:
+    """Copy and check many records. Raises like `record_of`, and ValueError for columns of different lengths."""
+    records = RecordColumns(
+        None if keys is None else list(keys),
+        list(values),
+        None if headers is None else [record_of(topic, None, None, one, 0).headers for one in headers],
+        timestamps if isinstance(timestamps, int) else list(timestamps),
+    )
+    times = records.timestamps
+    for name, column in (("keys", records.keys), ("headers", records.headers), ("timestamps", times)):
+        if isinstance(column, Sequence) and len(column) != len(records):
+            raise ValueError(f"{name} has {len(column)} item(s), but values has {len(records)}")
+    for name, contents in (("keys", records.keys or ()), ("values", records.values)):
+        for kind in set(map(type, contents)):
+            if not issubclass(kind, bytes | None):
+                raise TypeError(f"{name} must be bytes or None, not {kind.__name__}")
+    if not isinstance(times, int) and set(map(type, times)) == {int}:
+        times = min(times), max(times)
+    for time in [times] if isinstance(times, int) else times:
+        record_of(topic, None, None, (), time)
+    return records
+
+
 @mutable
 class ProducerBatch:
     """A batch of one partition.
@@ -105,6 +207,8 @@ class ProducerBatch:
     due: MonoNs
     records: list[Record] = field(factory=list)
     deliveries: list[Delivery] = field(factory=list)
+    columns: tuple[RecordColumns, BatchPart] | None = None
+    """Records that were sent together, in place of `records`. Their part is the only delivery."""
     size_bytes: int = 0
     sequence: int = -1
     is_sealed: bool = False
@@ -118,6 +222,22 @@ class ProducerBatch:
     is_in_doubt: bool = False
     """Whether the batch may have been written under its sequence without an acknowledgement."""
 
+    @property
+    def count(self) -> int:
+        """The number of records."""
+        return len(self.records if self.columns is None else self.columns[0])
+
+    def fill(self, records: RecordColumns, part: BatchPart, size_bytes: int) -> None:
+        """Give an empty batch all its records."""
+        self.columns, self.deliveries, self.size_bytes = (records, part), [part], size_bytes
+        self.is_sealed = True
+
+    def settled(self, out: ClientOutbox) -> None:
+        """Note that the deliveries are settled."""
+        self.is_settled, self.data = True, None
+        if self.columns is not None:
+            self.columns[1].whole.part_settled(self.columns[1], out)
+
     def add(self, record: Record, delivery: Delivery, size_bytes: int) -> None:
         """Append a record."""
         assert not self.is_sealed
@@ -127,17 +247,24 @@ class ProducerBatch:
 
     def halves(self) -> "tuple[ProducerBatch, ProducerBatch]":
         """Split the batch in two, dividing its sequence numbers."""
-        middle = len(self.records) // 2
+        middle = self.count // 2
         assert middle, "one record is not split"
         parts = []
         for index, part in enumerate((slice(None, middle), slice(middle, None))):
             half = ProducerBatch((*self.number, index), self.created, self.due, is_sealed=True)
-            half.records, half.deliveries = self.records[part], self.deliveries[part]
-            half.size_bytes = sum(map(size_of, half.records))
+            if self.columns is None:
+                half.records, half.deliveries = self.records[part], self.deliveries[part]
+                half.size_bytes = sum(map(size_of, half.records))
+            else:
+                records, old = self.columns
+                some = records.select(range(self.count)[part])
+                half.fill(some, old.whole.new_part(old.partition, old.indices[part]), sum(sizes_of(some)))
             half.is_in_doubt = self.is_in_doubt
             if self.sequence >= 0:
                 half.sequence = (self.sequence + index * middle) % SEQUENCES
             parts.append(half)
+        if self.columns is not None:
+            self.columns[1].indices = ()
         return parts[0], parts[1]
 
 
@@ -192,6 +319,23 @@ class BatchQueue:
         self.batches.append(batch)
         return batch
 
+    def take_first(self, node: int) -> ProducerBatch:
+        """Put the first batch in flight to a node."""
+        self.in_flight.append(batch := self.batches.popleft())
+        self.is_recovering = False
+        batch.is_sealed, batch.sent_to = True, node
+        return batch
+
+    def split(self, batch: ProducerBatch) -> tuple[ProducerBatch, ProducerBatch]:
+        """Put back the halves of a batch that was refused for its size."""
+        halves = batch.halves()
+        if batch.sequence >= 0:
+            self.sequenced += 1
+        for half in halves:
+            self.put_back(half)
+        self.is_recovering = True
+        return halves
+
     def put_back(self, batch: ProducerBatch) -> None:
         """Insert a batch among the waiting ones, in order."""
         batch.sent_to = -1
@@ -225,7 +369,7 @@ class BatchQueue:
         """Give a batch its sequence numbers."""
         self.sequenced += 1
         batch.sequence = self.next_sequence
-        self.next_sequence = (self.next_sequence + len(batch.records)) % SEQUENCES
+        self.next_sequence = (self.next_sequence + batch.count) % SEQUENCES
 
     def clear_sequence(self, batch: ProducerBatch) -> None:
         """Clear the sequence of a batch that was certainly not written."""
@@ -242,7 +386,7 @@ class BatchQueue:
         if batch.data is None:
             producer_id, epoch = self.identity
             batch.data = build_batch(
-                batch.records,
+                batch.records if batch.columns is None else batch.columns[0].encoded(),
                 timestamp=0,  # each record has its own
                 codec=codec_of(settings),
                 codecs=codecs,
@@ -256,7 +400,7 @@ class BatchQueue:
 
     def is_last_sequenced(self, batch: ProducerBatch) -> bool:
         """Whether no batch after this one has sequence numbers."""
-        return (batch.sequence + len(batch.records)) % SEQUENCES == self.next_sequence
+        return (batch.sequence + batch.count) % SEQUENCES == self.next_sequence
 
 
 def new_identity() -> Steps[ProducerIdentity]:

@@ -18,6 +18,7 @@ Sources: KIP-98, KIP-360; franz-go, for the single first batch.
 
 from typing import TYPE_CHECKING
 
+from rafka.client.batches.produce import produce_request, results_of
 from rafka.client.errors import (
     FENCED,
     GAP,
@@ -36,28 +37,26 @@ from rafka.client.errors import (
 from rafka.client.machine import ClientMachine
 from rafka.client.network.link import InFlightRequest
 from rafka.client.network.network_client import MS
+from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
-from rafka.client.partitioner import partition_of
 from rafka.client.producer import batches
-from rafka.client.producer.batches import (
-    NO_IDENTITY,
-    BatchQueue,
-    Delivery,
-    ProducerBatch,
-    ProducerIdentity,
-    new_identity,
-    record_of,
-    size_of,
-)
+from rafka.client.producer.batches import BatchDelivery, BatchQueue, Delivery, ProducerBatch, ProducerIdentity
 from rafka.client.producer.buffer import ProducerBuffer
-from rafka.client.producer.placement import Flush, StickyPartitioner, UnplacedRecord, resolved
+from rafka.client.producer.placement import (
+    Content,
+    Flush,
+    Result,
+    SizedColumns,
+    StickyPartitioner,
+    UnplacedRecord,
+    resolved,
+)
 from rafka.client.script import persist
 from rafka.client.settings import ClientSettings, ProducerSettings, acks_of, check_producer
-from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.api.produce_response import PartitionProduceResponse, ProduceResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import Entropy
-from rafka.core.record.builder import Record
+from rafka.core.record.columns import RecordColumns
 from rafka.core.record.compression import Codecs
 from rafka.core.types import MonoNs, Now
 
@@ -91,14 +90,14 @@ class ProducerMachine(ClientMachine):
         self._busy: dict[tuple[str, int], BatchQueue] = {}
         """The queues that have batches, in round-robin order."""
         self._unplaced: dict[str, list[UnplacedRecord]] = {}
-        self._stickiness = StickyPartitioner(producing.batch_size, entropy)
+        self._partitioner = StickyPartitioner(producing.batch_size, entropy)
         self._requests: dict[InFlightRequest, list[tuple[BatchQueue, ProducerBatch]]] = {}
         self._requests_of: dict[int, int] = {}
         """The number of requests in flight by node."""
         self._open: dict[ProducerBatch, int] = {}
         """The unsettled batches with their creation numbers. The halves of a split batch share one."""
         self._serial = 0
-        self._identity = NO_IDENTITY
+        self._identity = batches.NO_IDENTITY
         """The latest producer id and epoch."""
         self._id_request: Pending[ProducerIdentity] | None = None
         self._flushes: list[Flush] = []
@@ -143,6 +142,26 @@ class ProducerMachine(ClientMachine):
         Raises: TypeError, ValueError, BufferFull (see `room`), Closed, BrokerError for a record above
         `max_request_size`, or the producer's fatal error.
         """
+        stamp = now.wall if timestamp is None else timestamp
+        record = batches.record_of(topic, key, value, headers, stamp)
+        size = batches.size_of(record)
+        self._admit(topic, size, size, 1)
+        self._accept(record, delivery := Delivery(topic, stamp), size, partition, now)
+        return delivery
+
+    def send_batch(
+        self, topic: str, records: RecordColumns, partition: int | None, now: Now
+    ) -> BatchDelivery:
+        """Accept all of the records that `columns_of` has checked, or none. Raises like `send`."""
+        sizes, delivery = batches.sizes_of(records), BatchDelivery(topic, len(records))
+        self._admit(topic, size := sum(sizes), max(sizes, default=0), len(records))
+        if sizes:
+            self._accept(SizedColumns(records, sizes), delivery, size, partition, now)
+        else:
+            self.out.settle(delivery, None)
+        return delivery
+
+    def _admit(self, topic: str, size: int, largest: int, count: int) -> None:
         self._must_be_open()
         if self._closing is not None:
             raise Closed("the producer is being closed")
@@ -150,17 +169,16 @@ class ProducerMachine(ClientMachine):
             raise self.fatal
         if self._transactions is not None:
             self._transactions.check_open()
-        stamp = now.wall if timestamp is None else timestamp
-        record = record_of(topic, key, value, headers, stamp)
-        size = size_of(record)
-        if size > self.producing.max_request_size:
-            why = f"a record of {size} bytes is larger than max_request_size"
+        if largest > self.producing.max_request_size:
+            why = f"a record of {largest} bytes is larger than max_request_size"
             raise BrokerError(ErrorCode.MESSAGE_TOO_LARGE, topic, why)
         if not self._buffer.has_room(size):
             raise BufferFull(self._buffer.held_bytes, size)
-        delivery = Delivery(topic, stamp)
         self._buffer.held_bytes += size
-        self.taken += 1
+        self.taken += count
+
+    def _accept(self, record: Content, delivery: Result, size: int, partition: int | None, now: Now) -> None:
+        topic = delivery.topic
         found = self.cluster.topology.topics.get(topic)
         leaders = {} if found is None or found.error else found.leaders
         if topic in self._unplaced or not leaders or (partition is not None and partition not in leaders):
@@ -172,7 +190,6 @@ class ProducerMachine(ClientMachine):
             self._next_work = MonoNs(0) if leaders else min(self._next_work, due)
         else:
             self._place(record, delivery, size, partition, now)
-        return delivery
 
     def room(self, size_bytes: int) -> Pending[None]:
         """Wait until the buffer has space for a record of this size."""
@@ -214,34 +231,42 @@ class ProducerMachine(ClientMachine):
 
     # ---- partitioning --------------------------------------------------------------------------------
 
-    def _place(self, record: Record, delivery: Delivery, size: int, partition: int | None, now: Now) -> None:
-        topic = delivery.topic
-        leaders = self.cluster.topology.topics[topic].leaders
-        if partition is None:
-            key = record.key
-            if key is not None:
-                partition = partition_of(key, len(leaders))
-            else:
-                partition = self._stickiness.choose(self.cluster.topology.topics[topic], size)
-        elif partition not in leaders:
-            about = f"{topic}-{partition}"
+    def _place(self, record: Content, delivery: Result, size: int, partition: int | None, now: Now) -> None:
+        topic, producing = self.cluster.topology.topics[delivery.topic], self.producing
+        if partition is not None and partition not in topic.leaders:
+            about = f"{topic.name}-{partition}"
             self._fail_unplaced(delivery, size, BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, about))
-            return
-        delivery.partition = partition
+        elif isinstance(record, SizedColumns):
+            assert isinstance(delivery, BatchDelivery)
+            for target, indices, part_bytes in self._partitioner.batches(topic, record, partition):
+                _, batch = self._tail(topic.name, target, part_bytes, 0, now)
+                batch.fill(record.records.select(indices), delivery.new_part(target, indices), part_bytes)
+            self._next_work = MonoNs(0)
+        else:
+            assert isinstance(delivery, Delivery)
+            delivery.partition = (
+                self._partitioner.partition(topic, record.key, size) if partition is None else partition
+            )
+            queue, batch = self._tail(topic.name, delivery.partition, size, producing.batch_size, now)
+            batch.add(record, delivery, size)
+            is_full = batch.size_bytes >= producing.batch_size or len(queue.batches) > 1
+            due = now.mono if is_full else batch.created + producing.linger_ms * MS
+            self._next_work = MonoNs(min(self._next_work, due))
+
+    def _tail(
+        self, topic: str, partition: int, size: int, limit: int, now: Now
+    ) -> tuple[BatchQueue, ProducerBatch]:
+        """Return a partition's queue, and its last batch if that stays within the limit, else a new one."""
         queue = self._queues.get((topic, partition))
         if queue is None:
             queue = self._queues[topic, partition] = BatchQueue(topic, partition)
         self._busy.setdefault((topic, partition), queue)
-        producing = self.producing
-        batch = queue.tail(size, producing.batch_size, now, producing.delivery_timeout_ms * MS)
+        batch = queue.tail(size, limit, now, self.producing.delivery_timeout_ms * MS)
         if not batch.records:
             self._serial = self._open[batch] = self._serial + 1
-        batch.add(record, delivery, size)
-        is_full = batch.size_bytes >= producing.batch_size or len(queue.batches) > 1
-        due = now.mono if is_full else batch.created + producing.linger_ms * MS
-        self._next_work = MonoNs(min(self._next_work, due))
+        return queue, batch
 
-    def _fail_unplaced(self, delivery: Delivery, size_bytes: int, error: ClientError) -> None:
+    def _fail_unplaced(self, delivery: Result, size_bytes: int, error: ClientError) -> None:
         self._buffer.held_bytes -= size_bytes
         self.out.fail(delivery, error if self._transactions is None else self._transactions.fail(error))
 
@@ -295,9 +320,9 @@ class ProducerMachine(ClientMachine):
     def _tick_producer_id(self, now: Now) -> None:
         """Request a producer id once a partition has settled all sequences under the latest one."""
         if self._id_request is None:
-            is_first = self._identity == NO_IDENTITY and self._unplaced
+            is_first = self._identity == batches.NO_IDENTITY and self._unplaced
             if is_first or any(queue.wants_identity(self._identity) for queue in self._busy.values()):
-                steps = persist(new_identity)
+                steps = persist(batches.new_identity)
                 self._id_request = self.scripts.run(steps, now, "asking for a producer id")
             return
         if not self._id_request.is_done:
@@ -321,9 +346,7 @@ class ProducerMachine(ClientMachine):
                     queue.batches.remove(batch)
                 why = f": {batch.last_error}" if batch.last_error else ""
                 about = f"{queue.topic}-{queue.partition}"
-                error = TimedOut(
-                    f"{about}: {len(batch.records)} record(s) were not acknowledged in time{why}"
-                )
+                error = TimedOut(f"{about}: {batch.count} record(s) were not acknowledged in time{why}")
                 self._give_up(queue, batch, error)
             if queue.is_idle:
                 del self._busy[key]
@@ -382,25 +405,12 @@ class ProducerMachine(ClientMachine):
         return node if all(batch.sent_to == node for batch in queue.in_flight) else -1
 
     def _send(self, node: int, pairs: list[tuple[BatchQueue, ProducerBatch]], now: Now) -> None:
-        topics: dict[str, TopicProduceData] = {}
-        for queue, batch in pairs:
-            assert queue.batches[0] is batch
-            queue.batches.popleft()
-            queue.in_flight.append(batch)
-            queue.is_recovering = False
-            batch.is_sealed = True
-            batch.sent_to = node
-            topic = topics.get(queue.topic)
-            if topic is None:
-                topic_id = self.cluster.topology.topic_id(queue.topic)
-                topic = topics[queue.topic] = TopicProduceData(name=queue.topic, topic_id=topic_id)
-            data = PartitionProduceData(
-                index=queue.partition, records=queue.encode(batch, self.producing, self._codecs)
-            )
-            topic.partition_data.append(data)
-        request = ProduceRequest(
-            acks=self._acks, timeout_ms=self.settings.request_timeout_ms, topic_data=list(topics.values())
-        )
+        encoded = {}
+        for queue, _ in pairs:
+            place = TopicPartition(queue.topic, queue.partition)
+            encoded[place] = queue.encode(queue.take_first(node), self.producing, self._codecs)
+        topic_id, timeout_ms = self.cluster.topology.topic_id, self.settings.request_timeout_ms
+        request = produce_request(encoded, topic_id, timeout_ms=timeout_ms, acks=self._acks)
         request.transactional_id = self.producing.transactional_id
         limit = None if self._transactions is None else self._transactions.requests.produce_version_max
         asked = self.cluster.ask(
@@ -416,11 +426,8 @@ class ProducerMachine(ClientMachine):
         pairs = self._requests.pop(call)
         assert call.node is not None
         self._requests_of[call.node] -= 1
-        results: dict[tuple[str, int], PartitionProduceResponse] = {}
-        if isinstance(call.answer, ProduceResponse):
-            for topic in call.answer.responses:
-                name = self.cluster.topology.name_of(topic.name, topic.topic_id)
-                results |= {(name, result.index): result for result in topic.partition_responses}
+        answer = call.answer
+        results = results_of(answer, self.cluster.topology) if isinstance(answer, ProduceResponse) else {}
         for queue, batch in pairs:
             queue.in_flight.remove(batch)
             batch.sent_to = -1
@@ -458,7 +465,7 @@ class ProducerMachine(ClientMachine):
         elif code in FENCED and self._transactions is None:
             self._give_up(queue, batch, Fenced(code, about, result.error_message), is_refused=True)
             self._end(Fenced(code, "this producer", result.error_message))
-        elif code == ErrorCode.MESSAGE_TOO_LARGE and len(batch.records) > 1:
+        elif code == ErrorCode.MESSAGE_TOO_LARGE and batch.count > 1:
             self._split(queue, batch)
         elif code in RETRIABLE:
             self._retry(queue, batch, code.name, now)
@@ -502,15 +509,8 @@ class ProducerMachine(ClientMachine):
         self._retry(queue, batch, code.name, now)
 
     def _split(self, queue: BatchQueue, batch: ProducerBatch) -> None:
-        halves = batch.halves()
-        if batch.sequence >= 0:
-            queue.sequenced += 1
-        self._buffer.held_bytes += halves[0].size_bytes + halves[1].size_bytes - batch.size_bytes
-        serial = self._open.pop(batch)
-        for half in halves:
-            self._open[half] = serial
-            queue.put_back(half)
-        queue.is_recovering = True
+        halves = queue.split(batch)
+        self._open |= dict.fromkeys(halves, self._open.pop(batch))
 
     def _acknowledged(
         self, queue: BatchQueue, batch: ProducerBatch, base_offset: int, log_append_time_ms: int
@@ -543,17 +543,13 @@ class ProducerMachine(ClientMachine):
         self._release(batch)
 
     def _release(self, batch: ProducerBatch) -> None:
-        batch.is_settled = True
-        batch.data = None
+        batch.settled(self.out)
         self._buffer.held_bytes -= batch.size_bytes
         del self._open[batch]
 
     def _settle_flushes(self) -> None:
         for flush in list(self._flushes):
-            if flush.last_batch is None and not flush.awaits_metadata(self._unplaced):
-                flush.last_batch = self._serial
-            last = flush.last_batch
-            if last is not None and all(serial > last for serial in self._open.values()):
+            if flush.is_done(self._unplaced, self._serial, self._open.values()):
                 self._flushes.remove(flush)
                 self.out.settle(flush.pending, None)
 

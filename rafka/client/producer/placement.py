@@ -1,24 +1,40 @@
-"""The partitioning of records without a key, and records and flushes that wait for metadata."""
+"""The partitioning of records, and records and flushes that wait for metadata."""
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from bisect import bisect_right
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import accumulate
 
 from rafka.client.errors import RETRIABLE, BrokerError, ClientError, TimedOut, known
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.network.topology import TopicLeaders
 from rafka.client.outputs import Pending
-from rafka.client.producer.batches import Delivery
+from rafka.client.partitioner import partition_of
+from rafka.client.producer.batches import BatchDelivery, Delivery
 from rafka.core.machine import Entropy
 from rafka.core.record.builder import Record
+from rafka.core.record.columns import RecordColumns
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
 
 
 @mutable
-class UnplacedRecord:
-    """A record that waits for metadata. partition: as requested; due: its deadline; number: its order of arrival."""
+class SizedColumns:
+    """Records that were sent together, with the size of each."""
 
-    record: Record
-    delivery: Delivery
+    records: RecordColumns
+    sizes: list[int]
+
+
+Content = Record | SizedColumns
+Result = Delivery | BatchDelivery
+
+
+@mutable
+class UnplacedRecord:
+    """Records that wait for metadata. partition: as requested; due: the deadline; number: the order of arrival."""
+
+    record: Content
+    delivery: Result
     size_bytes: int
     partition: int | None
     due: MonoNs
@@ -73,7 +89,16 @@ class Flush:
     last_record: int
     last_batch: int | None = None
 
-    def awaits_metadata(self, unplaced: Mapping[str, Sequence[UnplacedRecord]]) -> bool:
+    def is_done(
+        self, unplaced: Mapping[str, Sequence[UnplacedRecord]], latest: int, unsettled: Iterable[int]
+    ) -> bool:
+        """Return whether all its records are settled. latest, unsettled: creation numbers of batches."""
+        if self.last_batch is None and not self._awaits_metadata(unplaced):
+            self.last_batch = latest
+        last = self.last_batch
+        return last is not None and all(serial > last for serial in unsettled)
+
+    def _awaits_metadata(self, unplaced: Mapping[str, Sequence[UnplacedRecord]]) -> bool:
         """Return whether one of the flush's records waits for metadata. Each topic's records are in order."""
         return any(records[0].number <= self.last_record for records in unplaced.values())
 
@@ -90,8 +115,12 @@ class StickyPartitioner:
     _chosen: dict[str, tuple[int, int]] = field(factory=dict)
     """By topic: the partition, and how many bytes are still to go there."""
 
+    def partition(self, topic: TopicLeaders, key: bytes | None, size_bytes: int) -> int:
+        """Return the partition for a record."""
+        return self.choose(topic, size_bytes) if key is None else partition_of(key, len(topic.leaders))
+
     def choose(self, topic: TopicLeaders, size_bytes: int) -> int:
-        """Return the partition for a record: one that has a leader, if any has."""
+        """Return the partition for records without a key: one that has a leader, if any has."""
         partition, left = self._chosen.get(topic.name, (-1, 0))
         if left <= 0 or topic.leaders.get(partition, -1) < 0:
             choice = [index for index, leader in topic.leaders.items() if leader >= 0] or list(topic.leaders)
@@ -99,3 +128,35 @@ class StickyPartitioner:
                 partition, left = choice[self.entropy.below(len(choice))], self.batch_bytes
         self._chosen[topic.name] = (partition, left - size_bytes)
         return partition
+
+    def batches(
+        self, topic: TopicLeaders, many: SizedColumns, partition: int | None
+    ) -> Iterator[tuple[int, Sequence[int], int]]:
+        """Divide records into batches, in order, and yield each one's partition, indices and size."""
+        keys, sizes = many.records.keys, many.sizes
+        if partition is not None or not keys:
+            for start, end, size in _runs(sizes, self.batch_bytes):
+                yield self.choose(topic, size) if partition is None else partition, range(start, end), size
+            return
+        chosen: dict[bytes | None, int] = {
+            key: partition_of(key, len(topic.leaders)) for key in set(keys) if key is not None
+        }
+        if None in keys:
+            chosen[None] = self.choose(
+                topic, sum(size for key, size in zip(keys, sizes, strict=True) if key is None)
+            )
+        groups: dict[int, list[int]] = {}
+        for index, key in enumerate(keys):
+            groups.setdefault(chosen[key], []).append(index)
+        for target, indices in groups.items():
+            for start, end, size in _runs(map(sizes.__getitem__, indices), self.batch_bytes):
+                yield target, indices[start:end], size
+
+
+def _runs(sizes: Iterable[int], limit: int) -> Iterator[tuple[int, int, int]]:
+    """Yield the start, end and size of each run of records within a limit. A larger record is a run of its own."""
+    sums, start = list(accumulate(sizes, initial=0)), 0
+    while start < len(sums) - 1:
+        end = max(bisect_right(sums, sums[start] + limit) - 1, start + 1)
+        yield start, end, sums[end] - sums[start]
+        start = end
