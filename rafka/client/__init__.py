@@ -32,7 +32,7 @@ if TYPE_CHECKING:
         Unsupported,
     )
     from rafka.client.offsets import OffsetAndTimestamp, TopicPartition
-    from rafka.client.producer.batches import Delivery
+    from rafka.client.producer.batches import BatchDelivery, Delivery
     from rafka.client.producer.transaction import ProducerTransaction
     from rafka.client.reports.brokers import BrokerStatus
     from rafka.client.reports.descriptions import (
@@ -79,7 +79,7 @@ else:
             "security.settings": "ClientSecurity",
             "security.acls": "Acl AclFilter AclOperation AclPermission PatternType ResourceType",
             "offsets": "OffsetAndTimestamp TopicPartition",
-            "producer.batches": "Delivery",
+            "producer.batches": "BatchDelivery Delivery",
             "reports.descriptions": "BrokerAddress ClusterDescription ConfigEntry GroupDescription GroupListing "
             "MemberDescription PartitionDescription TopicDescription",
             "producer.transaction": "ProducerTransaction",
@@ -112,6 +112,7 @@ __all__ = [
     "Admin",
     "Assigned",
     "AuthenticationFailed",
+    "BatchDelivery",
     "BrokerAddress",
     "BrokerError",
     "BrokerStatus",

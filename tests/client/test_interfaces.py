@@ -1,7 +1,7 @@
 """Each client interface against a real broker that is slow, silent, stopped or restarted."""
 
 import threading
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 
 import confluent_kafka
 import pytest
@@ -56,6 +56,26 @@ def test_what_is_sent_is_read(interface, b):
         ]
         assert found[0].headers == (("h", b"x"), ("n", None))
         assert found[0].timestamp == 1_234
+
+    interface.run(steps)
+
+
+def test_batches_are_read_as_they_were_committed(interface, b):
+    async def steps():
+        async with interface.Producer(b.bootstrap, transactional_id="t", compression_type="lz4") as producer:
+            with suppress(KeyError):
+                async with producer.transaction():
+                    await producer.send_batch("one", [b"aborted"] * 3)
+                    raise KeyError
+            async with producer.transaction():
+                sent = await producer.enqueue_batch(
+                    "one", [b"v", None], keys=[None, b"k"], headers=[{"h": "x"}, None], timestamps=[9, 7]
+                )
+        options = {"auto_offset_reset": "earliest", "isolation_level": "read_committed"}
+        async with interface.Consumer(b.bootstrap, "one", **options) as consumer:
+            (batch,) = await consumer.poll_batches(PATIENCE)
+        assert sent.offsets() == [4, 5]
+        assert batch.rows() == [(None, b"v", (("h", b"x"),), 9, 4), (b"k", None, (), 7, 5)]
 
     interface.run(steps)
 

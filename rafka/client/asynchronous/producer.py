@@ -1,18 +1,20 @@
 """The asynchronous producer."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from rafka.client.asynchronous.base import RECORDS_PER_CHECKPOINT, AsyncClient
 from rafka.client.errors import BufferFull
 from rafka.client.outputs import Pending
-from rafka.client.producer.batches import Delivery, HeadersArgument
+from rafka.client.producer.batches import BatchDelivery, Delivery, HeadersArgument, columns_of
 from rafka.client.producer.machine import ProducerMachine
 
 if TYPE_CHECKING:
     from rafka.client.asynchronous.consumer import Consumer
     from rafka.client.producer.transaction import ProducerTransaction
+
+D = TypeVar("D", Delivery, BatchDelivery)
 
 
 class Producer(AsyncClient[ProducerMachine]):
@@ -67,8 +69,49 @@ class Producer(AsyncClient[ProducerMachine]):
             self._driver.schedule_turn()
             return delivery
 
-    async def confirmed(self, delivery: Delivery) -> Delivery:
-        """Wait until a record is acknowledged, and return it with its offset. Raises ClientError if it is not."""
+    async def send_batch(
+        self,
+        topic: str,
+        values: Iterable[bytes | None],
+        *,
+        keys: Iterable[bytes | None] | None = None,
+        headers: Iterable[HeadersArgument] | None = None,
+        partition: int | None = None,
+        timestamps: Iterable[int] | int | None = None,
+    ) -> BatchDelivery:
+        """Send many records and wait until all are settled. Raises the first ClientError; others may be stored.
+
+        keys, headers: an item for each value. timestamps: ms, for each value or one for all; None for now.
+        """
+        delivery = await self.enqueue_batch(
+            topic, values, keys=keys, headers=headers, partition=partition, timestamps=timestamps
+        )
+        return await self.confirmed(delivery)
+
+    async def enqueue_batch(
+        self,
+        topic: str,
+        values: Iterable[bytes | None],
+        *,
+        keys: Iterable[bytes | None] | None = None,
+        headers: Iterable[HeadersArgument] | None = None,
+        partition: int | None = None,
+        timestamps: Iterable[int] | int | None = None,
+    ) -> BatchDelivery:
+        """Buffer many records, waiting only until the buffer has room for all. `confirmed` gives the result."""
+        records = columns_of(
+            topic, keys, values, headers, self._now().wall if timestamps is None else timestamps
+        )
+        await self._driver.checkpoint()
+        while True:
+            try:
+                return self._do(lambda: self.machine.send_batch(topic, records, partition, self._now()))
+            except BufferFull as full:
+                size_bytes = full.size_bytes
+            await self._result(self.machine.room(size_bytes))
+
+    async def confirmed(self, delivery: D) -> D:
+        """Wait until a delivery is acknowledged, and return it. Raises ClientError if it is not."""
         await self._result(delivery)
         return delivery
 

@@ -1,16 +1,16 @@
 """The blocking producer."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Unpack
+from typing import TYPE_CHECKING, TypeVar, Unpack
 
 from rafka.client.blocking.base import BlockingClient
 from rafka.client.drivers.factory import make_producer
 from rafka.client.drivers.system import SYSTEM, ClientEnvironment
 from rafka.client.errors import BufferFull
 from rafka.client.outputs import Pending
-from rafka.client.producer.batches import Delivery, HeadersArgument
+from rafka.client.producer.batches import BatchDelivery, Delivery, HeadersArgument, columns_of
 from rafka.client.producer.machine import ProducerMachine
 from rafka.client.settings import (
     ProducerOptions,
@@ -19,6 +19,8 @@ from rafka.client.settings import (
 if TYPE_CHECKING:
     from rafka.client.blocking.consumer import Consumer
     from rafka.client.producer.transaction import ProducerTransaction
+
+D = TypeVar("D", Delivery, BatchDelivery)
 
 
 class Producer(BlockingClient[ProducerMachine]):
@@ -82,8 +84,48 @@ class Producer(BlockingClient[ProducerMachine]):
                 return delivery
             self._wait(partial(self.machine.room, size_bytes))
 
-    def confirmed(self, delivery: Delivery) -> Delivery:
-        """Wait until a record is acknowledged, and return it with its offset. Raises ClientError if it is not."""
+    def send_batch(
+        self,
+        topic: str,
+        values: Iterable[bytes | None],
+        *,
+        keys: Iterable[bytes | None] | None = None,
+        headers: Iterable[HeadersArgument] | None = None,
+        partition: int | None = None,
+        timestamps: Iterable[int] | int | None = None,
+    ) -> BatchDelivery:
+        """Send many records and wait until all are settled. Raises the first ClientError; others may be stored.
+
+        keys, headers: an item for each value. timestamps: ms, for each value or one for all; None for now.
+        """
+        delivery = self.enqueue_batch(
+            topic, values, keys=keys, headers=headers, partition=partition, timestamps=timestamps
+        )
+        return self.confirmed(delivery)
+
+    def enqueue_batch(
+        self,
+        topic: str,
+        values: Iterable[bytes | None],
+        *,
+        keys: Iterable[bytes | None] | None = None,
+        headers: Iterable[HeadersArgument] | None = None,
+        partition: int | None = None,
+        timestamps: Iterable[int] | int | None = None,
+    ) -> BatchDelivery:
+        """Buffer many records, waiting only until the buffer has room for all. `confirmed` gives the result."""
+        records = columns_of(
+            topic, keys, values, headers, self._now().wall if timestamps is None else timestamps
+        )
+        while True:
+            try:
+                return self._do(lambda: self.machine.send_batch(topic, records, partition, self._now()))
+            except BufferFull as full:
+                size_bytes = full.size_bytes
+            self._wait(partial(self.machine.room, size_bytes))
+
+    def confirmed(self, delivery: D) -> D:
+        """Wait until a delivery is acknowledged, and return it. Raises ClientError if it is not."""
         self._wait(lambda: delivery)
         return delivery
 
