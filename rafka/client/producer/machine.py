@@ -43,11 +43,11 @@ from rafka.client.producer import batches
 from rafka.client.producer.batches import BatchDelivery, BatchQueue, Delivery, ProducerBatch, ProducerIdentity
 from rafka.client.producer.buffer import ProducerBuffer
 from rafka.client.producer.placement import (
-    Content,
+    AnyDelivery,
     Flush,
-    Result,
     SizedColumns,
     StickyPartitioner,
+    Submitted,
     UnplacedRecord,
     resolved,
 )
@@ -177,7 +177,9 @@ class ProducerMachine(ClientMachine):
         self._buffer.held_bytes += size
         self.taken += count
 
-    def _accept(self, record: Content, delivery: Result, size: int, partition: int | None, now: Now) -> None:
+    def _accept(
+        self, record: Submitted, delivery: AnyDelivery, size: int, partition: int | None, now: Now
+    ) -> None:
         topic = delivery.topic
         found = self.cluster.topology.topics.get(topic)
         leaders = {} if found is None or found.error else found.leaders
@@ -231,7 +233,9 @@ class ProducerMachine(ClientMachine):
 
     # ---- partitioning --------------------------------------------------------------------------------
 
-    def _place(self, record: Content, delivery: Result, size: int, partition: int | None, now: Now) -> None:
+    def _place(
+        self, record: Submitted, delivery: AnyDelivery, size: int, partition: int | None, now: Now
+    ) -> None:
         topic, producing = self.cluster.topology.topics[delivery.topic], self.producing
         if partition is not None and partition not in topic.leaders:
             about = f"{topic.name}-{partition}"
@@ -266,7 +270,7 @@ class ProducerMachine(ClientMachine):
             self._serial = self._open[batch] = self._serial + 1
         return queue, batch
 
-    def _fail_unplaced(self, delivery: Result, size_bytes: int, error: ClientError) -> None:
+    def _fail_unplaced(self, delivery: AnyDelivery, size_bytes: int, error: ClientError) -> None:
         self._buffer.held_bytes -= size_bytes
         self.out.fail(delivery, error if self._transactions is None else self._transactions.fail(error))
 

@@ -25,16 +25,16 @@ class SizedColumns:
     sizes: list[int]
 
 
-Content = Record | SizedColumns
-Result = Delivery | BatchDelivery
+Submitted = Record | SizedColumns
+AnyDelivery = Delivery | BatchDelivery
 
 
 @mutable
 class UnplacedRecord:
     """Records that wait for metadata. partition: as requested; due: the deadline; number: the order of arrival."""
 
-    record: Content
-    delivery: Result
+    record: Submitted
+    delivery: AnyDelivery
     size_bytes: int
     partition: int | None
     due: MonoNs

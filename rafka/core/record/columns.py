@@ -14,7 +14,7 @@ from rafka.core.record.varint import write_varint
 from rafka.core.shape import value
 
 T = TypeVar("T")
-Column = Sequence[bytes | None]
+FieldColumn = Sequence[bytes | None]
 Row = tuple[bytes | None, bytes | None, Headers, int]
 """Key, value, headers, timestamp in ms."""
 _NULL: Final = b"\x01"
@@ -43,8 +43,8 @@ _VARINTS: Final = _Varints()
 class RecordColumns:
     """Records as columns of one length. keys, headers: None if no record has any; timestamps: ms, or one for all."""
 
-    keys: Column | None
-    values: Column
+    keys: FieldColumn | None
+    values: FieldColumn
     headers: Sequence[Headers] | None
     timestamps: Sequence[int] | int
 
@@ -119,7 +119,7 @@ def _selected(column: Sequence[T], indices: Sequence[int]) -> Sequence[T]:
     return list(map(column.__getitem__, indices))
 
 
-def _tails(keys: Column, values: Column, headers: Sequence[Headers]) -> list[bytes]:
+def _tails(keys: FieldColumn, values: FieldColumn, headers: Sequence[Headers]) -> list[bytes]:
     """Return the part of each record that does not depend on its batch."""
     fields = _fields(keys), _fields(values), map(_encoded, headers) if any(headers) else repeat(_NO_HEADERS)
     return list(map(b"".join, zip(*fields, strict=False)))

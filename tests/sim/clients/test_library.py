@@ -5,7 +5,7 @@ import pytest
 
 from rafka.client.consumer.machine import ConsumerMachine
 from rafka.client.consumer.partition import AssignedPartition
-from rafka.client.producer.batches import BatchQueue
+from rafka.client.producer.batches import BatchQueue, columns_of
 from rafka.client.producer.machine import ProducerMachine
 from rafka.core.log.compaction import cleaner, record_filter
 from rafka.net.server import Server
@@ -52,6 +52,36 @@ def test_every_library_client_works_under_faults() -> None:
     ):
         assert done.get(what, 0) > 10, (what, done)
     assert done["library: revocation callbacks"] > 0
+
+
+class OnlyRecord:
+    """A `BatchDelivery` of one record, as the workload reads a `Delivery`."""
+
+    def __init__(self, whole):
+        self.whole = whole
+
+    is_done = property(lambda self: self.whole.is_done)
+    error = property(lambda self: self.whole.error)
+    partition = property(lambda self: self.whole.partitions()[0])
+    offset = property(lambda self: self.whole.offsets()[0])
+
+
+def test_batches_among_single_records_keep_the_guarantees(monkeypatch: pytest.MonkeyPatch) -> None:
+    send, batches = ProducerMachine.send, []
+
+    def mixed(self, topic, value, now, *, key, partition):
+        if self.taken % 5:
+            return send(self, topic, value, now, key=key, partition=partition)
+        batches.append(
+            self.send_batch(topic, columns_of(topic, [key], [value], None, now.wall), partition, now)
+        )
+        return OnlyRecord(batches[-1])
+
+    monkeypatch.setattr(ProducerMachine, "send", mixed)
+    for seed in range(1, 5):
+        outcome = run(seed, profile("network", compacts=False, groups=0, think_ms=60), time_ms=1500)
+        assert outcome.is_ok, (seed, outcome.violation)
+    assert sum(batch.offsets()[0] >= 0 for batch in batches) > 10
 
 
 def skipped_after_power_cuts(seed: int) -> list[str]:

@@ -1,6 +1,6 @@
 """`rafka.client`'s batches beside confluent-kafka: each produces and consumes a million short records.
 
-    python bench/client_batches.py [--records 1000000] [--runs 3] [--keys 0]
+    python bench/client/batches.py [--records 1000000] [--runs 3] [--keys 0]
 
 The clients take turns against one broker process, each run on a new topic of one partition. Both are idempotent with
 acks=all. A job is timed from making its client to closing it; CPU time is that of all the client's threads, and leaves

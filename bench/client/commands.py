@@ -1,6 +1,6 @@
 """The command line beside programs that do the same with `rafka.client`: CPU seconds of whole processes.
 
-    python bench/console_client.py [--lines 200000] [--runs 3]
+    python bench/client/commands.py [--lines 200000] [--runs 3]
 
 The programs import the command line's common modules, as a command built on the library would. Figures are medians.
 """
