@@ -91,6 +91,8 @@ class Supervisor:
     def __init__(self, children: Sequence[SupervisedChild[Any]]) -> None:
         self.children = children
         self.stop_requests = 0
+        self._heeded: int | None = None
+        """The signals that `stop` has acted on. A second one may come before its first call."""
 
     @contextmanager
     def counting_signals(self, numbers: Iterable[int] = (signal.SIGINT, signal.SIGTERM)) -> Iterator[None]:
@@ -110,13 +112,14 @@ class Supervisor:
 
     def stop(self, children: Sequence[SupervisedChild[Any]], patience_s: float = math.inf) -> None:
         """Stop some children, and wait for their end. Each further signal is passed on to all."""
-        seen = self.stop_requests
+        if self._heeded is None:
+            self._heeded = min(self.stop_requests, 1)
         for child in children:
             child.stop(patience_s)
         while not all(child.has_ended for child in children):
             time.sleep(QUICK_TURN_S)
-            if self.stop_requests > seen:
-                seen += 1
+            if self.stop_requests > self._heeded:
+                self._heeded += 1
                 for child in self.children:
                     child.stop(patience_s)
             for child in children:

@@ -92,3 +92,11 @@ def test_a_further_signal_reaches_all_children_and_the_old_handler_returns(clock
     with both.counting_signals():
         both.stop([first])
     assert (first.codes, second.process.asked, signal.getsignal(signal.SIGTERM)) == ([0], 1, before)
+
+
+def test_a_second_signal_that_comes_before_the_stop_begins_is_passed_on_too():
+    alone = Supervisor([child := Child()])
+    alone.tend()
+    alone.stop_requests = 2
+    alone.stop([child], 5)
+    assert child.codes == [0]
