@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, TypeAlias
 from rafka.client.batches.reader import ConsumerBatch, ConsumerRecord
 from rafka.client.consumer.callbacks import Assigned, CallbackQueue, Lost, Notice, Revoked
 from rafka.client.consumer.checkpoint import ConsumerCheckpoint
-from rafka.client.consumer.partition import AssignedPartition, ConsumerFetcher
+from rafka.client.consumer.partition import AssignedPartition, ConsumerFetcher, take_records
 from rafka.client.consumer.position_lookup import PositionLookup, Positions
 from rafka.client.errors import (
     ClientError,
@@ -180,17 +180,7 @@ class ConsumerMachine(ClientMachine):
         Raises: NoOffset, Fenced, BrokerError for a permanent error, ClientError for a corrupt record.
         """
         limit = self.consuming.max_poll_records if max_records is None else max_records
-        given: list[ConsumerRecord] = []
-        for state in self._with_records(now):
-            if len(given) >= limit:
-                break
-            self._note_reading(state)
-            try:
-                while state.has_records and len(given) < limit:
-                    given += state.take_records(limit - len(given))
-            except ClientError:  # it is fetched again, and raised by a poll that has nothing to return
-                if not given:
-                    raise
+        given = take_records(self._with_records(now), limit, self._note_reading)
         self._is_processing = bool(given)
         return given
 

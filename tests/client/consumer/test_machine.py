@@ -7,6 +7,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from rafka.client.consumer import partition
 from rafka.client.consumer.machine import ConsumerMachine
 from rafka.client.errors import BrokerError, ClientError, NoOffset
 from rafka.client.offsets import TopicPartition
@@ -534,3 +535,24 @@ def test_batches_continue_where_records_were_polled_and_move_the_position():
     ]
     assert net.result(machine.position(T0, net.now)) == 5
     assert machine.poll_batches(net.now) == []
+
+
+def test_an_interrupted_poll_moves_no_position(monkeypatch):
+    cluster = Cluster({"t": 2})
+    write(cluster, T0, b"a", b"b")
+    write(cluster, T1, b"c", b"d")
+    machine, net = reading(cluster)
+    machine.assign([T0, T1])
+    net.run(100)
+    assert [record.value for record in machine.poll(net.now, 1)] == [b"a"]
+
+    def interrupt_at_the_last(place, rows):
+        if place == T0:
+            raise KeyboardInterrupt
+        return rows
+
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(partition, "records_at", interrupt_at_the_last)
+        machine.poll(net.now)
+    assert [net.result(machine.position(place, net.now)) for place in (T0, T1)] == [1, 0]
+    assert sorted(record.value for record in poll(net, 3)) == [b"b", b"c", b"d"]
