@@ -371,3 +371,36 @@ def test_a_scattered_field_is_found():
     assert scattered_fields(trees(**sources)) == {}
     owner = "class Log:\n def __init__(self): self.end = 0"
     assert scattered_fields(trees(**sources, d=owner)) == {"Log.end": ["a", "b", "c", "d"]}
+
+
+MAY_BUILD_RECORD_REQUESTS = tuple(
+    f"rafka.{name}." for name in ("core", "net", "sim", "testing", "client", "cli.bench")
+)
+"""The broker, what tests it, the client, and the load generator, which frames its requests itself."""
+
+
+def private_record_requests(modules):
+    """Modules that build a Produce or Fetch request instead of using `client/batches`."""
+    return [
+        name
+        for name, tree in modules.items()
+        if not f"{name}.".startswith(MAY_BUILD_RECORD_REQUESTS)
+        and any(
+            getattr(call.func, "id", getattr(call.func, "attr", "")) in {"ProduceRequest", "FetchRequest"}
+            for call in nodes(tree, ast.Call)
+        )
+    ]
+
+
+def test_programs_read_and_write_records_through_the_client(package):
+    assert private_record_requests(package) == []
+
+
+def test_a_private_record_request_is_found():
+    sources = {
+        "rafka.client.batches": "FetchRequest()",
+        "rafka.observe": "isinstance(request, FetchRequest)",
+        "rafka.cli.benchmark": "FetchRequest()",
+        "rafka.web": "api.ProduceRequest(acks=1)",
+    }
+    assert private_record_requests(trees(**sources)) == ["rafka.cli.benchmark", "rafka.web"]
