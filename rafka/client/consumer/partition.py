@@ -92,9 +92,7 @@ def take_records(
             except ClientError:
                 if not given:
                     raise
-    except ClientError:
-        raise
-    except BaseException:  # such as Ctrl-C, after which `close` would commit records that nobody has seen
+    except (KeyboardInterrupt, SystemExit):  # `close` would commit records that nobody has seen
         for state in states:
             state.seek(*state.at(state.safe))
         raise
