@@ -87,12 +87,12 @@ test: setup
 	$(BIN)/rafka sim --seeds 1..20 --nodes 3 --time 1000 --jobs 2
 
 # All workloads share these seeds in turn, so a new one does not lengthen the run.
-WORKLOAD_SEEDS ?= 264
+WORKLOAD_SEEDS ?= 280
 test-sim: setup
 	$(BIN)/python -m pytest -n 2 --dist worksteal -m 'simulator and not ($(SEPARATE))'
 	$(BIN)/rafka sim --seeds 21..60 --nodes 3 --time 1000 --jobs 2
 	@$(MAKE) --no-print-directory sim SEEDS=$(WORKLOAD_SEEDS) SIM='--profile all --time 2000'
-	$(BIN)/python -m tools.streams_seeds 1..40 --jobs 2
+	$(BIN)/rafka sim --seeds 1..28 --profile topologies --jobs 2
 
 # Two tests are left out, because they assert which nodes are stopped. Rarely, the end of a stall undoes a test's own SIGSTOP.
 test-stalls: setup

@@ -121,7 +121,8 @@ class _SimGroup(LazyGroup):
     "--time",
     "time_ms",
     type=click.IntRange(min=0),
-    help="How long faults last, in virtual ms.  [default: the profile's: 10000, protocol 3000, exhaustive 300]",
+    help="How long faults last, in virtual ms.  "
+    "[default: the profile's: 10000, protocol 3000, topologies 2500, exhaustive 300]",
 )
 @click.option(
     "--clients",

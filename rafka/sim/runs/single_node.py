@@ -13,6 +13,7 @@ import attrs
 
 from rafka.core.api.create_topics_request import CreatableTopic
 from rafka.core.node.node import Node
+from rafka.core.shape import evolve
 from rafka.sim.chaos.nemesis import Nemesis
 from rafka.sim.clients.admin import set_up, topics_of
 from rafka.sim.clients.compaction import KeyedReader, keyed_of
@@ -168,28 +169,11 @@ class Run:
         except Stuck as stuck:
             violation = self._judge_stuck(stuck)
         except Exception as error:  # noqa: BLE001 – any exception in the broker is a finding
-            violation = f"{type(error).__name__} in phase {self._phase}: {error}{_where(error)}"
-        world = self.world
-        return Outcome(
-            seed=self.seed,
-            profile=self.profile.name,
-            violation=violation,
-            trace_hash=world.trace.digest,
-            events=world.popped + world.handed,
-            virtual_ns=world.time_ns,
-            real_s=time.process_time() - self._began_s,
-            lives=world.lives,
-            fired={kind: count for kind, count in world.book.fired.items() if count},
-            decisions=world.book.struck,
-            checked=self.ledger.counts,
-            excused=self.ledger.excused,
-            knobs=knob_defaults() | as_dict(self.knobs),
-            levels={kind: level for kind, level in self.levels.items() if level},
-            history=self.shared.history,
-            trace=world.trace.lines or [],
-            hosts=[(host.name, host.lives, tuple(host.crashes)) for host in world.hosts],
-            sites=world.book.decided(SITE),
+            violation = violation_of(error, self._phase)
+        outcome = outcome_of(
+            self.world, self.profile, self.knobs, violation, self._began_s, self.ledger.counts
         )
+        return evolve(outcome, excused=self.ledger.excused, history=self.shared.history)
 
     # ---- phases --------------------------------------------------------------------------------------
 
@@ -359,6 +343,37 @@ class Run:
         while not reader.is_at_end():
             yield from reader.poll()
             yield Wait(1)
+
+
+def outcome_of(
+    world: World, profile: Profile, knobs: Knobs, violation: str, began_s: float, checked: dict[str, int]
+) -> Outcome:
+    """Return the outcome of a finished world, without a history. began_s: the process time at its start."""
+    return Outcome(
+        seed=world.seed,
+        profile=profile.name,
+        violation=violation,
+        trace_hash=world.trace.digest,
+        events=world.popped + world.handed,
+        virtual_ns=world.time_ns,
+        real_s=time.process_time() - began_s,
+        lives=world.lives,
+        fired={kind: count for kind, count in world.book.fired.items() if count},
+        decisions=world.book.struck,
+        checked=checked,
+        excused={},
+        knobs=knob_defaults() | as_dict(knobs),
+        levels={kind: level for kind, level in world.book.levels.items() if level},
+        history=[],
+        trace=world.trace.lines or [],
+        hosts=[(host.name, host.lives, tuple(host.crashes)) for host in world.hosts],
+        sites=world.book.decided(SITE),
+    )
+
+
+def violation_of(error: Exception, phase: str) -> str:
+    """Return an exception as a violation."""
+    return f"{type(error).__name__} in phase {phase}: {error}{_where(error)}"
 
 
 def _scaled(knobs: Knobs, clients: int | None) -> Knobs:

@@ -36,6 +36,7 @@ TABLE: dict[str, tuple[str, str]] = {
     "space": ("rafka.sim.space.workload", "disks that fill up until files are deleted"),
     "protocol": ("rafka.sim.protocol.workload", "every API version, with valid and invalid input"),
     "restore": ("rafka.sim.restore.workload", "all nodes go back to a backup, under running producers"),
+    "topologies": ("rafka.streams.simulation.workload", "the stream engine, with every kind of operator"),
 }
 """The module and a line of help, by the name of the workload's profile."""
 

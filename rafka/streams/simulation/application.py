@@ -50,7 +50,7 @@ class SimulatedApplication:
         }
         self._records: list[tuple[TopicPartition, OutputRow]] = []
         may_trickle = reorder or all(len(part.source_topics) <= 1 for part in parts)
-        self._scenario = StreamsScenario(plan, self._records, counts, brokers, may_trickle)
+        self.scenario = StreamsScenario(plan, self._records, counts, brokers, may_trickle)
         self._schedule, self._calm_runs = schedule, calm_runs
         self._contents: TopicContents = {}
 
@@ -73,16 +73,16 @@ class SimulatedApplication:
             key = intake.key.encoder(topic, "key")(key)
         if value is not None and not isinstance(value, bytes):
             value = intake.value.encoder(topic)(value)
-        count = self._scenario.partitions[topic]
+        count = self.scenario.partitions[topic]
         partition = len(self._records) % count if key is None else partition_of(key, count)
         self._records.append(
             (TopicPartition(topic, partition), (key, value, tuple(headers), milliseconds(time)))
         )
 
-    def check(self) -> None:
-        """Run the application, unless it has run. Raises SimulationFailed."""
+    def check(self, run: StreamsRun | None = None) -> None:
+        """Run the application, unless it has run. run: one of its scenario, not begun. Raises SimulationFailed."""
         if self.run is None:
-            self.run = StreamsRun(self._scenario, self._schedule)
+            self.run = run or StreamsRun(self.scenario, self._schedule)
             self._contents = self.run.contents()
             ExactlyOnceOracle(self.run, self._contents).compare_with(self._calm()[0])
 
@@ -90,7 +90,7 @@ class SimulatedApplication:
         self, topic: str, value: SerdeChoice = "json", *, key: SerdeChoice = "text", faults: bool = True
     ) -> list[WrittenRecord]:
         """Return a topic's committed records, partition by partition. faults=False: those of a run without faults."""
-        sinks = [name for part in self._scenario.plan.subtopologies for name in part.sink_topics]
+        sinks = [name for part in self.scenario.plan.subtopologies for name in part.sink_topics]
         if topic not in sinks:
             raise ValueError(f"The topology does not write {topic}, but {', '.join(sinks) or 'nothing'}")
         self.check()
@@ -115,7 +115,7 @@ class SimulatedApplication:
         return [(one.key, one.value) for one in self.records(topic, value, key=key, faults=faults)]
 
     def _calm(self) -> tuple[ExactlyOnceOracle, TopicContents]:
-        scenario = self._scenario
+        scenario = self.scenario
         for known, oracle, contents in self._calm_runs:
             if known.records == scenario.records and self._is_like(known):
                 return oracle, contents
@@ -126,4 +126,4 @@ class SimulatedApplication:
         return self._calm_runs[-1][1:]
 
     def _is_like(self, known: StreamsScenario) -> bool:
-        return (known.plan, known.partitions) == (self._scenario.plan, self._scenario.partitions)
+        return (known.plan, known.partitions) == (self.scenario.plan, self.scenario.partitions)

@@ -19,10 +19,8 @@ from rafka.streams.runtime.engine.machine import StreamsEngine
 from rafka.streams.runtime.engine.storage import StateUpdate
 from rafka.streams.runtime.sqlite import SqliteStorage
 from rafka.streams.simulation.brokers import SESSION_MS
+from rafka.streams.simulation.faults import BROKER_CRASH, CRASH, MUTE, PAUSE, STOP
 
-CRASH, PAUSE, STOP, BROKER_CRASH = "instance.crash", "instance.pause", "instance.stop", "broker.crash"
-MUTE: Final = "instance.mute"
-INSTANCE_FAULTS: Final = (CRASH, PAUSE, STOP, MUTE, BROKER_CRASH)
 _HEARTBEAT: Final = StreamsGroupHeartbeatRequest.API_KEY.to_bytes(2)
 _EFFECTS: Final = {Transmit: "sending requests", Dial: "beginning to connect", HangUp: "closing a connection"}
 

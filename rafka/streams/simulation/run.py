@@ -19,6 +19,7 @@ from rafka.sim.chaos.nemesis import Nemesis
 from rafka.sim.clients.library_driver import LibraryClient, User
 from rafka.sim.faults import KINDS, OFF
 from rafka.sim.random_streams import RandomStream
+from rafka.sim.workloads.interface import Wrap
 from rafka.sim.world.process import MS
 from rafka.sim.world.world import Stuck, World
 from rafka.streams.plan import TopologyPlan
@@ -32,9 +33,8 @@ from rafka.streams.simulation.clients import (
     TopicContents,
     input_writer,
 )
+from rafka.streams.simulation.faults import CRASH, INSTANCE_FAULTS, SURROUNDINGS
 from rafka.streams.simulation.instance import (
-    CRASH,
-    INSTANCE_FAULTS,
     InterruptibleEngine,
     SimulatedInstance,
     SimulatedStorage,
@@ -46,16 +46,6 @@ CHAOS_MS: Final = 2_500
 SETTLE_MS: Final = 120_000
 ARRIVAL_MS: Final = (400, 2_000)
 """The times over which trickling input may be spread. The longer one outlasts a session."""
-_SURROUNDINGS: Final = (
-    "net.",
-    "loss.",
-    "part.",
-    "client.hang-up",
-    "proc.kill",
-    "proc.pause",
-    "proc.shutdown",
-)
-"""The simulator's own faults that are used: those under which no broker may lose what it has acknowledged."""
 
 
 class SimulationFailed(AssertionError):
@@ -79,30 +69,44 @@ class StreamsScenario:
 
 @attrs.frozen
 class StreamsSchedule:
-    """The faults of a run. only: the keys of those that may strike; is_forced: whether crashes are certain to."""
+    """The faults of a run. only: the keys of those that may strike; is_forced: whether crashes are certain to.
+
+    levels: by kind, None to draw them; time_ms: the longest time for which faults strike.
+    """
 
     seed: int
     only: Collection[str] | None = None
     is_forced: bool = False
+    levels: Mapping[str, int] | None = None
+    time_ms: int = CHAOS_MS
 
 
 class StreamsRun:
     """journal: all that tasks have done, committed or not; is_trickling: whether the input comes during the run."""
 
-    def __init__(self, scenario: StreamsScenario, schedule: StreamsSchedule) -> None:
+    def __init__(
+        self,
+        scenario: StreamsScenario,
+        schedule: StreamsSchedule,
+        *,
+        keep_trace: bool = False,
+        wrap: Wrap | None = None,
+    ) -> None:
         self.scenario = scenario
+        self._time_ms = schedule.time_ms
         self.journal: list[JournalEntry] = []
         chance = self._chance = RandomStream(schedule.seed, "streams")
-        knobs, pick = chance.fork("knobs"), chance.fork("levels").one_of
+        knobs = chance.fork("knobs")
         self.is_trickling = knobs.happens(0.6) and scenario.may_trickle
         self._streaming = _drawn_settings(knobs, len(scenario.records))
-        levels = {kind: pick(OFF, OFF, OFF, OFF, 1, 2) for kind in KINDS if kind.startswith(_SURROUNDINGS)}
+        levels, rates = _faults_of(schedule, chance.fork("levels"))
         boots = boots_of(scenario.brokers, knobs.one_of(0, 1, 1))
-        world = self.world = World(schedule.seed, boots, levels=levels, only=schedule.only)
-        world.book.fired |= dict.fromkeys(INSTANCE_FAULTS, 0)
+        boots = boots if wrap is None else list(map(wrap, boots))
+        world = self.world = World(
+            schedule.seed, boots, keep_trace=keep_trace, levels=levels, only=schedule.only
+        )
+        world.book.add_kinds(INSTANCE_FAULTS)
         self._nemesis = Nemesis(world, chance.fork("nemesis"))
-        rates = {kind: pick(0, 0.003, 0.01, 0.02) / (1 if kind == CRASH else 2) for kind in INSTANCE_FAULTS}
-        rates[CRASH] = 1.0 if schedule.is_forced else rates[CRASH] + 0.005
         self.instances = [
             SimulatedInstance(name, world, chance.fork(name), rates, self._new_engine, self._crash_broker)
             for name in (f"instance-{number}" for number in range(knobs.one_of(1, 2, 2, 3)))
@@ -166,7 +170,7 @@ class StreamsRun:
             world.at(world.time_ns + number * chance.below(200 * MS), instance.start, None)
         world.book.quiet = False
         self._nemesis.begin()
-        world.at(world.time_ns + CHAOS_MS * MS, self._heal, None)
+        world.at(world.time_ns + self._time_ms * MS, self._heal, None)
         yield self._when(lambda: writer.is_done and self._seems_idle())
         yield (finished := self._run(self._auditor.await_application(scenario.plan)))
         finished.result()
@@ -237,6 +241,17 @@ class StreamsRun:
         )
         engine.cluster.track([JOURNAL_TOPIC])
         return engine
+
+
+def _faults_of(schedule: StreamsSchedule, chance: RandomStream) -> tuple[Mapping[str, int], dict[str, float]]:
+    """Return the levels of the world's faults, and the rates of those of the instances."""
+    if (given := schedule.levels) is not None:
+        return given, {name: (0, *kind.rates)[given.get(name, OFF)] for name, kind in INSTANCE_FAULTS.items()}
+    pick = chance.one_of
+    levels = {kind: pick(OFF, OFF, OFF, OFF, 1, 2) for kind in SURROUNDINGS}
+    rates = {kind: pick(0, 0.003, 0.01, 0.02) / (1 if kind == CRASH else 2) for kind in INSTANCE_FAULTS}
+    rates[CRASH] = 1.0 if schedule.is_forced else rates[CRASH] + 0.005
+    return levels, rates
 
 
 def _drawn_settings(chance: RandomStream, records: int) -> StreamsSettings:

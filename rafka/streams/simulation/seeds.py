@@ -14,7 +14,7 @@ import attrs
 from rafka.formats.units import counted
 from rafka.streams.dsl.topology import StreamTopology
 from rafka.streams.simulation.application import CalmRuns, SimulatedApplication
-from rafka.streams.simulation.instance import CRASH
+from rafka.streams.simulation.faults import CRASH
 from rafka.streams.simulation.run import SimulationFailed, StreamsRun, StreamsSchedule
 
 SHRINK_RUNS: Final = 80

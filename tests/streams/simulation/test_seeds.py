@@ -1,24 +1,29 @@
 """The simulator passes the engine, and finds what is wrong with a topology or planted in the engine."""
 
+import json
 import re
+from functools import partial
 from itertools import count
 
 import pytest
+from click.testing import CliRunner
 
 import rafka.streams
+from rafka.cli.main import rafka as command
 from rafka.client.offsets import TopicPartition
+from rafka.sim.profile import profile_of
+from rafka.sim.run import run as run_profile
 from rafka.streams import stream
 from rafka.streams.runtime.engine.machine import StreamsEngine
 from rafka.streams.runtime.engine.restoration import StoreRestoration
 from rafka.streams.runtime.engine.storage import StateUpdate
 from rafka.streams.runtime.engine.transactions import TransactionWriter
+from rafka.streams.simulation.catalogue import CASES, folds
 from rafka.streams.simulation.instance import MUTE, SimulatedInstance
 from rafka.streams.simulation.journal import JOURNAL_TOPIC
 from rafka.streams.simulation.oracle import ExactlyOnceOracle
 from rafka.streams.simulation.run import SimulationFailed, StreamsSchedule
 from rafka.streams.simulation.seeds import ScheduleSearch
-from tools.streams_seeds.catalogue import CASES, folds
-from tools.streams_seeds.runner import run_seed
 
 COUNTING = stream("events").count().to("counts")
 
@@ -27,6 +32,15 @@ def sent(app, records=12):
     for number in range(records):
         app.send("events", number, key="abd"[number % 3], time=number)
     return app
+
+
+def check_case(seed, brokers=1):
+    variant, at = divmod(seed, len(CASES))
+
+    def scenario(simulate):
+        assert CASES[at](partial(simulate, brokers=brokers), variant)()
+
+    ScheduleSearch(scenario).check(StreamsSchedule(seed))
 
 
 def failure_of(function, **how):
@@ -43,11 +57,11 @@ def test_a_decorated_test_takes_fixtures_too(simulate, tmp_path):
 
 @pytest.mark.parametrize("seed", range(len(CASES)), ids=lambda seed: CASES[seed].__name__)
 def test_each_kind_of_operator_is_exactly_once(seed):
-    assert run_seed(seed)[1] == ""
+    check_case(seed)
 
 
 def test_a_seed_is_one_history():
-    first, second = (ScheduleSearch(folds).check(StreamsSchedule(3)) for _ in range(2))
+    first, second = (ScheduleSearch(partial(folds, variant=0)).check(StreamsSchedule(3)) for _ in range(2))
     assert first.faults
     assert first.runs[0].world.trace.digest == second.runs[0].world.trace.digest
 
@@ -103,17 +117,17 @@ def test_a_crash_after_any_single_effect_changes_nothing():
 @pytest.mark.simulator
 @pytest.mark.parametrize("seed", [72, 78])
 def test_a_cluster_of_three_is_exactly_once(seed):
-    assert run_seed(seed, brokers=3)[1] == ""
+    check_case(seed, brokers=3)
 
 
 @pytest.mark.simulator
 def test_a_task_opens_though_a_lagging_broker_denies_one_of_its_topics_meanwhile():
-    assert run_seed(2232)[1] == ""
+    check_case(2232, brokers=3)
 
 
 @pytest.mark.simulator
 def test_a_run_may_end_before_a_punctuation_that_the_run_without_faults_had():
-    assert run_seed(2191)[1] == ""
+    check_case(2191)
 
 
 def writes_state_before_the_commit(monkeypatch):
@@ -176,3 +190,21 @@ def test_the_schedule_that_finds_a_planted_bug_is_shrunk_and_told(monkeypatch):
     report = failure_of(lambda simulate: sent(simulate(COUNTING)), seeds=range(2, 100))
     print(report)
     assert re.match(r"seed \d+ fails with 1 fault \(of \d+\):\n +\d+ ms  \w.*\n", report)
+
+
+@pytest.mark.simulator
+def test_rafka_sim_finds_explains_and_replays_a_planted_bug(monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("rafka.sim.shrink.RUNS_MAX", 12)
+    starts_before_it_has_restored(monkeypatch)
+    outcomes = (run_profile(seed, profile_of("topologies")) for seed in range(3, 100))
+    seed = str(next(one.seed for one in outcomes if one.violation.startswith("SE1")))
+    failed = CliRunner().invoke(command, ["sim", "--seed", seed, "--profile", "topologies"])
+    assert failed.exit_code == 1
+    assert "the same run, the same violation" in failed.output
+    assert re.search(r"instance\.\w+ at instance-\d: ", failed.output)
+    saved = tmp_path / f"rafka-sim-{seed}/faults.json"
+    again = CliRunner().invoke(
+        command, ["sim", "--seed", seed, "--only", str(saved), "--no-shrink", "--json"]
+    )
+    assert json.loads(again.stdout)["trace_hash"] == json.loads(saved.read_text())["trace_hash"]

@@ -1,0 +1,171 @@
+"""Topologies with every kind of operator.
+
+A case makes an application, sends it the input of a variant, and returns a test of its results.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from random import Random
+from typing import Any, Final
+
+import attrs
+
+from rafka.streams.dsl.streams import Stream, stream, table, topology
+from rafka.streams.operators.processor import ProcessorContext, every
+from rafka.streams.operators.windows import hopping, session, sliding, tumbling
+from rafka.streams.simulation.application import SimulatedApplication
+
+Simulate = Callable[..., SimulatedApplication]
+Expectation = Callable[[], bool]
+KEYS: Final = ["ash", "birch", "cedar", "elm", "fir"]
+VARIANTS: Final = 4
+"""Seeds share this many inputs, and with them the runs without faults."""
+
+
+@attrs.frozen
+class Total:
+    count: int
+    amount: int
+
+
+def _draws(variant: int) -> Random:
+    return Random(variant % VARIANTS)  # noqa: S311 – test input
+
+
+def _send_events(
+    app: SimulatedApplication, topic: str, chance: Random, count: int, *, deletes: float = 0.0
+) -> None:
+    """Send keyed amounts whose times advance by fits, and sometimes go back."""
+    for number in range(count):
+        time = max(0, 400 * number + chance.choice([0, 0, 0, 150, -900, -3000]))
+        event = {"amount": chance.randrange(100), "at": time, "owner": chance.choice(KEYS)}
+        app.send(topic, None if chance.random() < deletes else event, key=chance.choice(KEYS), time=time)
+
+
+def _latest(app: SimulatedApplication, topic: str, *, faults: bool = True) -> dict[str, Any]:
+    return {key: value for key, value in dict(app.read(topic, faults=faults)).items() if value is not None}
+
+
+def _as_without_faults(app: SimulatedApplication, topic: str) -> bool:
+    return app.records(topic) == app.records(topic, faults=False) != []
+
+
+def _amount(event: Any) -> Any:
+    return event["amount"]
+
+
+def _pair(left: Any, right: Any) -> list[Any]:
+    return [left and left["amount"], right and right["amount"]]
+
+
+def word_count(simulate: Simulate, variant: int) -> Expectation:
+    """Count words, which takes a repartition."""
+    words = stream("lines", "text").flat_map(str.split).key_by(str.lower)
+    app, chance = simulate(words.count().to("counts")), _draws(variant)
+    lines = [" ".join(chance.choices(KEYS, k=3)) for _ in range(16)]
+    for line in lines:
+        app.send("lines", line)
+    counts = Counter(" ".join(lines).split())
+    expected = sorted((word, n + 1) for word in counts for n in range(counts[word]))
+    return lambda: sorted(app.read("counts")) == expected
+
+
+def stateless(simulate: Simulate, variant: int) -> Expectation:
+    """Filter, branch, map and merge, with a dead letter."""
+    small, large = stream("events", dead_letters="dead").filter(_amount).branch(lambda one: _amount(one) < 50)
+    merged = small.map(_amount).merge(large.flat_map(lambda one: [_amount(one)] * 2))
+    app = simulate(merged.to("amounts") + large.to("large"))
+    app.send("events", b"{not json", key="ash")
+    _send_events(app, "events", _draws(variant), 24)
+    return lambda: _as_without_faults(app, "amounts") and len(app.read("dead", "bytes")) == 1
+
+
+def folds(simulate: Simulate, variant: int) -> Expectation:
+    """Aggregate, reduce and sum."""
+    events = stream("events")
+    totals = events.aggregate(
+        Total(0, 0), lambda total, one: Total(total.count + 1, total.amount + _amount(one))
+    )
+    by_owner = events.key_by(lambda one: one["owner"]).sum(_amount)
+    app = simulate(totals.to("totals") + events.map(_amount).reduce(max).to("most") + by_owner.to("sums"))
+    _send_events(app, "events", _draws(variant), 24)
+    return lambda: (
+        _as_without_faults(app, "totals") and _latest(app, "sums") == _latest(app, "sums", faults=False)
+    )
+
+
+def fixed_windows(simulate: Simulate, variant: int) -> Expectation:
+    """Sum and count in tumbling and hopping windows."""
+    events = stream("events", time=lambda one: one["at"])
+    minutes = events.window(tumbling("2s", grace="500ms")).sum(_amount)
+    hops = events.key_by(lambda one: one["owner"]).window(hopping("3s", every="1s")).count()
+    app = simulate(minutes.suppress().to("closed") + minutes.late().to("late") + hops.to("hops"))
+    _send_events(app, "events", _draws(variant), 30)
+    return lambda: _as_without_faults(app, "closed")
+
+
+def moving_windows(simulate: Simulate, variant: int) -> Expectation:
+    """Count in sessions, and sum in sliding windows."""
+    events = stream("events")
+    visits = events.window(session("900ms", grace="1s")).count()
+    recent = events.window(sliding("2s", grace="1s")).sum(_amount)
+    app = simulate(visits.to("visits") + visits.suppress().to("ended") + recent.to("recent"))
+    _send_events(app, "events", _draws(variant), 30)
+    return lambda: _as_without_faults(app, "recent")
+
+
+def stream_joins(simulate: Simulate, variant: int) -> Expectation:
+    """Join a stream with a stream and with a table."""
+    orders = stream("orders", time=lambda one: one["at"])
+    paid = orders.join(stream("payments"), _pair, how="outer", within="1s", grace="1s")
+    priced = orders.join(table("prices"), _pair, how="left")
+    reorder = variant % 3 == 0
+    app, chance = simulate(paid.to("paid") + priced.to("priced"), reorder=reorder), _draws(variant)
+    _send_events(app, "orders", chance, 14)
+    _send_events(app, "payments", chance, 14)
+    _send_events(app, "prices", chance, 8, deletes=0.2)
+    return lambda: reorder or _as_without_faults(app, "paid")
+
+
+def table_joins(simulate: Simulate, variant: int) -> Expectation:
+    """Join tables by key and by foreign key, and regroup one."""
+    accounts, people = table("accounts"), table("people")
+    both = accounts.join(people, _pair, how="outer").to("both")
+    owned = accounts.join(people, _pair, on=lambda one: one["owner"], how="left").to("owned")
+    wealth = accounts.group_by(lambda one: one["owner"]).sum(_amount).filter(bool).to("wealth")
+    app, chance = simulate(topology(both, owned, wealth), reorder=True), _draws(variant)
+    _send_events(app, "accounts", chance, 12, deletes=0.15)
+    _send_events(app, "people", chance, 8, deletes=0.15)
+    return lambda: all(
+        _latest(app, one) == _latest(app, one, faults=False) for one in ("both", "owned", "wealth")
+    )
+
+
+def punctuations(simulate: Simulate, variant: int) -> Expectation:
+    """Release a processor's state by stream time and by the wall clock."""
+
+    def gather(key: str, event: Any, context: ProcessorContext) -> None:
+        context.state[key] = context.state.get(key, 0) + _amount(event)
+
+    def release(context: ProcessorContext) -> Iterator[tuple[str, int]]:
+        for key in context.state:
+            yield key, context.state.pop(key)
+
+    batches: Stream[Any, Any] = stream("events").process(
+        gather, every("2s", release), every("200ms", release, clock="wall")
+    )
+    app = simulate(batches.to("batches"))
+    _send_events(app, "events", _draws(variant), 24)
+    return lambda: bool(app.read("batches"))
+
+
+CASES: Final = [
+    word_count,
+    stateless,
+    folds,
+    fixed_windows,
+    moving_windows,
+    stream_joins,
+    table_joins,
+    punctuations,
+]
