@@ -17,7 +17,7 @@ from rafka.client import asynchronous
 from rafka.client.consumer.callbacks import Callback, callbacks_of
 from rafka.client.drivers.base import LINGER_S, NEVER, ClientDriver
 from rafka.client.drivers.factory import make_admin, make_consumer, make_producer, make_share_consumer
-from rafka.client.drivers.system import SYSTEM, ClientEnvironment, Clock
+from rafka.client.drivers.system import SYSTEM, ClientClock, ClientEnvironment
 from rafka.client.machine import DrivenMachine
 from rafka.client.outputs import Pending
 from rafka.client.settings import ClientOptions, ConsumerOptions, ProducerOptions, ShareConsumerOptions
@@ -96,7 +96,7 @@ class Admin(asynchronous.Admin):
 class AsyncioDriver(ClientDriver):
     """Drives a machine from transport callbacks and one timer. It has tasks only while it connects."""
 
-    def __init__(self, machine: DrivenMachine, clock: Clock = SYSTEM.now) -> None:
+    def __init__(self, machine: DrivenMachine, clock: ClientClock = SYSTEM.now) -> None:
         super().__init__(machine, clock)
         self._dials: dict[int, asyncio.Task[None]] = {}
         self._links: dict[int, asyncio.Transport] = {}

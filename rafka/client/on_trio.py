@@ -21,7 +21,7 @@ from rafka.client import asynchronous
 from rafka.client.consumer.callbacks import Callback, callbacks_of
 from rafka.client.drivers.base import LINGER_S, NEVER, ClientDriver
 from rafka.client.drivers.factory import make_admin, make_consumer, make_producer, make_share_consumer
-from rafka.client.drivers.system import SYSTEM, ClientEnvironment, Clock
+from rafka.client.drivers.system import SYSTEM, ClientClock, ClientEnvironment
 from rafka.client.machine import DrivenMachine
 from rafka.client.outputs import Pending
 from rafka.client.settings import ClientOptions, ConsumerOptions, ProducerOptions, ShareConsumerOptions
@@ -120,7 +120,7 @@ class TrioLink:
 class TrioDriver(ClientDriver):
     """Drives a machine with the tasks of a nursery. A task's exception is raised when the client closes."""
 
-    def __init__(self, machine: DrivenMachine, clock: Clock = SYSTEM.now) -> None:
+    def __init__(self, machine: DrivenMachine, clock: ClientClock = SYSTEM.now) -> None:
         super().__init__(machine, clock)
         self._links: dict[int, TrioLink] = {}
         self._moved = trio.Event()

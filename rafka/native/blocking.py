@@ -8,7 +8,7 @@ from contextlib import suppress
 from types import TracebackType
 from typing import Generic, Self, TypeVar, Unpack
 
-from rafka.client.drivers.system import SYSTEM, ClientEnvironment, Clock, seconds_left
+from rafka.client.drivers.system import SYSTEM, ClientClock, ClientEnvironment, seconds_left
 from rafka.client.drivers.thread import ThreadDriver
 from rafka.client.errors import ClientError, Closed
 from rafka.client.offsets import TopicPartition
@@ -39,7 +39,7 @@ R = TypeVar("R", TopicSubscriber, GroupConsumer, ShareGroupConsumer)
 class _Calls:
     """Calls a machine from the application's threads."""
 
-    def __init__(self, machine: NativeMachine, clock: Clock) -> None:
+    def __init__(self, machine: NativeMachine, clock: ClientClock) -> None:
         self.machine = machine
         self.driver = ThreadDriver(machine, clock)
 

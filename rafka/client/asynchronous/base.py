@@ -4,7 +4,7 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Generic, Protocol, Self, TypeVar
 
-from rafka.client.drivers.system import Clock
+from rafka.client.drivers.system import ClientClock
 from rafka.client.machine import ClientMachine
 from rafka.client.outputs import Pending
 
@@ -19,7 +19,7 @@ RECORDS_PER_CHECKPOINT = 64
 class AsyncDriver(Protocol):
     """The interface to an event loop."""
 
-    now: Clock
+    now: ClientClock
 
     async def start(self) -> None:
         """Start driving the machine."""

@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from rafka.client.drivers.security import providers_of
-from rafka.client.drivers.system import SYSTEM, Clock
+from rafka.client.drivers.system import SYSTEM, ClientClock
 from rafka.client.errors import ClientError
 from rafka.client.machine import DrivenMachine
 from rafka.client.outputs import Dial, FetchToken, HangUp, Output, Settled, Transmit
@@ -24,7 +24,7 @@ LINGER_S = 1.0
 class ClientDriver(ABC):
     """Drives one machine. A subclass connects, sends, disconnects, wakes callers and sets the timer."""
 
-    def __init__(self, machine: DrivenMachine, clock: Clock = SYSTEM.now) -> None:
+    def __init__(self, machine: DrivenMachine, clock: ClientClock = SYSTEM.now) -> None:
         self.machine = machine
         self.now = clock
         machine.unsent_bytes = self.unsent_bytes

@@ -8,7 +8,7 @@ from rafka.core.machine import Entropy
 from rafka.core.shape import value
 from rafka.core.types import MonoNs, Now, WallMs
 
-Clock = Callable[[], Now]
+ClientClock = Callable[[], Now]
 
 
 def now() -> Now:
@@ -35,13 +35,13 @@ class ClientEntropy:
 class ClientEnvironment:
     """The clock and the randomness of a client. The clock must advance while the client's event loop waits."""
 
-    now: Clock = now
+    now: ClientClock = now
     entropy: Entropy = ClientEntropy()
 
 
 SYSTEM = ClientEnvironment()
 
 
-def seconds_left(timeout_s: float | None, since: Now, clock: Clock) -> float | None:
+def seconds_left(timeout_s: float | None, since: Now, clock: ClientClock) -> float | None:
     """Return the rest of a timeout; None for no limit."""
     return None if timeout_s is None else max(timeout_s - (clock().mono - since.mono) / 1e9, 0.0)

@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import Any, TypeVar, cast
 
 from rafka.client.drivers.base import LINGER_S, NEVER, ClientDriver
-from rafka.client.drivers.system import SYSTEM, Clock
+from rafka.client.drivers.system import SYSTEM, ClientClock
 from rafka.client.machine import DrivenMachine
 from rafka.client.network.network_client import MS
 from rafka.client.outputs import Pending
@@ -51,7 +51,7 @@ class SocketLink:
 class ThreadDriver(ClientDriver):
     """Drives a machine in a thread of its own, from now until `stop`."""
 
-    def __init__(self, machine: DrivenMachine, clock: Clock = SYSTEM.now) -> None:
+    def __init__(self, machine: DrivenMachine, clock: ClientClock = SYSTEM.now) -> None:
         super().__init__(machine, clock)
         self.lock = threading.RLock()
         self._selector = selectors.DefaultSelector()
