@@ -25,7 +25,7 @@ WORKLOAD: Final = Workload(
         "topologies",
         dict.fromkeys([*SURROUNDINGS, *INSTANCE_FAULTS], SWARM),
         time_ms=2_500,
-        knobs={RUNS_TOPOLOGY.name: True},
+        knobs={RUNS_TOPOLOGY.name: True, "producers": 0, "readers": 0, "groups": 0},
         is_plain=True,
     ),
     knobs=[RUNS_TOPOLOGY],

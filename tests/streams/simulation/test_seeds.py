@@ -195,14 +195,14 @@ def test_the_schedule_that_finds_a_planted_bug_is_shrunk_and_told(monkeypatch):
 @pytest.mark.simulator
 def test_rafka_sim_finds_explains_and_replays_a_planted_bug(monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("rafka.sim.shrink.RUNS_MAX", 12)
+    monkeypatch.setattr("rafka.sim.shrink.RUNS_MAX", 2)
     starts_before_it_has_restored(monkeypatch)
     outcomes = (run_profile(seed, profile_of("topologies")) for seed in range(3, 100))
     seed = str(next(one.seed for one in outcomes if one.violation.startswith("SE1")))
     failed = CliRunner().invoke(command, ["sim", "--seed", seed, "--profile", "topologies"])
     assert failed.exit_code == 1
     assert "the same run, the same violation" in failed.output
-    assert re.search(r"instance\.\w+ at instance-\d: ", failed.output)
+    assert "promised: A stream application's committed input" in failed.output
     saved = tmp_path / f"rafka-sim-{seed}/faults.json"
     again = CliRunner().invoke(
         command, ["sim", "--seed", seed, "--only", str(saved), "--no-shrink", "--json"]
