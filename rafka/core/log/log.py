@@ -8,7 +8,11 @@ retention, and sees only written batches. The caller applies the high watermark.
 
 Batches, headers and summaries belong to the caller, and the log never changes them. Locations, scans and slices only
 point into the log's files. They hold while `generation` stays the same and the log starts at or before their offset,
-so a caller that keeps one beyond the turn checks both before it uses it.
+so a caller that keeps one beyond the turn checks both before it uses it. A slice is sent from its file, unless
+`needs_load` says that `load` must turn it into bytes.
+
+Old segments may leave the disk for a `Tier` (`drop_local`). All reads but `replay` reach them there. A read that starts
+below `local_start_offset` fails like any other, but never sets `is_damaged`.
 
 A read that cannot succeed returns an error code (`replay` raises instead):
 
@@ -30,9 +34,9 @@ from rafka.core.log.read.batch_scan import BatchScan, ScannedBatch
 from rafka.core.log.read.batches import ON_LOOP_BYTES, HashedBatch
 from rafka.core.log.read.index_cache import IndexCache
 from rafka.core.log.recovery import loader
-from rafka.core.log.state import LogState
+from rafka.core.log.state import LogState, Tier
 
-__all__ = ["ON_LOOP_BYTES", "BatchScan", "HashedBatch", "IndexCache", "Log", "ScannedBatch"]
+__all__ = ["ON_LOOP_BYTES", "BatchScan", "HashedBatch", "IndexCache", "Log", "ScannedBatch", "Tier"]
 
 
 class Log(LogState):
@@ -86,6 +90,7 @@ class Log(LogState):
     retain = retention.retain
     expired_offset = retention.expired_offset
     delete_before = log_start.delete_before
+    drop_local = log_start.drop_local
     truncate_to = truncation.truncate_to
     restart_at = truncation.restart_at
 
@@ -108,10 +113,11 @@ class Log(LogState):
 
     def check(self) -> None:
         """Assert every invariant; the simulator calls it after each event."""
-        assert self.log_start_offset <= self.durable_offset <= self.written_offset <= self.log_end_offset
+        assert self.local_start_offset <= self.durable_offset <= self.written_offset <= self.log_end_offset
         assert self.synced_offset <= self.syncing_offset
         bases = [segment.base_offset for segment in self.segments]
         assert all(map(lt, bases, bases[1:])), "segments are in order"
         assert self.active is None or self.active is self.segments[-1]
+        assert self.tiered_offset <= self.log_start_offset or self.tiered_offset in bases
         if self.log_start_offset < self.log_end_offset:
             assert bases[0] <= self.log_start_offset, "the segments cover the log start offset"

@@ -4,7 +4,12 @@ The new offset is durable before the log shows it and before any file is deleted
 batch must be recognised even if the original is deleted. Whichever unlinks survive a crash, the log starts at the
 last checkpointed offset, and recovery removes the files below it. If the disk is too full for the checkpoint, the
 indexes of the segments below the offset are removed first. Source: KIP-107.
+
+The checkpoint is that of the local files, so `drop_local` raises it too. What lies below it is for a tier to remember.
 """
+
+from collections.abc import Callable
+from itertools import pairwise
 
 from rafka.core.effects import Rename, Sync, SyncDir, Unlink
 from rafka.core.errors import DISK_FULL, ErrorCode, StorageError
@@ -13,7 +18,7 @@ from rafka.core.log.directory import ensure
 from rafka.core.log.formats.checkpoint import LOG_START, log_start_text, prepare, replace
 from rafka.core.log.formats.index import INDEX, TIME_INDEX
 from rafka.core.log.formats.producer_snapshot import SNAPSHOT, snapshot_of
-from rafka.core.log.state import LogState
+from rafka.core.log.state import LogState, Tier
 from rafka.core.script import Script
 from rafka.core.types import NO_ANSWER, File, MonoNs, Now
 
@@ -32,22 +37,58 @@ def delete_before(log: LogState, offset: int, now: Now) -> Script[ErrorCode | No
         return None
     if offset > log.removable_offset:
         return ErrorCode.REQUEST_TIMED_OUT
+    refused = yield from _update(log, offset, _raise_start)
+    if refused is None:
+        drop_segments(log, now)
+    return refused
+
+
+def drop_local(log: LogState, offset: int, tier: Tier, now: Now) -> Script[ErrorCode | None]:
+    """Delete the files of the closed segments below `offset`, and read them from `tier` from then on.
+
+    The caller checks `offset` against the last stable offset. It stops at a hold. Epochs, producers and aborted
+    transactions stay in memory. A compacted log stays local: INVALID_CONFIG.
+    """
+    if log.config.cleanup_compact:
+        return ErrorCode.INVALID_CONFIG
+    if log.is_offline or log.is_truncating or log.is_swapping or log.replays:
+        return ErrorCode.KAFKA_STORAGE_ERROR
+    end, limit = 0, min(offset, log.removable_offset)
+    for segment, following in pairwise(log.segments):
+        if segment.is_kept and following.base_offset <= min(limit, log.recoverable_offset() - 1):
+            end = following.base_offset
+        else:
+            break
+    if end <= log.local_start_offset:
+        return None
+    log.invalidate_lookups()  # ends a cleaning that began under an earlier policy
+    refused = yield from _update(log, end, _save_start)
+    if refused is None and end > log.local_start_offset:
+        _delete_files(log, log.segment_index(end), now)
+        log.tier, log.tiered_offset = tier, end
+        log.invalidate_lookups()
+    return refused
+
+
+def _update(
+    log: LogState, offset: int, checkpoint: Callable[[LogState, int], Script[None]]
+) -> Script[ErrorCode | None]:
+    """Make a restart independent of the files below `offset`."""
     log.start_checkpoint.updates += 1  # truncation waits meanwhile
     try:
         try:
             yield from save_producers(log, offset)
-            yield from _raise_start(log, offset)
+            yield from checkpoint(log, offset)
         except StorageError as error:
             if error.errno not in DISK_FULL or not (yield from _make_room(log, offset)):
                 raise
             yield from save_producers(log, offset)
-            yield from _raise_start(log, offset)
+            yield from checkpoint(log, offset)
     except StorageError as error:
         log.out.note("error", "log start not raised", log=log.directory, reason=str(error))
         return ErrorCode.KAFKA_STORAGE_ERROR
     finally:
         log.start_checkpoint.updates -= 1
-    drop_segments(log, now)
     return None
 
 
@@ -61,7 +102,7 @@ def save_producers(log: LogState, offset: int) -> Script[None]:
     # If all records are deleted, the next segment may start at `offset`, and recovery then drops the earlier ones.
     is_all = offset == log.durable_offset
     base_offset = offset if is_all else log.segments[first].base_offset
-    if not is_all and first == 0:
+    if not is_all and (first == 0 or offset <= log.tiered_offset):
         return
     if not is_all and log.points.snapshot[0] == base_offset:  # a link names it, so it stays as it is
         ensure((yield Sync(log.file(base_offset, SNAPSHOT), NO_ANSWER)))
@@ -87,7 +128,15 @@ def _make_room(log: LogState, offset: int) -> Script[bool]:
 
 
 def _raise_start(log: LogState, offset: int) -> Script[None]:
-    """Checkpoint the offset, then show it. The file never goes back, even with concurrent updates.
+    """Checkpoint the offset, then show it."""
+    yield from _save_start(log, offset)
+    if offset > log.log_start_offset:
+        log.log_start_offset = offset
+        log.epochs.advance(offset)
+
+
+def _save_start(log: LogState, offset: int) -> Script[None]:
+    """Checkpoint the offset. The file never goes back, even with concurrent updates.
 
     Updates rename one at a time: two renames have no order, and an incomplete one guarantees nothing, even if it is
     for the same offset.
@@ -106,9 +155,6 @@ def _raise_start(log: LogState, offset: int) -> Script[None]:
             log.start_checkpoint.is_renaming = False
         log.start_checkpoint.offset = offset
     ensure((yield SyncDir(log.directory)))
-    if offset > log.log_start_offset:
-        log.log_start_offset = offset
-        log.epochs.advance(offset)
 
 
 def drop_segments(log: LogState, now: Now) -> None:
@@ -117,19 +163,21 @@ def drop_segments(log: LogState, now: Now) -> None:
     if log.active is None and log.log_start_offset == log.log_end_offset:
         count = len(log.segments)
     if count > 0:
-        files = (
-            File(f"{log.directory}/{name}") for one in log.segments[:count] for name in log.names_of(one)
-        )
-        newest = log.file(
-            log.points.snapshot[0], SNAPSHOT
-        )  # the last link names it; the next save deletes it
-        file_deletion.schedule(log, [file for file in files if file != newest], now)
+        _delete_files(log, count, now)
         if log.transactions is not None:
             log.transactions.aborted.advance(log.end_of(log.segments[count - 1]))
         del log.segments[:count]
         log.mark_synced(log.log_start_offset)
-        log.out.alarms.set(log.tick, MonoNs(0))
     _drop_snapshots(log)
+
+
+def _delete_files(log: LogState, count: int, now: Now) -> None:
+    """Schedule the deletion of the local files of the first `count` segments."""
+    local = [one for one in log.segments[:count] if log.is_local(one.base_offset)]
+    files = [File(f"{log.directory}/{name}") for one in local for name in log.names_of(one)]
+    newest = log.file(log.points.snapshot[0], SNAPSHOT)  # the last link names it; the next save deletes it
+    file_deletion.schedule(log, [file for file in files if file != newest], now)
+    log.out.alarms.set(log.tick, MonoNs(0))
 
 
 def _drop_snapshots(log: LogState) -> None:

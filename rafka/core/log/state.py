@@ -1,6 +1,6 @@
 """The state of one partition's log, and the changes to it that several modules share.
 
-    log_start_offset <= durable_offset <= written_offset <= log_end_offset
+    log_start_offset <= local_start_offset <= durable_offset <= written_offset <= log_end_offset
 
 The modules that `log.py` lists are functions over this state. The fields that an append or a tail read touches are
 direct attributes; the others are grouped by the module that owns them.
@@ -9,6 +9,7 @@ direct attributes; the others are grouped by the module that owns them.
 from abc import abstractmethod
 from bisect import bisect_right
 from collections import deque
+from collections.abc import Callable
 from operator import attrgetter
 
 from rafka.core.config import LogConfig
@@ -28,12 +29,15 @@ from rafka.core.log.transactions import LogTransactions
 from rafka.core.machine import Outbox
 from rafka.core.record.batch import Batch
 from rafka.core.record.encryption import NO_KEYS
-from rafka.core.script import StartedScript
+from rafka.core.script import Script, StartedScript
 from rafka.core.shape import mutable, value
 from rafka.core.types import NO_ANSWER, Buffer, File, Now, Token, Uuid
 
 NEVER = 1 << 63
 _BASE_OFFSET = attrgetter("base_offset")
+
+Tier = Callable[[File, int, int], Script[bytes]]
+"""Reads (file, position, length) from its copy of a segment's `.log`, index or `.chain`. Raises StorageError."""
 
 
 class PendingWrite:
@@ -172,7 +176,9 @@ class LogState:
         "index_cache": "Shared by the logs of a node.",
         # ---- content ---------------------------------------------------------------------------------
         "seed": "The chain of the empty log.",
-        "segments": "In offset order.",
+        "segments": "In offset order, including those that only the tier has.",
+        "tier": "Has the files of the segments below tiered_offset.",
+        "tiered_offset": "The base offset of the first local segment, once others have left for the tier.",
         "tail": "The locations of the newest batches.",
         "epochs": "The start offset of each leader epoch.",
         "producers": "The state of idempotent producers.",
@@ -248,6 +254,8 @@ class LogState:
         self.index_cache = IndexCache() if index_cache is None else index_cache
         self.seed = seed(*identity)
         self.segments: list[Segment] = []
+        self.tier: Tier | None = None
+        self.tiered_offset = 0
         self.tail = Tail()
         self.epochs = Epochs()
         self.producers = Producers()
@@ -305,9 +313,22 @@ class LogState:
     # ---- queries -------------------------------------------------------------------------------------
 
     @property
+    def local_start_offset(self) -> int:
+        """The first offset in local files. The tier has the records from log_start_offset up to here."""
+        return max(self.log_start_offset, self.tiered_offset)
+
+    def is_local(self, offset: int) -> bool:
+        """Return whether an offset lies above all that has left for the tier."""
+        return offset >= self.tiered_offset
+
+    def needs_load(self, offset: int) -> bool:
+        """Return whether slices from `offset` on cannot be sent from a file, so that `load` must give their bytes."""
+        return offset < self.tiered_offset or bool(self.config.encryption_key_ids)
+
+    @property
     def size_bytes(self) -> int:
-        """The size of all segments."""
-        return sum(segment.size_bytes for segment in self.segments)
+        """The size of the local segments."""
+        return sum(one.size_bytes for one in self.segments if self.is_local(one.base_offset))
 
     @property
     def segment_count(self) -> int:
@@ -497,6 +518,7 @@ class LogState:
     def clear(self, offset: int, states: dict[int, ProducerStateEntry]) -> None:
         """Become an empty log at `offset` with the given producer state; `mark_durable` must follow."""
         self.segments.clear()
+        self.tiered_offset = 0
         self.tail.truncate(0)
         if self.transactions is not None:
             self.transactions = LogTransactions()

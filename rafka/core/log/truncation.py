@@ -40,7 +40,7 @@ def truncate_to(
     Without `needs_copy` a full disk does not stop it, since space may come back only after this replica has caught up.
     No write may be queued or in flight, and the log takes no append until the script ends.
     """
-    assert offset >= log.log_start_offset
+    assert offset >= log.local_start_offset
     assert not log.queue
     assert not log.in_flight
     log.is_truncating = True  # set before the first read, so that no other removal starts
@@ -84,6 +84,8 @@ def _truncate_to(
         if offset >= log.log_end_offset:
             log.epochs.truncate(log.log_end_offset)  # drops an epoch without records
             return None
+        if not log.is_local(offset):  # it left for the tier during the wait
+            return ErrorCode.OFFSET_OUT_OF_RANGE
         found = offsets.find(log, offset) or (yield from offsets.lookup(log, offset))
         if isinstance(found, ErrorCode):
             return found
@@ -156,7 +158,8 @@ def _restart(log: LogState, offset: int, copies: str | None) -> Script[None]:
     yield from _wait_for_segment_changes(log)
     yield from recovery_point.wait_for_save(log)
     recovery_point.abandon(log, 0)
-    gone, is_above = list(log.segments), offset > log.log_end_offset
+    gone = [one for one in log.segments if log.is_local(one.base_offset)]
+    is_above = offset > log.log_end_offset
     log.clear(offset, {})
     log.invalidate_lookups()
     log.mark_durable()

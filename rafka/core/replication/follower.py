@@ -213,7 +213,7 @@ class FollowerState:
         if not self._may_lose(offset):
             return self._reject_truncation(offset)
         self.high_watermark = min(self.high_watermark, offset)
-        if offset < log.log_start_offset:
+        if offset < log.local_start_offset:
             return RestartAt(leaders_start)
         return TruncateTo(offset)
 

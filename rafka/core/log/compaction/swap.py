@@ -41,6 +41,8 @@ class CleaningAborted(Exception):
 
 def closed_segments(log: LogState) -> list[Segment]:
     """Return the segments that may be replaced: rolled, synced, and with all their files saved."""
+    if log.tiered_offset > log.log_start_offset:  # a tombstone must outlast the older values in the tier
+        return []
     newest = max(0, log.segment_index(log.written_offset - 1))
     unkept = (index for index, segment in enumerate(log.segments) if not segment.is_kept)
     return log.segments[: min(newest, next(unkept, newest))]

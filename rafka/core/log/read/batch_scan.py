@@ -31,12 +31,12 @@ class BatchScan(NamedTuple):
 
 def scan_batches(log: LogState, offset: int, end: int) -> Script[BatchScan | ErrorCode]:
     """List the batches with offsets in [offset, end), up to the end of one segment. The errors are `lookup`'s."""
-    return (yield from search.with_retries(log, lambda: _scan(log, offset, end)))
+    return (yield from search.with_retries(log, offset, lambda: _scan(log, offset, end)))
 
 
 def read_batch_at(log: LogState, offset: int) -> Script[memoryview | ErrorCode | None]:
     """Read, check and decrypt the batch that holds an offset; None if it was deleted or compacted away."""
-    return (yield from search.with_retries(log, lambda: _read(log, offset)))
+    return (yield from search.with_retries(log, offset, lambda: _read(log, offset)))
 
 
 def _scan(log: LogState, offset: int, end: int) -> Script[BatchScan]:

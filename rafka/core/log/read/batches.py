@@ -9,6 +9,7 @@ from rafka.core.events import Loaded
 from rafka.core.log.directory import IDENTITY, ensure
 from rafka.core.log.read import index_loader, offsets, search, segment_reader
 from rafka.core.log.read.segment_reader import Moved
+from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState
 from rafka.core.record.batch import ENCRYPTED, HEADER_BYTES, Batch, Header, check, size_at
 from rafka.core.record.hashing import leaf_hash
@@ -34,13 +35,19 @@ def load(
 
     After a failure `into` has the batches before it.
     """
-    return (yield from search.with_retries(log, partial(_read, log, generation, slices, into)))
+    first = _segment_with(log, slices[0]) if slices else None
+    offset = log.local_start_offset if first is None else first.base_offset
+    return (yield from search.with_retries(log, offset, partial(_read, log, generation, slices, into)))
+
+
+def _segment_with(log: LogState, piece: FileSlice) -> Segment | None:
+    return next((one for one in reversed(log.segments) if one.file == piece.file), None)
 
 
 def _read(log: LogState, generation: int, slices: Sequence[FileSlice], into: bytearray) -> Script[bool]:
     into.clear()
     for piece in slices:
-        segment = next((one for one in reversed(log.segments) if one.file == piece.file), None)
+        segment = _segment_with(log, piece)
         if segment is None or log.generation != generation:
             return False
         data = yield from segment_reader.read(log, segment, piece.position, piece.length)
@@ -81,7 +88,7 @@ def pause(log: LogState) -> Script[None]:
 
 def read_batches(log: LogState, offset: int, size_bytes: int) -> Script[list[Batch] | ErrorCode]:
     """Read about `size_bytes` of batches, markers too, from the first that ends after `offset`; at least one."""
-    return (yield from search.with_retries(log, partial(_batches_at, log, offset, size_bytes)))
+    return (yield from search.with_retries(log, offset, partial(_batches_at, log, offset, size_bytes)))
 
 
 def checked_header(log: LogState, offset: int) -> Script[Header | ErrorCode]:
@@ -91,20 +98,20 @@ def checked_header(log: LogState, offset: int) -> Script[Header | ErrorCode]:
         data = yield from _bytes_at(log, offset, 1)
         return data if isinstance(data, ErrorCode) else check(data)
 
-    return (yield from search.with_retries(log, attempt))
+    return (yield from search.with_retries(log, offset, attempt))
 
 
 def hash_batches(log: LogState, offset: int, *, is_urgent: bool) -> Script[list[HashedBatch] | ErrorCode]:
     """Hash decrypted batches, from the first that ends after `offset`.
 
-    The driver does it off the loop, except for encrypted batches, and for a few that a client waits for.
+    The driver does it off the loop, except for batches that need `load`, and for a few that a client waits for.
     """
 
     def attempt() -> Script[list[HashedBatch] | ErrorCode]:
         piece = yield from _slice_at(log, offset, OFF_LOOP_BYTES)
         if isinstance(piece, ErrorCode):
             return piece
-        if not log.config.encryption_key_ids and not (is_urgent and piece.length <= ON_LOOP_BYTES):
+        if not log.needs_load(offset) and not (is_urgent and piece.length <= ON_LOOP_BYTES):
             hashed = yield from _hash_off_loop(log, piece)
             if hashed and all(header.codec != ENCRYPTED for header, _, _ in hashed):
                 return hashed
@@ -113,7 +120,7 @@ def hash_batches(log: LogState, offset: int, *, is_urgent: bool) -> Script[list[
             return batches
         return [(header, leaf_hash(batch), batch) for batch, header in batches]
 
-    return (yield from search.with_retries(log, attempt))
+    return (yield from search.with_retries(log, offset, attempt))
 
 
 def each_header(log: LogState, offset: int, take: Callable[[Header], None]) -> Script[ErrorCode | None]:
@@ -135,7 +142,7 @@ def each_header(log: LogState, offset: int, take: Callable[[Header], None]) -> S
                     yield from index_loader.load(log, segment)
                 yield from search.find_header(log, segment, segment.near(start), visit)
 
-    return (yield from search.with_retries(log, attempt))
+    return (yield from search.with_retries(log, offset, attempt))
 
 
 def _slice_at(log: LogState, offset: int, size_bytes: int) -> Script[FileSlice | ErrorCode]:
@@ -152,7 +159,7 @@ def _bytes_at(log: LogState, offset: int, size_bytes: int) -> Script[memoryview 
     piece = yield from _slice_at(log, offset, size_bytes)
     if isinstance(piece, ErrorCode):
         return piece
-    segment = next((one for one in reversed(log.segments) if one.file == piece.file), None)
+    segment = _segment_with(log, piece)
     if segment is None:
         raise Moved
     return memoryview((yield from segment_reader.read(log, segment, piece.position, piece.length)))

@@ -9,9 +9,9 @@ from array import array
 from collections.abc import Iterable
 from errno import ENOENT
 
-from rafka.core.effects import Read, SyncDir, Unlink
+from rafka.core.effects import SyncDir, Unlink
 from rafka.core.errors import CorruptRecord
-from rafka.core.events import Failed, Loaded
+from rafka.core.events import Failed
 from rafka.core.log.directory import ensure
 from rafka.core.log.formats.chain import CHAIN, LINK_BYTES, ChainLink, decode
 from rafka.core.log.formats.index import (
@@ -86,21 +86,21 @@ def _content(log: LogState, segment: Segment, suffix: str, size_bytes: int) -> S
     """Read the start of a file. A missing file and an unreadable index count as empty."""
     if size_bytes == 0:
         return b""
-    generation = log.generation
-    loaded = yield Read(log.file(segment.base_offset, suffix), 0, size_bytes)
+    generation, file = log.generation, log.file(segment.base_offset, suffix)
+    loaded = yield from segment_reader.load_file(log, segment, file, 0, size_bytes)
     if generation != log.generation:
         raise Moved
     if isinstance(loaded, Failed) and (loaded.errno == ENOENT or suffix != CHAIN):
         return b""
-    ensure(loaded)
-    assert isinstance(loaded, Loaded)
-    return loaded.data
+    return segment_reader.bytes_of(loaded)
 
 
 def _rebuild(log: LogState, segment: Segment) -> Script[None]:
     """Rebuild the saved part of the indexes and links from the batches."""
     link = segment.saved
     assert link is not None
+    if not log.is_local(segment.base_offset):
+        raise CorruptRecord(0, f"the tier has a wrong index of {segment.file}")
     log.out.note("warning", "indexes made anew", file=segment.file)
     made = Segment(log.directory, segment.base_offset, segment.start)
     next_offset = segment.base_offset
@@ -118,7 +118,7 @@ def _rebuild(log: LogState, segment: Segment) -> Script[None]:
         yield SyncDir(log.directory)  # only a wait; the result does not matter
     if not log.segments or log.segment_of(segment.base_offset) is not segment:
         raise Moved  # its file names belong to another segment now
-    if segment.saved is not link:
+    if segment.saved is not link or not log.is_local(segment.base_offset):
         return
     segment.forget_saved()  # entries that were already loaded are replaced too
     segment.dense = None  # the new index may have other entries

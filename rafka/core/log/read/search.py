@@ -23,20 +23,25 @@ UNREADABLE = 3
 """The number of consecutive searches with a disk error after which a log counts as damaged."""
 
 
-def with_retries(log: LogState, attempt: Callable[[], Script[T]]) -> Script[T | ErrorCode]:
-    """Run a search, again if its segment changes meanwhile, and turn its exceptions into error codes."""
+def with_retries(log: LogState, offset: int, attempt: Callable[[], Script[T]]) -> Script[T | ErrorCode]:
+    """Run a search, again if its segment changes meanwhile, and turn its exceptions into error codes.
+
+    offset: where it starts. If that is in the tier, the outcome says nothing about the local files.
+    """
     for _ in range(ATTEMPTS):
         try:
             found = yield from attempt()
         except Moved:
             continue
         except StorageError:
-            log.failed_searches += 1
-            if log.failed_searches >= UNREADABLE:
-                log.mark_damaged()
+            if log.is_local(offset):
+                log.failed_searches += 1
+                if log.failed_searches >= UNREADABLE:
+                    log.mark_damaged()
             return ErrorCode.KAFKA_STORAGE_ERROR
         except CorruptRecord:
-            log.mark_damaged()
+            if log.is_local(offset):
+                log.mark_damaged()
             return ErrorCode.CORRUPT_MESSAGE
         except DecryptionError as error:
             if log.decryption_error != str(error):
@@ -45,7 +50,8 @@ def with_retries(log: LogState, attempt: Callable[[], Script[T]]) -> Script[T | 
             return (
                 ErrorCode.KAFKA_STORAGE_ERROR if isinstance(error, MissingKey) else ErrorCode.CORRUPT_MESSAGE
             )
-        log.failed_searches = 0
+        if log.is_local(offset):
+            log.failed_searches = 0
         return found
     return ErrorCode.KAFKA_STORAGE_ERROR
 

@@ -21,12 +21,16 @@ def offset_for_timestamp(
     log: LogState, timestamp: int, codecs: Codecs
 ) -> Script[TimestampAndOffset | ErrorCode | None]:
     """Find the first record whose timestamp is `timestamp` or later; None: there is none."""
-    return (yield from search.with_retries(log, lambda: _first_since(log, timestamp, codecs)))
+    return (
+        yield from search.with_retries(
+            log, log.log_start_offset, lambda: _first_since(log, timestamp, codecs)
+        )
+    )
 
 
 def max_timestamp(log: LogState, codecs: Codecs) -> Script[TimestampAndOffset | ErrorCode | None]:
     """Find the first of the records with the largest timestamp; None: the log is empty."""
-    return (yield from search.with_retries(log, lambda: _latest(log, codecs)))
+    return (yield from search.with_retries(log, log.log_start_offset, lambda: _latest(log, codecs)))
 
 
 def batch_timestamp(log: LogState, offset: int) -> Script[int | ErrorCode]:
@@ -46,7 +50,7 @@ def batch_header(log: LogState, offset: int) -> Script[Header | ErrorCode]:
         found = yield from search.find_header(log, segment, place.position, lambda _: True)
         return ErrorCode.OFFSET_OUT_OF_RANGE if found is None else found[1]
 
-    return (yield from search.with_retries(log, attempt))
+    return (yield from search.with_retries(log, offset, attempt))
 
 
 def _first_since(log: LogState, timestamp: int, codecs: Codecs) -> Script[TimestampAndOffset | None]:

@@ -488,8 +488,9 @@ class ReplicaFetcher:
                 return
             self.out.note("warning", "log begins anew", log=partition.log.directory, offset=outcome.offset)
             truncation = Truncation(partition, is_restart=True, given=given)
-            is_cut = outcome.offset <= partition.log.log_start_offset < partition.log.log_end_offset
-            copies = announce_cut(self.out, partition, partition.log.log_start_offset) if is_cut else None
+            start = partition.log.local_start_offset
+            is_cut = outcome.offset <= start < partition.log.log_end_offset
+            copies = announce_cut(self.out, partition, start) if is_cut else None
             run(
                 partition.log.restart_at(outcome.offset, copies),
                 self.out,

@@ -302,7 +302,7 @@ class FetchHandler:
                     missing[key] = None
             elif fetch.replica_id >= 0:
                 data = self._copy(fetch, key, partition, wanted, room - taken.size_bytes, taken, counted)
-            elif fetch.is_native or partition.log.config.encryption_key_ids:
+            elif fetch.is_native or partition.log.needs_load(wanted.fetch_offset):
                 data = self._read_into_memory(fetch, key, partition, min(room, LOADED_BYTES_MAX), taken)
             else:
                 data = self._read(fetch, key, partition, wanted, room - taken.size_bytes, taken)
@@ -416,6 +416,8 @@ class FetchHandler:
             if partition.is_unproven(wanted.last_fetched_epoch, wanted.fetch_offset):
                 refusal = ErrorCode.OFFSET_OUT_OF_RANGE
         refusal = refusal or _refusal(partition, wanted)
+        if refusal is None and not partition.log.is_local(wanted.fetch_offset):
+            refusal = ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE
         if refusal is not None:
             return refused_partition(wanted.partition, refusal)
         if wanted.fetch_offset < max(leading.high_watermark, partition.log.removals.offset):

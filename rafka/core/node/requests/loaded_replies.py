@@ -1,7 +1,7 @@
 """Holds a response to Fetch or ShareFetch back until its slices of files are replaced by plain batches in memory.
 
-That is needed for an encrypted log, and for a native session, which turns batches into lines.
-A session that follows a log's end gets the last write from memory, in the turn of its commit.
+That is needed where the log says so (`needs_load`: encrypted or in a tier), and for a native session, which turns
+batches into lines. A session that follows a log's end gets the last write from memory, in the turn of its commit.
 """
 
 from collections import Counter
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 LOADED_BYTES_MAX: Final = 4 << 20
 """A response of this size takes no more loaded batches, which unlike slices are held in memory."""
 PIPELINED_MAX: Final = 4
-"""Further concurrent responses of a connection leave without their encrypted batches."""
+"""Further concurrent responses of a connection leave without the batches that need loading."""
 
 
 class SliceLoad:

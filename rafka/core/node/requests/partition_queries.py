@@ -480,9 +480,10 @@ def _special(
         )
         result.leader_epoch = partition.leader_epoch
     elif timestamp in (EARLIEST, EARLIEST_LOCAL):
-        result.offset = partition.log.log_start_offset
-        result.leader_epoch = partition.log.epochs.at(result.offset)
-        if result.leader_epoch < 0 and result.offset == partition.log.log_end_offset:
+        log = partition.log
+        result.offset = log.log_start_offset if timestamp == EARLIEST else log.local_start_offset
+        result.leader_epoch = log.epochs.at(result.offset)
+        if result.leader_epoch < 0 and result.offset == log.log_end_offset:
             result.leader_epoch = partition.leader_epoch
 
 

@@ -377,7 +377,7 @@ def _slice_loads(response: object, delayed: DelayedShareRequest) -> list[SliceLo
     return [
         SliceLoad(partition, data)
         for partition, data in parts
-        if delayed.is_native or partition.log.config.encryption_key_ids
+        if delayed.is_native or partition.log.needs_load(data.acquired_records[0].first_offset)
     ]
 
 
