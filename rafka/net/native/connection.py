@@ -15,7 +15,6 @@ from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Close, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
-from rafka.core.log.read.batch_scan import read_batch_at
 from rafka.core.machine import bind
 from rafka.core.message import Message
 from rafka.core.metadata.image import PartitionImage
@@ -203,7 +202,7 @@ class NativeConnection:
         if partition is None:
             self._reply(correlation, ErrorCode.NOT_LEADER_OR_FOLLOWER, now)
         else:
-            run(read_batch_at(partition.log, offset), self.node.out, bind(self._reply, correlation))
+            run(partition.log.read_batch_at(offset), self.node.out, bind(self._reply, correlation))
 
     def _reply(self, correlation: int, result: object, _now: Now) -> None:
         self.node.out.effects.append(Reply(self.conn, correlation, result))
