@@ -49,6 +49,24 @@ CLASSIFIED = frozenset((_OBEYED + _APPLIED_ELSEWHERE).split()).union(*SHORTCUTS.
 
 
 @value
+class Hold:
+    """A named limit on a log's retention and compaction, which its owner moves with `Log.move_hold`.
+
+    keep_from: no record from here on is deleted. compact_to: no batch from here on is changed.
+    needs_originals: the owner reads each batch as its leader appended it. A follower that got batches compacted, or
+    not at all, stays out of the ISR until `keep_from` has passed them.
+    """
+
+    name: str
+    keep_from: int = 0
+    compact_to: int = 0
+    needs_originals: bool = False
+
+
+RECEIPTS_HOLD = Hold("receipts", needs_originals=True)
+
+
+@value
 class LogConfig:
     """A log's configuration: topic settings, resolved against the broker's defaults.
 
@@ -105,6 +123,11 @@ class LogConfig:
     """A connection's native APPENDs may share a batch, because the session can tell which of them would be refused."""
     has_roll_limits: bool = field(init=False, repr=False)
     """The log may append a batch unchanged after comparing it with `RollLimits`."""
+
+    @property
+    def holds(self) -> tuple[Hold, ...]:
+        """The holds that these settings demand, as they stand until their owners move them, also after a restart."""
+        return (RECEIPTS_HOLD,) if self.receipts else ()
 
     def __attrs_post_init__(self) -> None:
         is_classified = CLASSIFIED.issuperset(self.__match_args__)

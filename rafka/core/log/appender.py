@@ -100,7 +100,7 @@ def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now) -> Non
         segment = roll.segment_for(log, header, offset, now.wall)
         if header.attributes & CODEC_MASK == ENCRYPTED:
             log.has_copied_encrypted = True
-        if log.config.receipts and (offset > end or not header.is_intact):
+        if log.needs_originals and (offset > end or not header.is_intact):
             log.mark_altered(max(log.altered_offset, offset if header.is_intact else header.last_offset + 1))
         log.removals.appended(header, end)
         if offset > end:

@@ -27,7 +27,7 @@ def delete_before(log: LogState, offset: int, now: Now) -> Script[ErrorCode | No
     """Raise log_start_offset to `offset` durably and delete the whole segments below it.
 
     The caller checks `offset` against the high watermark. Above durable_offset the result is OFFSET_OUT_OF_RANGE.
-    After KAFKA_STORAGE_ERROR the records may reappear in a crash. REQUEST_TIMED_OUT: the hash tree is behind.
+    After KAFKA_STORAGE_ERROR the records may reappear in a crash. REQUEST_TIMED_OUT: a hold keeps the records.
     """
     if log.is_offline or log.is_truncating:
         return ErrorCode.KAFKA_STORAGE_ERROR

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from operator import attrgetter
 
 from rafka.core.config import LogConfig
+from rafka.core.config.log import Hold
 from rafka.core.errors import ErrorCode
 from rafka.core.events import DiskEvent
 from rafka.core.log.compaction.removals import Removals
@@ -223,9 +224,8 @@ class LogState:
         "is_swapping": "Whether a compacted segment is replacing its sources on disk.",
         "is_truncating": "Whether a truncation is in progress.",
         "replays": "The number of scripts that are reading the whole log.",
-        # ---- receipts --------------------------------------------------------------------------------
-        "hashed_offset": "The hash tree is saved up to here.",
-        "kept_offset": "The hashes of single records are saved up to here.",
+        # ---- holds -----------------------------------------------------------------------------------
+        "holds": "As their owners last placed them. Only those in `config.holds` count.",
         "altered_offset": "Batches before it may have arrived compacted, or not at all; NEVER: unknown.",
         # ---- encryption ------------------------------------------------------------------------------
         "keyring": "Shared by the logs of a node.",
@@ -292,7 +292,8 @@ class LogState:
         self.is_swapping = False
         self.is_truncating = False
         self.replays = 0
-        self.hashed_offset = self.kept_offset = self.altered_offset = 0
+        self.holds: tuple[Hold, ...] = ()
+        self.altered_offset = 0
         self.keyring = NO_KEYS
         self.has_copied_encrypted = False
         self.decryption_error = ""
@@ -358,20 +359,38 @@ class LogState:
             and self.active.size_bytes > 0
         )
 
+    def hold(self, initial: Hold) -> Hold:
+        """Return the hold that was placed under the name of `initial`, or else `initial`."""
+        for placed in self.holds:
+            if placed.name == initial.name:
+                return placed
+        return initial
+
     @property
     def removable_offset(self) -> int:
-        """The offset up to which records may be deleted: a hash tree needs the others after a restart."""
-        return self.hashed_offset if self.config.receipts else NEVER
+        """The offset up to which the holds let records be deleted."""
+        return min([self.hold(one).keep_from for one in self.config.holds], default=NEVER)
 
     @property
     def compactable_offset(self) -> int:
-        """The offset up to which compaction may change batches."""
-        return self.kept_offset if self.config.receipts else NEVER
+        """The offset up to which the holds let compaction change batches."""
+        return min([self.hold(one).compact_to for one in self.config.holds], default=NEVER)
 
     @property
-    def lacks_leaves(self) -> bool:
-        """Whether the hash tree needs leaves that only another replica can give."""
-        return self.config.receipts and self.hashed_offset < self.altered_offset
+    def needs_originals(self) -> bool:
+        """Whether a hold depends on `altered_offset`, which is kept up to date only then."""
+        for one in self.config.holds:  # noqa: SIM110  # cheaper than a generator
+            if one.needs_originals:
+                return True
+        return False
+
+    @property
+    def lacks_originals(self) -> bool:
+        """Whether the owner of a hold still needs what only another replica can give."""
+        for one in self.config.holds:  # noqa: SIM110  # likewise
+            if one.needs_originals and self.hold(one).keep_from < self.altered_offset:
+                return True
+        return False
 
     @property
     def lacks_key(self) -> bool:
@@ -467,9 +486,10 @@ class LogState:
         if self.retry_at != NEVER:
             self.retry_at = 0
 
-    def release_to(self, hashed_offset: int, kept_offset: int) -> None:
-        """Record how far the hash tree lets retention and compaction go."""
-        self.hashed_offset, self.kept_offset = hashed_offset, kept_offset
+    def move_hold(self, initial: Hold, *, keep_from: int, compact_to: int) -> None:
+        """Let retention and compaction go this far, as far as one hold is concerned. A restart forgets it."""
+        moved = Hold(initial.name, keep_from, compact_to, initial.needs_originals)
+        self.holds = (*[one for one in self.holds if one.name != moved.name], moved)
 
     def mark_altered(self, offset: int) -> None:
         """Record from which offset on every batch is as its leader appended it; NEVER if that is unknown."""

@@ -94,7 +94,7 @@ class FollowerState:
         """Whether a fetch may be sent: the whole log is durable, and no truncation is running.
 
         A fetch at the high watermark leads into the ISR, after which the other replicas may be removed. So it waits
-        until the hash tree has what it needs from them.
+        until the owners of the log's holds have what they need from them.
         """
         log = self.log
         return (
@@ -103,7 +103,7 @@ class FollowerState:
             and not log.is_offline
             and self.refused is None
             and not self.is_outdated
-            and not (log.lacks_leaves and log.log_end_offset >= self.leaders_watermark)
+            and not (log.lacks_originals and log.log_end_offset >= self.leaders_watermark)
         )
 
     def position(self) -> tuple[int, int]:

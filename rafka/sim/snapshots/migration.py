@@ -22,7 +22,7 @@ from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.append import AppendOptions, AppendResult
 from rafka.core.client_identity import FORWARDED_CLIENT, ClientIdentity
 from rafka.core.config.broker import AUTO_UPGRADE
-from rafka.core.config.log import LogConfig
+from rafka.core.config.log import RECEIPTS_HOLD, LogConfig
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.shard import ShardDecision
 from rafka.core.counters import Histogram
@@ -86,8 +86,9 @@ ADDED: AddedFields = {
         "keyring": NO_KEYS,
         "has_copied_encrypted": False,
         "decryption_error": "",
-        "hashed_offset": 0,
-        "kept_offset": 0,
+        "holds": (),
+        "tier": None,
+        "tiered_offset": 0,
         "is_awaited": False,
         "kept_write": None,
         "altered_offset": 0,
@@ -206,8 +207,11 @@ def _migrate_second(server: StandIn, recorded: Settings | None) -> Machine:
         settings = converter.convert(server.fields["node"].fields["settings"])
         object.__setattr__(settings, "secrets", recorded.secrets)
     machine, node = _converted(server, converter, "config")
-    for new in converter.objects.values():
+    for stand_in, new in converter.objects.items():
         _give_context(new, node)
+        if isinstance(new, Log):
+            old = stand_in.fields
+            new.move_hold(RECEIPTS_HOLD, keep_from=old["hashed_offset"], compact_to=old["kept_offset"])
         _carry_options(new, server.fields["node"].fields["produces"].fields)
         if isinstance(new, DeadLetterWriter):
             new.brokers = node.context.brokers

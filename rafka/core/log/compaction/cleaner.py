@@ -180,7 +180,7 @@ class _Cleaner:
     def check(self, segments: Sequence[Segment]) -> None:
         """Raise CleaningAborted if the segments were changed or removed, or another script uses their files."""
         log = self.log
-        is_held = log.compactable_offset < self.found.end_offset  # receipts were turned on meanwhile
+        is_held = log.compactable_offset < self.found.end_offset  # a hold may have come meanwhile
         is_busy = log.is_offline or log.is_truncating or log.replays > 0 or is_held
         is_free = not is_busy and all(one.is_kept for one in segments)
         if not is_free or log.generation != self._generation or not has_segments(log, segments):

@@ -171,7 +171,7 @@ class _LogLoader:
         log.start_checkpoint.offset = log.log_start_offset
         log.epochs.advance(log.log_start_offset)
         yield from log.removals.truncate(log.directory, log.log_end_offset, log.attempt)
-        log.mark_altered(NEVER if log.config.receipts else 0)
+        log.mark_altered(NEVER if log.needs_originals else 0)
 
     def _free_name(self, entries: Sequence[Entry], known: Container[Uuid | None] | None) -> Script[None]:
         """Free the directory's name, which another topic had."""

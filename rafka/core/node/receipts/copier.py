@@ -124,7 +124,7 @@ class TreeCopier:
         keeper, partition = self.keeper, self.keeper.partition
         tree, has_leader = keeper.tree, partition.following is None or partition.leader_id != NO_NODE
         end = -1 if tree is None else tree.end
-        is_behind = keeper.log.lacks_leaves or (keeper.start is not None and end < keeper.limit)
+        is_behind = keeper.log.lacks_originals or (keeper.start is not None and end < keeper.limit)
         if self._progress[0] != end or not is_behind or not has_leader:
             self._progress, self.is_stalled = (end, now.mono), False
         elif now.mono - self._progress[1] > STALLED_NS:

@@ -2,9 +2,9 @@
 
 The tree is a function of its start and of the committed, synced batches from there on. So replicas agree without a
 vote, and a head needs no sync of its own: after a crash or a fail-over the same leaves are computed again. Two things
-make that true. Retention and compaction never pass the saved tree (`LogState.removable_offset`). And a replica that
+make that true. Retention and compaction never pass the saved tree (`RECEIPTS_HOLD`). And a replica that
 lacks a batch, or got it compacted, does not guess: it `is_blocked` until `copier.py` brings the leaves from another,
-and stays out of the ISR for that long (`LogState.lacks_leaves`).
+and stays out of the ISR for that long (`LogState.lacks_originals`).
 
 Two scripts run side by side. One reads the log: it checks the tree after a truncation, and adds leaves. The other
 changes the files: it loads, cuts, extends by copied leaves, keeps record hashes for compaction, and saves.
@@ -14,6 +14,7 @@ from bisect import bisect_right
 from collections.abc import Callable
 from typing import Final, cast
 
+from rafka.core.config.log import RECEIPTS_HOLD, Hold
 from rafka.core.errors import CorruptRecord, ErrorCode, RafkaError, StorageError
 from rafka.core.events import DiskEvent
 from rafka.core.log.compaction.cleaner import survey
@@ -114,6 +115,11 @@ class TreeKeeper:
         return self.partition.log
 
     @property
+    def hold(self) -> Hold:
+        """How far the tree is saved (`keep_from`), and how far the hashes of single records are (`compact_to`)."""
+        return self.log.hold(RECEIPTS_HOLD)
+
+    @property
     def limit(self) -> int:
         """The offset before which batches are committed and synced. Only committed ones are compacted or deleted."""
         log = self.log
@@ -141,7 +147,7 @@ class TreeKeeper:
             self._cut_size = self._copied = None
             self._incidents, self._saved_incidents = [], []
             self.copy_until, self.is_blocked = 0, False
-            self.log.release_to(0, 0)
+            self.log.move_hold(RECEIPTS_HOLD, keep_from=0, compact_to=0)
         if start is None:
             self.need_no_leaves()
         if start is not None or not self.log.config.receipts:
@@ -156,7 +162,8 @@ class TreeKeeper:
     def cut(self, size: int, end_offset: int) -> None:
         """Drop the leaves from an index on, which begin at an offset."""
         self._cut_size = size
-        self.log.release_to(min(self.log.hashed_offset, end_offset), min(self.log.kept_offset, end_offset))
+        keep_from, compact_to = min(self.hold.keep_from, end_offset), min(self.hold.compact_to, end_offset)
+        self.log.move_hold(RECEIPTS_HOLD, keep_from=keep_from, compact_to=compact_to)
 
     @property
     def incidents(self) -> list[TreeIncident]:
@@ -330,14 +337,14 @@ class TreeKeeper:
             return None
         if self._copied is not None:
             return self._adopt(tree, self._copied)
-        if log.hashed_offset < log.altered_offset <= tree.end or self._incidents != self._saved_incidents:
+        if self.hold.keep_from < log.altered_offset <= tree.end or self._incidents != self._saved_incidents:
             return self._save(tree, self.kept)
         if now.mono < self._survey_at:
             return None
         self._survey_at = now.mono + SURVEY_NS
         if log.config.cleanup_compact:
             found = survey(log, min(self.partition.last_stable_offset, tree.end), now.wall)
-            if found.is_due and found.end_offset > log.kept_offset:
+            if found.is_due and found.end_offset > self.hold.compact_to:
                 return self._keep_hashes(tree, found.end_offset)
         if self._is_save_due(tree, now):
             self._save_at = now.mono + SAVE_NS
@@ -346,13 +353,13 @@ class TreeKeeper:
 
     def _is_save_due(self, tree: HashTree, now: Now) -> bool:
         log, following = self.log, self.partition.following
-        if tree.end <= log.hashed_offset:
+        if tree.end <= self.hold.keep_from:
             return log.log_start_offset > self._pruned_for
         if now.mono >= self._save_at or len(tree.unsaved) >= SAVE_TILES:
             return True
         wanted = max(self.save_until, 0 if following is None else following.log_start_offset)
         wanted = max(wanted, log.expired_offset(tree.end, now.wall))
-        return log.hashed_offset < wanted <= tree.end
+        return self.hold.keep_from < wanted <= tree.end
 
     def _load(self, start: int | None, now: Now) -> Script[None]:
         log, found = self.log, None
@@ -388,7 +395,8 @@ class TreeKeeper:
     def _saved(self, tree: HashTree, kept: KeptHashes, end: int) -> None:
         self.tree, self.kept = tree, kept
         if self._cut_size is None:
-            self.log.release_to(end, min(end, max(kept.complete_to, tree.layout.start)))
+            compact_to = min(end, max(kept.complete_to, tree.layout.start))
+            self.log.move_hold(RECEIPTS_HOLD, keep_from=end, compact_to=compact_to)
         if self.partition.following is not None:
             self.out.moved.append(self.log)  # it may follow the leader's log start now
 

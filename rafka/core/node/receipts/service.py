@@ -277,7 +277,7 @@ class ReceiptService:
             self.trees.pop(partition, None)
         elif not self._node.is_stopping and (tree := self._tree_of(partition)) is not None:
             keeper = tree.keeper
-            if keeper.tree is None or keeper.tree.end < keeper.limit or keeper.log.lacks_leaves:
+            if keeper.tree is None or keeper.tree.end < keeper.limit or keeper.log.lacks_originals:
                 self._is_busy = True
             if self._is_resting:
                 tree.prover.rest()
