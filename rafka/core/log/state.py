@@ -255,13 +255,12 @@ class LogState:
         self.seed = seed(*identity)
         self.segments: list[Segment] = []
         self.tier: Tier | None = None
-        self.tiered_offset = 0
         self.tail = Tail()
         self.epochs = Epochs()
         self.producers = Producers()
         self.transactions: LogTransactions | None = None
         self.log_start_offset = self.durable_offset = self.written_offset = self.log_end_offset = 0
-        self.generation = 0
+        self.tiered_offset = self.altered_offset = self.generation = 0
         self.active: Segment | None = None
         self.roll_limits: RollLimits | None = None
         self.retry_at = 0
@@ -293,15 +292,13 @@ class LogState:
         self.is_truncating = False
         self.replays = 0
         self.holds: tuple[Hold, ...] = ()
-        self.altered_offset = 0
         self.keyring = NO_KEYS
         self.has_copied_encrypted = False
         self.decryption_error = ""
         self.failed: ErrorCode | None = None
         self.is_offline = False
         self.is_damaged = False
-        self.failed_searches = 0
-        self.next_verification_at = 0
+        self.failed_searches = self.next_verification_at = 0
 
     @abstractmethod
     def completed(self, event: DiskEvent, now: Now) -> None:
