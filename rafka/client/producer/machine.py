@@ -183,7 +183,9 @@ class ProducerMachine(ClientMachine):
         topic = delivery.topic
         found = self.cluster.topology.topics.get(topic)
         leaders = {} if found is None or found.error else found.leaders
-        if topic in self._unplaced or not leaders or (partition is not None and partition not in leaders):
+        # Dividing many records takes long, so it is left to `_tick`, in a thread that Ctrl-C does not interrupt.
+        waits = topic in self._unplaced or isinstance(record, SizedColumns)
+        if waits or not leaders or (partition is not None and partition not in leaders):
             wait_ms = self.producing.topic_timeout_ms
             due = MonoNs(now.mono + (min(LOOK_MS, wait_ms) if leaders else wait_ms) * MS)
             waiting = UnplacedRecord(record, delivery, size, partition, due, self.taken)

@@ -35,6 +35,17 @@ def test_batches_keep_their_size_and_their_place_among_single_records():
     assert [header.count for header in headers(cluster)] == [1, 12, 12, 12, 4, 1]
 
 
+def test_records_are_not_divided_in_the_callers_thread_where_ctrl_c_would_leave_half_a_batch():
+    cluster = Cluster({"t": 1})
+    machine, net = produced(cluster)
+    net.result(send_batch(net, [b"first"]))
+    sent = send_batch(net, VALUES, VALUES)
+    assert sent.partitions() == [-1] * 40
+    send(net, "t", b"after")
+    net.result(machine.flush())
+    assert (cluster.values("t", 0), machine.held_bytes) == ([b"first", *VALUES, b"after"], 0)
+
+
 def test_keys_choose_the_partitions_of_single_records():
     cluster = Cluster({"t": 4})
     _, net = produced(cluster, batch_size=300)

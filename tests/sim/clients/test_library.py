@@ -75,6 +75,7 @@ def test_batches_among_single_records_keep_the_guarantees(monkeypatch: pytest.Mo
         batches.append(
             self.send_batch(topic, columns_of(topic, [key], [value], None, now.wall), partition, now)
         )
+        self.tick(now)  # the workload reads the partition at once, and a turn chooses it
         return OnlyRecord(batches[-1])
 
     monkeypatch.setattr(ProducerMachine, "send", mixed)
