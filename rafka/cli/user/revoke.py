@@ -6,7 +6,7 @@ import click
 
 from rafka.cli.command import Command
 from rafka.cli.network.connection import BrokerConnection
-from rafka.cli.network.errors import Unavailable, check
+from rafka.cli.network.errors import check
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import show_json
@@ -15,6 +15,7 @@ from rafka.core.api.describe_user_request import DescribeUserRequest
 from rafka.core.api.describe_user_response import DescribeUserResponse
 from rafka.core.api.revoke_user_request import RevokeUserRequest
 from rafka.core.api.revoke_user_response import RevokeUserResponse
+from rafka.core.errors import RafkaError
 from rafka.core.security.acl.names import principal_of, why_no_user
 
 
@@ -71,7 +72,7 @@ def _describe(wire: BrokerConnection, principal: str) -> DescribeUserResponse:
 def _has_sessions(cluster: ConnectionPool, principal: str) -> bool:
     """Whether the user is connected to one of the brokers that answer."""
     for node in cluster.nodes:
-        with suppress(Unavailable):
+        with suppress(RafkaError):  # it only decides a warning, so it must not prevent the revocation
             if _describe(cluster.node(node), principal).sessions:
                 return True
     return False
