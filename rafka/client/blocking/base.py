@@ -4,7 +4,7 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Generic, Self, TypeVar
 
-from rafka.client.drivers.system import ClientClock
+from rafka.client.drivers.system import SYSTEM, ClientClock
 from rafka.client.drivers.thread import ThreadDriver
 from rafka.client.machine import ClientMachine
 from rafka.client.outputs import Pending
@@ -18,7 +18,7 @@ CLOSE_S = 30.0
 class BlockingClient(Generic[M]):
     """The base of all clients. machine: the state machine, guarded by the driver's lock."""
 
-    def __init__(self, machine: M, clock: ClientClock) -> None:
+    def __init__(self, machine: M, clock: ClientClock = SYSTEM.now) -> None:
         self.machine = machine
         self._now = clock
         self._driver = ThreadDriver(machine, clock)
