@@ -173,6 +173,8 @@ def columns_of(
     timestamps: Iterable[int] | int,
 ) -> RecordColumns:
     """Copy and check many records. Raises like `record_of`, and ValueError for columns of different lengths."""
+    if not isinstance(timestamps, int | Iterable):
+        raise TypeError(f"timestamps must be whole milliseconds, not {type(timestamps).__name__}")
     records = RecordColumns(
         None if keys is None else list(keys),
         list(values),

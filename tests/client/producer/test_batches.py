@@ -91,6 +91,7 @@ def test_records_that_cannot_be_placed_or_sent_all_fail():
         ([], [b"a"], None, 0, "keys has 0 item"),
         (None, [b"a"], [{"h": 1}], 0, "headers: expected"),
         (None, [b"a"], None, [1, 2], "timestamps has 2 item"),
+        (None, [b"a"], None, 1.5, "whole milliseconds, not float"),
         (None, [b"a", b"b"], None, [1, 1.5], "an int in ms"),
         (None, [b"a", b"b"], None, [1, 1 << 63], "64 bits"),
     ],
