@@ -25,7 +25,7 @@ def test_a_seed_repeats():
 
 @pytest.mark.parametrize(
     ("owner", "method", "operation"),
-    [(RecordAccess, "fetch_refusals", "Read"), (AuthorizationStage, "metadata_changed", "Write")],
+    [(RecordAccess, "fetch_refusals", "Read"), (AuthorizationStage, "on_quorum", "Write")],
 )
 def test_a_missing_check_is_found(monkeypatch, owner, method, operation):
     monkeypatch.setattr(owner, method, lambda *_, **__: {})
