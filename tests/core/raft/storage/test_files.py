@@ -7,7 +7,7 @@ of those, and must include all acknowledged operations.
 import errno
 from random import Random
 
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from rafka.core.config import LogConfig
@@ -103,19 +103,28 @@ def seen(stored):
     return (log.start_offset, snapshot, batches, len(log.voters.latest))
 
 
+def restarted(model):
+    """The same for a model. A snapshot that names no voters stands for the configured ones."""
+    stored = model.stored()
+    if stored.snapshot is not None and not len(stored.snapshot.voters):
+        snapshot = Snapshot(stored.snapshot.id, stored.snapshot.data, VOTERS_OF_ALL)
+        stored = PersistentState(stored.election, snapshot, stored.batches, stored.voters)
+    return seen(stored)
+
+
 def states(operations):
     """The state after every prefix of the operations, and of the batches of an append; with how many are whole."""
     model = Model(VOTERS_OF_ALL)
-    yield 0, seen(model.stored())
+    yield 0, restarted(model)
     for count, effect in enumerate(operations):
         if isinstance(effect, AppendLog):
             for length in range(1, len(effect.batches)):
                 torn = Model(VOTERS_OF_ALL)
                 torn.batches, torn.snapshot = list(model.batches), model.snapshot
                 torn.perform(AppendLog(effect.batches[:length], 0))
-                yield count, seen(torn.stored())
+                yield count, restarted(torn)
         model.perform(effect)
-        yield count + 1, seen(model.stored())
+        yield count + 1, restarted(model)
 
 
 STEPS = st.lists(
@@ -195,6 +204,7 @@ def asked_by(history, *step):
 
 @settings(max_examples=120, deadline=None)
 @given(STEPS, st.integers(0, 1 << 20), st.sampled_from(["any", "nothing", "everything", "torn", "suffix"]))
+@example([("append", 1, 0), ("flush",), ("disk", 1), ("disk", 2), ("snapshot", 0), ("disk", 3)], 1, "any")
 def test_a_crash_leaves_a_prefix_of_the_operations(steps, seed, mode):
     disk, rng = SimDisk(), Random(seed)
     store, history, operations = Store(disk), History(), []
