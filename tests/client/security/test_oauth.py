@@ -46,8 +46,7 @@ def test_the_certificate_of_an_endpoint_is_verified(tmp_path, monkeypatch):
     tls = init_directory(tmp_path)
     context = server_context(tls.server_settings())
     with Issuer({"app": "secret"}) as issuer:
-        accept = issuer._server.get_request
-        issuer._server.get_request = lambda: (context.wrap_socket(accept()[0], server_side=True), ("", 0))
+        issuer._server._tls = context
         url = issuer.token_url.replace("http:", "https:")
         settings = {names.ENDPOINT: url, names.CLIENT_ID: "app", names.CLIENT_SECRET: "secret"}
         with pytest.raises(AuthenticationFailed, match=r"not trusted .* set https.ca.location"):

@@ -72,7 +72,7 @@ def test_the_race_is_lost_without_the_producer_ids(monkeypatch):
 def test_a_removed_id_stays_used_after_compaction():
     image, reloaded = RegistryImage(), RegistryImage()
     image.apply(SubjectVersion("s", 1, 9, SchemaContent("AVRO", '"int"'), is_deleted=True).record())
-    for record in changes.delete_subject(image, "s", permanent=True)[0]:
+    for record in changes.delete_subject(image, "s", lambda _: True, permanent=True)[0]:
         if record.value is not None:
             reloaded.apply(record)
     assert (reloaded.subjects, reloaded.max_id) == ({}, 9)
