@@ -11,6 +11,7 @@ from random import Random
 from typing import Any
 
 from rafka.client.partitioner import murmur2
+from rafka.core.api import APIS
 from rafka.core.message import encode
 from tests.core.message import fill
 from tests.jvm.support import FLAGS, LOGGING, MARKS, driver, run
@@ -35,7 +36,8 @@ def seen_by_java(lines: Iterable[str], file: Path) -> Any:
 
 def test_javas_classes_say_the_same_bytes(java: None, tmp_path: Path) -> None:
     random = Random(SEED)
-    forms = [(cls, version) for cls in fill.classes() for version in cls.VERSIONS]
+    own = {api.name + side for api in APIS.values() if api.is_own for side in ("Request", "Response")}
+    forms = [(cls, version) for cls in fill.classes() if cls.__name__ not in own for version in cls.VERSIONS]
     lines = (
         f"message {cls.__name__} {version} {encode(fill.message(cls, version, random), version).hex()}"
         for cls, version in forms

@@ -3,6 +3,7 @@
 import pytest
 
 from rafka.client.security.acls import creation, deletion
+from rafka.core.api import APIS
 from rafka.core.api.describe_acls_request import DescribeAclsRequest
 from rafka.core.api.sasl_authenticate_request import SaslAuthenticateRequest
 from rafka.core.api.sasl_handshake_request import SaslHandshakeRequest
@@ -39,8 +40,11 @@ CHOSEN = ("message", "brokers", "cluster_id", "controller_id", "session_id")
 """The fields whose values are each broker's own."""
 DIFFERENT = {"AlterShareGroupOffsets": ("topic_id",), "DescribeUserScramCredentials": ("user",)}
 """Kafka's refusal shows the id of the hidden topic, and does not repeat the user's name."""
-SERVED = [case for case in CASES if case != ("controller", "DescribeUserScramCredentials")]
-"""Kafka's controller advertises that API, but has no handler for it."""
+OWN = {api.name for api in APIS.values() if api.is_own}
+SERVED = [
+    case for case in CASES if case[1] not in OWN and case != ("controller", "DescribeUserScramCredentials")
+]
+"""Kafka lacks Rafka's own APIs. Its controller advertises that last one, but has no handler for it."""
 BRIEF = {"min_bytes": 0, "JoinGroup.protocol_type": ""}
 
 
