@@ -63,7 +63,7 @@ def test_a_broker_starts_without_the_parts_that_a_first_record_does_not_need():
     parts = "coordinator.group.shard coordinator.transaction.shard share.partition log.compaction.cleaner"
     parts += " metadata.topics.admin metadata.write_errors metadata.find_coordinator api.join_group_response"
     unused = {f"rafka.core.{name}" for name in parts.split()}
-    libraries = {"asyncio", "attrs", "cryptography", "logging", "pickle", "ssl", "subprocess"}
+    libraries = {"asyncio", "attrs", "cryptography", "hashlib", "logging", "pickle", "ssl", "subprocess"}
     statement = "import rafka.cli.node.run, rafka.cli.web.activation, rafka.io.broker"
     imported = imported_by(statement)
     assert imported & (unused | libraries) == set()

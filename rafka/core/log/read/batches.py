@@ -12,7 +12,6 @@ from rafka.core.log.read.segment_reader import Moved
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState
 from rafka.core.record.batch import ENCRYPTED, HEADER_BYTES, Batch, Header, check, size_at
-from rafka.core.record.hashing import leaf_hash
 from rafka.core.record.stream import CpuBudget, CpuSteps
 from rafka.core.script import Script
 from rafka.core.types import File, FileSlice
@@ -106,6 +105,7 @@ def hash_batches(log: LogState, offset: int, *, is_urgent: bool) -> Script[list[
 
     The driver does it off the loop, except for batches that need `load`, and for a few that a client waits for.
     """
+    from rafka.core.record.hashing import leaf_hash  # it loads OpenSSL, which takes 4 MB
 
     def attempt() -> Script[list[HashedBatch] | ErrorCode]:
         piece = yield from _slice_at(log, offset, OFF_LOOP_BYTES)
