@@ -1,6 +1,10 @@
-"""The table at the end of `.ci/run`."""
+"""The report at the end of `.ci/run`."""
 
-from tools.ci_times import slowest_files, stage_table
+import subprocess
+import sys
+from pathlib import Path
+
+from tools.ci_times import FAILURE_LINES, failures, slowest_files, stage_table
 
 
 def test_each_stage_stands_beside_its_budget(tmp_path):
@@ -27,3 +31,29 @@ def test_the_tests_of_a_file_are_summed_for_each_stage(tmp_path):
     (tmp_path / "two.tests").write_text("1.0 a.py\n")
     _, *rows = map(str.split, slowest_files(tmp_path))
     assert rows == [["one", "4", "a.py"], ["one", "3", "b.py"], ["two", "1", "a.py"]]
+
+
+def test_a_failed_stage_names_its_failed_tests_and_their_errors(tmp_path):
+    (tmp_path / "test_one.py").write_text(
+        "def test_sum():\n    print('noise\\n' * 300)\n    assert 1 + 1 == 3\n"
+    )
+    settings = Path(__file__).parents[2] / "pyproject.toml"
+    command = [sys.executable, "-m", "pytest", "-c", settings, "--rootdir", tmp_path, "test_one.py"]
+    log = subprocess.run(command, cwd=tmp_path, capture_output=True, check=False).stdout
+    for name, status in (("red", 1), ("green", 0)):
+        (tmp_path / f"{name}.log").write_bytes(log)
+        (tmp_path / f"{name}.status").write_text(str(status))
+    _, title, name, *rest = failures(tmp_path)
+    assert title.startswith("red failed. Failed tests: 1.")
+    assert name.startswith("FAILED test_one.py::test_sum")
+    assert {"E       assert (1 + 1) == 3", "test_one.py:3: AssertionError"} <= set(rest)
+    assert "1 failed" in rest[-1]
+
+
+def test_many_failures_leave_room_for_the_end_of_every_log(tmp_path):
+    for name in "abc":
+        (tmp_path / f"{name}.log").write_text("E   no\nFAILED x.py::y\n" * 500 + f"the end of {name}\n")
+        (tmp_path / f"{name}.status").write_text("2")
+    lines = list(failures(tmp_path))
+    assert len(lines) <= FAILURE_LINES
+    assert {f"the end of {name}" for name in "abc"} <= set(lines)
