@@ -59,7 +59,7 @@ LOG_END: list[Json] = [
         **dict.fromkeys(("StartOffset", "EndOffset"), "int64"),
         "IsSynced": "bool",
     }.items()
-]
+] + [{"name": "IsShortened", "type": "bool", "versions": "0+", "tag": 0, "taggedVersions": "0+"}]
 OURS: dict[str, list[Json]] = {
     "BrokerHeartbeatRequest": [
         {"name": "ClockMs", "type": "int64", "tag": 10_000, "default": "-1"},
@@ -75,7 +75,11 @@ OURS: dict[str, list[Json]] = {
         {"name": "Groups", "type": "[]string", "tag": 10_000},
         {"name": "HasUnknownGroups", "type": "bool", "tag": 10_001},
     ],
-    "DescribeLogDirsPartition": [{"name": "Refusal", "type": "string", "tag": 10_000, "versions": "2+"}],
+    "DescribeLogDirsPartition": [
+        {"name": "Refusal", "type": "string", "tag": 10_000, "versions": "2+"},
+        {"name": "MissingStart", "type": "int64", "tag": 10_001, "versions": "2+", "ignorable": True},
+        {"name": "MissingEnd", "type": "int64", "tag": 10_002, "versions": "2+", "ignorable": True},
+    ],
     "SaslAuthenticateResponse": [
         {"name": "RevokedAtMs", "type": "int64", "tag": 10_000, "versions": "2+", "ignorable": True}
     ],

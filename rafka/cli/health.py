@@ -114,6 +114,7 @@ def _faults(faults: ServiceFaults) -> dict[str, object]:
             for one in faults.hanging
         ],
         "loading_coordinators": list(faults.loading),
+        "shortened_logs": [attrs.asdict(one) for one in faults.shortened],  # type: ignore[arg-type]
     }
 
 

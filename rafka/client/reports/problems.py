@@ -53,6 +53,11 @@ def problems(found: ClusterHealth) -> Iterator[str]:
     for node, names in found.offline_replicas.items():
         what = f"{_count(len(names), 'replica')} ({_some(names)})"
         yield f"broker {node} cannot use the disk of {what}: see its log output"
+    if places := _shortened(found, is_final=False):
+        yield (
+            f"a replica has lost committed records ({places}): start the other replicas on their own disks, so that "
+            "it can copy them; unclean.leader.election.enable=true does not wait, and may lose them"
+        )
     for trouble, (what, remedy) in TROUBLES.items():
         if unhealthy := [one for one in found.unhealthy if one.problem == trouble]:
             have = "has" if len(unhealthy) == 1 else "have"
@@ -65,9 +70,22 @@ def problems(found: ClusterHealth) -> Iterator[str]:
 
 def notices(found: ClusterHealth) -> Iterator[str]:
     """Yield a line for each past event that leaves the cluster healthy, and for each thing that was not checked."""
+    if places := _shortened(found, is_final=True):
+        yield (
+            f"committed records are lost ({places}), and new ones take their offsets: "
+            "see `log shortened` or `log cut` in the log output, and produce them again"
+        )
     yield from _receipt_lines([one for one in found.receipts if one.is_past])
     for what, why in found.unchecked.items():
         yield f"{what} not checked: {why}"
+
+
+def _shortened(found: ClusterHealth, *, is_final: bool) -> str:
+    return _some(
+        f"offsets {one.start_offset} to {one.end_offset - 1} of {one.topic}-{one.partition} on broker {one.broker}"
+        for one in found.faults.shortened
+        if one.is_final == is_final
+    )
 
 
 def _disk_lines(found: ClusterHealth) -> Iterator[str]:

@@ -17,6 +17,7 @@ class LogEnd(Message):
         "start_offset",
         "end_offset",
         "is_synced",
+        "is_shortened",
     )
     VERSIONS = range(0, 3)
     FLEXIBLE_FROM = 0
@@ -28,6 +29,7 @@ class LogEnd(Message):
         ("start_offset", "int64", None, "0+", "", "", 0, False),
         ("end_offset", "int64", None, "0+", "", "", 0, False),
         ("is_synced", "bool", None, "0+", "", "", False, False),
+        ("is_shortened", "bool", None, "0+", "", "0:0+", False, False),
     )
 
     def __init__(
@@ -40,6 +42,7 @@ class LogEnd(Message):
         start_offset: int = 0,
         end_offset: int = 0,
         is_synced: bool = False,
+        is_shortened: bool = False,
     ) -> None:
         self.topic_id: Uuid = topic_id
         self.partition_index: int = partition_index
@@ -48,6 +51,7 @@ class LogEnd(Message):
         self.start_offset: int = start_offset
         self.end_offset: int = end_offset
         self.is_synced: bool = is_synced
+        self.is_shortened: bool = is_shortened
 
 
 class BrokerHeartbeatRequest(Message):

@@ -8,7 +8,15 @@ from rafka.core.message.base import Message, Schema
 
 
 class DescribeLogDirsPartition(Message):
-    __slots__ = ("partition_index", "partition_size", "offset_lag", "is_future_key", "refusal")
+    __slots__ = (
+        "partition_index",
+        "partition_size",
+        "offset_lag",
+        "is_future_key",
+        "refusal",
+        "missing_start",
+        "missing_end",
+    )
     VERSIONS = range(1, 6)
     FLEXIBLE_FROM = 2
     SCHEMA: ClassVar[Schema] = (
@@ -17,6 +25,8 @@ class DescribeLogDirsPartition(Message):
         ("offset_lag", "int64", None, "0+", "", "", 0, False),
         ("is_future_key", "bool", None, "0+", "", "", False, False),
         ("refusal", "string", None, "2+", "", "10000:2+", "", False),
+        ("missing_start", "int64", None, "2+", "", "10001:2+", 0, True),
+        ("missing_end", "int64", None, "2+", "", "10002:2+", 0, True),
     )
 
     def __init__(
@@ -27,12 +37,16 @@ class DescribeLogDirsPartition(Message):
         offset_lag: int = 0,
         is_future_key: bool = False,
         refusal: str = "",
+        missing_start: int = 0,
+        missing_end: int = 0,
     ) -> None:
         self.partition_index: int = partition_index
         self.partition_size: int = partition_size
         self.offset_lag: int = offset_lag
         self.is_future_key: bool = is_future_key
         self.refusal: str = refusal
+        self.missing_start: int = missing_start
+        self.missing_end: int = missing_end
 
 
 class DescribeLogDirsTopic(Message):

@@ -20,9 +20,25 @@ from rafka.core.record.batch import Batch
 from rafka.core.replication.follower import FollowerState
 from rafka.core.replication.isr import Isr
 from rafka.core.replication.leader import LeaderState, LiveBrokers
+from rafka.core.shape import value
 from rafka.core.types import Now, Ticket, Uuid
 
 NO_NODE = -1
+
+
+@value
+class LostRecords:
+    """Committed records that a log has lost, from start to before end. No epoch above last_epoch can be theirs."""
+
+    start: int
+    end: int
+    last_epoch: int
+
+    def missing_from(self, log: Log) -> tuple[int, int]:
+        """Return the start and end of those that the log has not got back, nor would have deleted by now."""
+        later = [first for epoch, first in log.epochs.entries if epoch > self.last_epoch]
+        start = max(self.start, later[0] if later else log.log_end_offset)
+        return (start, self.end) if start < self.end else (0, 0)
 
 
 class Partition:
@@ -51,6 +67,7 @@ class Partition:
         "leading",
         "lines",
         "log",
+        "lost",
         "once_committed",
         "purges",
         "readers",
@@ -84,6 +101,8 @@ class Partition:
         """Whether records were appended since the last flush."""
         self.once_committed = 0
         """A high watermark that the present one may be below: from before the start, or before a truncation began."""
+        self.lost: LostRecords | None = None
+        """The last loss since the start of the node. DescribeLogDirs tells it."""
         self.version = 0
         """Incremented whenever state in fetch responses may have changed, except the log start and end offsets."""
         self.role: LeaderState | FollowerState | None = None

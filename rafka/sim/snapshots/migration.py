@@ -97,7 +97,7 @@ ADDED: AddedFields = {
         "start_checkpoint": StartCheckpoint(),
         "deletions": FileDeletions(),
     },
-    Partition: lambda: {"once_committed": 0},
+    Partition: lambda: {"once_committed": 0, "lost": None},
     StartedScript: lambda: {"on_done": None},  # it was delivered or cancelled
     SaslLogin: lambda: {"_guard": None},
     Segment: lambda: {"dense": None, "is_probed": False, "spans": None},

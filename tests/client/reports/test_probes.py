@@ -90,6 +90,21 @@ def test_a_refusal_of_appends_counts_on_the_leader(cluster, reason, words):
     assert words in line
 
 
+def test_lost_records_are_a_problem_until_their_replica_is_in_sync_and_then_a_notice(cluster):
+    replica = DescribeLogDirsPartition(partition_index=0, missing_start=4, missing_end=9)
+    cluster.directory.topics = [DescribeLogDirsTopic(name="orders", partitions=[replica])]
+    healthy, notice = cluster.ask(code=0).splitlines()
+    assert healthy.startswith("healthy")
+    assert notice.startswith("committed records are lost (offsets 4 to 8 of orders-0 on broker 1, ")
+    cluster.partitions[0] = ("orders", 0, 1, [1, 2])
+    cluster.eligible = {("orders", 0): []}
+    told = json.loads(cluster.ask("--json", code=1))
+    assert told["problems"][0].startswith(
+        "a replica has lost committed records (offsets 4 to 8 of orders-0 on broker 3)"
+    )
+    assert [one["is_final"] for one in told["shortened_logs"]] == [True, True, False]
+
+
 def test_a_transaction_that_stays_prepared_is_named_with_its_partition(cluster):
     prepare(cluster, itertools.repeat(7), "bill\ning")
     cluster.refused = {("orders", 1): ErrorCode.KAFKA_STORAGE_ERROR}

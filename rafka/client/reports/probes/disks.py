@@ -1,17 +1,22 @@
 """Whether the brokers can store records, found out without writing any.
 
 Every broker tells its free space (KIP-827). Rafka's also say which of their logs refuse appends, which covers what free
-space does not show: a quota, a lack of inodes, a missing key.
+space does not show: a quota, a lack of inodes, a missing key. And they say which logs have lost committed records.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.probes.prober import BrokerProber
 from rafka.client.script import Steps
 from rafka.core.api.describe_log_dirs_request import DescribeLogDirsRequest
-from rafka.core.api.describe_log_dirs_response import DescribeLogDirsResponse, DescribeLogDirsResult
+from rafka.core.api.describe_log_dirs_response import (
+    DescribeLogDirsPartition,
+    DescribeLogDirsResponse,
+    DescribeLogDirsResult,
+)
+from rafka.core.api.metadata_response import MetadataResponseTopic
 from rafka.core.errors import ErrorCode
 from rafka.core.shape import value
 
@@ -29,6 +34,21 @@ class FullDisk:
     directory: str
     usable_bytes: int
     total_bytes: int
+
+
+@value
+class ShortenedLog:
+    """A replica that lacks committed records, from start_offset to before end_offset.
+
+    is_final: it is in sync without them, so no replica will give them back.
+    """
+
+    topic: str
+    partition: int
+    broker: int
+    start_offset: int
+    end_offset: int
+    is_final: bool
 
 
 def describe_directories(prober: BrokerProber, listed: set[str]) -> Steps[DirectoriesByBroker]:
@@ -57,11 +77,30 @@ def full_disks(directories: DirectoriesByBroker) -> list[FullDisk]:
 
 def refused_appends(directories: DirectoriesByBroker) -> Iterator[tuple[TopicPartition, int, str]]:
     """Yield each replica that refuses appends, with its broker and the reason."""
+    return ((place, node, one.refusal) for place, node, one in _replicas(directories) if one.refusal)
+
+
+def shortened_logs(
+    directories: DirectoriesByBroker, topics: Iterable[MetadataResponseTopic]
+) -> list[ShortenedLog]:
+    """Return the replicas that have lost committed records since their brokers started, and still lack them."""
+    in_sync = {
+        (topic.name, one.partition_index): one.isr_nodes for topic in topics for one in topic.partitions
+    }
+    return [
+        ShortenedLog(*place, node, one.missing_start, one.missing_end, node in in_sync.get(place, ()))
+        for place, node, one in _replicas(directories)
+        if one.missing_end
+    ]
+
+
+def _replicas(
+    directories: DirectoriesByBroker,
+) -> Iterator[tuple[TopicPartition, int, DescribeLogDirsPartition]]:
     for node, some in directories.items():
         for topic in (topic for directory in some for topic in directory.topics):
             for one in topic.partitions:
-                if one.refusal:
-                    yield TopicPartition(topic.name, one.partition_index), node, one.refusal
+                yield TopicPartition(topic.name, one.partition_index), node, one
 
 
 def _is_told(directory: DescribeLogDirsResult) -> bool:

@@ -6,7 +6,14 @@ looked at again, and only what lasts through all PAUSES_MS is reported.
 
 from collections.abc import Sequence
 
-from rafka.client.reports.probes.disks import FullDisk, describe_directories, full_disks, refused_appends
+from rafka.client.reports.probes.disks import (
+    FullDisk,
+    ShortenedLog,
+    describe_directories,
+    full_disks,
+    refused_appends,
+    shortened_logs,
+)
 from rafka.client.reports.probes.leaders import UnservedPartition, log_ends, partitions_of, still_unserved
 from rafka.client.reports.probes.prober import BrokerProber
 from rafka.client.reports.probes.transactions import ending_transactions, hanging_below
@@ -20,15 +27,21 @@ PAUSES_MS = (50, 150, 400, 800, 1_600)
 
 @value
 class ServiceFaults:
-    """stuck: transactions that stay prepared; loading: brokers that have not loaded their transactions."""
+    """stuck: transactions that stay prepared; loading: brokers that have not loaded their transactions.
+
+    A shortened log whose loss is final is no fault any more: its partition takes and gives records.
+    """
 
     full_disks: Sequence[FullDisk] = ()
     unserved: Sequence[UnservedPartition] = ()
     stuck: Sequence[TransactionDescription] = ()
     hanging: Sequence[ActiveProducer] = ()
     loading: Sequence[int] = ()
+    shortened: Sequence[ShortenedLog] = ()
 
     def __bool__(self) -> bool:
+        if not all(one.is_final for one in self.shortened):
+            return True
         return bool(self.full_disks or self.unserved or self.stuck or self.hanging or self.loading)
 
 
@@ -55,4 +68,5 @@ def service_faults(prober: BrokerProber, topics: Sequence[MetadataResponseTopic]
         stuck=sorted(stuck.values(), key=lambda one: one.transactional_id),
         hanging=(yield from hanging_below(prober, ends)),
         loading=sorted(loading),
+        shortened=shortened_logs(directories, topics),
     )

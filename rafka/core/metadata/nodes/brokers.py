@@ -44,7 +44,7 @@ from rafka.core.metadata.nodes.broker_transitions import (
 from rafka.core.metadata.nodes.clock_majority import agreed, reading_of
 from rafka.core.metadata.nodes.directories import is_reserved
 from rafka.core.metadata.nodes.heartbeats import Heartbeats
-from rafka.core.metadata.partitions.log_comparison import compare_logs
+from rafka.core.metadata.partitions.log_comparison import compare_logs, demote_shortened
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.register_broker_record import BrokerEndpoint, BrokerFeature, RegisterBrokerRecord
 from rafka.core.types import MonoNs, Now
@@ -179,6 +179,7 @@ def broker_heartbeat(
     before = _state_of(broker)
     after = _next_state(request, broker, context.image, heartbeats, is_caught_up=is_caught_up)
     draft = Draft(context.image)
+    demote_shortened(draft, request)
     _transition(draft, broker, before, after)
     _report_directories(draft, request, context.image)
     compare_logs(draft, request, context, heartbeats, now.mono)

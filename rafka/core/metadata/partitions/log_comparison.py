@@ -6,7 +6,7 @@ and have not come back with an emptied or older data directory (`partition_chang
     the election waits for      if                                          and is
     one candidate               flush=fsync, so a crash has lost nothing    clean
     every candidate             flush=os                                    unclean
-    every replica               no candidate is left                        unclean
+    every replica               no candidate is left, or all are shortened  unclean
     one replica                 the topic allows unclean elections          unclean
 
 A loss can go unnoticed, as with a disk image of a running broker. So the election also gives the other replicas a
@@ -14,7 +14,7 @@ moment to report, and takes the longest log. docs/decisions/0066-compare-logs-be
 Source: the "balanced" and "aggressive" unclean recovery of KIP-966.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest, LogEnd
 from rafka.core.metadata.decision import ControllerContext
@@ -28,6 +28,13 @@ from rafka.core.types import MonoNs
 MS = 1_000_000
 
 
+def demote_shortened(draft: Draft, request: BrokerHeartbeatRequest) -> None:
+    """Take a broker's shortened replicas out of the ELR, from which its unfencing would elect them unseen."""
+    for topic, partition, reported in _reported(draft, request):
+        if reported.is_shortened and request.broker_id in partition.elr:
+            PartitionChange(draft, topic, partition, lost=(request.broker_id,)).decide()
+
+
 def compare_logs(
     draft: Draft,
     request: BrokerHeartbeatRequest,
@@ -37,19 +44,25 @@ def compare_logs(
 ) -> None:
     """Take the reports in a heartbeat, and elect the leaders that they allow."""
     context.log_reports.take(request, now)
-    for reported in request.log_ends:
-        topic = draft.image.topic_by_id(reported.topic_id)
-        if topic is None or not 0 <= reported.partition_index < len(topic.partitions):
-            continue
-        partition = draft.partition(topic, reported.partition_index)
-        if not draft.compares_logs(partition):
-            continue
+    for topic, partition, reported in _reported(draft, request):
         if partition.leader != NO_LEADER:
             _give_up_corrupt(draft, topic, partition, request.broker_id, reported)
             continue
         logs = context.log_reports.of(draft.image, topic.topic_id, partition)
         if logs and not _awaits_others(partition, logs, context, sessions, now):
             elect_by_logs(draft, topic, partition, logs, is_forced=draft.allows_unclean(topic))
+
+
+def _reported(
+    draft: Draft, request: BrokerHeartbeatRequest
+) -> Iterator[tuple[TopicImage, PartitionImage, LogEnd]]:
+    """Yield the reports in a heartbeat whose partitions exist and compare logs."""
+    for reported in request.log_ends:
+        topic = draft.image.topic_by_id(reported.topic_id)
+        if topic is not None and 0 <= reported.partition_index < len(topic.partitions):
+            partition = draft.partition(topic, reported.partition_index)
+            if draft.compares_logs(partition):
+                yield topic, partition, reported
 
 
 def _give_up_corrupt(
@@ -90,6 +103,8 @@ def elect_by_logs(
     is_forced: even if a replica that is away may have more.
     """
     candidates = (*partition.elr, *partition.last_known_elr)
+    if all(one in logs and logs[one].is_shortened for one in candidates):
+        candidates = ()  # any other replica may have more
     readable = {one: log for one, log in logs.items() if log.end_offset != UNREADABLE}
     able = [one for one in readable if draft.may_lead(one, partition)]
     is_clean = any(one in candidates and logs[one].is_synced for one in able)

@@ -1,6 +1,7 @@
 """Where a broker's logs of partitions without a leader end. Its heartbeats say so, and the controller compares them.
 
-They also name a corrupt log that is still eligible to lead: it can be copied anew only once it is not.
+They also name a corrupt or shortened log that is still eligible to lead. It must not lead, and a corrupt one can be
+copied anew only once it is not eligible.
 """
 
 from rafka.core.api.broker_heartbeat_request import LogEnd
@@ -48,8 +49,13 @@ class LeaderlessLogs:
             partition = (self.partitions.by_id(topic_id) or {}).get(index)
             if state is None:
                 del self._watched[topic_id, index]
-            elif partition is not None and _is_at_rest(partition, state):
-                found.append(_end_of(partition, is_shortened=(topic_id, index) in self.shortened))
+            elif partition is not None:
+                is_shortened, is_eligible = (
+                    (topic_id, index) in self.shortened,
+                    self.image.node_id in state.elr,
+                )
+                if _is_at_rest(partition, state) or (is_shortened and state.leader != NO_LEADER):
+                    found.append(_end_of(partition, is_shortened=is_shortened, is_eligible=is_eligible))
         return found if found and node_without(LOG_COMPARISON, self.image) is None else []
 
     def _state_of(self, topic_id: Uuid, index: int) -> PartitionImage | None:
@@ -69,7 +75,7 @@ def _is_at_rest(partition: Partition, state: PartitionImage) -> bool:
     return log.is_damaged or (state.leader == NO_LEADER and not log.is_offline)
 
 
-def _end_of(partition: Partition, *, is_shortened: bool) -> LogEnd:
+def _end_of(partition: Partition, *, is_shortened: bool, is_eligible: bool) -> LogEnd:
     log = partition.log
     start, end = log.log_start_offset, log.durable_offset
     return LogEnd(
@@ -80,4 +86,6 @@ def _end_of(partition: Partition, *, is_shortened: bool) -> LogEnd:
         end_offset=UNREADABLE if log.is_damaged else end,
         last_epoch=log.epochs.at(end - 1) if end > start else -1,
         is_synced=log.config.flush_fsync and not is_shortened,
+        # Without syncs, any crash may shorten a log. An eligible replica has not crashed.
+        is_shortened=is_shortened and (log.config.flush_fsync or is_eligible),
     )

@@ -4,7 +4,7 @@ from typing import Final
 
 from rafka.core.log.cut_files import cut_prefix
 from rafka.core.machine import Outbox
-from rafka.core.replication.partition import Partition
+from rafka.core.replication.partition import LostRecords, Partition
 
 COMMITTED: Final = "the leader lacks records that were committed, and may have been acknowledged"
 DOUBTFUL: Final = "the leader lacks records that this replica did not know to be committed"
@@ -18,6 +18,9 @@ def announce_cut(out: Outbox, partition: Partition, offset: int) -> str | None:
     if not (is_committed or following.is_unclean):
         out.note("info", "log cut", log=log.directory, offset=offset, leader=following.leader_id)
         return None
+    if is_committed:
+        end = max(partition.once_committed, 0 if partition.lost is None else partition.lost.end)
+        partition.lost = LostRecords(offset, end, last_epoch=-1)
     copies = cut_prefix(log, following.leader_epoch)
     out.note(
         "error" if is_committed else "warning",

@@ -417,16 +417,19 @@ class PartitionQueries:
 
 
 def _described(partition: Partition, now: Now) -> DescribeLogDirsPartition:
-    """Return a replica's size, its lag behind the leader's high watermark, and why it refuses appends."""
+    """Return a replica's size, its lag behind the leader's high watermark, why it refuses appends, and its loss."""
     from rafka.core.replication.refusals import refusal_of
 
     log, following = partition.log, partition.following
     lag = 0 if following is None else max(0, following.leaders_watermark - log.log_end_offset)
+    missing_start, missing_end = (0, 0) if partition.lost is None else partition.lost.missing_from(log)
     return DescribeLogDirsPartition(
         partition_index=partition.index,
         partition_size=log.size_bytes,
         offset_lag=lag,
         refusal=refusal_of(log, now),
+        missing_start=missing_start,
+        missing_end=missing_end,
     )
 
 

@@ -17,7 +17,7 @@ from rafka.core.events import Entry
 from rafka.core.log.directory import ROOT, content, ensure
 from rafka.core.machine import Outbox
 from rafka.core.node.partitions import Partitions
-from rafka.core.replication.partition import Partition
+from rafka.core.replication.partition import LostRecords, Partition
 from rafka.core.script import Script, run
 from rafka.core.shape import field, mutable
 from rafka.core.sweep import Sweep
@@ -76,6 +76,7 @@ class HighWatermarks:
                     "error", "log shortened", log=log.directory, end=end, was=offset, reason=SHORTENED
                 )
                 self.shortened[partition.topic_id, index] = offset
+                partition.lost = LostRecords(end, offset, partition.leader_epoch)
         self._rest(None, now)
 
     def _committed(self, partition: Partition) -> int:

@@ -11,11 +11,14 @@ from rafka.core.api.create_topics_request import (
     CreatableTopicConfig,
     CreateTopicsRequest,
 )
+from rafka.core.api.describe_log_dirs_request import DescribeLogDirsRequest
 from rafka.core.api.elect_leaders_request import ElectLeadersRequest
+from rafka.core.events import Terminated
 from rafka.core.metadata.image import RECOVERED
 from rafka.core.node.quorum.config import DIRECTORY
 from rafka.core.node.restart.high_watermarks import HIGH_WATERMARKS
 from rafka.core.node.restart.incarnations import INCARNATIONS
+from rafka.core.node.startup import Stage
 from rafka.core.raft.voters import ReplicaKey, Voter, VoterEndpoint, VoterSet
 from rafka.core.types import Uuid
 from tests.core.node.fleet import Fleet
@@ -206,6 +209,13 @@ def test_a_loss_that_the_disk_does_not_show_is_found_by_comparison(loss):
     assert site.state.leader == 2
 
 
+def missing(site, node_id):
+    """Return the start and end of the committed records that a broker says it lacks."""
+    (directory,) = site.hosts[node_id].answer(DescribeLogDirsRequest(topics=None)).results
+    (replica,) = next(one.partitions for one in directory.topics if one.name == "t")
+    return replica.missing_start, replica.missing_end
+
+
 def lose_two_records(site):
     """Let 1 lead with one of three records, while 2 has all and is away. Return the two records' batches."""
     site.write()
@@ -231,6 +241,7 @@ def test_a_follower_keeps_the_committed_records_that_its_leader_lacks(knows):
     site.until(lambda: len(site.state.isr) == 2)
     (note,) = site.notes(2, "log cut")
     assert ("were committed" in note["reason"]) == knows
+    assert missing(site, 2) == ((1, 3) if knows else (0, 0))
     site.cut_power(2)
     assert site.files(2)[f"{note['kept_in'][:-1]}{1:020}"] == lost
 
@@ -328,8 +339,68 @@ def test_a_partition_that_was_removed_everywhere_begins_anew_with_one_error(repl
     site.until(lambda: site.notes(1, "log shortened"))
     site.wait(15_000)
     site.write()
+    assert missing(site, 1) == (0, 3)
     site.cut_power(1)
     site.hosts[1].notes.clear()
     site.start(1)
     site.serve()
     assert not site.notes(1, "log shortened")
+
+
+def stop_cleanly(site, node_id):
+    host = site.hosts[node_id]
+    host.node.handle(Terminated("SIGTERM"), host.now)
+    site.until(lambda: host.stopped is not None)
+    site.cut_power(node_id)
+
+
+def test_a_shortened_replica_that_was_alone_in_sync_waits_for_the_others():
+    site = Site(replicas=(1, 2))
+    site.write()
+    copy = site.files(1)
+    site.write(2)
+    site.cut_power(2)
+    site.until(lambda: (site.state.isr, site.state.last_known_elr) == ((1,), ()))
+    site.write()
+    site.wait(6_000)
+    site.cut_power()
+    site.put_back(1, copy | {HIGH_WATERMARKS: site.files(1)[HIGH_WATERMARKS]})
+    site.start(1, 3)
+    site.wait(30_000)
+    assert (site.state.leader, missing(site, 1)) == (-1, (1, 4))
+    site.start(2)
+    site.until(lambda: site.serves(3) and len(site.state.isr) == 2)
+    site.write(2)
+    assert missing(site, 1) == (3, 4), "a new record at its offset is not the lost one"
+
+
+@pytest.mark.parametrize("flush", ["fsync", "os"])
+def test_a_replica_that_was_shortened_after_a_clean_shutdown_is_not_eligible(flush):
+    site = Site(replicas=(4, 5), nodes=5, min_insync_replicas="2", flush=flush)
+    site.write(3)
+    site.wait(6_000)
+    stop_cleanly(site, 5)
+    stop_cleanly(site, 4)
+    assert sorted(site.state.elr) == [4, 5]
+    remove_partition(site, 4)
+    site.start(4)
+    site.wait(20_000)
+    assert site.state.leader == -1
+    site.start(5)
+    site.until(lambda: site.serves(3) and len(site.state.isr) == 2)
+    assert missing(site, 4) == (0, 0)
+
+
+def test_a_shortened_replica_does_not_succeed_a_leader_that_it_has_not_caught_up_with():
+    site = Site(replicas=(4, 5), nodes=5, min_insync_replicas="2", flush="os")
+    site.write(3)
+    site.wait(6_000)
+    stop_cleanly(site, 5)
+    remove_partition(site, 5)
+    site.apart.add(4)
+    site.start(5)
+    site.until(lambda: site.hosts[5].stage is Stage.SERVING)
+    assert site.state.leader == 4
+    site.cut_power(4)
+    site.wait(20_000)
+    assert site.state.leader == -1
