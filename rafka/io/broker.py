@@ -29,6 +29,7 @@ from rafka.core.effects import Note
 from rafka.core.errors import ConfigError, RafkaError
 from rafka.core.machine import Machine
 from rafka.core.node.node import Node, NodeIdentity
+from rafka.core.node.services import services_of
 from rafka.core.node.startup import CANNOT_START, SERVING
 from rafka.core.shape import value
 from rafka.io.codecs import MeasuredCodecs
@@ -297,7 +298,7 @@ def serving(node: Node, settings: Settings) -> Server[KafkaProtocol]:
 
 def with_oauth(machine: Machine, node: Node) -> Machine:
     """Wrap a broker's machine in the fetcher of keys and tokens, if it uses OAUTHBEARER. Raises: ConfigError."""
-    authentication = node.context.services["authentication"]
+    authentication = services_of(node.context)["authentication"]
     if authentication is None or not authentication.uses_oauth:
         return machine
     from rafka.io.oauth import OAuthRefresher

@@ -10,6 +10,7 @@ from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError
 from rafka.core.metadata.credentials.lookup import scram_credentials
 from rafka.core.node.node import Node
+from rafka.core.node.services import services_of
 from rafka.core.recording.cipher import KEY_BYTES, KEY_FILE_BYTES_MAX, KEY_SUFFIX, RecordingCipher
 from rafka.core.recording.format import RecordingError
 from rafka.net.kafka.session import KafkaProtocol
@@ -82,7 +83,7 @@ class SecretDetector:
     def __init__(self, node: Node, protocol: KafkaProtocol, key: str) -> None:
         self.key = key
         self._image = node.image
-        self._services = node.context.services
+        self._services = services_of(node.context)
         self._protocol = protocol
         self._offset = -1
 

@@ -7,13 +7,13 @@ from rafka.core.api_rules import API_KEYS
 from rafka.core.config.security.native import native_listeners
 from rafka.core.config.settings import Settings
 from rafka.core.machine import Entropy
+from rafka.core.node.services import services_of
 from rafka.core.plain_produce import PRODUCE
 from rafka.net.kafka import fetch, produce, share_fetch
 from rafka.net.kafka.session import FETCH, KafkaProtocol
 from rafka.net.server import Limits, PeersFactory, Server
 
 if TYPE_CHECKING:
-    from rafka.core.node.authentication.sasl import Authentication
     from rafka.core.node.node import Node
     from rafka.net.peers import Peers
 
@@ -61,7 +61,7 @@ def peers_of(settings: Settings, node_id: int, entropy: Entropy) -> "Peers":
 
 def add_listeners(server: Server[KafkaProtocol], node: "Node") -> None:
     """Give a new server the logins and the native listeners that the node's settings ask for."""
-    authentication: Authentication | None = node.context.services["authentication"]
+    authentication = services_of(node.context)["authentication"]
     if authentication is not None:
         from rafka.net.kafka.sasl import SaslProtocol
 

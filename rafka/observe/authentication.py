@@ -1,22 +1,18 @@
 """The numbers of SASL. No label comes from a client's input."""
 
-from typing import TYPE_CHECKING
-
 from rafka.core.node.node import Node
+from rafka.core.node.services import services_of
 from rafka.core.types import Now
 from rafka.observe import catalogue as of
 from rafka.observe.node import NS
 from rafka.observe.page import Page
-
-if TYPE_CHECKING:
-    from rafka.core.node.authentication.sasl import Authentication
 
 RESULTS = ("authenticated", "reauthenticated", "failed", "timed_out", "expired")
 
 
 def put_authentication(page: Page, node: Node, now: Now) -> None:
     """Add the metrics of SASL."""
-    sasl: Authentication | None = node.context.services["authentication"]
+    sasl = services_of(node.context)["authentication"]
     page.begin(of.LOGINS)
     if sasl is not None:
         for name, listener in sasl.listeners.items():

@@ -5,20 +5,17 @@ neither add a family nor write into one of the broker's.
 """
 
 import math
-from typing import TYPE_CHECKING
 
 from rafka.core.node.node import Node
+from rafka.core.node.services import services_of
 from rafka.core.types import Now
 from rafka.observe import catalogue as of
 from rafka.observe.page import Page
 
-if TYPE_CHECKING:
-    from rafka.core.node.config.telemetry import TelemetryHandler
-
 
 def put_clients(page: Page, node: Node, now: Now) -> None:
     """Add the latest values of each client. Clients send NaN for "no measurement", which is left out."""
-    service: TelemetryHandler | None = node.context.services["telemetry"]
+    service = services_of(node.context)["telemetry"]
     manager = service.manager if service else None
     instances = [] if manager is None else list(manager.reporting(now))
     for metric in (of.CLIENT_GAUGES, of.CLIENT_COUNTERS):

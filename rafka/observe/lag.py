@@ -4,8 +4,9 @@ Records are counted at the scrape where this broker has an in-sync replica. All 
 """
 
 from rafka.core.node.lag.messages import OffsetLag, ReadOffset
-from rafka.core.node.lag.monitor import LagMonitor, committed_offsets, partition_at
+from rafka.core.node.lag.monitor import committed_offsets, partition_at
 from rafka.core.node.node import Node
+from rafka.core.node.services import services_of
 from rafka.core.record.stream import CpuSteps
 from rafka.core.shape import field, mutable
 from rafka.observe import catalogue as of
@@ -27,7 +28,7 @@ class _TopicLag:
 
 def put_lag(page: Page, node: Node, pairs_max: int) -> CpuSteps[None]:
     """Add the lag metrics. Pairs of group and topic beyond `pairs_max` share one series."""
-    monitor: LagMonitor | None = node.context.services["lag"]
+    monitor = services_of(node.context)["lag"]
     measured = {} if monitor is None else monitor.lags
     pairs: dict[tuple[str, str], _TopicLag] = {}
     for group, offset in committed_offsets(node.coordinators):

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, cast
 from rafka.core.config.observability import METRICS_PASSWORD, METRICS_USER
 from rafka.core.config.security.native import native_listeners
 from rafka.core.node.node import Node
+from rafka.core.node.services import services_of
 from rafka.core.record.stream import CpuSteps
 from rafka.core.types import Now
 from rafka.net.http import HttpRequest, HttpResponse
@@ -39,7 +40,6 @@ from rafka.observe.tenants import put_tenants
 from rafka.observe.topic_labels import TopicLabels
 
 if TYPE_CHECKING:
-    from rafka.core.node.cluster.protection_monitor import ProtectionMonitor
     from rafka.net.native.protocol import NativeProtocol
 
 Process = Sequence[tuple[Metric, float]]
@@ -117,7 +117,7 @@ class Pages:
         put_tenants(page, self._node)
         put_quotas(page, self._node)
         put_audit(page, self._node)
-        protections: ProtectionMonitor | None = self._node.context.services["protections"]
+        protections = services_of(self._node.context)["protections"]
         page.one(of.SETTING_DIFFERENCES, len(protections.gaps) if protections else 0)
         put_receipts(page, self._node)
         for metric, number in process:

@@ -1,13 +1,11 @@
 """The use of each quota. Labels name configured entities, never the names that clients choose."""
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from rafka.core.node.node import Node
+from rafka.core.node.services import services_of
 from rafka.observe import catalogue as of
 from rafka.observe.page import Page
-
-if TYPE_CHECKING:
-    from rafka.core.node.quota.service import QuotaService
 
 QUOTAS_MAX: Final = 1_000
 """Of more quotas than this, those with the most throttle time are shown."""
@@ -15,7 +13,7 @@ QUOTAS_MAX: Final = 1_000
 
 def put_quotas(page: Page, node: Node) -> None:
     """Add the metrics of client quotas."""
-    service: QuotaService | None = node.context.services["quotas"]
+    service = services_of(node.context)["quotas"]
     stage = service.stage if service else None
     usages = (
         sorted(stage.manager.usage_by_name().items(), key=lambda one: -one[1].throttle_s) if stage else []

@@ -1,18 +1,14 @@
 """The numbers of a node's hash trees. They are 0 while no topic has receipts."""
 
-from typing import TYPE_CHECKING
-
 from rafka.core.node.node import Node
+from rafka.core.node.services import services_of
 from rafka.observe import catalogue as of
 from rafka.observe.page import Page
-
-if TYPE_CHECKING:
-    from rafka.core.node.receipts.service import ReceiptService
 
 
 def put_receipts(page: Page, node: Node) -> None:
     """Add the metrics of receipts."""
-    service: ReceiptService | None = node.context.services["receipts"]
+    service = services_of(node.context)["receipts"]
     trees = list(service.trees.values()) if service else []
     page.one(of.RECEIPT_DOCUMENTS, service.counts.documents if service else 0)
     page.one(of.TREE_DIFFERENCES, service.counts.differences if service else 0)

@@ -1,22 +1,20 @@
 """The numbers of the share partitions that a broker leads. They are 0 before its first share fetch."""
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from rafka.core.node.node import Node
+from rafka.core.node.services import services_of
 from rafka.core.node.share.context import ShareCounters
 from rafka.core.share.state import ACQUIRED, ARCHIVING
 from rafka.observe import catalogue as of
 from rafka.observe.page import Page
-
-if TYPE_CHECKING:
-    from rafka.core.node.share.handler import ShareFetchHandler
 
 _ACKNOWLEDGEMENTS: Final = ("gap", "accept", "release", "reject", "renew")
 
 
 def put_share_groups(page: Page, node: Node) -> None:
     """Add the metrics of share groups."""
-    handler: ShareFetchHandler | None = node.context.services["shares"]
+    handler = services_of(node.context)["shares"]
     counters = handler.context.counters if handler else ShareCounters()
     shares = [one.share for one in handler.manager.leaders() if one.share] if handler else []
     page.one(of.SHARE_SESSIONS, handler.manager.sessions.count if handler else 0)

@@ -1,14 +1,12 @@
 """Each tenant's usage of this broker. Only the operator creates tenants, so their names are bounded."""
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from rafka.core.node.node import Node
+from rafka.core.node.services import services_of
 from rafka.core.tenant import usage
 from rafka.observe import catalogue as of
 from rafka.observe.page import Page
-
-if TYPE_CHECKING:
-    from rafka.core.node.tenants.manager import TenantManager
 
 _MEASURES: Final = (
     (of.TENANT_STORAGE, usage.STORAGE),
@@ -23,7 +21,7 @@ _MEASURES: Final = (
 
 def put_tenants(page: Page, node: Node) -> None:
     """Add the metrics of tenants."""
-    manager: TenantManager | None = node.context.services["tenants"]
+    manager = services_of(node.context)["tenants"]
     accounts, used = (manager.meter.accounts, manager.meter.usage()) if manager else ({}, {})
     for metric, measure in _MEASURES:
         page.begin(metric)

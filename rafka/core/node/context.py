@@ -5,7 +5,7 @@ start-up, membership or replication: `hooks.py` tells what a service has to know
 """
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from rafka.core.config.settings import Settings
 from rafka.core.events import Requested
@@ -52,8 +52,8 @@ class NodeContext:
     brokers: BrokerClient
     authorization: "AuthorizationStage | None"
     hooks: Hooks
-    services: dict[str, Any] = field(factory=dict)
-    """By name, in the order of the table in `services.py`; None: not built."""
+    services: dict[str, object] = field(factory=dict)
+    """By name, in the order of the table in `services.py`; None: not built. Its `services_of` gives the types."""
     is_stopping: bool = False
 
     def add(self, name: str, service: object) -> None:

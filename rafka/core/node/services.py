@@ -6,12 +6,13 @@ It hears of events by having methods of `hooks.py`, and may add a stage to the r
     families  `handle(request, client, now)` serves all of their APIs; the first request builds the service
     checks    `take(request, client, now)` sees these APIs before they are forwarded or handled; see `RequestCheck`
 
-Services are built, and their hooks called, in the order of the table. A service may use those above it.
+Services are built, and their hooks called, in the order of the table. A service that metrics or sessions read also has
+a line in `VisibleServices`.
 """
 
 from collections.abc import Callable
 from importlib import import_module
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypedDict
 
 from rafka.core.api_rules import API_KEYS, ApiRule, Family
 from rafka.core.client_identity import ANONYMOUS, ClientIdentity
@@ -34,6 +35,17 @@ from rafka.core.receipts.documents import ProofKind
 from rafka.core.shape import mutable, value
 from rafka.core.types import ConnId, Now
 
+if TYPE_CHECKING:
+    from rafka.core.node.audit.stage import AuditStage
+    from rafka.core.node.authentication.sasl import Authentication
+    from rafka.core.node.cluster.protection_monitor import ProtectionMonitor
+    from rafka.core.node.config.telemetry import TelemetryHandler
+    from rafka.core.node.lag.monitor import LagMonitor
+    from rafka.core.node.quota.service import QuotaService
+    from rafka.core.node.receipts.service import ReceiptService
+    from rafka.core.node.share.handler import ShareFetchHandler
+    from rafka.core.node.tenants.manager import TenantManager
+
 
 @value
 class ServiceRow:
@@ -50,6 +62,8 @@ class ServiceRow:
     """Asked with each `Requested` of `checks`."""
     families: tuple[Family, ...] = ()
     checks: tuple[str, ...] = ()
+    uses: tuple[str, ...] = ()
+    """The services above it that its constructor takes after the context."""
 
     def is_checking(self, rule: ApiRule) -> bool:
         """Return whether the service's `take` sees an API."""
@@ -85,7 +99,7 @@ SERVICES: Final = {
         families=(Family.SESSIONS,),
     ),
     "authentication": ServiceRow(
-        "authentication.sasl:Authentication", if_set=lambda settings: settings.uses_sasl
+        "authentication.sasl:Authentication", if_set=lambda settings: settings.uses_sasl, uses=("sessions",)
     ),
     "audit": ServiceRow("audit.stage:AuditStage", if_set=lambda settings: is_audited(settings.given)),
     "protections": ServiceRow(
@@ -111,7 +125,7 @@ SERVICES: Final = {
         families=(Family.LAG,),
         checks=("DescribeConfigs",),
     ),
-    "lag": ServiceRow("lag.monitor:LagMonitor", if_set=_measures_lag),
+    "lag": ServiceRow("lag.monitor:LagMonitor", if_set=_measures_lag, uses=("lag_reader",)),
     "receipts": ServiceRow(
         "receipts.service:ReceiptService",
         if_changed=lambda image, topics: any(image.own_config(one).get(RECEIPTS) == "on" for one in topics),
@@ -124,6 +138,25 @@ SERVICES: Final = {
     "shares": ServiceRow("share.handler:ShareFetchHandler", families=(Family.SHARE_FETCH,)),
     "telemetry": ServiceRow("config.telemetry:TelemetryHandler", families=(Family.TELEMETRY,)),
 }
+
+
+class VisibleServices(TypedDict):
+    """The services that code outside the node reads. None: not built."""
+
+    audit: "AuditStage | None"
+    authentication: "Authentication | None"
+    lag: "LagMonitor | None"
+    protections: "ProtectionMonitor | None"
+    quotas: "QuotaService | None"
+    receipts: "ReceiptService | None"
+    shares: "ShareFetchHandler | None"
+    telemetry: "TelemetryHandler | None"
+    tenants: "TenantManager | None"
+
+
+def services_of(node: NodeContext) -> VisibleServices:
+    """Return a node's services with their types, which its context may not import."""
+    return node.services  # type: ignore[return-value]
 
 
 @mutable(repr=False)
@@ -148,7 +181,8 @@ class ServiceBuilder:
         service = context.services[name]
         if service is None:
             module, _, kind = SERVICES[name].path.partition(":")
-            service = getattr(import_module(f"rafka.core.node.{module}"), kind)(context)
+            used = [self.built(one, now) for one in SERVICES[name].uses]
+            service = getattr(import_module(f"rafka.core.node.{module}"), kind)(context, *used)
             context.add(name, service)
             if self.has_begun and hasattr(service, "on_begin"):
                 service.on_begin(now)

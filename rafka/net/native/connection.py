@@ -7,7 +7,7 @@ inside a call of the server, and its output and requests leave with that call.
 
 from collections import Counter
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import Any, Final, Protocol
 
 from rafka.core.api import APIS
 from rafka.core.append import AppendOptions
@@ -20,6 +20,7 @@ from rafka.core.message import Message
 from rafka.core.metadata.image import PartitionImage
 from rafka.core.node.context import NodeContext
 from rafka.core.node.routing.produce_messages import requested
+from rafka.core.node.services import services_of
 from rafka.core.plain_produce import PlainHead, PlainProduce
 from rafka.core.replication.partition import Partition
 from rafka.core.script import run
@@ -28,9 +29,6 @@ from rafka.core.types import ZERO_UUID, ConnId, MonoNs, Now
 from rafka.net.native.arguments import PartitionName
 from rafka.net.native.syntax import sentence
 from rafka.net.session import ClientRequest
-
-if TYPE_CHECKING:
-    from rafka.core.node.tenants.manager import TenantManager
 
 MS: Final = 1_000_000
 TIMEOUT_MS: Final = 30_000
@@ -116,7 +114,7 @@ class NativeConnection:
 
     def hosted(self, topic: str, number: int) -> Partition | None:
         """Return the local replica of a partition that the client has named, once its tenant is known."""
-        tenants: TenantManager | None = self.node.services["tenants"]
+        tenants = services_of(self.node)["tenants"]
         if tenants is not None and not tenants.admission.has_admitted(self.conn):
             return None
         return self.node.partitions.find(self.client.tenant + topic, number)

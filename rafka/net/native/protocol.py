@@ -1,10 +1,9 @@
 """The `WireProtocol` of a native listener."""
 
-from typing import TYPE_CHECKING
-
 from rafka.core.config.security.native import WEBSOCKET_LISTENERS, WEBSOCKET_ORIGINS, native_listeners
 from rafka.core.config.setting import entries
 from rafka.core.node.context import NodeContext
+from rafka.core.node.services import services_of
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs
 from rafka.net.client_warnings import ClientWarnings
@@ -20,9 +19,6 @@ from rafka.net.native.shared_batches import SharedBatches
 from rafka.net.native.topic_journal import TopicJournal
 from rafka.net.native.transport import NativeTransport
 from rafka.net.native.websocket import WebSocket
-
-if TYPE_CHECKING:
-    from rafka.core.node.authentication.sasl import Authentication
 
 
 @mutable(repr=False)
@@ -54,7 +50,7 @@ class NativeProtocol:
         """Do nothing: the sessions use the node's alarms."""
 
     def _gate(self, connection: NativeConnection) -> LoginGate | None:
-        authentication: Authentication | None = self.node.services["authentication"]
+        authentication = services_of(self.node)["authentication"]
         if authentication is None or self.listener not in authentication.listeners:
             return None
         listener = authentication.listeners[self.listener]

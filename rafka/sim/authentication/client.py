@@ -24,6 +24,7 @@ from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.api.revoke_user_request import RevokeUserRequest
 from rafka.core.metadata.credentials.lookup import revoked_at_ms, scram_credential
 from rafka.core.node.node import Node
+from rafka.core.node.services import services_of
 from rafka.core.security.sasl.client import SaslCredentials, SaslLogin
 from rafka.core.security.sasl.scram import ITERATIONS_MIN, SCRAM_MECHANISMS
 from rafka.core.types import MonoNs, Uuid
@@ -63,11 +64,8 @@ class LoginClient:
     def _wall_ms(self) -> int:
         """The node's time, which in a cluster can differ from its host's; 0 if it is down."""
         process, node = self.host.process, node_on(self.host)
-        return (
-            node.context.services["authentication"].time_at(process.now.mono).wall
-            if process and node and node.context.services["authentication"]
-            else 0
-        )
+        sasl = services_of(node.context)["authentication"] if node else None
+        return sasl.time_at(process.now.mono).wall if process and sasl else 0
 
     def wrong_credential(self) -> WorkloadScript:
         """Try a credential that was never valid, also to renew a session."""

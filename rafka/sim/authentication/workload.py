@@ -6,6 +6,7 @@ from typing import Final
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.events import KeysFetched
+from rafka.core.node.services import services_of
 from rafka.core.types import ZERO_UUID
 from rafka.sim.authentication.client import LoginClient, node_on
 from rafka.sim.authentication.issuer import SimIssuer
@@ -56,12 +57,8 @@ class AuthenticationClients(WorkloadClients):
     def _supply_keys(self, _: None) -> None:
         for host in self._world.hosts:
             node = node_on(host)
-            if (
-                host.process
-                and node
-                and node.context.services["authentication"]
-                and node.context.services["authentication"].validators[LISTENER].wants_keys
-            ):
+            sasl = services_of(node.context)["authentication"] if node else None
+            if host.process and sasl and sasl.validators[LISTENER].wants_keys:
                 host.process.fetched(KeysFetched(LISTENER, self._issuer.jwks))
         self._world.at(self._world.time_ns + self._chance.one_of(20, 300) * MS, self._supply_keys, None)
 

@@ -18,6 +18,7 @@ from rafka.core.node.receipts.copier import DIFFER
 from rafka.core.node.receipts.keeper import BROKEN
 from rafka.core.node.receipts.prover import CHANGED
 from rafka.core.node.receipts.service import MAY_BE_BROKEN
+from rafka.core.node.services import services_of
 from rafka.core.receipts.documents import ProofDocument
 from rafka.core.receipts.tree import HashTree
 from rafka.core.record.builder import Record
@@ -122,7 +123,7 @@ class ReceiptOracle:
         self._ledger.count("RE5")
 
     def _check_growth(self) -> None:
-        services = (node.context.services["receipts"] for node in map(node_on, self._world.hosts) if node)
+        services = (services_of(node.context)["receipts"] for node in map(node_on, self._world.hosts) if node)
         keepers = [one.keeper for service in services if service for one in service.trees.values()]
         for keeper in keepers:
             key = keeper.log.directory

@@ -12,7 +12,7 @@ from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Disconnected, Terminated
 from rafka.core.node.hooks import Hooks
-from rafka.core.node.services import SERVICES, ServiceRow
+from rafka.core.node.services import SERVICES, ServiceRow, VisibleServices
 from tests.core.node.world import World
 from tools.source_tree import ROOT
 
@@ -56,6 +56,11 @@ def test_a_service_needs_a_file_and_a_row(monkeypatch, condition):
     world.node.handle(Disconnected(client.conn, "closed"), world.now)
     world.node.handle(Terminated("SIGTERM"), world.now)
     assert world.node.context.services["toy"].heard == ["begin", client.conn, "end"]
+
+
+def test_a_visible_service_has_the_type_that_its_row_builds():
+    declared = {name: one.__forward_arg__ for name, one in VisibleServices.__annotations__.items()}
+    assert declared == {name: f"{SERVICES[name].path.partition(':')[2]} | None" for name in declared}
 
 
 def test_a_node_without_optional_parts_calls_no_hook():

@@ -49,9 +49,9 @@ class Authentication:
     logins: this node's own credentials, by the kind of peer. outcomes: counts by listener, mechanism and outcome.
     """
 
-    def __init__(self, node: NodeContext) -> None:
+    def __init__(self, node: NodeContext, sessions: OpenSessions) -> None:
         settings, image, router, entropy = node.settings, node.image, node.router, node.entropy
-        self.sessions: OpenSessions = node.services["sessions"]
+        self.sessions = sessions
         self.hooks = node.hooks
         self.out = node.out
         self.router = router

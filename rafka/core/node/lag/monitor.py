@@ -63,9 +63,9 @@ def partition_at(image: Image, at: ReadOffset) -> PartitionImage | None:
 class LagMonitor:
     """The lag of the groups that one broker coordinates."""
 
-    def __init__(self, node: NodeContext) -> None:
+    def __init__(self, node: NodeContext, reader: LagReader) -> None:
         self.coordinators = node.coordinators
-        self.reader: LagReader = node.services["lag_reader"]
+        self.reader = reader
         self.interval_ms = int(number_of(LAG_INTERVAL_ROW, node.settings.given))
         self.lags: dict[tuple[str, str, int], OffsetLag] = {}
         """The latest measurements, by group, topic and partition."""

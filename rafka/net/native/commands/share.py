@@ -20,7 +20,8 @@ from rafka.core.api.share_fetch_response import AcquiredRecords, ShareFetchRespo
 from rafka.core.config.setting import INT32_MAX
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import bind
-from rafka.core.node.share.handler import RECORD_LIMIT, ShareFetchHandler
+from rafka.core.node.services import services_of
+from rafka.core.node.share.handler import RECORD_LIMIT
 from rafka.core.node.share.leader import SharePartitionLeader
 from rafka.core.share.acknowledgements import GAP, RENEW
 from rafka.core.share.session import CLOSING_EPOCH, OPENING_EPOCH
@@ -193,7 +194,7 @@ class ShareSubscription:
     def _has_lost(self, offset: int) -> bool:
         """Return whether a lock has ended. Kafka's protocol lets anyone acknowledge what the group has finished."""
         connection = self._command.connection
-        shares: ShareFetchHandler | None = connection.node.services["shares"]
+        shares = services_of(connection.node)["shares"]
         key = (self._topic_id, self._partition.number)
         leader = None if shares is None else shares.manager.find(connection.client.tenant + self._group, key)
         if not isinstance(leader, SharePartitionLeader) or leader.share is None:
