@@ -22,8 +22,8 @@ from rafka.core.errors import ErrorCode
 from rafka.core.log.retention import bytes_left, expired, time_left_ms
 from rafka.core.log.segment import Segment
 from rafka.core.metadata.features import RELEASE_FEATURE
-from rafka.core.node.lag import monitor
-from rafka.core.node.lag.messages import OFFSETS_MAX, lag_request, lags_in, legacy_lag_request
+from rafka.core.node.lag import legacy, messages, monitor
+from rafka.core.node.lag.messages import OFFSETS_MAX, lag_request
 from rafka.core.node.lag.reader import LagReader
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.stream import finish
@@ -116,20 +116,22 @@ def test_nothing_is_left_exactly_when_retention_deletes(shapes, limit):
         )
 
 
-@pytest.mark.parametrize("request_for", [lag_request, legacy_lag_request])
-def test_markers_and_aborted_records_have_no_age(request_for):
+@pytest.mark.parametrize("form", [messages, legacy])
+def test_markers_and_aborted_records_have_no_age(form):
     world = TransactionWorld()
     one = world.producer("tx")
     assert [one.send(0, b"a"), one.end(True), one.send(0, b"b"), one.end(False)] == [0] * 4
     world.wait(5000)
-    lags = lags_in(world.ask(request_for([("t", 0, 0), ("t", 0, 1), ("t", 7, 0), ("missing", 0, 0)])))
+    lags = form.lags_in(
+        world.ask(form.lag_request([("t", 0, 0), ("t", 0, 1), ("t", 7, 0), ("missing", 0, 0)]))
+    )
     assert lags.pop(("t", 0, 0)).age_ms >= 5000
     assert lags == {("t", 0, 1): (3, 0, 0, -1)}
 
 
 @pytest.mark.parametrize("offsets", [[-1], ["x"], range(OFFSETS_MAX + 1)])
 def test_a_malformed_or_large_legacy_request_is_refused(offsets):
-    response = Groups().connect().ask(legacy_lag_request(("t", 0, one) for one in offsets))
+    response = Groups().connect().ask(legacy.lag_request(("t", 0, one) for one in offsets))
     assert response.results[0].error_code == ErrorCode.INVALID_REQUEST
 
 
@@ -141,13 +143,13 @@ def test_a_negative_or_large_request_is_refused(offsets):
 
 @pytest.mark.parametrize("form", ["DescribeLagRequest", "DescribeConfigsRequest"])
 def test_the_coordinator_reports_partitions_of_which_it_has_no_replica(form, monkeypatch):
-    forms, handle = set(), LagReader.handle
+    forms, serve = set(), LagReader._serve
 
     def watched(reader, request, *more):
         forms.add(type(request.body).__name__)
-        handle(reader, request, *more)
+        serve(reader, request, *more)
 
-    monkeypatch.setattr(LagReader, "handle", watched)
+    monkeypatch.setattr(LagReader, "_serve", watched)
     fleet = Fleet(1)
     told = MEASURED | {"offsets.topic.replication.factor": "1", "offsets.topic.num.partitions": "1"}
     first = fleet.found(1, **told)

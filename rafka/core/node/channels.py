@@ -100,4 +100,4 @@ TENANT_USAGE: Final = Channel("tenant-usage", INTER_BROKER, ("DescribeConfigs",)
 HASH_TREES: Final = Channel("hash-trees", INTER_BROKER, ("DescribeProducers",), timeout_ms=10_000)
 LAG: Final = Channel("lag", INTER_BROKER, ("DescribeLag", "DescribeConfigs"), timeout_ms=10_000)
 PARTITION_LAG: Final = 120
-"""The resource type of a DescribeConfigs on LAG; see `lag/messages.py`."""
+"""The resource type of a DescribeConfigs on LAG; see `lag/legacy.py`."""

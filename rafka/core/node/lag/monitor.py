@@ -6,6 +6,8 @@ earlier one: the lag is then unknown instead of stale. Only a broker that serves
 
 from typing import Final
 
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse
+from rafka.core.api.describe_lag_response import DescribeLagResponse
 from rafka.core.config.observability import LAG_INTERVAL_ROW, number_of
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import bind
@@ -15,14 +17,8 @@ from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, SHARE_GROUP_STATE
 from rafka.core.node import channels
 from rafka.core.node.context import NodeContext
 from rafka.core.node.coordinators.table import Coordinators
-from rafka.core.node.lag.messages import (
-    OFFSETS_MAX,
-    OffsetLag,
-    ReadOffset,
-    lag_request,
-    lags_in,
-    legacy_lag_request,
-)
+from rafka.core.node.lag import legacy
+from rafka.core.node.lag.messages import OFFSETS_MAX, OffsetLag, ReadOffset, lag_request, lags_in
 from rafka.core.node.lag.reader import LagReader, OffsetLags
 from rafka.core.sweep import Sweep
 from rafka.core.types import MonoNs, Now, Token
@@ -123,14 +119,17 @@ class LagMonitor:
             return
         registered = brokers.image.brokers.get(leader)
         is_typed = registered is not None and LAG_REQUESTS.is_in(registered.features)
-        request = lag_request(offsets) if is_typed else legacy_lag_request(offsets)
+        request = lag_request(offsets) if is_typed else legacy.lag_request(offsets)
         self._asked[brokers.send(self, leader, request, channels.LAG)] = leader
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Take a leader's response. Without one, all its remaining offsets are unknown."""
         leader = self._asked.pop(event.token)
-        if isinstance(event, Answered):
-            self._measured(leader, lags_in(event.body), now)
+        response = event.body if isinstance(event, Answered) else None
+        if isinstance(response, DescribeLagResponse):
+            self._measured(leader, lags_in(response), now)
+        elif isinstance(response, DescribeConfigsResponse):
+            self._measured(leader, legacy.lags_in(response), now)
         else:
             self._store(self._queues.pop(leader), {})
 
