@@ -10,7 +10,7 @@ from typing import Final
 from rafka.core.config.security.native import native_listeners
 from rafka.core.config.settings import Settings
 from rafka.core.events import Connected
-from rafka.core.shape import value
+from rafka.core.shape import evolve, value
 from rafka.core.tenant.names import prefix_of_principal
 
 _SOFTWARE_LENGTH_MAX: Final = 100
@@ -61,58 +61,9 @@ class ClientIdentity:
         """The prefix of its tenant's stored names, or "". It is part of the principal, so an Envelope carries it."""
         return prefix_of_principal(self.principal)
 
-    def with_client_id(self, client_id: str | None) -> "ClientIdentity":
-        """Return the identity for a request with another client id."""
-        return ClientIdentity(
-            self.listener,
-            self.host,
-            self.principal,
-            client_id,
-            self.port,
-            self.software,
-            self.by_token,
-            self.groups,
-        )
-
     def with_software(self, name: str, version: str) -> "ClientIdentity":
         """Return the identity after an ApiVersions request that names the client's library."""
-        software = name[:_SOFTWARE_LENGTH_MAX], version[:_SOFTWARE_LENGTH_MAX]
-        return ClientIdentity(
-            self.listener,
-            self.host,
-            self.principal,
-            self.client_id,
-            self.port,
-            software,
-            self.by_token,
-            self.groups,
-        )
-
-    def with_login(self, principal: str, *, by_token: bool) -> "ClientIdentity":
-        """Return the identity after a SASL login."""
-        return ClientIdentity(
-            self.listener,
-            self.host,
-            principal,
-            self.client_id,
-            self.port,
-            self.software,
-            by_token,
-            self.groups,
-        )
-
-    def with_groups(self, groups: UserGroups) -> "ClientIdentity":
-        """Return the identity after a login that has told the user's groups."""
-        return ClientIdentity(
-            self.listener,
-            self.host,
-            self.principal,
-            self.client_id,
-            self.port,
-            self.software,
-            self.by_token,
-            groups,
-        )
+        return evolve(self, software=(name[:_SOFTWARE_LENGTH_MAX], version[:_SOFTWARE_LENGTH_MAX]))
 
 
 FORWARDED_CLIENT: Final = ClientIdentity(ClientListener("", 0), "")

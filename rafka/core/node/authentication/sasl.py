@@ -31,7 +31,7 @@ from rafka.core.security.sasl.login import LoginDeferred, LoginFailure, ServerMe
 from rafka.core.security.sasl.scram import SCRAM_MECHANISMS, ScramMechanism
 from rafka.core.security.sasl.server import OAuthBearerServer, PlainServer, ScramServer
 from rafka.core.security.sasl.settings import SaslListener, peer_credentials, sasl_listeners
-from rafka.core.shape import field, mutable
+from rafka.core.shape import evolve, field, mutable
 from rafka.core.stored.user_scram_credential_record import UserScramCredentialRecord
 from rafka.core.types import ConnId, MonoNs, Now
 
@@ -100,7 +100,7 @@ class Authentication:
     def authenticated(self, conn: ConnId, subject: Subject, mechanism: str, now: Now) -> None:
         """Give a connection the identity that its first login has proven."""
         client = self.router.clients[conn]
-        self.router.connected(conn, client.with_login(subject.principal, by_token=subject.by_token))
+        self.router.connected(conn, evolve(client, principal=subject.principal, by_token=subject.by_token))
         for hook in self.hooks.on_login:
             hook(self.router.clients[conn], mechanism, now)
 
@@ -108,7 +108,7 @@ class Authentication:
         """Give a connection the groups of its latest login, which ends the rights that it has cached."""
         client = self.router.clients[conn]
         if client.groups != groups:
-            self.router.connected(conn, client.with_groups(groups))
+            self.router.connected(conn, evolve(client, groups=groups))
 
     def set_alarm(self, conn: ConnId, alarm: Alarm, at: int) -> None:
         """Replace the alarm of a connection."""

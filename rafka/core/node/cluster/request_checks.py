@@ -22,7 +22,7 @@ from rafka.core.node.cluster.membership import ClusterMembership
 from rafka.core.node.routing.forward_errors import unanswered
 from rafka.core.node.routing.refusals import ErrorResults
 from rafka.core.node.routing.router import CheckChain, Router
-from rafka.core.shape import mutable
+from rafka.core.shape import evolve, mutable
 from rafka.core.types import Now
 
 
@@ -54,7 +54,7 @@ class ClusterChecks:
                 Reply(event.conn, event.correlation, EnvelopeResponse(error_code=sender))
             )
         elif (inner := self.member.forwarder.unwrap(event)) is not None:
-            self.router.dispatch(inner, sender.with_client_id(inner.client_id), now)
+            self.router.dispatch(inner, evolve(sender, client_id=inner.client_id), now)
 
     def _is_forwarded(self, rule: ApiRule) -> bool:
         """Without an authorizer, a node itself answers that ACLs are disabled."""

@@ -17,6 +17,7 @@ from rafka.core.node.quorum.config import is_replica_fetch
 from rafka.core.node.routing.produce_messages import requested
 from rafka.core.node.routing.stages import RequestStages
 from rafka.core.plain_produce import PlainProduce
+from rafka.core.shape import evolve
 from rafka.core.types import ConnId, Now
 
 if TYPE_CHECKING:
@@ -99,12 +100,12 @@ class Router:
         """Serve a request, or hold it until `open`."""
         client = self.clients.get(request.conn)
         if client is None:
-            client = FORWARDED_CLIENT.with_client_id(request.client_id)
+            client = evolve(FORWARDED_CLIENT, client_id=request.client_id)
         elif self.is_holding and not _is_early(request, client):
             self._held.append(request)
             return
         elif client.client_id != request.client_id:
-            client = self.clients[request.conn] = client.with_client_id(request.client_id)
+            client = self.clients[request.conn] = evolve(client, client_id=request.client_id)
         if self.bulk is not None and self.bulk.open.get(request.conn) and self.bulk.holds(request):
             return
         if request.api_key not in _DIVIDED or not self._divides(request, client, now):

@@ -19,7 +19,7 @@ from rafka.core.node.routing.router import Router
 from rafka.core.node.tenants.meter import UsageMeter
 from rafka.core.node.tenants.refusals import TenantRefusals
 from rafka.core.plain_produce import PlainProduce
-from rafka.core.shape import field, mutable
+from rafka.core.shape import evolve, field, mutable
 from rafka.core.tenant.names import prefix_of_principal, stored_principal, visible_principal
 from rafka.core.tenant.selection import TenantAccessError, select_tenant
 from rafka.core.tenant.usage import CONNECTIONS
@@ -66,7 +66,7 @@ class AdmissionStage:
             self.router.stages.out.alarms.set(bind(self._close, conn), MonoNs(now.mono + CLOSE_DELAY_NS))
             return None
         self._admitted[conn] = principal = stored_principal(prefix, client.principal)
-        self.router.clients[conn] = client.with_login(principal, by_token=client.by_token)
+        self.router.clients[conn] = evolve(client, principal=principal)
         self.router.route(request, now)
         return None
 

@@ -16,6 +16,7 @@ from rafka.core.security.acl.model import (
     AclPermission,
     ResourceType,
 )
+from rafka.core.shape import evolve
 from rafka.sim.protocol.requests import NAME, RequestBuilder
 from rafka.sim.random_streams import RandomStream
 from tests.core.node.fleet import Fleet
@@ -203,7 +204,7 @@ def ask_as(host, user, body, version=None, port=CLIENTS, peer="127.0.0.1", group
     host.conns += 1
     conn, body = host.conns, decode(type(body), version, memoryview(bytearray(encode(body, version))))
     host.node.handle(Connected(conn, f"{peer}:5", "127.0.0.1", port, principal=f"User:{user}"), host.now)
-    host.node.router.connected(conn, host.node.router.clients[conn].with_groups(groups))
+    host.node.router.connected(conn, evolve(host.node.router.clients[conn], groups=groups))
     host.node.handle(Requested(conn, 1, key_of(body), version, "test", body), host.now)
     host.run()
     host.cluster.until(lambda: conn in host.answers)
