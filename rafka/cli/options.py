@@ -33,6 +33,19 @@ def with_json(command: F) -> F:
     return click.option("--json", "as_json", is_flag=True, help="Print JSON.")(command)
 
 
+def with_data_dir(what: str) -> Callable[[F], F]:
+    """Give a command the `--data-dir` of a node; what: its help."""
+    return click.option(
+        "--data-dir",
+        envvar="RAFKA_DATA_DIR",
+        show_envvar=True,
+        default="./data",
+        show_default=True,
+        metavar="DIR",
+        help=what,
+    )
+
+
 def read_pairs(pairs: Iterable[str], option: str) -> Iterator[tuple[str, str]]:
     """Split each KEY=VALUE at its first equals sign; raise a usage error when there is none."""
     for pair in pairs:

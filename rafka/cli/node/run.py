@@ -12,7 +12,7 @@ import click
 from rafka.cli.build_info import about
 from rafka.cli.command import Command
 from rafka.cli.imports import load
-from rafka.cli.options import DEFAULT_BOOTSTRAP, read_pairs, refuse_idle, with_settings
+from rafka.cli.options import DEFAULT_BOOTSTRAP, read_pairs, refuse_idle, with_data_dir, with_settings
 from rafka.cli.settings.sources import read_settings, with_config
 from rafka.cli.web.run_options import console_of, with_console
 from rafka.core.config.security.sasl import INITIAL_USERS
@@ -82,15 +82,7 @@ def with_add_scram(purpose: str) -> Callable[[Callable[..., None]], Callable[...
         "rafka run --config env:",
     ],
 )
-@click.option(
-    "--data-dir",
-    envvar="RAFKA_DATA_DIR",
-    show_envvar=True,
-    default="./data",
-    show_default=True,
-    metavar="DIR",
-    help="The directory for all topics and metadata.",
-)
+@with_data_dir("The directory for all topics and metadata.")
 @click.option(
     "--listen",
     envvar="RAFKA_LISTEN",

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from rafka.cli.command import Command
-from rafka.cli.options import with_json
+from rafka.cli.options import with_data_dir, with_json
 from rafka.cli.terminal.output import show_json
 from rafka.core.errors import RafkaError
 from rafka.formats.address import join_address, split_address
@@ -54,15 +54,7 @@ def _read_voters(_ctx: click.Context, _param: click.Parameter, text: str | None)
         "rafka quorum rewrite --data-dir ./data --voters 1@10.0.0.1:9093",
     ],
 )
-@click.option(
-    "--data-dir",
-    envvar="RAFKA_DATA_DIR",
-    show_envvar=True,
-    default="./data",
-    show_default=True,
-    metavar="DIR",
-    help="The data directory of the stopped node.",
-)
+@with_data_dir("The data directory of the stopped node.")
 @click.option(
     "--voters",
     metavar="ID@HOST:PORT,…",
