@@ -18,7 +18,6 @@ from rafka.core.api.alter_partition_reassignments_request import (
     ReassignableTopic,
 )
 from rafka.core.api.alter_partition_reassignments_response import AlterPartitionReassignmentsResponse
-from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_cluster_request import DescribeClusterRequest
 from rafka.core.api.describe_cluster_response import DescribeClusterResponse
@@ -31,6 +30,7 @@ from rafka.core.api.list_partition_reassignments_response import ListPartitionRe
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.errors import ErrorCode
+from rafka.core.metadata.features import versions_request
 from rafka.core.metadata.topics.names import OTHER_INTERNAL
 from rafka.core.shape import value
 from rafka.core.types import ReplicaIds
@@ -150,7 +150,7 @@ def unfit(metadata: MetadataResponse) -> Steps[list[int]]:
     """
     if not any(topic.name in OTHER_INTERNAL for topic in metadata.topics):
         return []
-    request = ApiVersionsRequest(client_software_name="rafka", client_software_version="1")
+    request = versions_request("1")
     nodes = sorted(one.node_id for one in metadata.brokers)
     found: list[int] = []
     for node, reply in zip(nodes, (yield [RequestStep(request, node) for node in nodes]), strict=True):

@@ -10,7 +10,6 @@ from rafka.cli.network.errors import TRANSIENT, check
 from rafka.cli.network.retry import until_ready
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import show_json, show_rows
-from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.api.metadata_response import MetadataResponse
@@ -24,6 +23,7 @@ from rafka.core.metadata.features import (
     RELEASE_FEATURE,
     SHARE_FEATURE,
     TRANSACTION_FEATURE,
+    versions_request,
 )
 from rafka.core.metadata.topics.names import SHARE_GROUP_STATE, TRANSACTION_STATE
 from rafka.core.metadata.update_features import UpgradeType
@@ -169,8 +169,7 @@ def _update(
 
 
 def _described(wire: BrokerConnection) -> ApiVersionsResponse:
-    request = ApiVersionsRequest(client_software_name="rafka", client_software_version="unknown")
-    answer = wire.call(request, ApiVersionsResponse)
+    answer = wire.call(versions_request(), ApiVersionsResponse)
     check(answer.error_code, "features", None)
     return answer
 

@@ -20,7 +20,6 @@ from rafka.client.errors import AuthenticationFailed, Unanswered
 from rafka.client.network.topology import tenant_refusal
 from rafka.client.security.refusals import NEEDS_TLS
 from rafka.core.api import APIS
-from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.errors import RafkaError, RemoteProtocolError
 from rafka.core.message import Message
@@ -114,9 +113,9 @@ class BrokerConnection:
 
     def has(self, capability: "Capability") -> bool:
         """Ask whether the broker's version has a capability. Raises like `call`."""
-        request = ApiVersionsRequest(client_software_name="rafka", client_software_version="0")
-        features = self.call(request, ApiVersionsResponse).supported_features
-        return capability.is_in({one.name: (one.min_version, one.max_version) for one in features})
+        from rafka.core.metadata.features import supported_in, versions_request
+
+        return capability.is_in(supported_in(self.call(versions_request(), ApiVersionsResponse)))
 
     def _require(self, api: str) -> None:
         """Raise RafkaError if the broker does not know one of Rafka's own APIs, and would close the connection."""

@@ -5,14 +5,13 @@ from collections.abc import Sequence
 
 from rafka.client.errors import Unsupported, check
 from rafka.client.script import PROBE_MS, RequestStep, Steps, call
-from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_cluster_request import DescribeClusterRequest
 from rafka.core.api.describe_cluster_response import DescribeClusterBroker, DescribeClusterResponse
 from rafka.core.api.metadata_response import (
     MetadataResponse,
 )
-from rafka.core.metadata.features import RELEASE_FEATURE, release_text
+from rafka.core.metadata.features import release_in, release_text, versions_request
 from rafka.core.shape import value
 
 
@@ -45,14 +44,12 @@ def describe_brokers(metadata: MetadataResponse) -> Steps[list[BrokerStatus]]:
 
 def broker_versions(nodes: Sequence[int]) -> Steps[dict[int, str]]:
     """Return the Rafka version of each broker that answers. Apache Kafka and Rafka 0.1.0 report none."""
-    request = ApiVersionsRequest(client_software_name="rafka", client_software_version="unknown")
+    request = versions_request()
     replies = (yield [RequestStep(request, node, timeout_ms=PROBE_MS) for node in nodes]) if nodes else []
     return {
-        node: release_text(feature.max_version)
+        node: release_text(release)
         for node, reply in zip(nodes, replies, strict=True)
-        if isinstance(reply, ApiVersionsResponse)
-        for feature in reply.supported_features
-        if feature.name == RELEASE_FEATURE
+        if isinstance(reply, ApiVersionsResponse) and (release := release_in(reply)) is not None
     }
 
 

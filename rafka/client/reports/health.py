@@ -18,13 +18,12 @@ from rafka.client.reports.quorum import QuorumStatus, describe_quorum
 from rafka.client.reports.receipts import ReceiptIncident, receipt_incidents
 from rafka.client.reports.replication import UnhealthyPartition, reassignments, unhealthy_partitions
 from rafka.client.script import Steps
-from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.metadata_response import (
     MetadataResponse,
     MetadataResponseTopic,
 )
-from rafka.core.metadata.features import RELEASE_FEATURE
+from rafka.core.metadata.features import release_in, versions_request
 from rafka.core.shape import field, value
 
 CONTROLLER_MS = 5_000
@@ -39,7 +38,7 @@ class ClusterHealth:
     with their addresses; offline_replicas: those on failed disks of running brokers, by broker id; receipts: the
     incidents of hash trees; faults: what the leaders and coordinators say; unchecked: the reason for each thing that
     could not be checked, which leaves the cluster healthy; compares_logs: whether the running brokers are of a release
-    whose elections do.
+    whose elections do, as all are that tell their release.
     """
 
     cluster_id: str
@@ -76,8 +75,7 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
     adding = (yield from reassignments()) if has_controller else {}
     brokers = yield from describe_brokers(metadata)
     prober = BrokerProber(topology)
-    request = ApiVersionsRequest(client_software_name="rafka", client_software_version="unknown")
-    versions = yield from prober.ask(dict.fromkeys(up, request), ApiVersionsResponse)
+    versions = yield from prober.ask(dict.fromkeys(up, versions_request()), ApiVersionsResponse)
     unhealthy = yield from _unhealthy(prober, metadata, adding)
     incidents, silent = yield from receipt_incidents(prober.brokers, metadata.topics)
     prober.silent.update(silent)
@@ -100,13 +98,8 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         receipts=incidents,
         faults=faults,
         unchecked=prober.unchecked,
-        compares_logs=bool(versions) and all(map(_reports_logs, versions.values())),
+        compares_logs=bool(versions) and None not in map(release_in, versions.values()),
     )
-
-
-def _reports_logs(broker: ApiVersionsResponse) -> bool:
-    """Whether a broker tells its release, as all do that report their logs for elections."""
-    return any(one.name == RELEASE_FEATURE for one in broker.supported_features)
 
 
 def _quorum(metadata: MetadataResponse) -> Steps[tuple[bool, QuorumStatus | None]]:

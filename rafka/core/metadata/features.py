@@ -23,6 +23,9 @@ Source: `MetadataVersion`, the implementations of `FeatureVersion`, and `QuorumF
 from collections.abc import Collection, Mapping
 from typing import Final
 
+from rafka.core.api.api_versions_request import ApiVersionsRequest
+from rafka.core.api.api_versions_response import ApiVersionsResponse
+
 METADATA_FEATURE: Final = "metadata.version"
 ELR_FEATURE: Final = "eligible.leader.replicas.version"
 KRAFT_FEATURE: Final = "kraft.version"
@@ -60,6 +63,22 @@ ADVERTISED_FEATURES: Final[Mapping[str, Range]] = {
 }
 """The ranges that a node reports. kraft.version is not in the image, but Apache Kafka's controllers admit
 only brokers and voters that support it."""
+
+
+def versions_request(software_version: str = "unknown") -> ApiVersionsRequest:
+    """Return the request for a node's APIs and features, which also serves as a ping."""
+    return ApiVersionsRequest(client_software_name="rafka", client_software_version=software_version)
+
+
+def supported_in(response: ApiVersionsResponse) -> dict[str, Range]:
+    """Return the ranges that a node supports, as it would register them."""
+    return {one.name: (one.min_version, one.max_version) for one in response.supported_features}
+
+
+def release_in(response: ApiVersionsResponse) -> int | None:
+    """Return a node's release; None for Apache Kafka and Rafka 0.1.0."""
+    levels = supported_in(response).get(RELEASE_FEATURE)
+    return None if levels is None else levels[1]
 
 
 def release_text(release: int) -> str:

@@ -10,11 +10,11 @@ The wait is bounded: the write is done, and the client must hear so even if this
 
 from typing import Final
 
-from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.effects import Reply
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import Outbox
+from rafka.core.metadata.features import versions_request
 from rafka.core.node import channels
 from rafka.core.node.quorum.raft_manager import MS, RaftManager
 from rafka.core.shape import field, mutable
@@ -46,8 +46,7 @@ class Barrier:
         if address is None or self.quorum.is_active:
             self.out.effects.append(reply)
             return
-        request = ApiVersionsRequest(client_software_name="rafka", client_software_version="node")
-        token = channels.BARRIER.send(self.out, self, address, request)
+        token = channels.BARRIER.send(self.out, self, address, versions_request("node"))
         self.held[token] = _Held(reply, MonoNs(now.mono + WAIT_MS_MAX * MS))
 
     def answered(self, event: PeerEvent, now: Now) -> None:

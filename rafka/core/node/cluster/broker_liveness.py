@@ -17,13 +17,13 @@ hold a data directory. The old session therefore also expires when a new incarna
 and no heartbeat connection of the old one remains.
 """
 
-from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
 from rafka.core.config.security.listeners import TLS_PROTOCOL_IDS
 from rafka.core.config.security.sasl import SASL_PROTOCOL_IDS
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.machine import Alarm, Outbox
 from rafka.core.metadata.controller import Controller
+from rafka.core.metadata.features import versions_request
 from rafka.core.metadata.nodes.heartbeats import Incarnation
 from rafka.core.node import channels
 from rafka.core.shape import field, mutable
@@ -106,9 +106,8 @@ class BrokerLiveness:
             return
         address = broker.address(self.listener)
         if address is not None and incarnation not in self._asked.values():
-            request = ApiVersionsRequest(client_software_name="rafka", client_software_version="1")
             timeout_ms = self.controller.heartbeats.session_timeout_ms
             has_sasl = any(one.security_protocol in SASL_PROTOCOL_IDS for one in broker.endpoints)
             channel = channels.SASL_PROBE if has_sasl else channels.LIVENESS_PROBE
-            token = channel.send(self.out, self, address, request, timeout_ms)
+            token = channel.send(self.out, self, address, versions_request("1"), timeout_ms)
             self._asked[token] = incarnation

@@ -21,11 +21,11 @@ let such clients time out.
 from collections.abc import Mapping
 from typing import Final
 
-from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Close
 from rafka.core.events import PeerEvent, Requested, Unanswered
 from rafka.core.machine import Outbox
+from rafka.core.metadata.features import versions_request
 from rafka.core.metadata.image import Image
 from rafka.core.node import channels
 from rafka.core.node.cluster.broker_lifecycle import BrokerLifecycle
@@ -114,7 +114,7 @@ class IsolationDetector:
         for broker in self.image.brokers.values():
             address = broker.address(self.listener)
             if broker.node_id != self.image.node_id and broker.is_active and address is not None:
-                request = ApiVersionsRequest(client_software_name="rafka", client_software_version="1")
+                request = versions_request("1")
                 self._probes[channels.ISOLATION_PROBE.send(self.out, self, address, request)] = broker.node_id
                 self._silent.add(broker.node_id)
 
