@@ -61,7 +61,6 @@ from rafka.io.recording_files import (
 )
 from rafka.io.recording_secrets import SecretDetector, key_path, load_key, needs_encryption, replayed_secrets
 
-BYTES_MAX = 1 << 30
 OVERRUN = 2
 REST = 50
 """The minimum time between two freezes, in multiples of a freeze's duration, while the segment has space."""

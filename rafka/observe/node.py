@@ -112,7 +112,7 @@ def _topics(node: Node) -> CpuSteps[tuple[dict[Uuid, tuple[str, Traffic]], dict[
         count += partition.following is None
         numbers[topic_id] = count, size_bytes + log.size_bytes, offsets
         offline += log.is_offline
-        yield 3 * PARTITION_NS + SEGMENT_NS * len(log.segments)
+        yield 3 * PARTITION_NS + SEGMENT_NS * log.segment_count
     return traffics, numbers, offline
 
 

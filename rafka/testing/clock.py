@@ -30,7 +30,7 @@ class Clock:
 def has_closed_segments(node: Node, _now: Now) -> bool:
     """Whether the rolled segments of compacted topics are synced. The cleaner skips those that are not."""
     logs = (one.log for one in node.partitions if one.log.config.cleanup_compact and not one.log.is_offline)
-    return all(len(log.closed_segments()) >= len(log.segments) - 1 for log in logs)
+    return all(len(log.closed_segments()) >= log.segment_count - 1 for log in logs)
 
 
 def skip_time(elapsed_ms: int, node: Node, now: Now) -> None:

@@ -36,7 +36,6 @@ from rafka.sim.raft.oracle import RaftOracle, RaftViolation
 from rafka.sim.random_streams import RandomStream
 
 MESSAGE, TIMER, VOTED, WRITTEN, CLIENT, START, RESUME, STRIKE = range(8)
-KINDS = ("message", "timer", "vote synced", "log synced", "client", "start", "resume", "strike")
 RESIGNS = "no majority fetches: resigning"
 CHECK_EVERY = 64
 """After how many events the replicas check all their own invariants."""

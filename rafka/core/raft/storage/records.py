@@ -102,12 +102,6 @@ def decoded_all(data: Buffer) -> tuple[RaftBatch, ...]:
     return tuple(decoded(view, header) for view, header in split(memoryview(data)))
 
 
-def values_of(batch: RaftBatch) -> list[bytes]:
-    """Return the values of a data batch's records. Raises CorruptRecord."""
-    assert batch.data is not None
-    return [record.value for record in records_of(batch.data) if record.value is not None]
-
-
 def _read_control(view: Buffer) -> tuple[int, LeaderChange | VoterSet | None]:
     """Return kind and content of a control batch: its voter set, else its leader change, else NO_OP."""
     found: tuple[int, LeaderChange | VoterSet | None] = (NO_OP, None)

@@ -24,7 +24,6 @@ from rafka.core.raft.storage.records import (
     encoded,
     read_snapshot,
     snapshot_bytes,
-    values_of,
 )
 from rafka.core.raft.voters import ReplicaKey, Voter, VoterEndpoint, VoterSet
 from rafka.core.raft.wire.requests import TOPIC_ID, LocalReplica, request_body, request_in
@@ -36,6 +35,7 @@ from rafka.core.raft.wire.responses import (
     response_body,
     response_in,
 )
+from rafka.core.record.builder import records_of
 from rafka.core.stored.no_op_record import NoOpRecord
 from rafka.core.types import Uuid
 
@@ -105,6 +105,10 @@ REQUESTS = {
 }
 FIRST = {52: 2, 53: 1, 54: 1, 1: 18, 59: 1, 82: 0}
 """The first version that carries all fields."""
+
+
+def values_of(batch):
+    return [record.value for record in records_of(batch.data)]
 
 
 def kio_agrees(name, version, data):
