@@ -5,9 +5,8 @@
 
 from rafka.core.effects import MakeDir, Read, Rename, Sync, SyncDir, Unlink, Write
 from rafka.core.errors import StorageError
-from rafka.core.events import Loaded
 from rafka.core.log import file_deletion
-from rafka.core.log.directory import ROOT, ensure, entries_of, name_aside
+from rafka.core.log.directory import ROOT, data_of, ensure, entries_of, name_aside
 from rafka.core.log.segment import BatchLocation, Segment, file_name
 from rafka.core.log.state import LogState
 from rafka.core.script import Script
@@ -29,9 +28,7 @@ def copy_from(log: LogState, location: BatchLocation, prefix: str) -> Script[Non
     try:
         for at in range(location.position, segment.size_bytes, COPY_BYTES):
             loaded = yield Read(segment.file, at, min(COPY_BYTES, segment.size_bytes - at))
-            ensure(loaded)
-            assert isinstance(loaded, Loaded)
-            ensure((yield Write(copy, at - location.position, [loaded.data])))
+            ensure((yield Write(copy, at - location.position, [data_of(loaded)])))
         ensure((yield Sync(copy, NO_ANSWER)))
         ensure((yield SyncDir(log.directory)))
     except StorageError:

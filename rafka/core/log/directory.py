@@ -38,6 +38,13 @@ def ensure(event: DiskEvent) -> None:
         raise StorageError(event.op, event.file, event.errno, event.text)
 
 
+def data_of(event: DiskEvent) -> bytes:
+    """Return what a read has loaded. Raises StorageError."""
+    ensure(event)
+    assert isinstance(event, Loaded)
+    return event.data
+
+
 def entries_of(directory: File) -> Script[list[Entry] | None]:
     """List a directory; None: it is not there. Raises StorageError."""
     listed = yield List(directory)
@@ -55,10 +62,7 @@ def measure_volume() -> Script[DiskEvent]:
 
 def content(file: File, size_bytes: int) -> Script[bytes]:
     """Read the first `size_bytes` of a file. Raises StorageError."""
-    loaded = yield Read(file, 0, size_bytes)
-    ensure(loaded)
-    assert isinstance(loaded, Loaded)
-    return loaded.data
+    return data_of((yield Read(file, 0, size_bytes)))
 
 
 def make(directory: File, topic_id: Uuid) -> Script[Failed | None]:

@@ -16,8 +16,7 @@ from typing import Final
 
 from rafka.core.effects import Read, Sync, Unlink, Write
 from rafka.core.errors import CorruptRecord
-from rafka.core.events import Loaded
-from rafka.core.log.directory import ensure
+from rafka.core.log.directory import data_of, ensure
 from rafka.core.log.log import Log
 from rafka.core.receipts.batches import ProofRefusal, hash_records, read_batches
 from rafka.core.receipts.tree import TreeLayout
@@ -109,12 +108,10 @@ class KeptHashReader:
 
     def _read(self, start: int, end: int) -> Script[bytes]:
         file, length = file_of(self.layout, self.kept), (end - start) * KEPT.size
-        loaded = yield Read(file, start * KEPT.size, length)
-        ensure(loaded)
-        assert isinstance(loaded, Loaded)
-        if len(loaded.data) != length:
+        data = data_of((yield Read(file, start * KEPT.size, length)))
+        if len(data) != length:
             raise CorruptRecord(start * KEPT.size, f"{file} is shorter than it was")
-        return loaded.data
+        return data
 
 
 def file_of(layout: TreeLayout, kept: KeptHashes) -> File:

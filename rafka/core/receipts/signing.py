@@ -7,8 +7,8 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from rafka.core.effects import SECRET_FILE, Read
 from rafka.core.errors import CorruptRecord
-from rafka.core.events import Failed, Loaded
-from rafka.core.log.directory import ensure
+from rafka.core.events import Failed
+from rafka.core.log.directory import data_of
 from rafka.core.log.formats.checkpoint import replace
 from rafka.core.machine import Entropy
 from rafka.core.script import Script
@@ -39,10 +39,8 @@ def load_signing_key(entropy: Entropy) -> Script[SigningKey]:
         secret = entropy.bytes(_SECRET_BYTES)
         yield from replace(SECRET_FILE, f"{secret.hex()}\n".encode(), 0)
         return SigningKey(secret)
-    ensure(loaded)
-    assert isinstance(loaded, Loaded)
     try:
-        return SigningKey(bytes.fromhex(loaded.data.decode("ascii")))
+        return SigningKey(bytes.fromhex(data_of(loaded).decode("ascii")))
     except ValueError:
         why = f"{SECRET_FILE} is not {2 * _SECRET_BYTES} hexadecimal digits: restore it, or remove it for a new key"
         raise CorruptRecord(0, why) from None

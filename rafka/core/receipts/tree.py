@@ -18,8 +18,7 @@ from zlib import crc32
 
 from rafka.core.effects import Read
 from rafka.core.errors import CorruptRecord
-from rafka.core.events import Loaded
-from rafka.core.log.directory import ensure
+from rafka.core.log.directory import data_of
 from rafka.core.receipts.merkle import LeafSpan, inclusion_spans, joined, perfect_parts, root_of
 from rafka.core.script import Script
 from rafka.core.shape import field, mutable, value
@@ -196,10 +195,9 @@ class HashTree:
         file_number, slot = divmod(number, self.layout.file_tiles)
         file, position = self.layout.file(file_number), slot * STORED_TILE_BYTES
         loaded = yield Read(file, position, STORED_TILE_BYTES)
-        ensure(loaded)
-        assert isinstance(loaded, Loaded)
-        tile = loaded.data[:-4]
-        if len(loaded.data) != STORED_TILE_BYTES or self.layout.crc(number, tile) != loaded.data[-4:]:
+        data = data_of(loaded)
+        tile = data[:-4]
+        if len(data) != STORED_TILE_BYTES or self.layout.crc(number, tile) != data[-4:]:
             raise CorruptRecord(position, f"a tile in {file} does not match its CRC")
         if len(self._tiles) >= _CACHED_TILES:
             del self._tiles[next(iter(self._tiles))]

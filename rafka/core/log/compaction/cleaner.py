@@ -25,11 +25,10 @@ from collections.abc import Iterable, Sequence
 
 from rafka.core.effects import Read, Unlink, Write
 from rafka.core.errors import CorruptRecord, RafkaError, StorageError
-from rafka.core.events import Loaded
 from rafka.core.log.compaction.record_filter import OffsetMap, compact, discard, is_past_horizon
 from rafka.core.log.compaction.swap import CLEANED, CleaningAborted, has_segments, swap
 from rafka.core.log.compaction.transaction_filter import TransactionFilter
-from rafka.core.log.directory import ensure
+from rafka.core.log.directory import data_of, ensure
 from rafka.core.log.formats.chain import REWRITTEN, TIMES_VALIDATED
 from rafka.core.log.formats.checkpoint import CLEANED_UP_TO, log_start_text, replace
 from rafka.core.log.log import Log
@@ -355,9 +354,7 @@ class _Cleaner:
         while True:
             loaded = yield Read(segment.file, position, min(length, segment.size_bytes - position))
             self.check(group or (segment,))
-            ensure(loaded)
-            assert isinstance(loaded, Loaded)
-            view = memoryview(loaded.data)
+            view = memoryview(data_of(loaded))
             batches = _whole(view, position)
             if batches:
                 return batches

@@ -18,9 +18,9 @@ from collections.abc import Callable, Sequence
 
 from rafka.core.effects import Read, Rename, Sync, SyncDir, Unlink
 from rafka.core.errors import CorruptRecord
-from rafka.core.events import Entry, Loaded
+from rafka.core.events import Entry
 from rafka.core.log import file_deletion
-from rafka.core.log.directory import ensure
+from rafka.core.log.directory import data_of, ensure
 from rafka.core.log.segment import SUFFIX, Segment, base_offset_of
 from rafka.core.log.state import LogState
 from rafka.core.record.batch import HEADER_BYTES, Header
@@ -183,19 +183,17 @@ def _end_offset(file: File, base: int) -> Script[int]:
     """Return the offset after the last batch of a synced file, from the headers."""
     position, end = 0, base
     while True:
-        loaded = yield Read(file, position, WALK_BYTES)
-        ensure(loaded)
-        assert isinstance(loaded, Loaded)
+        data = data_of((yield Read(file, position, WALK_BYTES)))
         at = 0
-        while at + HEADER_BYTES <= len(loaded.data):
-            header = Header(loaded.data, at)
+        while at + HEADER_BYTES <= len(data):
+            header = Header(data, at)
             if header.length <= 0 or header.base_offset < end:
                 raise CorruptRecord(position + at, f"{file}: no batch header")
             end = header.last_offset + 1
             at += header.size_bytes
-        if at == 0 and loaded.data:
+        if at == 0 and data:
             raise CorruptRecord(position, f"{file} ends inside a batch header")
-        if not loaded.data:
+        if not data:
             return end
         position += at
 

@@ -5,8 +5,7 @@ from functools import partial
 
 from rafka.core.effects import HashBatches, Read
 from rafka.core.errors import CorruptRecord, ErrorCode
-from rafka.core.events import Loaded
-from rafka.core.log.directory import IDENTITY, ensure
+from rafka.core.log.directory import IDENTITY, data_of
 from rafka.core.log.read import index_loader, offsets, search, segment_reader
 from rafka.core.log.read.segment_reader import Moved
 from rafka.core.log.segment import Segment
@@ -184,7 +183,5 @@ def _hash_off_loop(log: LogState, piece: FileSlice) -> Script[list[HashedBatch]]
     loaded = yield HashBatches(piece.file, piece.position, piece.length)
     if log.generation != generation or log.is_swapping:
         raise Moved
-    ensure(loaded)
-    assert isinstance(loaded, Loaded)
-    data, step = loaded.data, HEADER_BYTES + _SHA256_BYTES
+    data, step = data_of(loaded), HEADER_BYTES + _SHA256_BYTES
     return [(Header(data, at), data[at + HEADER_BYTES : at + step], None) for at in range(0, len(data), step)]

@@ -4,9 +4,8 @@ from collections.abc import Callable
 
 from rafka.core.effects import Read
 from rafka.core.errors import CorruptRecord
-from rafka.core.events import Loaded
 from rafka.core.log.compaction import swap
-from rafka.core.log.directory import ensure
+from rafka.core.log.directory import data_of
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState
 from rafka.core.record.batch import HEADER_BYTES, Header, check, size_at
@@ -44,9 +43,7 @@ def _walk(
     position, length = 0, READ_BYTES
     while position < end:
         loaded = yield Read(segment.file, position, length)
-        ensure(loaded)
-        assert isinstance(loaded, Loaded)
-        view = memoryview(loaded.data)[: end - position]
+        view = memoryview(data_of(loaded))[: end - position]
         used, pause_at = 0, step_bytes
         while len(view) - used >= HEADER_BYTES:
             size = size_at(view, used)[1]

@@ -5,8 +5,8 @@ from contextlib import suppress
 
 from rafka.core.effects import Read
 from rafka.core.errors import CorruptRecord
-from rafka.core.events import DiskEvent, Loaded
-from rafka.core.log.directory import ensure
+from rafka.core.events import DiskEvent
+from rafka.core.log.directory import data_of
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState
 from rafka.core.record.batch import HEADER_BYTES, Batch, Header, check, size_at
@@ -49,11 +49,7 @@ def load_file(
 
 def bytes_of(loaded: DiskEvent | bytes) -> bytes:
     """Return the data in a result of `load_file`. Raises StorageError."""
-    if isinstance(loaded, bytes):
-        return loaded
-    ensure(loaded)
-    assert isinstance(loaded, Loaded)
-    return loaded.data
+    return loaded if isinstance(loaded, bytes) else data_of(loaded)
 
 
 def written_end(log: LogState, segment: Segment) -> int:

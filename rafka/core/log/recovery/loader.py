@@ -22,15 +22,15 @@ from itertools import pairwise
 
 from rafka.core.effects import Read
 from rafka.core.errors import CorruptRecord, StorageError
-from rafka.core.events import Entry, Loaded
+from rafka.core.events import Entry
 from rafka.core.log import file_deletion
 from rafka.core.log.compaction.swap import finish
 from rafka.core.log.directory import (
     RECEIPTS_PREFIX,
     belongs_to,
     content,
+    data_of,
     discard,
-    ensure,
     entries_of,
     owner_of,
     put_aside,
@@ -253,9 +253,7 @@ class _LogLoader:
         while count:
             file = self.log.file(base, CHAIN)
             loaded = yield Read(file, first * LINK_BYTES, (count - first) * LINK_BYTES)
-            ensure(loaded)
-            assert isinstance(loaded, Loaded)
-            links = decode(loaded.data, self.log.seed, base)
+            links = decode(data_of(loaded), self.log.seed, base)
             for index in range(len(links) - 1, -1, -1):
                 link = links[index]
                 if link is not None and not link.flags & INTERIM:

@@ -13,8 +13,7 @@ from collections.abc import Callable
 
 from rafka.core.effects import Read, Sync, SyncDir, Truncate, Write
 from rafka.core.errors import CorruptRecord
-from rafka.core.events import Loaded
-from rafka.core.log.directory import ROOT, ensure
+from rafka.core.log.directory import ROOT, data_of, ensure
 from rafka.core.log.segment import RELATIVE_OFFSET_MAX, Segment
 from rafka.core.record.batch import HEADER_BYTES, Header, check, size_at
 from rafka.core.script import Script
@@ -38,9 +37,7 @@ def scan(
     while (position := segment.size_bytes) < end:
         length = min(length, end - position)
         loaded = yield Read(segment.file, position, length)
-        ensure(loaded)
-        assert isinstance(loaded, Loaded)
-        view = memoryview(loaded.data)
+        view = memoryview(data_of(loaded))
         broken, used = None, 0
         try:
             while (size := _size_within(view, used)) is not None:

@@ -9,8 +9,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from rafka.core.effects import Read, Sync, SyncDir, Write
-from rafka.core.events import Entry, Loaded
-from rafka.core.log.directory import ROOT, ensure
+from rafka.core.events import Entry
+from rafka.core.log.directory import ROOT, data_of, ensure
 from rafka.core.script import Script
 from rafka.core.types import NO_ANSWER, File, Uuid
 
@@ -26,10 +26,7 @@ def read_incarnations(entries: Iterable[Entry]) -> Script[list[Uuid]]:
     if not end:
         return []
     start = max(0, end - LISTED_MAX * ID_BYTES)
-    loaded = yield Read(INCARNATIONS, start, end - start)
-    ensure(loaded)
-    assert isinstance(loaded, Loaded)
-    data = loaded.data
+    data = data_of((yield Read(INCARNATIONS, start, end - start)))
     return [Uuid(bytes(data[at : at + ID_BYTES])) for at in range(0, len(data) - ID_BYTES + 1, ID_BYTES)]
 
 
