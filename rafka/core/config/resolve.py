@@ -87,6 +87,11 @@ def broker_origins(setting: Setting, layers: Layers) -> list[Origin]:
     return found
 
 
+def broker_number(name: str, layers: Layers) -> int:
+    """Return the effective value of a numeric broker setting."""
+    return int(broker_origins(BROKER_SETTINGS[name], layers)[0].value)
+
+
 def topic_origins(setting: Setting, own: Mapping[str, str], layers: Layers) -> list[Origin]:
     """Return all values of a topic setting, the effective value first. own: the topic's overrides."""
     found = [Origin(setting.name, own[setting.name], TOPIC)] if setting.name in own else []

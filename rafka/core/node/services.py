@@ -16,10 +16,9 @@ from typing import TYPE_CHECKING, Any, Final, TypedDict
 
 from rafka.core.api_rules import API_KEYS, ApiRule, Family
 from rafka.core.client_identity import ANONYMOUS, ClientIdentity
-from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.loggers import REQUEST_LOGGER, LoggerLevels
 from rafka.core.config.observability import LAG_INTERVAL_ROW, LOGGER_LEVELS, number_of
-from rafka.core.config.resolve import broker_origins
+from rafka.core.config.resolve import broker_number
 from rafka.core.config.security.audit import is_audited
 from rafka.core.config.security.tenants import TENANT_LISTENERS
 from rafka.core.config.setting import INT32_MAX
@@ -73,7 +72,7 @@ class ServiceRow:
 def _has_quotas(image: Image, _topics: list[str]) -> bool:
     if not image.changes.quotas and "" not in image.changes.configured:
         return False
-    rate = int(broker_origins(BROKER_SETTINGS["max.connection.creation.rate"], image.layers())[0].value)
+    rate = broker_number("max.connection.creation.rate", image.layers())
     return rate < INT32_MAX or bool(image.tenant_configs) or any(key[0] == QUOTA for key in image.carried)
 
 

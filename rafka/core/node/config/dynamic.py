@@ -3,10 +3,10 @@
 Topic defaults and replication throttles take another path: they reach each log through its `LogConfig`.
 """
 
+from functools import partial
 from typing import TYPE_CHECKING
 
-from rafka.core.config.broker import BROKER_SETTINGS
-from rafka.core.config.resolve import broker_origins
+from rafka.core.config.resolve import broker_number
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Limit
 from rafka.core.machine import Outbox
@@ -40,11 +40,7 @@ class DynamicConfig:
 
     def apply(self, image: Image, out: Outbox, now: Now) -> None:
         """Apply the values in effect: once the image is loaded, and after every change of a broker setting."""
-        layers = image.layers()
-
-        def number(name: str) -> int:
-            return int(broker_origins(BROKER_SETTINGS[name], layers)[0].value)
-
+        number = partial(broker_number, layers=image.layers())
         self._log_manager.cleaner_backoff_ms = number("log.cleaner.backoff.ms")
         self._log_manager.map_bytes = number("log.cleaner.dedupe.buffer.size")
         self._log_manager.producer_id_expiration_ms = number("producer.id.expiration.ms")

@@ -1,8 +1,7 @@
 """Passes telemetry requests to a `ClientMetricsManager`, which follows the subscriptions in the metadata."""
 
 from rafka.core.client_identity import ClientIdentity
-from rafka.core.config.broker import BROKER_SETTINGS
-from rafka.core.config.resolve import broker_origins
+from rafka.core.config.resolve import broker_number
 from rafka.core.effects import Reply
 from rafka.core.events import Requested
 from rafka.core.node.context import NodeContext
@@ -15,7 +14,7 @@ class TelemetryHandler:
 
     def __init__(self, node: NodeContext) -> None:
         payload_bytes_max, series_max = (
-            int(broker_origins(BROKER_SETTINGS[name], node.image.layers())[0].value)
+            broker_number(name, node.image.layers())
             for name in ("telemetry.max.bytes", "metrics.client.series.max")
         )
         self.manager = ClientMetricsManager(

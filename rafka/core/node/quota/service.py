@@ -1,8 +1,7 @@
 """Applies the image's quotas to a node."""
 
 from rafka.core.client_identity import ClientIdentity
-from rafka.core.config.broker import BROKER_SETTINGS
-from rafka.core.config.resolve import broker_origins
+from rafka.core.config.resolve import broker_number
 from rafka.core.config.setting import INT32_MAX
 from rafka.core.events import Requested
 from rafka.core.node.context import NodeContext
@@ -31,8 +30,7 @@ class QuotaService:
         """Apply the quotas, if they or the broker's settings have changed."""
         image = self._image
         if image.changes.quotas or "" in image.changes.configured:
-            origins = broker_origins(BROKER_SETTINGS["max.connection.creation.rate"], image.layers())
-            rate = int(origins[0].value)
+            rate = broker_number("max.connection.creation.rate", image.layers())
             self.stage.manager.refresh(rate if rate < INT32_MAX else None)
             self.stage.quotas_changed(now)
 
