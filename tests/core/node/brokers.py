@@ -17,7 +17,7 @@ from rafka.core.effects import Rename, SyncDir
 from rafka.core.events import Answered, Unanswered
 from rafka.core.log.directory import ROOT, STRAY
 from rafka.core.metadata import records
-from rafka.core.node.replicas.log_ends import LeaderlessLogs
+from rafka.core.node.replicas.log_ends import ReportedLogs
 from rafka.core.types import File, MonoNs
 from rafka.net.server import Server
 from tests.core.metadata.cluster import Cluster as Controlled
@@ -73,7 +73,7 @@ class Broker(World):
         self.run()
 
     def log_ends(self):
-        ends = LeaderlessLogs(self.node.image, self.node.partitions)
+        ends = ReportedLogs(self.node.image, self.node.partitions)
         ends.begin()
         return ends.reports()
 

@@ -42,7 +42,7 @@ from rafka.core.node.cluster.network_isolation import IsolationDetector
 from rafka.core.node.partitions import Partitions
 from rafka.core.node.quorum.raft_manager import SUPERSEDED, RaftManager
 from rafka.core.node.replicas.directory_assignments import DirectoryAssignments
-from rafka.core.node.replicas.log_ends import LeaderlessLogs
+from rafka.core.node.replicas.log_ends import ReportedLogs
 from rafka.core.node.replicas.offline_replicas import OfflineReplicas
 from rafka.core.node.restart.high_watermarks import HighWatermarks
 from rafka.core.shape import field, mutable
@@ -68,7 +68,7 @@ class ClusterMembership:
     liveness: BrokerLiveness = field(init=False)
     assignments: DirectoryAssignments = field(init=False)
     offline_replicas: OfflineReplicas = field(init=False)
-    log_ends: LeaderlessLogs = field(init=False)
+    log_ends: ReportedLogs = field(init=False)
     high_watermarks: HighWatermarks = field(init=False)
     clock: ClusterClock = field(init=False)
     lifecycle: BrokerLifecycle | None = None
@@ -93,7 +93,7 @@ class ClusterMembership:
         self.offline_replicas = OfflineReplicas(
             self.out, self.quorum.image, self.partitions, self.quorum, self.controller.directory
         )
-        self.log_ends = LeaderlessLogs(self.quorum.image, self.partitions)
+        self.log_ends = ReportedLogs(self.quorum.image, self.partitions)
         self.high_watermarks = HighWatermarks(self.out, self.partitions, shortened=self.log_ends.shortened)
         self.clock = ClusterClock(self.out)
 

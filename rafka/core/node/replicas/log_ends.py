@@ -15,7 +15,7 @@ from rafka.core.types import TopicIdPartition, Uuid
 
 
 @mutable(repr=False)
-class LeaderlessLogs:
+class ReportedLogs:
     """The local replicas whose partitions have no leader, or that are in the ELR."""
 
     image: Image
