@@ -8,21 +8,22 @@ client. Records without a key go round robin by batch, from a random partition o
 import os
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
-from rafka.cli.network.errors import CONTROLLER_HINT, Unavailable, check
+from rafka.cli.network.errors import CONTROLLER_HINT, Unavailable, check, error_of
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.retry import answer_ms
-from rafka.client.batches.produce import SEQUENCES, TOO_LARGE, produce_request, results_of
+from rafka.cli.network.scripts import explain, perform, run
+from rafka.client.batches.produce import NO_IDENTITY, STORED, TOO_LARGE, ProducerIdentity, new_identity
+from rafka.client.batches.writer import BatchWriter
+from rafka.client.errors import BrokerError, ClientError
 from rafka.client.offsets import TopicPartition
 from rafka.client.partitioner import partition_of
-from rafka.core.api.init_producer_id_request import InitProducerIdRequest
-from rafka.core.api.init_producer_id_response import InitProducerIdResponse
-from rafka.core.api.produce_response import PartitionProduceResponse, ProduceResponse
+from rafka.client.script import Steps
 from rafka.core.errors import ErrorCode, RafkaError
-from rafka.core.record.builder import Record, build_batch
-from rafka.core.record.compression import NONE, Codecs
+from rafka.core.record.builder import Record
+from rafka.core.record.compression import NONE
 
 if TYPE_CHECKING:
     from rafka.cli.txn.producer import ConsoleTransaction
@@ -31,10 +32,8 @@ BATCH_BYTES = 900 << 10
 """A little below the default `max.message.bytes`, before compression. A batch that a topic refuses is split."""
 RECORD_OVERHEAD = 16
 """About the size of a record without its contents."""
-TRANSACTION_MS = 30_000
 ALL = -1
 NO_IDS = f"the broker has none, and gets none from a controller: {CONTROLLER_HINT}"
-STORED = (ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER)
 UNKNOWN = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
 """The leader may not have heard of a new topic yet. Fresh metadata tells that from a deletion."""
 
@@ -58,19 +57,18 @@ class ConsoleProducer:
         self._cluster = cluster
         self._topic_id = cluster.topics[topic].topic_id
         self._acks = acks
-        self._codec = codec
-        self._codecs: Codecs | None = None
+        self._acknowledged = acknowledged
+        self._transaction = transaction
+        codecs = None
         if codec != NONE:
             from rafka.net.compression import Compression
 
-            self._codecs = Compression()
-        self._acknowledged = acknowledged
-        self._transaction = transaction
+            codecs = Compression()
         if transaction is not None:
-            self._id, self._epoch = transaction.requests.producer_id, transaction.requests.epoch
+            self._writer = BatchWriter(transaction.requests, codec, codecs)
         else:
-            self._id, self._epoch = cluster.persist(self._identify) if acks == ALL else (-1, -1)
-        self._sequences: dict[int, int] = defaultdict(int)
+            identity = perform(cluster, lambda _: _identify()) if acks == ALL else NO_IDENTITY
+            self._writer = BatchWriter(identity, codec, codecs)
         self._sticky = int.from_bytes(os.urandom(4)) % self.partitions
         self._pending: dict[int, list[Record]] = defaultdict(list)
         self._pending_bytes = 0
@@ -113,72 +111,55 @@ class ConsoleProducer:
             self._sticky = (self._sticky + 1) % self.partitions
 
     def _send(self, batches: dict[int, BatchContent]) -> None:
+        contents = {TopicPartition(self.topic, partition): records for partition, records in batches.items()}
         if self._transaction is not None:
-            self._transaction.add((self.topic, partition) for partition in batches)
-        unsent = {partition: self._build(partition, records) for partition, records in batches.items()}
-        oversized: list[int] = []
+            self._transaction.add(contents)
+        cluster, writer, now = self._cluster, self._writer, time.time_ns() // 1_000_000
+        unsent = {place: writer.build(place, records, now) for place, records in contents.items()}
+        oversized: list[TopicPartition] = []
 
         def attempt() -> None:
-            if self._cluster.topics[self.topic].topic_id != self._topic_id:  # deleted, and created again
+            if cluster.topics[self.topic].topic_id != self._topic_id:  # deleted, and created again
                 check(ErrorCode.UNKNOWN_TOPIC_ID, self.topic, None)
-            leaders: dict[int, dict[TopicPartition, bytes]] = defaultdict(dict)
-            for partition, data in unsent.items():
-                place = TopicPartition(self.topic, partition)
-                leaders[self._cluster.leader(*place)][place] = data
-            for node, parts in leaders.items():
-                # Stored batches come first: they are counted even if another one is refused.
-                for result in sorted(
-                    self._request(node, parts), key=lambda one: one.error_code not in STORED
-                ):
-                    partition, count = result.index, len(batches[result.index])
-                    if result.error_code in STORED:
-                        self._sequences[partition] = (self._sequences[partition] + count) % SEQUENCES
-                        self._acknowledged(count)
-                    elif result.error_code in TOO_LARGE and count > 1:
-                        oversized.append(partition)
-                    elif result.error_code in UNKNOWN:
-                        raise Unavailable(f"the leader of {self.topic}-{partition} does not know it yet")
-                    else:
-                        check(result.error_code, f"{self.topic}-{partition}", result.error_message)
-                    del unsent[partition]
+            outcomes = run(
+                cluster, lambda topology: writer.send(topology, unsent, answer_ms(), acks=self._acks)
+            )
+            errors = []
+            for place, outcome in outcomes.items():
+                code = outcome.code if isinstance(outcome, BrokerError) else None
+                if isinstance(outcome, int) or code in STORED:
+                    self._acknowledged(len(contents[place]))
+                elif code in TOO_LARGE and len(contents[place]) > 1:
+                    oversized.append(place)
+                else:
+                    errors.append(_explained(outcome))
+                    continue
+                del unsent[place]
+            if errors:
+                raise min(errors, key=lambda error: isinstance(error, Unavailable))
 
-        self._cluster.persist(attempt)
-        if unsent:
-            raise RafkaError(f"{self.topic}-{min(unsent)}: the broker's response leaves out this partition")
-        for partition in oversized:
-            records = batches[partition]
-            self._send({partition: records[: len(records) // 2]})
-            self._send({partition: records[len(records) // 2 :]})
+        cluster.persist(attempt)
+        for place in oversized:
+            records = contents[place]
+            self._send({place.partition: records[: len(records) // 2]})
+            self._send({place.partition: records[len(records) // 2 :]})
 
-    def _build(self, partition: int, records: BatchContent) -> bytes:
-        batch = build_batch(
-            records,
-            timestamp=time.time_ns() // 1_000_000,
-            codec=self._codec,
-            codecs=self._codecs,
-            producer_id=self._id,
-            producer_epoch=self._epoch,
-            base_sequence=self._sequences[partition] if self._id >= 0 else -1,
-            transactional=self._transaction is not None,
-        )
-        return bytes(batch)
 
-    def _request(self, node: int, parts: dict[TopicPartition, bytes]) -> Iterable[PartitionProduceResponse]:
-        topology = self._cluster.topology
-        request = produce_request(parts, topology.topic_id, timeout_ms=answer_ms(), acks=self._acks)
-        limit = None
-        if self._transaction is not None:
-            request.transactional_id = self._transaction.requests.transactional_id
-            limit = self._transaction.requests.produce_version_max
-        answer = self._cluster.node(node).call(request, ProduceResponse, version_max=limit)
-        return results_of(answer, topology).values()
+def _identify() -> Steps[ProducerIdentity]:
+    try:
+        return (yield from new_identity())
+    except BrokerError as error:
+        if error.code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
+            error.message = NO_IDS
+        raise
 
-    def _identify(self) -> tuple[int, int]:
-        request = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=TRANSACTION_MS)
-        answer = self._cluster.any.call(request, InitProducerIdResponse)
-        is_without = answer.error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
-        check(answer.error_code, "a producer id", NO_IDS if is_without else None)
-        return answer.producer_id, answer.producer_epoch
+
+def _explained(error: ClientError) -> RafkaError:
+    if not isinstance(error, BrokerError):
+        return explain(error)
+    if error.code in UNKNOWN:
+        return Unavailable(f"the leader of {error.about} does not know it yet")
+    return error_of(error.raw_code, error.about, error.message)
 
 
 def size_of(record: Record) -> int:

@@ -3,8 +3,8 @@
 fetch.py     the Fetch request, and the batches in its response
 reader.py    `BatchReader`: one partition's position, leader epochs and unread batches
 fetcher.py   fills readers from a machine, with one fetch in flight for each leader
-produce.py   the Produce request, and the results in its response
-writer.py    `BatchWriter`: the sequence numbers and the splitting of a transaction's batches
+produce.py   the Produce request, what its results mean, producer ids and sequence numbers
+writer.py    `BatchWriter`: numbers and sends batches, with one in flight for each partition
 """
 
 from typing import TYPE_CHECKING

@@ -1,20 +1,41 @@
-"""The Produce request, and the results in its response."""
+"""The Produce request, what its results mean, producer ids and sequence numbers. Sources: KIP-98, KIP-126."""
 
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from rafka.client.errors import BrokerError, ClientError, Unanswered
+from rafka.client.errors import check
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
-from rafka.client.script import RequestStep, Steps
+from rafka.client.script import Steps, call
+from rafka.core.api.init_producer_id_request import InitProducerIdRequest
+from rafka.core.api.init_producer_id_response import InitProducerIdResponse
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.api.produce_response import PartitionProduceResponse, ProduceResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.types import Buffer, Uuid
 
+ProducerIdentity = tuple[int, int]
+"""A producer id and its epoch."""
+NO_IDENTITY: Final[ProducerIdentity] = (-1, -1)
 SEQUENCES: Final = 1 << 31
 """Sequence numbers wrap to 0 here."""
+STORED: Final = (ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER)
+"""The batch is in the log; with the second code, at an offset that the broker has forgotten."""
 TOO_LARGE: Final = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
+"""The batch exceeds the topic's `max.message.bytes` or its `segment.bytes`. Its halves may fit."""
+
+
+def new_identity() -> Steps[ProducerIdentity]:
+    """Ask any broker for a producer id."""
+    request = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=60_000)
+    answer = yield from call(request, InitProducerIdResponse)
+    check(answer.error_code, "a producer id")
+    return answer.producer_id, answer.producer_epoch
+
+
+def sequence_after(sequence: int, count: int) -> int:
+    """Return the sequence number that follows `count` records from this one on."""
+    return (sequence + count) % SEQUENCES
 
 
 def produce_request(
@@ -45,42 +66,3 @@ def results_of(
         for topic in response.responses
         for result in topic.partition_responses
     }
-
-
-def produce(
-    topology: Topology,
-    batches: Mapping[TopicPartition, Buffer],
-    *,
-    timeout_ms: int,
-    transactional_id: str | None = None,
-    version_max: int | None = None,
-) -> Steps[dict[TopicPartition, int | ClientError]]:
-    """Send one batch to the leader of each partition, once. Return each batch's offset or its error."""
-    outcomes: dict[TopicPartition, int | ClientError] = {}
-    by_leader: dict[int, dict[TopicPartition, Buffer]] = {}
-    for place, batch in batches.items():
-        if (leader := topology.leader(*place)) in topology.addresses:
-            by_leader.setdefault(leader, {})[place] = batch
-        else:
-            outcomes[place] = Unanswered(f"{place} has no leader now")
-    steps = []
-    for leader, some in by_leader.items():
-        request = produce_request(
-            some, topology.topic_id, timeout_ms=timeout_ms, transactional_id=transactional_id
-        )
-        steps.append(RequestStep(request, leader, version_max=version_max))
-    for sent, reply in zip(by_leader.values(), (yield steps) if steps else (), strict=True):
-        if isinstance(reply, ClientError):
-            outcomes |= dict.fromkeys(sent, reply)
-        else:
-            results = results_of(reply, topology)
-            outcomes |= {place: _outcome(place, results.get(place)) for place in sent}
-    return outcomes
-
-
-def _outcome(place: TopicPartition, result: PartitionProduceResponse | None) -> int | ClientError:
-    if result is None:
-        return BrokerError(ErrorCode.UNKNOWN_TOPIC_ID, str(place))
-    if result.error_code:
-        return BrokerError(result.error_code, str(place), result.error_message, place.topic)
-    return result.base_offset

@@ -4,13 +4,10 @@ from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from operator import add
 
-from rafka.client.batches.produce import SEQUENCES
-from rafka.client.errors import ClientError, check
+from rafka.client.batches.produce import NO_IDENTITY, ProducerIdentity, sequence_after
+from rafka.client.errors import ClientError
 from rafka.client.outputs import ClientOutbox, Pending
-from rafka.client.script import Steps, call
 from rafka.client.settings import ProducerSettings, codec_of
-from rafka.core.api.init_producer_id_request import InitProducerIdRequest
-from rafka.core.api.init_producer_id_response import InitProducerIdResponse
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.columns import RecordColumns
 from rafka.core.record.compression import Codecs
@@ -22,9 +19,6 @@ RECORD_OVERHEAD = 21
 """The largest size of a record without its contents, for keys and values below 2 MiB."""
 HEADER_OVERHEAD = 10
 RETRY_NOW = MonoNs(0)
-ProducerIdentity = tuple[int, int]
-"""A producer id and its epoch."""
-NO_IDENTITY: ProducerIdentity = (-1, -1)
 
 
 class Delivery(Pending[None]):
@@ -263,7 +257,7 @@ class ProducerBatch:
                 half.fill(some, old.whole.new_part(old.partition, old.indices[part]), sum(sizes_of(some)))
             half.is_in_doubt = self.is_in_doubt
             if self.sequence >= 0:
-                half.sequence = (self.sequence + index * middle) % SEQUENCES
+                half.sequence = sequence_after(self.sequence, index * middle)
             parts.append(half)
         if self.columns is not None:
             self.columns[1].indices = ()
@@ -371,7 +365,7 @@ class BatchQueue:
         """Give a batch its sequence numbers."""
         self.sequenced += 1
         batch.sequence = self.next_sequence
-        self.next_sequence = (self.next_sequence + batch.count) % SEQUENCES
+        self.next_sequence = sequence_after(self.next_sequence, batch.count)
 
     def clear_sequence(self, batch: ProducerBatch) -> None:
         """Clear the sequence of a batch that was certainly not written."""
@@ -402,12 +396,4 @@ class BatchQueue:
 
     def is_last_sequenced(self, batch: ProducerBatch) -> bool:
         """Whether no batch after this one has sequence numbers."""
-        return (batch.sequence + batch.count) % SEQUENCES == self.next_sequence
-
-
-def new_identity() -> Steps[ProducerIdentity]:
-    """Ask any broker for a producer id."""
-    request = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=60_000)
-    answer = yield from call(request, InitProducerIdResponse)
-    check(answer.error_code, "a producer id")
-    return answer.producer_id, answer.producer_epoch
+        return sequence_after(batch.sequence, batch.count) == self.next_sequence

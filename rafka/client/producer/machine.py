@@ -18,7 +18,7 @@ Sources: KIP-98, KIP-360; franz-go, for the single first batch.
 
 from typing import TYPE_CHECKING
 
-from rafka.client.batches.produce import produce_request, results_of
+from rafka.client.batches import produce
 from rafka.client.errors import (
     FENCED,
     GAP,
@@ -40,7 +40,7 @@ from rafka.client.network.network_client import MS
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.producer import batches
-from rafka.client.producer.batches import BatchDelivery, BatchQueue, Delivery, ProducerBatch, ProducerIdentity
+from rafka.client.producer.batches import BatchDelivery, BatchQueue, Delivery, ProducerBatch
 from rafka.client.producer.buffer import ProducerBuffer
 from rafka.client.producer.placement import (
     AnyDelivery,
@@ -97,9 +97,9 @@ class ProducerMachine(ClientMachine):
         self._open: dict[ProducerBatch, int] = {}
         """The unsettled batches with their creation numbers. The halves of a split batch share one."""
         self._serial = 0
-        self._identity = batches.NO_IDENTITY
+        self._identity = produce.NO_IDENTITY
         """The latest producer id and epoch."""
-        self._id_request: Pending[ProducerIdentity] | None = None
+        self._id_request: Pending[produce.ProducerIdentity] | None = None
         self._flushes: list[Flush] = []
         self._buffer = ProducerBuffer(self, producing.buffer_memory, counts_unsent=self._acks == 0)
         self._closing: Pending[None] | None = None
@@ -326,9 +326,9 @@ class ProducerMachine(ClientMachine):
     def _tick_producer_id(self, now: Now) -> None:
         """Request a producer id once a partition has settled all sequences under the latest one."""
         if self._id_request is None:
-            is_first = self._identity == batches.NO_IDENTITY and self._unplaced
+            is_first = self._identity == produce.NO_IDENTITY and self._unplaced
             if is_first or any(queue.wants_identity(self._identity) for queue in self._busy.values()):
-                steps = persist(batches.new_identity)
+                steps = persist(produce.new_identity)
                 self._id_request = self.scripts.run(steps, now, "asking for a producer id")
             return
         if not self._id_request.is_done:
@@ -416,7 +416,7 @@ class ProducerMachine(ClientMachine):
             place = TopicPartition(queue.topic, queue.partition)
             encoded[place] = queue.encode(queue.take_first(node), self.producing, self._codecs)
         topic_id, timeout_ms = self.cluster.topology.topic_id, self.settings.request_timeout_ms
-        request = produce_request(encoded, topic_id, timeout_ms=timeout_ms, acks=self._acks)
+        request = produce.produce_request(encoded, topic_id, timeout_ms=timeout_ms, acks=self._acks)
         request.transactional_id = self.producing.transactional_id
         limit = None if self._transactions is None else self._transactions.requests.produce_version_max
         asked = self.cluster.ask(
@@ -432,8 +432,8 @@ class ProducerMachine(ClientMachine):
         pairs = self._requests.pop(call)
         assert call.node is not None
         self._requests_of[call.node] -= 1
-        answer = call.answer
-        results = results_of(answer, self.cluster.topology) if isinstance(answer, ProduceResponse) else {}
+        answer, topology = call.answer, self.cluster.topology
+        results = produce.results_of(answer, topology) if isinstance(answer, ProduceResponse) else {}
         for queue, batch in pairs:
             queue.in_flight.remove(batch)
             batch.sent_to = -1
@@ -457,12 +457,11 @@ class ProducerMachine(ClientMachine):
         code = known(result.error_code)
         about = f"{queue.topic}-{queue.partition}"
         batch.is_in_doubt |= code in MAYBE_WRITTEN
+        is_implied = code in GAP and batch.number < queue.acknowledged and batch.is_in_doubt
         if code == ErrorCode.NONE:
             queue.failures = 0
             self._acknowledged(queue, batch, result.base_offset, result.log_append_time_ms)
-        elif code == ErrorCode.DUPLICATE_SEQUENCE_NUMBER or (
-            code in GAP and batch.number < queue.acknowledged and batch.is_in_doubt
-        ):
+        elif code in produce.STORED or is_implied:
             self._acknowledged(queue, batch, -1, -1)  # written, at an offset that the broker has forgotten
         elif code in GAP and queue.has_earlier(batch):  # an earlier batch failed, or its response was lost
             self._retry(queue, batch, code.name, now)
@@ -471,8 +470,8 @@ class ProducerMachine(ClientMachine):
         elif code in FENCED and self._transactions is None:
             self._give_up(queue, batch, Fenced(code, about, result.error_message), is_refused=True)
             self._end(Fenced(code, "this producer", result.error_message))
-        elif code == ErrorCode.MESSAGE_TOO_LARGE and batch.count > 1:
-            self._split(queue, batch)
+        elif code in produce.TOO_LARGE and batch.count > 1:
+            self._open |= dict.fromkeys(queue.split(batch), self._open.pop(batch))
         elif code in RETRIABLE:
             self._retry(queue, batch, code.name, now)
         else:
@@ -513,10 +512,6 @@ class ProducerMachine(ClientMachine):
             if later.sequence >= 0:
                 queue.clear_sequence(later)
         self._retry(queue, batch, code.name, now)
-
-    def _split(self, queue: BatchQueue, batch: ProducerBatch) -> None:
-        halves = queue.split(batch)
-        self._open |= dict.fromkeys(halves, self._open.pop(batch))
 
     def _acknowledged(
         self, queue: BatchQueue, batch: ProducerBatch, base_offset: int, log_append_time_ms: int
@@ -577,7 +572,7 @@ class ProducerMachine(ClientMachine):
         """Return whether no record is unsettled and no request is in flight."""
         return not (self._open or self._unplaced or self._requests)
 
-    def use_identity(self, identity: ProducerIdentity) -> None:
+    def use_identity(self, identity: produce.ProducerIdentity) -> None:
         """Restart the sequences of a drained producer if the id or epoch is new."""
         if identity != self._identity:
             self._identity, self._queues, self._busy = identity, {}, {}

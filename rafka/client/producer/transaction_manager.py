@@ -12,6 +12,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
 
+from rafka.client.batches.produce import ProducerIdentity
 from rafka.client.errors import (
     FENCED,
     BrokerError,
@@ -31,7 +32,6 @@ from rafka.client.network.network_client import MS, NetworkClient
 from rafka.client.network.script_runner import ScriptRunner
 from rafka.client.offsets import ConsumedOffsets
 from rafka.client.outputs import ClientOutbox, Pending
-from rafka.client.producer.batches import ProducerIdentity
 from rafka.client.producer.transaction import ProducerTransaction
 from rafka.client.producer.transaction_requests import TransactionRequests
 from rafka.client.script import Steps

@@ -12,9 +12,9 @@ import attrs
 
 from rafka.client.admin import REQUEST_MS, TOPIC
 from rafka.client.batches.fetch import FetchPosition, fetch_partition
-from rafka.client.batches.produce import produce_request
+from rafka.client.batches.writer import BatchWriter
 from rafka.client.consumer.completed_fetch import records_from
-from rafka.client.errors import ClientError, Unanswered, check
+from rafka.client.errors import BrokerError, ClientError, Unanswered, check
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, TopicPartition, ask_leaders
@@ -23,9 +23,8 @@ from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicC
 from rafka.core.api.create_topics_response import CreateTopicsResponse
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
-from rafka.core.api.produce_response import ProduceResponse
 from rafka.core.errors import CorruptRecord, ErrorCode
-from rafka.core.record.builder import Record, build_batch
+from rafka.core.record.builder import Record
 from rafka.core.types import Uuid
 from rafka.net.compression import Compression
 from rafka.web.registry.image import RegistryImage
@@ -76,22 +75,20 @@ class SchemasTopic:
         self, topology: Topology, topic_id: Uuid, end: int, records: list[Record], wall_ms: int
     ) -> Steps[bool]:
         """Append records atomically if the log still ends at `end`; return whether they are there."""
-        batch = build_batch(
-            records, timestamp=wall_ms, producer_id=PRODUCER_BASE + end, producer_epoch=0, base_sequence=0
-        )
-        batches = {TopicPartition(self.name, 0): bytes(batch)}
-        request = produce_request(batches, lambda _: topic_id, timeout_ms=REQUEST_MS)
+        place, writer = TopicPartition(self.name, 0), BatchWriter((PRODUCER_BASE + end, 0))
+        batches = {place: writer.build(place, records, wall_ms)}
 
         def once() -> Steps[bool]:
             if topology.topic_id(self.name) != topic_id:
                 return False
-            response = yield from call(request, ProduceResponse, node=self._leader(topology), lane="append")
-            result = response.responses[0].partition_responses[0]
-            if result.error_code not in _TAKEN:
-                check(result.error_code, self.name, result.error_message)
-            stored, after, _ = yield from self._fetch(
-                topology, topic_id, end
-            )  # a duplicate is acknowledged too
+            outcome = (yield from writer.send(topology, batches, REQUEST_MS, lane="append"))[place]
+            if isinstance(outcome, BrokerError):
+                if outcome.code not in _TAKEN:
+                    raise BrokerError(outcome.raw_code, self.name, outcome.message)
+            elif isinstance(outcome, ClientError):
+                raise outcome
+            # A duplicate is acknowledged too, so only the log tells whose batch is there.
+            stored, after, _ = yield from self._fetch(topology, topic_id, end)
             if after == end:
                 raise Unanswered(f"{self.name}: offset {end} is not committed yet")
             return [(one.key, one.value) for one in stored[: len(records)]] == [
@@ -111,11 +108,6 @@ class SchemasTopic:
             return (yield from attempt())
 
         return persist(once)
-
-    def _leader(self, topology: Topology) -> int:
-        if (leader := topology.leader(self.name, 0)) not in topology.addresses:
-            raise Unanswered(f"{self.name} has no leader")
-        return leader
 
     def _find_or_create(self, topology: Topology) -> Steps[None]:
         metadata = yield from fetch_metadata([self.name], topology)

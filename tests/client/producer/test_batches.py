@@ -120,3 +120,11 @@ def test_whatever_is_lost_each_record_is_written_once_and_in_order(seed):
     acknowledged = [value in written[partition] for value, partition, error in outcomes if error is None]
     assert acknowledged
     assert all(acknowledged)
+
+
+def test_a_batch_that_exceeds_a_segment_is_split_too():
+    cluster = Cluster({"t": 1})
+    cluster.errors["Produce"] = [ErrorCode.RECORD_LIST_TOO_LARGE]
+    _, net = produced(cluster)
+    net.result(sent := send_batch(net, VALUES))
+    assert (stored(cluster, sent), [header.count for header in headers(cluster)]) == (VALUES, [40, 20, 20])

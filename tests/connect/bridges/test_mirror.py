@@ -8,8 +8,8 @@ import pytest
 
 import rafka.testing
 from rafka.client import Admin, Consumer, Producer, TopicPartition
+from rafka.client.batches.produce import new_identity
 from rafka.client.errors import BrokerError
-from rafka.client.producer.batches import new_identity
 from rafka.connect import FatalError, RecordOrigin
 from rafka.connect.connectors.mirror.copies import OFFSET_HEADER, CopyWriter, PartitionCopy
 from rafka.connect.pipeline.file import PipelineError, parse_pipeline

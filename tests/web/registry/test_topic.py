@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from rafka.client.batches import writer
 from rafka.client.errors import Unanswered
 from rafka.client.network.topology import Topology
 from rafka.client.script import Sleep
@@ -63,7 +64,7 @@ def test_each_id_is_given_once(seed):
 
 def test_the_race_is_lost_without_the_producer_ids(monkeypatch):
     monkeypatch.setattr(
-        topic, "build_batch", lambda records, timestamp, **_: build_batch(records, timestamp=timestamp)
+        writer, "build_batch", lambda records, timestamp, **_: build_batch(records, timestamp=timestamp)
     )
     with pytest.raises(AssertionError, match="stored"):
         race(0)

@@ -9,12 +9,13 @@ and a binary search translates any position.
 """
 
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import TypeVar
 
 import attrs
 
-from rafka.client.batches.produce import SEQUENCES, produce
+from rafka.client.batches.produce import SEQUENCES
+from rafka.client.batches.writer import BatchWriter
 from rafka.client.blocking import Admin
 from rafka.client.errors import ClientError
 from rafka.client.network.network_client import NetworkClient
@@ -24,7 +25,7 @@ from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
 from rafka.client.reports.records import fetch_batches, next_record
 from rafka.client.script import Steps
 from rafka.connect import FatalError, RecordOrigin, RetriableError
-from rafka.core.record.builder import Record, build_batch
+from rafka.core.record.builder import Record
 from rafka.core.record.compression import CODEC_NAMES
 from rafka.net.compression import Compression
 
@@ -64,7 +65,8 @@ class CopyWriter:
 
     def __init__(self, admin: Admin, producer_id: int, compression: str, stopping: threading.Event) -> None:
         self._admin, self.producer_id, self._stopping = admin, producer_id, stopping
-        self._codec, self._codecs = CODEC_NAMES.index(compression), Compression()
+        self._codecs = Compression()
+        self._writer = BatchWriter((producer_id, 0), CODEC_NAMES.index(compression), self._codecs)
         self._confirmed: set[TopicPartition] = set()
 
     def check_own(self, place: TopicPartition) -> None:
@@ -137,19 +139,19 @@ class CopyWriter:
         copy.next = copy.end
 
     def _write(self, turn: Sequence[tuple[PartitionCopy, Sequence[Record] | Sequence[bytes]]]) -> None:
-        batches = {
-            copy.place: build_batch(
-                records,
-                timestamp=FILLER_MS,
-                codec=self._codec,
-                codecs=self._codecs,
-                producer_id=self.producer_id,
-                producer_epoch=0,
-                base_sequence=copy.end % SEQUENCES,
-            )
-            for copy, records in turn
-        }
-        offsets = self._perform(list(batches), lambda topology: _produce(topology, batches))
+        batches = {}
+        for copy, records in turn:
+            self._writer.seek(copy.place, copy.end)
+            batches[copy.place] = self._writer.build(copy.place, records, FILLER_MS)
+
+        def send(topology: Topology) -> Steps[dict[TopicPartition, int | ClientError]]:
+            outcomes = yield from self._writer.send(topology, batches, PRODUCE_TIMEOUT_MS)
+            for outcome in outcomes.values():
+                if isinstance(outcome, ClientError):
+                    raise outcome  # a repetition of the stored batches gets the same offsets
+            return outcomes
+
+        offsets = self._perform(list(batches), send)
         for copy, records in turn:
             if offsets[copy.place] != copy.end:
                 raise _foreign(copy.place)
@@ -207,15 +209,3 @@ def _chunks(copy: PartitionCopy, reads: Sequence[RecordOrigin]) -> Iterator[list
         chunk.append(Record(read.key, read.value, headers, read.timestamp))
         size += needed
     yield chunk
-
-
-def _produce(
-    topology: Topology, batches: Mapping[TopicPartition, bytearray]
-) -> Steps[dict[TopicPartition, int]]:
-    """Send one batch for each partition, and return their offsets. A repetition gets the same ones."""
-    offsets = {}
-    for place, outcome in (yield from produce(topology, batches, timeout_ms=PRODUCE_TIMEOUT_MS)).items():
-        if isinstance(outcome, ClientError):
-            raise outcome
-        offsets[place] = outcome
-    return offsets

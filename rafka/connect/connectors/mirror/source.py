@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
+from rafka.client.batches.produce import new_identity
 from rafka.client.errors import (
     AuthenticationFailed,
     BrokerError,
@@ -20,7 +21,6 @@ from rafka.client.errors import (
     Unsupported,
 )
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
-from rafka.client.producer.batches import new_identity
 from rafka.connect import (
     ConnectorContext,
     ConnectRecord,

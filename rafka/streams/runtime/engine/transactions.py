@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
+from rafka.client.batches.produce import TOO_LARGE
 from rafka.client.batches.writer import BatchWriter
 from rafka.client.errors import (
     FENCED,
@@ -43,6 +44,8 @@ RECOVERABLE: Final = frozenset(
         ErrorCode.UNKNOWN_SERVER_ERROR,
     )
 )
+ROUND_BYTES: Final = 8 << 20
+"""The size at which a round of requests takes no more batches."""
 
 LogEnds = dict[TopicPartition, int]
 """The offset after a transaction's last record, in each partition that it writes."""
@@ -74,9 +77,10 @@ class TransactionWriter:
         self._requests = TransactionRequests(
             transactional_id, settings.transaction_timeout_ms, settings.transaction_version_max
         )
-        self._writer = BatchWriter(
-            self._requests, settings.batch_bytes, CODECS[settings.compression_type], codecs
-        )
+        self._writer = BatchWriter(self._requests, CODECS[settings.compression_type], codecs)
+        self._batch_bytes = settings.batch_bytes
+        self._limits: dict[str, int] = {}
+        """The batch sizes of topics that have refused `batch_bytes`."""
         self._open: _Outputs = {}
         self._has_doubts = False
         """Whether a request of this epoch may still be on its way."""
@@ -85,7 +89,7 @@ class TransactionWriter:
         """Add records to the open transaction."""
         place = TopicPartition(topic, partition)
         if place not in self._open:
-            self._open[place] = self._writer.encoder(topic)
+            self._open[place] = BatchEncoder(self._limits.get(topic, self._batch_bytes))
         self.size_bytes += self._open[place].add(rows)
 
     def restart(self) -> Steps[LogEnds]:
@@ -150,11 +154,29 @@ class TransactionWriter:
             raise
 
     def _produce(self, outputs: _Outputs, ends: LogEnds) -> Steps[None]:
-        """Send the first batch of each partition. Raises the gravest error."""
-        cluster = self._cluster
+        """Send the first batch of each partition, and remove or split it. Raises the gravest error."""
+        batches, size, cluster = {}, 0, self._cluster
+        for place, encoder in outputs.items():
+            if encoder.batches and size < ROUND_BYTES:
+                batches[place] = self._writer.build(place, encoder.batches[0], 0)
+                size += len(batches[place])
         outcomes = yield from self._writer.send(
-            cluster.topology, outputs, cluster.settings.request_timeout_ms
+            cluster.topology, batches, cluster.settings.request_timeout_ms
         )
-        ends |= {place: end for place, end in outcomes.items() if isinstance(end, int)}
-        if errors := [error for error in outcomes.values() if isinstance(error, ClientError)]:
+        errors = []
+        for place, outcome in outcomes.items():
+            encoder = outputs[place]
+            if isinstance(outcome, int):
+                ends[place] = outcome + encoder.batches.popleft().count
+            elif not isinstance(outcome, BrokerError) or outcome.code not in TOO_LARGE:
+                errors.append(outcome)
+            elif encoder.batches[0].count > 1:
+                encoder.halve()
+                self._limits[place.topic] = encoder.limit
+            else:
+                why = (
+                    f"a record of {len(encoder.batches[0].body)} bytes exceeds the topic's max.message.bytes"
+                )
+                errors.append(BrokerError(outcome.code, str(place), why))
+        if errors:
             raise min(errors, key=lambda error: (is_recoverable(error), is_retriable(error)))
