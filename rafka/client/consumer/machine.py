@@ -5,15 +5,15 @@ A record counts as processed when the application polls again. Only then may its
 (`callbacks.py`) delay the join further.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
 from rafka.client.batches.reader import ConsumerBatch, ConsumerRecord
 from rafka.client.consumer.callbacks import Assigned, CallbackQueue, Lost, Notice, Revoked
 from rafka.client.consumer.checkpoint import ConsumerCheckpoint
-from rafka.client.consumer.partition import AssignedPartition, ConsumerFetcher, take_records
+from rafka.client.consumer.partition import AssignedPartition, ConsumerFetcher, take_batches, take_records
 from rafka.client.consumer.position_lookup import PositionLookup, Positions
 from rafka.client.errors import (
     ClientError,
@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from rafka.client.consumer.reconciler import AssignmentReconciler
     from rafka.client.group.heartbeats import HeartbeatMembership
 
+T = TypeVar("T")
 CLOSE_MS = 10_000
 AnyMembership: TypeAlias = "ConsumerMembership | HeartbeatMembership"
 
@@ -180,22 +181,13 @@ class ConsumerMachine(ClientMachine):
         Raises: NoOffset, Fenced, BrokerError for a permanent error, ClientError for a corrupt record.
         """
         limit = self.consuming.max_poll_records if max_records is None else max_records
-        given = take_records(self._with_records(now), limit, self._note_reading)
-        self._is_processing = bool(given)
-        return given
+        return self._poll(partial(take_records, limit), now)
 
     def poll_batches(self, now: Now) -> list[ConsumerBatch]:
         """Like `poll`, but return all buffered records, as batches that are not decoded yet."""
-        given: list[ConsumerBatch] = []
-        for state in self._with_records(now):
-            self._note_reading(state)
-            while state.has_records:
-                given.append(state.take_batch())
-        self._is_processing = bool(given)
-        return given
+        return self._poll(take_batches, now)
 
-    def _with_records(self, now: Now) -> list[AssignedPartition]:
-        """Begin a poll, and return the partitions that have records for it."""
+    def _poll(self, take: Callable[[Iterable[AssignedPartition]], list[T]], now: Now) -> list[T]:
         self._begin_poll(now)
         if self.listener.is_busy:
             return []
@@ -204,11 +196,20 @@ class ConsumerMachine(ClientMachine):
         if self._error is not None:
             error, self._error = self._error, None
             raise error
-        return [state for state in self._assigned.values() if state.has_records and not state.is_paused]
+        states = [state for state in self._assigned.values() if state.has_records and not state.is_paused]
+        try:
+            given = take(map(self._reading, states))
+            self._is_processing = bool(given)
+        except (KeyboardInterrupt, SystemExit):  # `close` would commit records that nobody has seen
+            for state in states:
+                state.seek(*state.at(state.safe))
+            raise
+        return given
 
-    def _note_reading(self, state: AssignedPartition) -> None:
+    def _reading(self, state: AssignedPartition) -> AssignedPartition:
         self._checkpoint.note_reading(state)
         self._assigned[state.place] = self._assigned.pop(state.place)  # rotate, for fairness
+        return state
 
     def readable(self, now: Now) -> Pending[None]:
         """Wait until `poll` has something to return or to raise, or a callback is due."""

@@ -1,11 +1,11 @@
 """The consumer's partitions: readers whose position may be unknown, and what they do when it is out of range."""
 
-from collections.abc import Callable
+from collections.abc import Iterable
 from typing import Final
 
 from rafka.client.batches.fetch import FetchLimits
 from rafka.client.batches.fetcher import FETCH_GRACE_MS, BatchFetcher, back_off
-from rafka.client.batches.reader import BatchReader, ConsumerRecord, records_at
+from rafka.client.batches.reader import BatchReader, ConsumerBatch, ConsumerRecord, records_at
 from rafka.client.errors import ClientError, LogTruncated
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.offsets import Position, TopicPartition
@@ -14,7 +14,7 @@ from rafka.core.api.fetch_response import PartitionData
 from rafka.core.record.compression import Codecs
 from rafka.core.types import Now
 
-__all__ = ["AssignedPartition", "ConsumerFetcher", "ConsumerRecord", "take_records"]
+__all__ = ["AssignedPartition", "ConsumerFetcher", "ConsumerRecord", "take_batches", "take_records"]
 
 UNKNOWN: Final = -(1 << 63)
 """The position of a partition that waits for a look-up."""
@@ -71,31 +71,32 @@ class AssignedPartition(BatchReader):
         self.safe = min(self.safe, end.offset)
 
 
-def take_records(
-    states: list[AssignedPartition], limit: int, note_reading: Callable[[AssignedPartition], None]
-) -> list[ConsumerRecord]:
+def take_records(limit: int, states: Iterable[AssignedPartition]) -> list[ConsumerRecord]:
     """Remove and return up to `limit` records for one poll. Raises ClientError if the first are corrupt.
 
     A later corrupt batch is fetched again, and raised by a poll that has nothing to return.
     """
     given: list[ConsumerRecord] = []
-    try:
-        for state in states:
-            if len(given) >= limit:
-                break
-            note_reading(state)
-            try:
-                while state.has_records and len(given) < limit:
-                    rows = state.peek(limit - len(given))
-                    state.advance(len(rows))
-                    given += records_at(state.place, rows)
-            except ClientError:
-                if not given:
-                    raise
-    except (KeyboardInterrupt, SystemExit):  # `close` would commit records that nobody has seen
-        for state in states:
-            state.seek(*state.at(state.safe))
-        raise
+    for state in states if limit > 0 else ():
+        try:
+            while state.has_records and len(given) < limit:
+                rows = state.peek(limit - len(given))
+                state.advance(len(rows))
+                given += records_at(state.place, rows)
+        except ClientError:
+            if not given:
+                raise
+        if len(given) >= limit:
+            break
+    return given
+
+
+def take_batches(states: Iterable[AssignedPartition]) -> list[ConsumerBatch]:
+    """Remove and return all buffered batches."""
+    given = []
+    for state in states:
+        while state.has_records:
+            given.append(state.take_batch())
     return given
 
 

@@ -556,3 +556,23 @@ def test_an_interrupted_poll_moves_no_position(monkeypatch):
         machine.poll(net.now)
     assert [net.result(machine.position(place, net.now)) for place in (T0, T1)] == [1, 0]
     assert sorted(record.value for record in poll(net, 3)) == [b"b", b"c", b"d"]
+
+
+def test_an_interrupted_poll_of_batches_moves_no_position(monkeypatch):
+    cluster = Cluster({"t": 2})
+    write(cluster, T0, b"a", b"b")
+    write(cluster, T1, b"c")
+    machine, net = reading(cluster)
+    machine.assign([T0, T1])
+    net.run(100)
+
+    def interrupt_at_the_last(state, take=partition.AssignedPartition.take_batch):
+        if state.place == T1:
+            raise KeyboardInterrupt
+        return take(state)
+
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+        patch.setattr(partition.AssignedPartition, "take_batch", interrupt_at_the_last)
+        machine.poll_batches(net.now)
+    assert [net.result(machine.position(place, net.now)) for place in (T0, T1)] == [0, 0]
+    assert sorted(record.value for record in poll(net, 3)) == [b"a", b"b", b"c"]
