@@ -1,7 +1,8 @@
 """The asynchronous producer."""
 
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from rafka.client.asynchronous.base import RECORDS_PER_CHECKPOINT, AsyncClient
@@ -52,22 +53,17 @@ class Producer(AsyncClient[ProducerMachine]):
         """Buffer a record for sending, waiting only while the buffer is full. `confirmed` gives the result."""
         if self.machine.taken % RECORDS_PER_CHECKPOINT == 0:
             await self._driver.checkpoint()
-        while True:
-            try:
-                delivery = self.machine.send(
-                    topic,
-                    value,
-                    self._now(),
-                    key=key,
-                    headers=headers,
-                    partition=partition,
-                    timestamp=timestamp,
-                )
-            except BufferFull as full:
-                await self._result(self.machine.room(full.size_bytes))
-                continue
-            self._driver.schedule_turn()
-            return delivery
+        return await self._buffered(
+            partial(
+                self.machine.send,
+                topic,
+                value,
+                key=key,
+                headers=headers,
+                partition=partition,
+                timestamp=timestamp,
+            )
+        )
 
     async def send_batch(
         self,
@@ -103,12 +99,20 @@ class Producer(AsyncClient[ProducerMachine]):
             topic, keys, values, headers, self._now().wall if timestamps is None else timestamps
         )
         await self._driver.checkpoint()
-        while True:
-            try:
-                return self._do(lambda: self.machine.send_batch(topic, records, partition, self._now()))
-            except BufferFull as full:
-                size_bytes = full.size_bytes
-            await self._result(self.machine.room(size_bytes))
+        return await self._buffered(partial(self.machine.send_batch, topic, records, partition))
+
+    async def _buffered(self, send: Callable[..., D]) -> D:
+        """Hand records to the machine, after waiting in line if the buffer is full."""
+        try:
+            return self._do(lambda: send(self._now()))
+        except BufferFull as full:
+            size_bytes = full.size_bytes
+        reservation = Pending[None]()
+        try:
+            await self._result(self.machine.room(size_bytes, reservation))
+            return send(self._now(), reservation=reservation)
+        finally:
+            self._do(partial(self.machine.cancel, reservation))
 
     async def confirmed(self, delivery: D) -> D:
         """Wait until a delivery is acknowledged, and return it. Raises ClientError if it is not."""

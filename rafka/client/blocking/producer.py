@@ -1,6 +1,6 @@
 """The blocking producer."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar, Unpack
@@ -65,24 +65,17 @@ class Producer(BlockingClient[ProducerMachine]):
         timestamp: int | None = None,
     ) -> Delivery:
         """Buffer a record for sending, waiting only while the buffer is full. `confirmed` gives the result."""
-        while True:
-            try:
-                with self._driver.lock:
-                    delivery = self.machine.send(
-                        topic,
-                        value,
-                        self._now(),
-                        key=key,
-                        headers=headers,
-                        partition=partition,
-                        timestamp=timestamp,
-                    )
-                    self._driver.schedule_turn()
-            except BufferFull as full:
-                size_bytes = full.size_bytes
-            else:
-                return delivery
-            self._wait(partial(self.machine.room, size_bytes))
+        return self._buffered(
+            partial(
+                self.machine.send,
+                topic,
+                value,
+                key=key,
+                headers=headers,
+                partition=partition,
+                timestamp=timestamp,
+            )
+        )
 
     def send_batch(
         self,
@@ -117,12 +110,20 @@ class Producer(BlockingClient[ProducerMachine]):
         records = columns_of(
             topic, keys, values, headers, self._now().wall if timestamps is None else timestamps
         )
-        while True:
-            try:
-                return self._do(lambda: self.machine.send_batch(topic, records, partition, self._now()))
-            except BufferFull as full:
-                size_bytes = full.size_bytes
-            self._wait(partial(self.machine.room, size_bytes))
+        return self._buffered(partial(self.machine.send_batch, topic, records, partition))
+
+    def _buffered(self, send: Callable[..., D]) -> D:
+        """Hand records to the machine, after waiting in line if the buffer is full."""
+        try:
+            return self._do(lambda: send(self._now()))
+        except BufferFull as full:
+            size_bytes = full.size_bytes
+        reservation = Pending[None]()
+        try:
+            self._wait(partial(self.machine.room, size_bytes, reservation))
+            return self._do(lambda: send(self._now(), reservation=reservation))
+        finally:
+            self._do(partial(self.machine.cancel, reservation))
 
     def confirmed(self, delivery: D) -> D:
         """Wait until a delivery is acknowledged, and return it. Raises ClientError if it is not."""

@@ -26,7 +26,6 @@ from rafka.client.errors import (
     RETRIABLE,
     AuthenticationFailed,
     BrokerError,
-    BufferFull,
     ClientError,
     Closed,
     Fenced,
@@ -136,6 +135,7 @@ class ProducerMachine(ClientMachine):
         headers: batches.HeadersArgument = (),
         partition: int | None = None,
         timestamp: int | None = None,
+        reservation: Pending[None] | None = None,
     ) -> Delivery:
         """Accept a record. timestamp: ms, None for now; partition: None to choose by key, or any without a key.
 
@@ -145,23 +145,30 @@ class ProducerMachine(ClientMachine):
         stamp = now.wall if timestamp is None else timestamp
         record = batches.record_of(topic, key, value, headers, stamp)
         size = batches.size_of(record)
-        self._admit(topic, size, size, 1)
+        self._admit(topic, size, size, 1, reservation)
         self._accept(record, delivery := Delivery(topic, stamp), size, partition, now)
         return delivery
 
     def send_batch(
-        self, topic: str, records: RecordColumns, partition: int | None, now: Now
+        self,
+        topic: str,
+        records: RecordColumns,
+        partition: int | None,
+        now: Now,
+        reservation: Pending[None] | None = None,
     ) -> BatchDelivery:
         """Accept all of the records that `columns_of` has checked, or none. Raises like `send`."""
         sizes, delivery = batches.sizes_of(records), BatchDelivery(topic, len(records))
-        self._admit(topic, size := sum(sizes), max(sizes, default=0), len(records))
+        self._admit(topic, size := sum(sizes), max(sizes, default=0), len(records), reservation)
         if sizes:
             self._accept(SizedColumns(records, sizes), delivery, size, partition, now)
         else:
             self.out.settle(delivery, None)
         return delivery
 
-    def _admit(self, topic: str, size: int, largest: int, count: int) -> None:
+    def _admit(
+        self, topic: str, size: int, largest: int, count: int, reservation: Pending[None] | None
+    ) -> None:
         self._must_be_open()
         if self._closing is not None:
             raise Closed("the producer is being closed")
@@ -172,9 +179,7 @@ class ProducerMachine(ClientMachine):
         if largest > self.producing.max_request_size:
             why = f"a record of {largest} bytes is larger than max_request_size"
             raise BrokerError(ErrorCode.MESSAGE_TOO_LARGE, topic, why)
-        if not self._buffer.has_room(size):
-            raise BufferFull(self._buffer.held_bytes, size)
-        self._buffer.held_bytes += size
+        self._buffer.take(size, reservation)
         self.taken += count
 
     def _accept(
@@ -195,10 +200,14 @@ class ProducerMachine(ClientMachine):
         else:
             self._place(record, delivery, size, partition, now)
 
-    def room(self, size_bytes: int) -> Pending[None]:
-        """Wait until the buffer has space for a record of this size."""
+    def room(self, size_bytes: int, reservation: Pending[None] | None = None) -> Pending[None]:
+        """Wait for buffer space. reservation: a new result, which keeps the space until it is sent or cancelled."""
         self._next_work = MonoNs(0)
-        return self._buffer.room(size_bytes)
+        return self._buffer.room(size_bytes, reservation)
+
+    def cancel(self, reservation: Pending[None]) -> None:
+        """Give up a reservation of `room`, unless it was used."""
+        self._buffer.cancel(reservation)
 
     def flush(self) -> Pending[None]:
         """Send lingering batches, and wait until all records accepted so far are acknowledged or have failed."""

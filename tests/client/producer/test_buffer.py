@@ -1,0 +1,67 @@
+"""Tasks that share a producer whose buffer is full."""
+
+import asyncio
+
+import pytest
+
+from rafka.client import aio
+from rafka.client.errors import BufferFull
+from rafka.client.outputs import Pending
+from tests.client.model import Cluster
+from tests.client.producer.test_machine import produced, send
+
+RECORD = b"." * 179
+"""It counts as 200 bytes, so the buffer holds five."""
+BUFFER = {"buffer_memory": 1_000, "batch_size": 200}
+
+
+def offsets_of(live, topic, first, second):
+    """Run two tasks that enqueue calls of these sizes, and return the first offset of each of the second's."""
+
+    async def enqueue(producer, counts):
+        return [await producer.enqueue_batch(topic, [RECORD] * count, partition=0) for count in counts]
+
+    async def steps():
+        async with aio.Producer(live.bootstrap, **BUFFER) as producer:
+            _, sent = await asyncio.gather(enqueue(producer, first), enqueue(producer, second))
+        return [delivery.offsets()[0] for delivery in sent]
+
+    return asyncio.run(steps())
+
+
+def test_small_calls_do_not_pass_one_that_is_larger_than_the_buffer(live, own):
+    assert offsets_of(live, own, [1] * 30, [8]) == [1]
+
+
+def test_calls_that_are_larger_than_the_buffer_take_turns_with_others(live, own):
+    assert offsets_of(live, own, [8] * 4, [8, 1, 1]) == [8, 24, 33]
+
+
+def test_a_cancelled_call_holds_nobody_up(live, own):
+    async def steps():
+        async with aio.Producer(live.bootstrap, **BUFFER) as producer:
+            await producer.enqueue(own, RECORD, partition=0)
+            large = asyncio.create_task(producer.enqueue_batch(own, [RECORD] * 8, partition=0))
+            for _ in range(2):  # to its checkpoint, and from there into the line
+                await asyncio.sleep(0)
+            assert producer.machine._buffer.waiters
+            large.cancel()
+            async with asyncio.timeout(60):
+                return await producer.send(own, RECORD, partition=0)
+
+    assert asyncio.run(steps()).offset == 1
+
+
+def test_reserved_space_is_kept_until_its_caller_runs():
+    machine, net = produced(Cluster({"t": 1}), **BUFFER)
+    send(net, "t", RECORD)
+    large, small = machine.room(1_600, Pending()), machine.room(200, Pending())
+    net.result(large)
+    net.run(100)
+    with pytest.raises(BufferFull):
+        send(net, "t", RECORD)
+    assert (machine.held_bytes, small.is_done) == (0, False)
+    machine.cancel(large)
+    assert small.is_done
+    machine.room(1_600)
+    send(net, "t", RECORD, reservation=small)
