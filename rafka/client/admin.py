@@ -151,7 +151,7 @@ class AdminMachine(ClientMachine):
 
         return self.run(persist(once), now, f"describing topic {name}")
 
-    # ---- ACLs ----------------------------------------------------------------------------------------
+    # ---- ACLs and users ------------------------------------------------------------------------------
 
     def create_acls(self, acls: Iterable[Acl], now: Now) -> Pending[None]:
         """Add ACLs. Those that exist already are no error."""
@@ -164,6 +164,12 @@ class AdminMachine(ClientMachine):
     def delete_acls(self, filters: Iterable[AclFilter | Acl], now: Now) -> Pending[list[Acl]]:
         """Delete these ACLs, or those that match these filters, and return the deleted ones."""
         return self.run(persist(partial(delete_acls, list(filters))), now, "deleting ACLs")
+
+    def revoke_user(self, name: str, now: Now, *, forget: bool = False) -> Pending[None]:
+        """End a user's sessions and tokens, on Rafka only. forget: instead, accept its older bearer tokens again."""
+        from rafka.client.security.revocations import revoke_user
+
+        return self.run(revoke_user(name, forget=forget), now, f"revoking user {name}")
 
     # ---- configs -------------------------------------------------------------------------------------
 

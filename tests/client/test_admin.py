@@ -3,7 +3,7 @@
 import pytest
 
 from rafka.client.admin import AdminMachine
-from rafka.client.errors import BrokerError
+from rafka.client.errors import BrokerError, Unsupported
 from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.offsets import Position, TopicPartition
 from rafka.client.settings import ClientSettings
@@ -30,6 +30,12 @@ class Grouped(Cluster):
 def net(monkeypatch):
     monkeypatch.setattr("tests.client.model.SERVED", (*SERVED, "ListGroups"))
     return Net(AdminMachine(ClientSettings("node1:9092"), Luck()), Grouped({"t": 1}))
+
+
+def test_a_broker_without_revocations_gets_no_request_that_it_does_not_know(net):
+    with pytest.raises(Unsupported, match="without revocations"):
+        net.result(net.machine.revoke_user("alice", net.now))
+    assert {api for _, api, _ in net.cluster.asked} <= {"ApiVersions", "Metadata"}
 
 
 def test_nothing_to_delete_is_deleted(net):

@@ -7,7 +7,7 @@ from click.testing import CliRunner
 
 import rafka.testing
 from rafka.cli.main import rafka as command
-from rafka.client import ClientSecurity
+from rafka.client import Admin, BrokerError, ClientSecurity
 from rafka.core.metadata import capabilities
 from rafka.core.metadata.credentials import scram_users
 from rafka.web.clients import ClusterAccess
@@ -70,6 +70,17 @@ def test_a_stream_ends_before_the_next_record(broker, access, run, verb):
 def test_an_administrator_revokes_itself_and_forgets_it(run):
     assert run("user revoke User:admin").endswith("revoked User:admin\n")
     assert json.loads(run("user revoke admin --forget --json")) == {"user": "admin", "revoked": False}
+
+
+def test_the_admin_client_revokes_and_forgets(broker, run):
+    with Admin(broker.bootstrap, security=ClientSecurity(broker.client_settings())) as admin:
+        admin.revoke_user("bea")
+        assert "warning" not in run("user revoke bea --forget")
+        admin.revoke_user("User:admin")
+        admin.revoke_user("admin", forget=True)
+        assert "User:admin had no revocation" in run("user revoke admin --forget")
+        with pytest.raises(BrokerError, match="Name one user"):
+            admin.revoke_user("*")
 
 
 def test_a_name_that_nobody_knows_is_pointed_out(run):

@@ -1,22 +1,23 @@
 """`rafka user revoke`: end a user's sessions and tokens."""
 
 from contextlib import suppress
+from typing import TypeVar
 
 import click
 
 from rafka.cli.command import Command
 from rafka.cli.network.connection import BrokerConnection
-from rafka.cli.network.errors import check
 from rafka.cli.network.pool import ConnectionPool
+from rafka.cli.network.scripts import run
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.text import printable
-from rafka.core.api.describe_user_request import DescribeUserRequest
-from rafka.core.api.describe_user_response import DescribeUserResponse
-from rafka.core.api.revoke_user_request import RevokeUserRequest
-from rafka.core.api.revoke_user_response import RevokeUserResponse
+from rafka.client.script import Steps
+from rafka.client.security.revocations import describe_user, revoke_once, user_principal
 from rafka.core.errors import RafkaError
-from rafka.core.security.acl.names import principal_of, why_no_user
+from rafka.core.security.acl.names import why_no_user
+
+T = TypeVar("T")
 
 
 @click.command(
@@ -35,21 +36,12 @@ def revoke(*, name: str, forget: bool, bootstrap: str, as_json: bool) -> None:
     """
     if not forget and (why := why_no_user(name)):
         raise click.UsageError(printable(f"{why}; if a user has exactly this name, put User: before it"))
-    principal = principal_of(name)
-    principal = principal if principal.startswith("User:") else f"User:{name}"
+    principal = user_principal(name)
     with ConnectionPool(bootstrap, []) as cluster:
-        found = _describe(cluster.any, principal)
+        found = _run(cluster.any, describe_user(principal))
         before = found.revoked_at_ms
         is_known = forget or found.credentials or found.tokens or _has_sessions(cluster, principal)
-
-        def send() -> None:
-            # A user that revokes itself may lose the response with its connection.
-            if forget or _describe(cluster.any, principal).revoked_at_ms <= before:
-                request = RevokeUserRequest(principal=principal, forget=forget)
-                response = cluster.any.call(request, RevokeUserResponse)
-                check(response.error_code, printable(principal), response.error_message)
-
-        cluster.persist(send)
+        cluster.persist(lambda: _run(cluster.any, revoke_once(principal, before, forget=forget)))
         for node in () if forget else _unconfirmed(cluster, principal, before):
             click.echo(f"warning: broker {node} has not confirmed it, and may still serve the user", err=True)
     if forget and not before:
@@ -63,17 +55,18 @@ def revoke(*, name: str, forget: bool, bootstrap: str, as_json: bool) -> None:
         click.echo(f"{'forgot the revocation of' if forget else 'revoked'} {printable(name)}")
 
 
-def _describe(wire: BrokerConnection, principal: str) -> DescribeUserResponse:
-    response = wire.call(DescribeUserRequest(principal=principal), DescribeUserResponse)
-    check(response.error_code, printable(principal), response.error_message)
-    return response
+def _run(wire: BrokerConnection, script: Steps[T]) -> T:
+    try:
+        return run(wire, lambda _: script)
+    except RafkaError as error:  # it names the user
+        raise type(error)(printable(str(error))) from error
 
 
 def _has_sessions(cluster: ConnectionPool, principal: str) -> bool:
     """Whether the user is connected to one of the brokers that answer."""
     for node in cluster.nodes:
         with suppress(RafkaError):  # it only decides a warning, so it must not prevent the revocation
-            if _describe(cluster.node(node), principal).sessions:
+            if _run(cluster.node(node), describe_user(principal)).sessions:
                 return True
     return False
 
@@ -83,7 +76,7 @@ def _unconfirmed(cluster: ConnectionPool, principal: str, before: int) -> list[i
     times = dict.fromkeys(cluster.nodes, before)
 
     def has_applied(node: int) -> bool:
-        times[node] = _describe(cluster.node(node), principal).revoked_at_ms
+        times[node] = _run(cluster.node(node), describe_user(principal)).revoked_at_ms
         return times[node] > before
 
     cluster.await_brokers(has_applied)

@@ -70,6 +70,10 @@ class Admin(AsyncClient[admin.AdminMachine]):
         """Delete these ACLs, or those that match these filters, and return the deleted ones."""
         return await self._result(self.machine.delete_acls(filters, self._now()))
 
+    async def revoke_user(self, name: str, *, forget: bool = False) -> None:
+        """End a user's sessions and tokens, on Rafka only. forget: instead, accept its older bearer tokens again."""
+        await self._result(self.machine.revoke_user(name, self._now(), forget=forget))
+
     async def describe_configs(self, name: str, kind: int = admin.TOPIC) -> dict[str, ConfigEntry]:
         """Return the configs of a topic, (kind=GROUP) of a group, or (kind=BROKER) of the broker with this id."""
         return await self._result(self.machine.describe_configs(name, self._now(), kind=kind))

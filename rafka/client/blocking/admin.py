@@ -93,6 +93,10 @@ class Admin(BlockingClient[admin.AdminMachine]):
         """Delete these ACLs, or those that match these filters, and return the deleted ones."""
         return self._wait(lambda: self.machine.delete_acls(filters, self._now()))
 
+    def revoke_user(self, name: str, *, forget: bool = False) -> None:
+        """End a user's sessions and tokens, on Rafka only. forget: instead, accept its older bearer tokens again."""
+        self._wait(lambda: self.machine.revoke_user(name, self._now(), forget=forget))
+
     def describe_configs(self, name: str, kind: int = admin.TOPIC) -> dict[str, ConfigEntry]:
         """Return the configs of a topic, (kind=GROUP) of a group, or (kind=BROKER) of the broker with this id."""
         return self._wait(lambda: self.machine.describe_configs(name, self._now(), kind=kind))

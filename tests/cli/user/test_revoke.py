@@ -29,5 +29,7 @@ def test_a_broker_that_refuses_does_not_end_the_search_for_sessions():
         1: DescribeUserResponse(error_code=ErrorCode.CLUSTER_AUTHORIZATION_FAILED),
         2: DescribeUserResponse(sessions=1),
     }
-    cluster = SimpleNamespace(nodes=[1, 2], node=lambda node: SimpleNamespace(call=lambda *_: answers[node]))
+    cluster = SimpleNamespace(
+        nodes=[1, 2], node=lambda node: SimpleNamespace(call=lambda *_, **__: answers[node])
+    )
     assert _has_sessions(cluster, "User:alice")
