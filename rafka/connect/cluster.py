@@ -46,6 +46,9 @@ def ensure_topic(admin: Admin, name: str, partitions: int, configs: Mapping[str,
         try:
             admin.create_topic(name, partitions, configs=configs)
         except BrokerError as error:
+            if error.code == ErrorCode.POLICY_VIOLATION:
+                remedy = "Create the topic beforehand within the limit, or have the limit raised."
+                raise BrokerError(error.code, error.about, f"{error.message} {remedy}", name) from None
             if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
                 raise
 

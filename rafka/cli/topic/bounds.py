@@ -6,7 +6,7 @@ import click
 
 from rafka.cli.broker import configs
 from rafka.cli.command import Command
-from rafka.cli.network.errors import check
+from rafka.cli.network.errors import Unavailable, check
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import perform
 from rafka.cli.options import with_broker
@@ -24,6 +24,7 @@ from rafka.core.config.security.topic_bounds import (
 )
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
+from rafka.core.shape import evolve
 from rafka.core.tenant.names import prefix_of
 
 _BOUND_COLUMNS = ["setting", "bound", "limit", "from"]
@@ -42,10 +43,7 @@ def bounds(*, bootstrap: str, as_json: bool) -> None:
     A topic that is older than a bound keeps its value until it is changed.
     """
     with ConnectionPool(bootstrap) as cluster:
-        node = min(cluster.nodes)
-        broker = configs.ConfigTarget(configs.BROKER, str(node))
-        settings = configs.describe(cluster.node(node), broker, list(BOUND_SETTINGS))
-        shared = bounds_in({one.name: one.value or "" for one in settings})
+        shared = _cluster_bounds(cluster)
         tenants = perform(cluster, lambda _: tenant_settings(None)) if _sees_tenants(cluster) else []
         own = {one.prefix: bounds_in(one.topic_bounds, one.name) for one in tenants}
         listed = [_row(one) for some in (shared, *own.values()) for one in some]
@@ -71,6 +69,27 @@ def bounds(*, bootstrap: str, as_json: bool) -> None:
             show_table(_TOPIC_COLUMNS, outside)
         else:
             click.echo("all topics are within their bounds")
+
+
+def _cluster_bounds(cluster: ConnectionPool) -> list[TopicBound]:
+    """Return the bounds of the brokers that answer. If they differ, each bound names its broker."""
+    found: dict[int, list[TopicBound]] = {}
+    for node in sorted(cluster.nodes):
+        try:
+            broker = configs.ConfigTarget(configs.BROKER, str(node))
+            settings = configs.describe(cluster.node(node), broker, list(BOUND_SETTINGS))
+        except Unavailable as error:
+            click.echo(f"warning: the bounds of broker {node} are left out: {error}", err=True)
+        else:
+            found[node] = bounds_in({one.name: one.value or "" for one in settings})
+    distinct = {str(one): one for some in found.values() for one in some}
+    if all(len(some) == len(distinct) for some in found.values()):
+        return list(distinct.values())
+    remedy = "set them for all with `rafka broker config`"
+    click.echo(f"warning: the brokers' bounds differ, and the active controller's apply: {remedy}", err=True)
+    return [
+        evolve(one, source=f"{one.source}, on broker {node}") for node, some in found.items() for one in some
+    ]
 
 
 def _sees_tenants(cluster: ConnectionPool) -> bool:

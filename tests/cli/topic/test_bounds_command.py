@@ -1,5 +1,8 @@
 """`rafka topic bounds`."""
 
+from rafka import testing
+from tests.cli.command import CommandLine
+
 
 def test_the_topics_outside_the_bounds_of_the_cluster_and_of_tenants_are_listed(cli):
     assert cli("topic bounds").stdout.startswith("no bounds")
@@ -18,3 +21,17 @@ def test_the_topics_outside_the_bounds_of_the_cluster_and_of_tenants_are_listed(
     ]
     cli(f"topic delete forever {own}")
     assert cli("topic bounds").stdout.endswith("all topics are within their bounds\n")
+
+
+def test_bounds_that_differ_between_the_brokers_files_are_shown_for_each():
+    with testing.cluster(2, settings={"topic.floors": "segment.ms:1000"}) as cluster:
+        cli = CommandLine(cluster.bootstrap)
+        assert not cli("topic bounds").stderr
+        cluster._settings["topic.ceilings"] = "partitions:8"
+        cluster.nodes[1].restart()
+        assert "the brokers' bounds differ" in cli("topic bounds").stderr
+        assert [one["from"] for one in cli.json("topic bounds")["bounds"]] == [
+            "topic.floors of the cluster, on broker 1",
+            "topic.ceilings of the cluster, on broker 2",
+            "topic.floors of the cluster, on broker 2",
+        ]

@@ -11,9 +11,10 @@ import attrs
 import pytest
 
 import rafka.testing
-from rafka.client import Admin, Consumer
+from rafka.client import Admin, BrokerError, Consumer
 from rafka.client.offsets import EARLIEST, TopicPartition
 from rafka.core.errors import ConfigError, RafkaError
+from rafka.core.metadata.image import BROKER
 from rafka.serdes import JSON, RegistryUnavailable, Serde
 from rafka.streams import Application, ProcessingFailed, every, reset, stream, topology, tumbling, upgrade
 from rafka.streams.runtime import maintenance
@@ -466,3 +467,16 @@ def test_tls_and_a_login_are_those_of_the_client(tmp_path):
             site.app(security=broker.client_settings(), sasl_password="wrong") as app,
         ):
             assert app.wait(30)
+
+
+def test_a_bound_that_refuses_an_internal_topic_stops_the_application_until_it_is_raised(site, admin):
+    counting = site.events.repartition().count(name="counts").to(site.sink)
+    admin.alter_configs("", {"topic.floors": "segment.bytes:104857600"}, kind=BROKER)
+    try:
+        told = str(site.failure(BrokerError, counting))
+    finally:
+        admin.alter_configs("", {"topic.floors": None}, kind=BROKER)
+    assert "segment.bytes must be at least 104857600 (topic.floors of the cluster)" in told
+    assert "create them beforehand" in told
+    site.count("a", what=counting)
+    assert site.output() == [("a", 1)]

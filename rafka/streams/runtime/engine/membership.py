@@ -25,7 +25,8 @@ from rafka.core.api.streams_group_heartbeat_request import (
 )
 from rafka.core.api.streams_group_heartbeat_response import StreamsGroupHeartbeatResponse
 from rafka.core.coordinator.group.streams.tasks import ACTIVE, TaskId, roles_of, task_lists
-from rafka.core.coordinator.group.streams.topology import StreamsStatus
+from rafka.core.coordinator.group.streams.topology import REFUSED_BY_POLICY, StreamsStatus
+from rafka.core.errors import ErrorCode
 from rafka.core.types import Now
 
 REBALANCE_TIMEOUT_MS: Final = 300_000
@@ -123,6 +124,8 @@ class StreamsMembership:
                 continue
             failures, self.failure = 0, ""
             self._take(answer)
+            if REFUSED_BY_POLICY in self.obstacle:
+                raise BrokerError(ErrorCode.POLICY_VIOLATION, f"group {self.group.group_id}", self.obstacle)
             pause_ms = max(min(self._interval_ms, answer.heartbeat_interval_ms), 1)
             self._interval_ms = min(2 * self._interval_ms, LONGEST_INTERVAL_MS)
             self._is_resting = True

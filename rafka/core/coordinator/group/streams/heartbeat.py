@@ -25,7 +25,7 @@ from rafka.core.coordinator.group.streams.reconciliation import UNRELEASED_TASKS
 from rafka.core.coordinator.group.streams.records import SESSION, StreamsWriter
 from rafka.core.coordinator.group.streams.tasks import TaskRoles, task_lists
 from rafka.core.coordinator.group.streams.topics import configured_topology, create_missing
-from rafka.core.coordinator.group.streams.topology import StreamsStatus
+from rafka.core.coordinator.group.streams.topology import REFUSED_BY_POLICY, StreamsStatus
 from rafka.core.stored.streams_group_member_metadata_value import (
     Endpoint,
     KeyValue,
@@ -64,6 +64,8 @@ class StreamsHeartbeat:
         delay = self._update_target()
         before, after = group.tasks_of(self._member_id), self._reconcile(owned)
         store.set_timer(group, (SESSION, self._member_id), config.streams_session_timeout_ms, self._update)
+        if self._joins and group.creation_error.startswith(REFUSED_BY_POLICY):
+            group.creation_error = ""  # it would stop the member, and the limit may have changed
         create_missing(group, store, client, self._update)
         if self._request.shutdown_application:
             group.request_shutdown(self._member_id)

@@ -10,6 +10,7 @@ from rafka.core.coordinator.group.modern.store import GroupStore
 from rafka.core.coordinator.group.rebalance import GroupUpdate
 from rafka.core.coordinator.group.streams.group import StreamsGroup
 from rafka.core.coordinator.group.streams.topology import (
+    REFUSED_BY_POLICY,
     ConfiguredTopology,
     configure,
     required_topics,
@@ -84,5 +85,6 @@ class _InternalTopicCreation:
                 for one in response.topics
                 if one.error_code not in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS)
             ]
-            self.group.creation_error = summarized(errors)
+            is_refused = any(one.error_code == ErrorCode.POLICY_VIOLATION for one in response.topics)
+            self.group.creation_error = (f"{REFUSED_BY_POLICY}: " if is_refused else "") + summarized(errors)
         return ShardDecision()

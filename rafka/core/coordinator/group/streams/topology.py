@@ -20,6 +20,10 @@ from rafka.core.shape import value
 from rafka.core.stored.streams_group_topology_value import StreamsGroupTopologyValue, Subtopology, TopicInfo
 
 _NAMED_MAX: Final = 3
+REFUSED_BY_POLICY: Final = (
+    "a limit of the cluster refuses them, so create them beforehand within the limit, or have it raised"
+)
+"""Part of the status of missing internal topics that no retry will create."""
 
 
 class StreamsStatus(IntEnum):
