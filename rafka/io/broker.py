@@ -129,7 +129,7 @@ def _facts(
         "python": sys.version,
         "driver": choice.name,
         "recording": record and os.path.realpath(record),
-        "settings": dict(settings.given),
+        "settings": settings.described(),
     }
 
 

@@ -3,14 +3,18 @@
 import re
 from collections.abc import Iterator, Mapping
 
-from rafka.core.config.settings import SECRETS, setting_of
+from rafka.core.config.setting import ConfigType, Setting
+from rafka.core.config.settings import REFERENCE_OF, SECRETS, canonical_pair, setting_of
 from rafka.core.errors import ConfigError
+
+_READ_BY_TOOLS = ("metrics.listen", "listener.security.protocol.map", "authorizer.class.name", "super.users")
 
 
 def with_references_resolved(settings: Mapping[str, str]) -> dict[str, str]:
     """Return the settings as a node takes them. Raises ConfigError, which never shows a resolved value.
 
-    A name that is no setting keeps its reference, because its refusal shows the value.
+    A name that is no setting keeps its reference, because its refusal shows the value. A setting of free text
+    gets a second entry with its reference, which is described in place of its value.
     """
     if not any(name.startswith("config.providers") for name in settings):
         return dict(settings)
@@ -22,19 +26,26 @@ def with_references_resolved(settings: Mapping[str, str]) -> dict[str, str]:
             found[name] = settings[name]
             continue
         try:
-            setting.parse(found[name])
+            key, _ = canonical_pair(name, setting, found[name])
         except ConfigError:
             why = "what it refers to is no valid value of this setting"
             raise ConfigError(name, setting.shown(settings[name]), why) from None
+        if _is_free_text(setting):
+            found[REFERENCE_OF + key] = settings[name]
     return found
 
 
+def _is_free_text(setting: Setting) -> bool:
+    """Whether a setting that is no password may hold a secret. Tools need the values of all others."""
+    return setting.kind is ConfigType.STRING and not setting.choices and setting.name not in _READ_BY_TOOLS
+
+
 def exposed_secrets(settings: Mapping[str, str], found: Mapping[str, str]) -> Iterator[str]:
-    """Yield a sentence for each setting that is shown in plain and refers to what is named like a secret."""
+    """Yield a sentence for each setting that is recorded in plain and refers to what is named like a secret."""
     for name, text in found.items():
         setting = setting_of(name)
-        if text == settings[name] or setting is None or setting.is_secret:
+        if setting is None or text == settings[name] or setting.is_secret:
             continue
         keys = re.findall(r":([^{}:]*)\}", settings[name].lower())
         if any(part in key for key in keys for part in (*SECRETS, "token", "credential")):
-            yield f"{name} seems to refer to a secret, but is no password: its value is described and recorded in plain"
+            yield f"{name} seems to refer to a secret, but is no password: a flight recording has its value in plain"

@@ -8,6 +8,7 @@ from rafka.cli.settings.client import read_command_config, security_of
 from rafka.cli.settings.sources import read_settings
 from rafka.client import Admin, BrokerError, ClientSecurity
 from rafka.core.config.properties import write_properties
+from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError
 from rafka.tls.providers import BYTES_MAX, resolved
 
@@ -156,3 +157,26 @@ def test_a_secret_in_a_setting_that_is_no_password_gets_a_warning(monkeypatch):
     read_settings([], (PROVIDERS | pairs).items(), (warnings := []).append)
     assert [one.partition(" ")[0] for one in warnings] == ["encryption.key.provider"]
     assert SECRET not in warnings[0]
+
+
+def test_free_text_is_described_with_its_reference_and_a_number_with_its_value(monkeypatch):
+    monkeypatch.setenv("COUNT", "4")
+    texts = {
+        "sasl.oauthbearer.scope": "read ${env:APP_SECRET}",
+        "listener.name.PLAINTEXT.sasl.oauthbearer.expected.issuer": "${env:APP_SECRET}",
+    }
+    given = PROVIDERS | texts | {"num.partitions": "${env:COUNT}"}
+    with testing.broker(settings=given) as broker, Admin(broker.bootstrap) as admin:
+        described = admin.describe_configs("1", kind=4)
+    assert {name: described[name.lower()].value for name in texts} == texts
+    assert described["num.partitions"].value == "4"
+    assert "s3cr" not in repr(described)
+
+
+def test_a_worker_takes_its_parents_resolved_settings_without_a_warning(monkeypatch):
+    monkeypatch.setenv("RACK", "r1")
+    parent = read_settings([], (PROVIDERS | {"broker.rack": "${env:RACK}"}).items(), pytest.fail)
+    worker = Settings.from_pairs(
+        read_settings([], Settings.from_pairs(parent).revealed().items(), pytest.fail)
+    )
+    assert (worker.broker_rack, worker.described()) == ("r1", {"broker.rack": "${env:RACK}"})

@@ -33,7 +33,7 @@ def read_settings(
     sources: Iterable[str], pairs: Iterable[tuple[str, str]], warn: Callable[[str], None]
 ) -> dict[str, str]:
     """Merge all sources, whichever of its names a setting has in each, and resolve references. Raises ConfigError."""
-    from rafka.core.config.settings import ALIASES
+    from rafka.core.config.settings import ALIASES, REFERENCE_OF
     from rafka.tls.references import exposed_secrets, with_references_resolved
 
     merged: dict[str, str] = {}
@@ -41,7 +41,10 @@ def read_settings(
         named = {ALIASES.get(name, name) for name in layer}
         merged = {name: text for name, text in merged.items() if ALIASES.get(name, name) not in named} | layer
     found = with_references_resolved(merged)
-    warn_of_references(merged, warn)
+    # A worker's settings were resolved by its parent.
+    warn_of_references(
+        {name: text for name, text in merged.items() if not name.startswith(REFERENCE_OF)}, warn
+    )
     for sentence in exposed_secrets(merged, found):
         warn(sentence)
     for name in (one for one in FREE_TEXT if found.get(one) and found[one] == merged[one]):

@@ -79,6 +79,8 @@ SECRETS = (
 """Parts of the names of settings whose values no error shows. user_: a JAAS option on a line of its own."""
 ALIASES = {"broker.id": "node.id", "log.dir": "log.dirs"}
 """Other names of settings, as older configurations have them."""
+REFERENCE_OF = "reference.of."
+"""With a setting's name, the key of the reference that its value was resolved from (`rafka/tls/references.py`)."""
 
 
 @value
@@ -225,6 +227,14 @@ class Settings:
         """Return `given` with the secrets in plain text."""
         return self.given | {key: secret.reveal() for key, secret in self.secrets.items()}
 
+    def described(self) -> dict[str, str]:
+        """Return `given` as others may see it: with the reference in place of a value that was resolved from one."""
+        return {
+            key: self.given.get(REFERENCE_OF + key, text)
+            for key, text in self.given.items()
+            if not key.startswith(REFERENCE_OF)
+        }
+
     def of_listener(self, listener: str, name: str, mechanism: str = "") -> str | None:
         """Return a setting's text for a listener: its override, the general value, or the default.
 
@@ -298,7 +308,7 @@ def setting_of(key: str) -> Setting | None:
     return BROKER_SETTINGS.get(ALIASES.get(key, key)) if override is None else override.setting
 
 
-def _canonical(key: str, setting: Setting, text: str) -> tuple[str, str]:
+def canonical_pair(key: str, setting: Setting, text: str) -> tuple[str, str]:
     """Return the canonical name and value. Raises: ConfigError."""
     override = override_of(key, BROKER_SETTINGS)
     if override is None:
@@ -316,8 +326,10 @@ def _parse(pairs: Mapping[str, str]) -> tuple[dict[str, str], tuple[str, ...]]:
     for key, text in pairs.items():
         setting = setting_of(key)
         try:
-            if setting is not None:
-                name, canonical = _canonical(key, setting, text)
+            if key.startswith(REFERENCE_OF):
+                given[key] = text
+            elif setting is not None:
+                name, canonical = canonical_pair(key, setting, text)
                 if given.setdefault(name, canonical) != canonical:
                     why = f"contradicts {name}={setting.shown(given[name])}"
                     errors.append(ConfigError(key, setting.shown(text), why))

@@ -2,7 +2,7 @@
 
 A topic shows its whole table, a broker the settings that it obeys; the broker named "" shows the cluster-wide
 dynamic defaults. A group or a client metrics subscription of any name can be described. A secret is
-marked sensitive and has no value.
+marked sensitive and has no value. A text that was resolved from a reference shows the reference.
 
 Source: `ConfigHelper` and `KafkaApis.handleListConfigResources` of Kafka 4.4; KIP-133, KIP-226, KIP-569,
 KIP-1142.
@@ -44,7 +44,7 @@ from rafka.core.metadata.decision import ControllerContext, ControllerResult, Re
 from rafka.core.metadata.image import BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC
 from rafka.core.metadata.tenants.admin import tenant_values, unknown_tenant
 from rafka.core.metadata.topics.names import wrong_with
-from rafka.core.shape import field, mutable
+from rafka.core.shape import evolve, field, mutable
 from rafka.core.tenant.image import TENANT
 
 LISTED: Final = (TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP)
@@ -169,7 +169,7 @@ def _values(
     resource: DescribeConfigsResource, context: ControllerContext
 ) -> Iterator[tuple[Setting, str | None, list[Origin]]]:
     """Yield each setting of any resource but a topic, with its effective value and its values in all layers."""
-    layers = context.image.layers()
+    layers = evolve(context.image.layers(), static=context.settings.described())
     if resource.resource_type == BROKER and resource.resource_name:
         for setting in STORED_SETTINGS.values():
             origins = broker_origins(setting, layers)
