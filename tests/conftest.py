@@ -4,6 +4,7 @@ import gc
 import os
 import signal
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -52,6 +53,13 @@ def pytest_runtest_logreport(report) -> None:
     if (path := os.environ.get("TEST_TIMES")) and "PYTEST_XDIST_WORKER" not in os.environ:
         with Path(path).open("a", encoding="utf-8") as file:
             file.write(f"{report.duration:.3f} {report.fspath}\n")
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _frozen_for_good():
+    """Keep a driver in this process from tuning the collector: at its end it would thaw all of pytest's objects."""
+    with patch("rafka.io.limits.gc", autospec=True):
+        yield
 
 
 @pytest.fixture(scope="module", autouse=True)
