@@ -1,14 +1,15 @@
 """The released versions beside this one: a rolling upgrade and a rollback under load, their data and commands."""
 
 import json
+import os
 import shlex
 import shutil
 import socket
 import subprocess
 import sys
 from contextlib import suppress
-from functools import cache
 from pathlib import Path
+from tempfile import mkdtemp
 
 import pytest
 
@@ -38,15 +39,18 @@ SECURITY_CHANGES = (
 )
 
 
-@cache
 def source_of(release, base):
-    """Return the directory of a released source."""
-    place = base / f"released-{release}"
-    place.mkdir()
-    archive = subprocess.run(["git", "archive", release, "rafka"], cwd=ROOT, capture_output=True, check=False)
-    assert archive.returncode == 0, f"this test needs commit {release}: git fetch --unshallow"
-    subprocess.run(["tar", "-x"], input=archive.stdout, cwd=place, check=True)
-    subprocess.run([sys.executable, "-m", "compileall", "-q", place], check=True)
+    """Return the directory of a released source. The workers of a run share it."""
+    place = (base.parent if "PYTEST_XDIST_WORKER" in os.environ else base) / f"released-{release}"
+    if not place.exists():
+        words = ["git", "archive", release, "rafka"]
+        archive = subprocess.run(words, cwd=ROOT, capture_output=True, check=False)
+        assert archive.returncode == 0, f"this test needs commit {release}: git fetch --unshallow"
+        unpacked = Path(mkdtemp(dir=base))
+        subprocess.run(["tar", "-x"], input=archive.stdout, cwd=unpacked, check=True)
+        subprocess.run([sys.executable, "-m", "compileall", "-q", unpacked], check=True)
+        with suppress(OSError):  # another worker was faster
+            unpacked.rename(place)
     return place
 
 
@@ -258,7 +262,7 @@ def test_a_released_recording_replays_and_forks_from_a_snapshot(released, tmp_pa
 
 @pytest.mark.parametrize("released", [FIRST], indirect=True)
 def test_a_released_snapshot_that_cannot_be_migrated_names_the_way_to_replay_it(released, tmp_path):
-    patched = shutil.copytree(released, tmp_path / "patched")
+    patched = shutil.copytree(released, tmp_path / "patched", ignore=shutil.ignore_patterns("*.pyc.*"))
     (patched / "rafka/core/patch.py").touch()  # changes the source hash
     flight = record_produces(patched, tmp_path, 60, 500_000)
     min(flight.glob("*.flight")).unlink()
