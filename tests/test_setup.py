@@ -85,7 +85,7 @@ def make_environment(checkout, index):
     )
 
 
-@pytest.mark.parametrize("password", [None, "reader:p@ss/word"])
+@pytest.mark.parametrize("password", [pytest.param(None, marks=pytest.mark.long), "reader:p@ss/word"])
 def test_pip_comes_from_the_index_where_python_has_none(checkout, password):
     place, wheel = checkout
     with index_of(wheel.name, wheel.read_bytes(), password) as address:
@@ -114,6 +114,7 @@ def test_an_old_python_is_refused_before_it_makes_an_environment(checkout):
     assert not (place / ".venv").exists()
 
 
+@pytest.mark.long
 def test_the_environment_of_an_old_python_is_made_anew(checkout):
     place, wheel = checkout
     old_python(place / ".venv/bin/python")

@@ -15,15 +15,16 @@ from rafka.net.kafka.session import KafkaProtocol
 ROOT = Path(__file__).parents[2]
 FRAMES, BATCHES, PAGES = 500, 4000, 300
 PARTS = 4
+EACH_PART = [0, 1, *(pytest.param(part, marks=pytest.mark.long) for part in range(2, PARTS))]
 
 
-@pytest.mark.parametrize("part", range(PARTS))
+@pytest.mark.parametrize("part", EACH_PART)
 def test_hostile_frames_end_their_own_connection_and_nothing_else(part) -> None:
     for seed in range(part, FRAMES, PARTS):
         frames.attack(seed)
 
 
-@pytest.mark.parametrize("part", range(PARTS))
+@pytest.mark.parametrize("part", EACH_PART)
 def test_hostile_batches_are_taken_refused_or_corrupt(part) -> None:
     for seed in range(part, BATCHES, PARTS):
         batches.attack(seed)

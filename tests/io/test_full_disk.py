@@ -42,8 +42,9 @@ MANY = 2000
 """More than fits into the rest of a block."""
 
 
-@pytest.fixture(params=REAL)
+@pytest.fixture(params=[*(pytest.param(one, marks=pytest.mark.long) for one in REAL[:-1]), REAL[-1]])
 def driver(request):
+    """CI takes the best driver here. The other meets a full disk at its start, and in test_broker_faults.py."""
     return request.param
 
 

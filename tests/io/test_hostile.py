@@ -202,7 +202,7 @@ def test_a_client_that_does_not_read_responses_is_not_read_from(broker):
     honest.is_unharmed(SPARE_BYTES + 2 * MIB)
 
 
-@pytest.mark.parametrize("first", [0, 1000])
+@pytest.mark.parametrize("first", [0, pytest.param(1000, marks=pytest.mark.long)])
 def test_the_broker_survives_arbitrary_bytes(broker, first):
     honest = Honest(broker)
     sent = 0

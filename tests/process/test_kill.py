@@ -166,7 +166,7 @@ def test_nothing_acknowledged_is_lost_or_repeated_by_twenty_kills(lives: Restart
     lives.stop()
 
 
-@pytest.mark.parametrize("driver", DRIVERS)
+@pytest.mark.parametrize("driver", ["auto", pytest.param("trio", marks=pytest.mark.long)])
 def test_a_broker_that_was_frozen_goes_on_where_it_was(lives: RestartableBroker, driver: str) -> None:
     chance = random.Random(SEED)
     work = Work(lives.serve(driver))

@@ -160,6 +160,7 @@ def accepts(port, authority):
         return False
 
 
+@pytest.mark.long
 def test_no_record_is_lost_while_certificates_and_passwords_change(nodes, tmp_path):
     bootstrap = ",".join(f"127.0.0.1:{node.ports[0]}" for node in nodes)
     admin = AdminClient(CLIENT | {"bootstrap.servers": bootstrap, "log_level": 0})

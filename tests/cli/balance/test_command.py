@@ -257,6 +257,7 @@ def test_what_cannot_be_is_said_and_nothing_is_moved(cluster) -> None:
     assert cluster.replicas("t") == {1: 1, 2: 1, 3: 1}
 
 
+@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_a_cluster_shrinks_while_clients_go_on(cluster) -> None:
     cluster("topic", "create", "t", "--partitions", "4")

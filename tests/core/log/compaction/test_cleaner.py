@@ -52,7 +52,10 @@ def cleaned_effect_by_effect(world):
     return [*disks, copied(world.disk)]
 
 
-@pytest.mark.parametrize("power", [None, *range(6)])
+POWER_CUTS = [None, 0, 1, 2, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(3, 6))]
+
+
+@pytest.mark.parametrize("power", POWER_CUTS)
 def test_a_crash_after_any_effect_leaves_the_log_before_or_after(power) -> None:
     world = Keyed(small(file_delete_delay_ms=0))
     history(world, rounds=3, keys=3)
@@ -83,7 +86,7 @@ def test_a_crash_after_any_effect_leaves_the_log_before_or_after(power) -> None:
     assert set(after) <= set(outcomes[len(outcomes) // 2]) <= set(before)
 
 
-@pytest.mark.parametrize("power", [None, *range(6)])
+@pytest.mark.parametrize("power", POWER_CUTS)
 def test_a_crash_while_a_crash_is_recovered_from_does_no_harm(power) -> None:
     world = Keyed(small(file_delete_delay_ms=0))
     history(world, rounds=3, keys=3)
