@@ -95,7 +95,7 @@ class Twin(World):
 
 
 def twins(*names):
-    """Two brokers with the named topics, or with all; the first has plain produces."""
+    """Two brokers with the named topics; the first has plain produces."""
     pair = Twin(has_plain=True), Twin(has_plain=False)
     for twin in pair:
         topics = [
@@ -108,7 +108,7 @@ def twins(*names):
                     for key, text in TOPICS[name].items()
                 ],
             )
-            for name in names or TOPICS
+            for name in names
         ]
         answer = twin.connect().ask(CreateTopicsRequest(topics=topics, timeout_ms=1000))
         assert [topic.error_code for topic in answer.topics] == [0] * len(topics)
@@ -202,7 +202,8 @@ turns = st.tuples(
 @settings(max_examples=200)
 @given(st.lists(turns, min_size=1, max_size=6))
 def test_whatever_is_produced_the_world_sees_no_difference(program):
-    pair = twins()
+    named = {topic for _, bursts, _ in program for burst in bursts for _, _, topic, *_ in burst}
+    pair = twins(*(name for name in TOPICS if name in named or name == "plain"))
     numbers = count(1)
     for trouble, bursts, wait_ms in program:
         frames = [(conn, framed(pair[0], next(numbers), *how)) for burst in bursts for conn, *how in burst]
