@@ -167,9 +167,10 @@ class AdminMachine(ClientMachine):
 
     def revoke_user(self, name: str, now: Now, *, forget: bool = False) -> Pending[None]:
         """End a user's sessions and tokens, on Rafka only. forget: instead, accept its older bearer tokens again."""
-        from rafka.client.security.revocations import revoke_user
+        from rafka.client.security.revocations import revoke_user, user_principal
 
-        return self.run(revoke_user(name, forget=forget), now, f"revoking user {name}")
+        principal = user_principal(name, forget=forget)
+        return self.run(revoke_user(principal, forget=forget), now, f"revoking user {name}")
 
     # ---- configs -------------------------------------------------------------------------------------
 

@@ -6,6 +6,7 @@ from rafka.client.admin import AdminMachine
 from rafka.client.errors import BrokerError, Unsupported
 from rafka.client.group.coordinator import CoordinatorClient
 from rafka.client.offsets import Position, TopicPartition
+from rafka.client.security.revocations import revocation
 from rafka.client.settings import ClientSettings
 from rafka.core.api.delete_groups_response import DeletableGroupResult, DeleteGroupsResponse
 from rafka.core.api.delete_records_response import (
@@ -14,7 +15,9 @@ from rafka.core.api.delete_records_response import (
     DeleteRecordsTopicResult,
 )
 from rafka.core.api.delete_topics_response import DeletableTopicResult, DeleteTopicsResponse
+from rafka.core.api.describe_user_response import DescribeUserResponse
 from rafka.core.api.list_groups_response import ListedGroup, ListGroupsResponse
+from rafka.core.api.revoke_user_request import RevokeUserRequest
 from rafka.core.errors import ErrorCode
 from tests.client.model import SERVED, Cluster, Luck, Net
 
@@ -36,6 +39,20 @@ def test_a_broker_without_revocations_gets_no_request_that_it_does_not_know(net)
     with pytest.raises(Unsupported, match="without revocations"):
         net.result(net.machine.revoke_user("alice", net.now))
     assert {api for _, api, _ in net.cluster.asked} <= {"ApiVersions", "Metadata"}
+
+
+@pytest.mark.parametrize("name", ["Group:ops", "billing-*", "alice "])
+def test_a_name_that_would_revoke_nobody_is_refused(net, name):
+    with pytest.raises(ValueError, match="put User: before it"):
+        net.machine.revoke_user(name, net.now)
+
+
+def test_a_revocation_is_sent_whatever_brokers_know_and_is_not_repeated_once_it_is_applied():
+    attempt = revocation("User:alice", 0, forget=False)
+    assert next(attempt()).request == RevokeUserRequest(principal="User:alice")
+    next(retry := attempt())
+    with pytest.raises(StopIteration):
+        retry.send(DescribeUserResponse(revoked_at_ms=1))
 
 
 def test_nothing_to_delete_is_deleted(net):

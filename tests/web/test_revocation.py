@@ -80,7 +80,7 @@ def test_the_admin_client_revokes_and_forgets(broker, run):
         admin.revoke_user("admin", forget=True)
         assert "User:admin had no revocation" in run("user revoke admin --forget")
         with pytest.raises(BrokerError, match="Name one user"):
-            admin.revoke_user("*")
+            admin.revoke_user("User:*")
 
 
 def test_a_name_that_nobody_knows_is_pointed_out(run):

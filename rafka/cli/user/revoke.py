@@ -13,9 +13,8 @@ from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.text import printable
 from rafka.client.script import Steps
-from rafka.client.security.revocations import describe_user, revoke_once, user_principal
+from rafka.client.security.revocations import describe_user, revocation, user_principal
 from rafka.core.errors import RafkaError
-from rafka.core.security.acl.names import why_no_user
 
 T = TypeVar("T")
 
@@ -34,14 +33,16 @@ def revoke(*, name: str, forget: bool, bootstrap: str, as_json: bool) -> None:
     NAME may have logged in by any mechanism or by a certificate. It can log in again with a credential that still
     holds, so change or delete that first.
     """
-    if not forget and (why := why_no_user(name)):
-        raise click.UsageError(printable(f"{why}; if a user has exactly this name, put User: before it"))
-    principal = user_principal(name)
+    try:
+        principal = user_principal(name, forget=forget)
+    except ValueError as error:
+        raise click.UsageError(printable(str(error))) from error
     with ConnectionPool(bootstrap, []) as cluster:
         found = _run(cluster.any, describe_user(principal))
         before = found.revoked_at_ms
         is_known = forget or found.credentials or found.tokens or _has_sessions(cluster, principal)
-        cluster.persist(lambda: _run(cluster.any, revoke_once(principal, before, forget=forget)))
+        attempt = revocation(principal, before, forget=forget)
+        cluster.persist(lambda: _run(cluster.any, attempt()))
         for node in () if forget else _unconfirmed(cluster, principal, before):
             click.echo(f"warning: broker {node} has not confirmed it, and may still serve the user", err=True)
     if forget and not before:
