@@ -9,6 +9,7 @@ from rafka.client.asynchronous.base import RECORDS_PER_CHECKPOINT, AsyncClient
 from rafka.client.errors import BufferFull
 from rafka.client.outputs import Pending
 from rafka.client.producer.batches import BatchDelivery, Delivery, HeadersArgument, columns_of
+from rafka.client.producer.buffer import Reservation
 from rafka.client.producer.machine import ProducerMachine
 
 if TYPE_CHECKING:
@@ -107,7 +108,7 @@ class Producer(AsyncClient[ProducerMachine]):
             return self._do(lambda: send(self._now()))
         except BufferFull as full:
             size_bytes = full.size_bytes
-        reservation = Pending[None]()
+        reservation = Reservation()
         try:
             await self._result(self.machine.room(size_bytes, reservation))
             return send(self._now(), reservation=reservation)

@@ -11,6 +11,7 @@ from rafka.client.drivers.system import SYSTEM, ClientEnvironment
 from rafka.client.errors import BufferFull
 from rafka.client.outputs import Pending
 from rafka.client.producer.batches import BatchDelivery, Delivery, HeadersArgument, columns_of
+from rafka.client.producer.buffer import Reservation
 from rafka.client.producer.machine import ProducerMachine
 from rafka.client.settings import (
     ProducerOptions,
@@ -118,7 +119,7 @@ class Producer(BlockingClient[ProducerMachine]):
             return self._do(lambda: send(self._now()))
         except BufferFull as full:
             size_bytes = full.size_bytes
-        reservation = Pending[None]()
+        reservation = Reservation()
         try:
             self._wait(partial(self.machine.room, size_bytes, reservation))
             return self._do(lambda: send(self._now(), reservation=reservation))

@@ -40,13 +40,14 @@ from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.producer import batches
 from rafka.client.producer.batches import BatchDelivery, BatchQueue, Delivery, ProducerBatch
-from rafka.client.producer.buffer import ProducerBuffer
+from rafka.client.producer.buffer import ProducerBuffer, Reservation
 from rafka.client.producer.placement import (
     AnyDelivery,
     Flush,
     SizedColumns,
     StickyPartitioner,
     Submitted,
+    UnplacedQueue,
     UnplacedRecord,
     resolved,
 )
@@ -88,7 +89,7 @@ class ProducerMachine(ClientMachine):
         self._queues: dict[tuple[str, int], BatchQueue] = {}
         self._busy: dict[tuple[str, int], BatchQueue] = {}
         """The queues that have batches, in round-robin order."""
-        self._unplaced: dict[str, list[UnplacedRecord]] = {}
+        self._unplaced: dict[str, UnplacedQueue] = {}
         self._partitioner = StickyPartitioner(producing.batch_size, entropy)
         self._requests: dict[InFlightRequest, list[tuple[BatchQueue, ProducerBatch]]] = {}
         self._requests_of: dict[int, int] = {}
@@ -135,7 +136,7 @@ class ProducerMachine(ClientMachine):
         headers: batches.HeadersArgument = (),
         partition: int | None = None,
         timestamp: int | None = None,
-        reservation: Pending[None] | None = None,
+        reservation: Reservation | None = None,
     ) -> Delivery:
         """Accept a record. timestamp: ms, None for now; partition: None to choose by key, or any without a key.
 
@@ -144,8 +145,7 @@ class ProducerMachine(ClientMachine):
         """
         stamp = now.wall if timestamp is None else timestamp
         record = batches.record_of(topic, key, value, headers, stamp)
-        size = batches.size_of(record)
-        self._admit(topic, size, size, 1, reservation)
+        self._admit(topic, size := batches.size_of(record), size, reservation)
         self._accept(record, delivery := Delivery(topic, stamp), size, partition, now)
         return delivery
 
@@ -155,36 +155,34 @@ class ProducerMachine(ClientMachine):
         records: RecordColumns,
         partition: int | None,
         now: Now,
-        reservation: Pending[None] | None = None,
+        reservation: Reservation | None = None,
     ) -> BatchDelivery:
         """Accept all of the records that `columns_of` has checked, or none. Raises like `send`."""
         sizes, delivery = batches.sizes_of(records), BatchDelivery(topic, len(records))
-        self._admit(topic, size := sum(sizes), max(sizes, default=0), len(records), reservation)
+        self._admit(topic, size := sum(sizes), max(sizes, default=0), reservation)
         if sizes:
             self._accept(SizedColumns(records, sizes), delivery, size, partition, now)
         else:
             self.out.settle(delivery, None)
         return delivery
 
-    def _admit(
-        self, topic: str, size: int, largest: int, count: int, reservation: Pending[None] | None
-    ) -> None:
+    def _admit(self, topic: str, size: int, largest: int, reservation: Reservation | None) -> None:
         self._must_be_open()
         if self._closing is not None:
             raise Closed("the producer is being closed")
         if self.fatal is not None:
             raise self.fatal
         if self._transactions is not None:
-            self._transactions.check_open()
+            self._transactions.check_open(reservation)
         if largest > self.producing.max_request_size:
             why = f"a record of {largest} bytes is larger than max_request_size"
             raise BrokerError(ErrorCode.MESSAGE_TOO_LARGE, topic, why)
         self._buffer.take(size, reservation)
-        self.taken += count
 
     def _accept(
         self, record: Submitted, delivery: AnyDelivery, size: int, partition: int | None, now: Now
     ) -> None:
+        self.taken += len(record.sizes) if isinstance(record, SizedColumns) else 1
         topic = delivery.topic
         found = self.cluster.topology.topics.get(topic)
         leaders = {} if found is None or found.error else found.leaders
@@ -194,18 +192,20 @@ class ProducerMachine(ClientMachine):
             wait_ms = self.producing.topic_timeout_ms
             due = MonoNs(now.mono + (min(LOOK_MS, wait_ms) if leaders else wait_ms) * MS)
             waiting = UnplacedRecord(record, delivery, size, partition, due, self.taken)
-            self._unplaced.setdefault(topic, []).append(waiting)
+            self._unplaced.setdefault(topic, UnplacedQueue([], due)).add(waiting)
             self.cluster.track([topic])
             self._next_work = MonoNs(0) if leaders else min(self._next_work, due)
         else:
             self._place(record, delivery, size, partition, now)
 
-    def room(self, size_bytes: int, reservation: Pending[None] | None = None) -> Pending[None]:
-        """Wait for buffer space. reservation: a new result, which keeps the space until it is sent or cancelled."""
+    def room(self, size_bytes: int, reservation: Reservation | None = None) -> Pending[None]:
+        """Wait for buffer space. reservation: a new one, which keeps the space until it is sent or cancelled."""
+        if reservation is not None and self._transactions is not None:
+            reservation.transaction = self._transactions.current
         self._next_work = MonoNs(0)
         return self._buffer.room(size_bytes, reservation)
 
-    def cancel(self, reservation: Pending[None]) -> None:
+    def cancel(self, reservation: Reservation) -> None:
         """Give up a reservation of `room`, unless it was used."""
         self._buffer.cancel(reservation)
 
@@ -321,7 +321,7 @@ class ProducerMachine(ClientMachine):
 
     def _next_deadline(self, now: Now) -> MonoNs:
         """Return the next deadline that does not depend on a response."""
-        due = min((one.due for records in self._unplaced.values() for one in records), default=1 << 62)
+        due = min((unplaced.due for unplaced in self._unplaced.values()), default=1 << 62)
         if (self._buffer.waiters or self._closing is not None) and self._acks == 0:
             due = min(due, now.mono + ROOM_STEP_NS)
         for queue in self._busy.values():
@@ -588,8 +588,8 @@ class ProducerMachine(ClientMachine):
 
     def fail_records(self, error: ClientError) -> None:
         """Fail all unsettled records."""
-        for records in self._unplaced.values():
-            for one in records:
+        for unplaced in self._unplaced.values():
+            for one in unplaced.records:
                 self._fail_unplaced(one.delivery, one.size_bytes, error)
         self._unplaced.clear()
         for queue in self._busy.values():

@@ -41,6 +41,19 @@ class UnplacedRecord:
     number: int
 
 
+@mutable
+class UnplacedQueue:
+    """A topic's records that wait for metadata, in order. due: their earliest deadline."""
+
+    records: list[UnplacedRecord]
+    due: MonoNs
+
+    def add(self, one: UnplacedRecord) -> None:
+        """Append records."""
+        self.records.append(one)
+        self.due = min(self.due, one.due)
+
+
 def divided(
     records: Sequence[UnplacedRecord], partitions: Collection[int], now: Now
 ) -> tuple[list[UnplacedRecord], list[UnplacedRecord]]:
@@ -54,31 +67,38 @@ def divided(
 
 
 def resolved(
-    unplaced: dict[str, list[UnplacedRecord]], cluster: NetworkClient, now: Now
+    unplaced: dict[str, UnplacedQueue], cluster: NetworkClient, now: Now
 ) -> Iterator[tuple[UnplacedRecord, ClientError | None]]:
     """Remove and yield the records whose metadata has arrived and, with an error, those that have timed out."""
-    for topic, records in list(unplaced.items()):
-        found = cluster.topology.topics.get(topic)
+    for topic, queue in list(unplaced.items()):
+        found, records = cluster.topology.topics.get(topic), queue.records
         if found is not None and not found.error:
             del unplaced[topic]
             ready, waiting = divided(records, found.leaders, now)
             yield from ((one, None) for one in ready)
             if waiting:
-                unplaced[topic] = waiting
+                unplaced[topic] = _queue_of(waiting)
                 cluster.refresh()
             continue
+        is_final = found is not None and known(found.error) not in RETRIABLE
+        if not is_final and queue.due > now.mono:
+            continue  # there may be a turn for each record, so it must not visit them all
         if found is None:
             why = cluster.failure or "no broker returned metadata within topic_timeout_ms"
             error: ClientError = TimedOut(f"{topic}: {why}")
         else:
             error = BrokerError(found.error, topic)
-        is_final = found is not None and known(found.error) not in RETRIABLE
-        unplaced[topic] = [one for one in records if not is_final and one.due > now.mono]
         yield from ((one, error) for one in records if is_final or one.due <= now.mono)
-        if not unplaced[topic]:
+        if waiting := [one for one in records if not is_final and one.due > now.mono]:
+            unplaced[topic] = _queue_of(waiting)
+        else:
             del unplaced[topic]
             cluster.untrack(topic)
             cluster.topology.topics.pop(topic, None)  # the next record fetches fresh metadata
+
+
+def _queue_of(records: list[UnplacedRecord]) -> UnplacedQueue:
+    return UnplacedQueue(records, min(one.due for one in records))
 
 
 @mutable
@@ -89,18 +109,16 @@ class Flush:
     last_record: int
     last_batch: int | None = None
 
-    def is_done(
-        self, unplaced: Mapping[str, Sequence[UnplacedRecord]], latest: int, unsettled: Iterable[int]
-    ) -> bool:
+    def is_done(self, unplaced: Mapping[str, UnplacedQueue], latest: int, unsettled: Iterable[int]) -> bool:
         """Return whether all its records are settled. latest, unsettled: creation numbers of batches."""
         if self.last_batch is None and not self._awaits_metadata(unplaced):
             self.last_batch = latest
         last = self.last_batch
         return last is not None and all(serial > last for serial in unsettled)
 
-    def _awaits_metadata(self, unplaced: Mapping[str, Sequence[UnplacedRecord]]) -> bool:
+    def _awaits_metadata(self, unplaced: Mapping[str, UnplacedQueue]) -> bool:
         """Return whether one of the flush's records waits for metadata. Each topic's records are in order."""
-        return any(records[0].number <= self.last_record for records in unplaced.values())
+        return any(queue.records[0].number <= self.last_record for queue in unplaced.values())
 
 
 @mutable

@@ -32,6 +32,7 @@ from rafka.client.network.network_client import MS, NetworkClient
 from rafka.client.network.script_runner import ScriptRunner
 from rafka.client.offsets import ConsumedOffsets
 from rafka.client.outputs import ClientOutbox, Pending
+from rafka.client.producer.buffer import Reservation
 from rafka.client.producer.transaction import ProducerTransaction
 from rafka.client.producer.transaction_requests import TransactionRequests
 from rafka.client.script import Steps
@@ -151,8 +152,14 @@ class TransactionManager:
         """Whether a transaction's outcome is still awaited."""
         return self.current is not None and not self.current.outcome.is_done
 
-    def check_open(self) -> None:
-        """Raise ClientError unless a record may join a transaction now."""
+    def check_open(self, reservation: Reservation | None) -> None:
+        """Raise ClientError unless a record may join a transaction now. One that has waited joins only its own."""
+        if reservation is not None:
+            own = reservation.transaction
+            if own is not None and own.failure is not None:
+                raise own.failure.with_traceback(None)
+            if own is None or own.is_ending:
+                raise ClientError("the transaction ended while this call waited for space in the buffer")
         if self.current is None or self.current.is_ending:
             raise ClientError(
                 "a producer with a transactional_id sends only within `with producer.transaction():`"

@@ -1,14 +1,16 @@
 """Tasks that share a producer whose buffer is full."""
 
 import asyncio
+import sys
 
 import pytest
 
 from rafka.client import aio
-from rafka.client.errors import BufferFull
-from rafka.client.outputs import Pending
+from rafka.client.errors import BufferFull, ClientError, TransactionAborted
+from rafka.client.producer.buffer import Reservation
 from tests.client.model import Cluster
 from tests.client.producer.test_machine import produced, send
+from tests.client.producer.test_transaction_manager import visible
 
 RECORD = b"." * 179
 """It counts as 200 bytes, so the buffer holds five."""
@@ -55,7 +57,7 @@ def test_a_cancelled_call_holds_nobody_up(live, own):
 def test_reserved_space_is_kept_until_its_caller_runs():
     machine, net = produced(Cluster({"t": 1}), **BUFFER)
     send(net, "t", RECORD)
-    large, small = machine.room(1_600, Pending()), machine.room(200, Pending())
+    large, small = machine.room(1_600, Reservation()), machine.room(200, Reservation())
     net.result(large)
     net.run(100)
     with pytest.raises(BufferFull):
@@ -65,3 +67,54 @@ def test_reserved_space_is_kept_until_its_caller_runs():
     assert small.is_done
     machine.room(1_600)
     send(net, "t", RECORD, reservation=small)
+
+
+def test_calls_that_wait_during_an_abort_do_not_join_the_next_transaction(live, own):
+    async def steps():
+        async with aio.Producer(live.bootstrap, transactional_id=own, **BUFFER) as producer:
+            with pytest.raises(KeyError):
+                async with producer.transaction():
+                    calls = [producer.enqueue(own, RECORD, partition=0) for _ in range(500)]
+                    stale = asyncio.gather(*calls, return_exceptions=True)
+                    for _ in range(2):  # to their checkpoint, and from there into the line
+                        await asyncio.sleep(0)
+                    assert producer.machine._buffer.waiters
+                    raise KeyError
+            async with producer.transaction():
+                await producer.send(own, b"again", partition=0)
+            return await stale
+
+    assert {type(one) for one in asyncio.run(steps())[5:]} == {TransactionAborted}
+    assert visible(live, own) == [b"again"]
+
+
+def test_a_call_that_waits_during_a_commit_does_not_join_the_next_transaction(live, own):
+    async def steps():
+        async with aio.Producer(live.bootstrap, transactional_id=own, **BUFFER) as producer:
+            machine = producer.machine
+            async with producer.transaction():
+                machine.room(200, late := Reservation())
+            async with producer.transaction():
+                with pytest.raises(ClientError, match="the transaction ended while"):
+                    machine.send(own, RECORD, producer._now(), reservation=late)
+
+    asyncio.run(steps())
+
+
+def calls_in(action):
+    """Count calls and returns, also those of generators."""
+    events, before = [], sys.getprofile()
+    sys.setprofile(lambda _frame, event, _arg: events.append(event))
+    try:
+        action()
+    finally:
+        sys.setprofile(before)
+    return len(events)
+
+
+def test_a_turn_does_not_visit_each_record_that_waits_for_metadata():
+    machine, net = produced(Cluster({"t": 1}))
+    send(net, "t", *[RECORD] * 1_000)
+    assert calls_in(lambda: machine.tick(net.now)) < 1_000
+    net.result(machine.flush())
+    assert len(net.cluster.values("t", 0)) == 1_000
