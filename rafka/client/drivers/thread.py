@@ -84,6 +84,15 @@ class ThreadDriver(ClientDriver):
             raise self._crash
         return pending.is_done
 
+    def schedule_turn(self) -> None:
+        """Wake the thread if the machine has an earlier deadline."""
+        try:
+            super().schedule_turn()
+        except (KeyboardInterrupt, SystemExit):  # later calls would take the thread for awake
+            self._is_woken = False
+            self._wake_thread()
+            raise
+
     def stop(self) -> None:
         """End every link and the thread. Stopping again does nothing."""
         with self.lock:

@@ -241,6 +241,22 @@ class ProducerBatch:
         self.deliveries.append(delivery)
         self.size_bytes += size_bytes
 
+    def trim(self) -> int:
+        """Remove a record whose `add` was interrupted, and return the number of the others."""
+        if self.columns is None:
+            del self.records[len(self.deliveries) :]
+            self.size_bytes = sum(map(size_of, self.records))
+        return self.count
+
+    def acknowledge(self, base_offset: int, log_append_time_ms: int, out: ClientOutbox) -> None:
+        """Complete the deliveries. Either number is -1 if it is unknown."""
+        for index, delivery in enumerate(self.deliveries):
+            if base_offset >= 0:
+                delivery.offset = base_offset + index
+            if log_append_time_ms >= 0:
+                delivery.timestamp = log_append_time_ms
+            out.settle(delivery, None)
+
     def halves(self) -> "tuple[ProducerBatch, ProducerBatch]":
         """Split the batch in two, dividing its sequence numbers."""
         middle = self.count // 2
@@ -394,6 +410,26 @@ class BatchQueue:
             )
         return batch.data
 
-    def is_last_sequenced(self, batch: ProducerBatch) -> bool:
-        """Whether no batch after this one has sequence numbers."""
-        return sequence_after(batch.sequence, batch.count) == self.next_sequence
+    def stored(self, batch: ProducerBatch) -> None:
+        """Note that a batch is in the log."""
+        if batch.sequence >= 0:
+            self.sequenced -= 1
+            self.acknowledged = max(self.acknowledged, batch.number)
+
+    def failed(self, batch: ProducerBatch, *, is_refused: bool) -> None:
+        """Note that a batch was given up. The next one takes its sequence if it was the last, and is not written."""
+        if batch.sequence >= 0:
+            self.sequenced -= 1
+            is_last = sequence_after(batch.sequence, batch.count) == self.next_sequence
+            if is_refused and not batch.is_in_doubt and is_last:
+                self.next_sequence = batch.sequence
+            else:
+                self.must_renew = True
+
+    def found_gap(self, batch: ProducerBatch) -> None:
+        """Note that the broker has refused a batch for a sequence gap."""
+        self.has_gap = self.must_renew = True
+        self.failures = 0  # a new producer id resolves the error
+        for later in [batch, *self.batches]:
+            if later.sequence >= 0:
+                self.clear_sequence(later)

@@ -41,7 +41,7 @@ class ProducerBuffer:
 
     def take(self, size_bytes: int, reservation: Reservation | None) -> None:
         """Account for records, in reserved space if there is any. Raises BufferFull."""
-        if reservation is not None and reservation.is_done and reservation.kept_bytes >= size_bytes:
+        if reservation is not None and reservation.kept_bytes >= size_bytes:
             self._keep(reservation, 0)
         elif self.waiters or not self._fits(size_bytes):
             raise BufferFull(self.held_bytes, size_bytes)
@@ -62,11 +62,11 @@ class ProducerBuffer:
 
     def wake(self) -> None:
         """Wake the first callers, as far as their records fit."""
-        while self.waiters and self._fits(next(iter(self.waiters.values()))):
-            pending, size_bytes = self.waiters.popitem(last=False)
+        while self.waiters and self._fits(self.waiters[pending := next(iter(self.waiters))]):
             if isinstance(pending, Reservation):
-                self._keep(pending, size_bytes)
+                self._keep(pending, self.waiters[pending])
             self._client.out.settle(pending, None)
+            del self.waiters[pending]
 
     def _keep(self, reservation: Reservation, size_bytes: int) -> None:
         self._reserved_bytes += size_bytes - reservation.kept_bytes

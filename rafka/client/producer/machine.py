@@ -50,6 +50,7 @@ from rafka.client.producer.placement import (
     UnplacedQueue,
     UnplacedRecord,
     resolved,
+    set_aside,
 )
 from rafka.client.script import persist
 from rafka.client.settings import ClientSettings, ProducerSettings, acks_of, check_producer
@@ -145,8 +146,8 @@ class ProducerMachine(ClientMachine):
         """
         stamp = now.wall if timestamp is None else timestamp
         record = batches.record_of(topic, key, value, headers, stamp)
-        self._admit(topic, size := batches.size_of(record), size, reservation)
-        self._accept(record, delivery := Delivery(topic, stamp), size, partition, now)
+        self._admit(topic, size := batches.size_of(record), reservation)
+        self._accept(record, delivery := Delivery(topic, stamp), size, partition, now, reservation)
         return delivery
 
     def send_batch(
@@ -159,14 +160,14 @@ class ProducerMachine(ClientMachine):
     ) -> BatchDelivery:
         """Accept all of the records that `columns_of` has checked, or none. Raises like `send`."""
         sizes, delivery = batches.sizes_of(records), BatchDelivery(topic, len(records))
-        self._admit(topic, size := sum(sizes), max(sizes, default=0), reservation)
+        self._admit(topic, max(sizes, default=0), reservation)
         if sizes:
-            self._accept(SizedColumns(records, sizes), delivery, size, partition, now)
+            self._accept(SizedColumns(records, sizes), delivery, sum(sizes), partition, now, reservation)
         else:
             self.out.settle(delivery, None)
         return delivery
 
-    def _admit(self, topic: str, size: int, largest: int, reservation: Reservation | None) -> None:
+    def _admit(self, topic: str, largest: int, reservation: Reservation | None) -> None:
         self._must_be_open()
         if self._closing is not None:
             raise Closed("the producer is being closed")
@@ -177,12 +178,31 @@ class ProducerMachine(ClientMachine):
         if largest > self.producing.max_request_size:
             why = f"a record of {largest} bytes is larger than max_request_size"
             raise BrokerError(ErrorCode.MESSAGE_TOO_LARGE, topic, why)
-        self._buffer.take(size, reservation)
 
     def _accept(
+        self,
+        record: Submitted,
+        delivery: AnyDelivery,
+        size: int,
+        partition: int | None,
+        now: Now,
+        reservation: Reservation | None,
+    ) -> None:
+        try:
+            self._buffer.take(size, reservation)
+            self.taken += len(record.sizes) if isinstance(record, SizedColumns) else 1
+            self._queue(record, delivery, size, partition, now)
+        except (KeyboardInterrupt, SystemExit):  # `close` must still send the earlier records
+            for queue in self._busy.values():
+                if queue.batches and not queue.batches[-1].trim():
+                    self._open.pop(queue.batches.pop(), None)
+            waiting = (one.size_bytes for unplaced in self._unplaced.values() for one in unplaced.records)
+            self._buffer.held_bytes = sum(waiting) + sum(batch.size_bytes for batch in self._open)
+            raise
+
+    def _queue(
         self, record: Submitted, delivery: AnyDelivery, size: int, partition: int | None, now: Now
     ) -> None:
-        self.taken += len(record.sizes) if isinstance(record, SizedColumns) else 1
         topic = delivery.topic
         found = self.cluster.topology.topics.get(topic)
         leaders = {} if found is None or found.error else found.leaders
@@ -191,9 +211,8 @@ class ProducerMachine(ClientMachine):
         if waits or not leaders or (partition is not None and partition not in leaders):
             wait_ms = self.producing.topic_timeout_ms
             due = MonoNs(now.mono + (min(LOOK_MS, wait_ms) if leaders else wait_ms) * MS)
-            waiting = UnplacedRecord(record, delivery, size, partition, due, self.taken)
-            self._unplaced.setdefault(topic, UnplacedQueue([], due)).add(waiting)
             self.cluster.track([topic])
+            set_aside(self._unplaced, UnplacedRecord(record, delivery, size, partition, due, self.taken))
             self._next_work = MonoNs(0) if leaders else min(self._next_work, due)
         else:
             self._place(record, delivery, size, partition, now)
@@ -475,7 +494,8 @@ class ProducerMachine(ClientMachine):
         elif code in GAP and queue.has_earlier(batch):  # an earlier batch failed, or its response was lost
             self._retry(queue, batch, code.name, now)
         elif code in GAP and self.producing.enable_idempotence and self._transactions is None:
-            self._found_gap(queue, batch, code, now)
+            queue.found_gap(batch)
+            self._retry(queue, batch, code.name, now)
         elif code in FENCED and self._transactions is None:
             self._give_up(queue, batch, Fenced(code, about, result.error_message), is_refused=True)
             self._end(Fenced(code, "this producer", result.error_message))
@@ -513,27 +533,11 @@ class ProducerMachine(ClientMachine):
             if follows and request in self._requests and self.cluster.withdraw(request):
                 self.answered(request, now)
 
-    def _found_gap(self, queue: BatchQueue, batch: ProducerBatch, code: ErrorCode, now: Now) -> None:
-        """Handle the broker's report of a sequence gap."""
-        queue.has_gap = queue.must_renew = True
-        queue.failures = 0  # a new producer id resolves the error
-        for later in [batch, *queue.batches]:
-            if later.sequence >= 0:
-                queue.clear_sequence(later)
-        self._retry(queue, batch, code.name, now)
-
     def _acknowledged(
         self, queue: BatchQueue, batch: ProducerBatch, base_offset: int, log_append_time_ms: int
     ) -> None:
-        for index, delivery in enumerate(batch.deliveries):
-            if base_offset >= 0:
-                delivery.offset = base_offset + index
-            if log_append_time_ms >= 0:
-                delivery.timestamp = log_append_time_ms
-            self.out.settle(delivery, None)
-        if batch.sequence >= 0:
-            queue.sequenced -= 1
-            queue.acknowledged = max(queue.acknowledged, batch.number)
+        batch.acknowledge(base_offset, log_append_time_ms, self.out)
+        queue.stored(batch)
         self._release(batch)
 
     def _give_up(
@@ -544,12 +548,7 @@ class ProducerMachine(ClientMachine):
             error = self._transactions.fail(error)
         for delivery in batch.deliveries:
             self.out.fail(delivery, error)
-        if batch.sequence >= 0:
-            queue.sequenced -= 1
-            if is_refused and not batch.is_in_doubt and queue.is_last_sequenced(batch):
-                queue.next_sequence = batch.sequence
-            else:
-                queue.must_renew = True
+        queue.failed(batch, is_refused=is_refused)
         self._release(batch)
 
     def _release(self, batch: ProducerBatch) -> None:

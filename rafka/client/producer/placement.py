@@ -48,10 +48,14 @@ class UnplacedQueue:
     records: list[UnplacedRecord]
     due: MonoNs
 
-    def add(self, one: UnplacedRecord) -> None:
-        """Append records."""
-        self.records.append(one)
-        self.due = min(self.due, one.due)
+
+def set_aside(unplaced: dict[str, UnplacedQueue], one: UnplacedRecord) -> None:
+    """Let records wait behind those of their topic."""
+    if (queue := unplaced.get(one.delivery.topic)) is None:
+        unplaced[one.delivery.topic] = _queue_of([one])
+    else:
+        queue.due = min(queue.due, one.due)
+        queue.records.append(one)
 
 
 def divided(

@@ -2,11 +2,15 @@
 
 import asyncio
 import sys
+from contextlib import suppress
+from functools import partial
+from itertools import count
 
 import pytest
 
-from rafka.client import aio
+from rafka.client import Producer, aio
 from rafka.client.errors import BufferFull, ClientError, TransactionAborted
+from rafka.client.producer.batches import columns_of
 from rafka.client.producer.buffer import Reservation
 from tests.client.model import Cluster
 from tests.client.producer.test_machine import produced, send
@@ -21,7 +25,7 @@ def offsets_of(live, topic, first, second):
     """Run two tasks that enqueue calls of these sizes, and return the first offset of each of the second's."""
 
     async def enqueue(producer, counts):
-        return [await producer.enqueue_batch(topic, [RECORD] * count, partition=0) for count in counts]
+        return [await producer.enqueue_batch(topic, [RECORD] * size, partition=0) for size in counts]
 
     async def steps():
         async with aio.Producer(live.bootstrap, **BUFFER) as producer:
@@ -118,3 +122,57 @@ def test_a_turn_does_not_visit_each_record_that_waits_for_metadata():
     assert calls_in(lambda: machine.tick(net.now)) < 1_000
     net.result(machine.flush())
     assert len(net.cluster.values("t", 0)) == 1_000
+
+
+def is_interrupted(action, at):
+    """Raise KeyboardInterrupt at an action's n-th call or return from C, which is where Python handles signals."""
+    points, before = count(), sys.getprofile()
+
+    def interrupt(frame, event, _arg):
+        if event in ("call", "c_return") and frame.f_code.co_filename != __file__ and next(points) == at:
+            raise KeyboardInterrupt
+
+    try:
+        sys.setprofile(interrupt)
+        action()
+    except KeyboardInterrupt:
+        return True
+    finally:
+        sys.setprofile(before)
+    return False
+
+
+@pytest.mark.parametrize("call", ["same batch", "new batch", "new topic", "columns"])
+def test_ctrl_c_anywhere_in_a_call_loses_no_earlier_record_and_no_space(call):
+    for at in count():
+        machine, net = produced(Cluster({"t": 1, "u": 1}), batch_size=200)
+        net.result(*send(net, "t", b"a"))
+        send(net, "t", b"b")
+        action = {
+            "same batch": partial(machine.send, "t", b"c", net.now),
+            "new batch": partial(machine.send, "t", RECORD, net.now),
+            "new topic": partial(machine.send, "u", b"c", net.now),
+            "columns": partial(machine.send_batch, "t", columns_of("t", None, [b"c"], None, 0), 0, net.now),
+        }[call]
+        if not is_interrupted(action, at):
+            break
+        (last,) = send(net, "t", b"d")
+        net.result(machine.close())
+        values = net.cluster.values("t", 0)
+        assert (values[:2], values[last.offset], machine.held_bytes) == ([b"a", b"b"], b"d", 0)
+    assert at > 10
+
+
+def test_ctrl_c_while_the_thread_is_being_woken_does_not_leave_it_asleep(live, own, monkeypatch):
+    with Producer(live.bootstrap, linger_ms=0) as producer:
+        producer.send(own, b"a", partition=0)
+        driver = producer._driver
+
+        def interrupt():
+            monkeypatch.undo()
+            raise KeyboardInterrupt
+
+        with driver.lock, suppress(KeyboardInterrupt):
+            monkeypatch.setattr(driver, "_arm", interrupt)
+            producer.enqueue_batch(own, [b"b"], partition=0)
+        assert driver.wait(producer._do(producer.machine.flush), 60)
