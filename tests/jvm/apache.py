@@ -11,9 +11,10 @@ from confluent_kafka import KafkaException
 
 from rafka.hosting.ports import steady_ports
 from tests.clients.support import admin_of, until
-from tests.jvm.support import FLAGS, LOGGING, jars, run
+from tests.jvm.support import FLAGS, LOGGING, archived, jars, run
 
 CLUSTER = "cmFma2FfdGVzdHNfMDAwMQ"
+ARCHIVE = "classes.jsa"
 PROPERTIES = """
 process.roles=broker,controller
 node.id=1
@@ -41,25 +42,28 @@ def kafka(
     data = directory / "data"
     properties = directory / "server.properties"
     properties.write_text(PROPERTIES.format(port=port, controller=controller, data=data) + settings)
-    java = ["java", *FLAGS, *options, LOGGING, "-cp", f"{jars('server')}/*"]
+    java, archive = (
+        ["java", *FLAGS, *options, LOGGING, "-cp", f"{jars('server')}/*"],
+        jars("server") / ARCHIVE,
+    )
     if not data.exists():
         words = ["format", "-t", CLUSTER, "-c", str(properties), "--standalone"]
-        done = run([*java, "kafka.tools.StorageTool", *words])
+        done = run([*java, f"-XX:SharedArchiveFile={archive}", "kafka.tools.StorageTool", *words])
         assert done.returncode == 0, done.stdout + done.stderr
     log_output = directory / "log_output"
-    with log_output.open("wb") as output:
-        command = [*java, "kafka.Kafka", str(properties)]
+    with archived(archive) as option, log_output.open("wb") as output:
+        command = [*java, option, "kafka.Kafka", str(properties)]
         process = subprocess.Popen(command, stdout=output, stderr=subprocess.STDOUT)
-    try:
-        address = f"127.0.0.1:{port}"
-        until(lambda: serves(address) or process.poll() is not None, "Kafka serves, or has given up", 180)
-        assert process.poll() is None, log_output.read_text()
-        yield address
-        process.send_signal(signal.SIGTERM)
-        process.wait(60)
-    finally:
-        process.kill()
-        process.wait()
+        try:
+            address = f"127.0.0.1:{port}"
+            until(lambda: serves(address) or process.poll() is not None, "Kafka serves, or has given up", 180)
+            assert process.poll() is None, log_output.read_text()
+            yield address
+            process.send_signal(signal.SIGTERM)
+            process.wait(180)
+        finally:
+            process.kill()
+            process.wait()
 
 
 def serves(address: str) -> bool:

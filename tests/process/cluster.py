@@ -47,7 +47,9 @@ class Asked:
         """Make a topic, and wait until every running node knows it."""
         admin = admin_of(self.bootstrap)
         only(admin.create_topics([NewTopic(topic, partitions, replicas)]))
+        self.await_topic(topic, partitions)
 
+    def await_topic(self, topic: str, partitions: int) -> None:
         def is_known(node: int) -> bool:
             return sum(one.leader_id >= 0 for one in self.described(node, topic).partitions) == partitions
 

@@ -61,6 +61,7 @@ def test_kafka_reassign_partitions_moves_them_and_leaders_are_elected(
 ) -> None:
     at = ["--bootstrap-server", cluster.bootstrap]
     tool("TopicCommand", *at, "--create", "--topic", name, "--replica-assignment", "1:2,1:2")
+    cluster.await_topic(name, 2)
     offsets(send(producer_of(cluster.bootstrap), name, [b"v" * 1000] * 500, partition=0))
     moves = [{"topic": name, "partition": 0, "replicas": [3, 2]}]
     plan = tmp_path / "plan.json"
@@ -87,6 +88,7 @@ def test_kafka_reassign_partitions_plans_bounds_and_takes_back(
 ) -> None:
     at = ["--bootstrap-server", cluster.bootstrap]
     tool("TopicCommand", *at, "--create", "--topic", name, "--replica-assignment", "1:2")
+    cluster.await_topic(name, 1)
     offsets(send(producer_of(cluster.bootstrap), name, [b"v" * 1000] * 4000, partition=0))
     topics, plan = tmp_path / "topics.json", tmp_path / "plan.json"
     topics.write_text(json.dumps({"version": 1, "topics": [{"topic": name}]}))
@@ -109,6 +111,7 @@ def test_kafka_leader_election_elects_an_unclean_leader(cluster: Cluster, name: 
     at = ["--bootstrap-server", cluster.bootstrap]
     made = ["--create", "--topic", name, "--replica-assignment", "1:2", "--config", "min.insync.replicas=1"]
     tool("TopicCommand", *at, *made)
+    cluster.await_topic(name, 1)
     admin = admin_of(cluster.bootstrap)
 
     def leader() -> int:

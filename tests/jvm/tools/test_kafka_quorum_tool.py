@@ -4,10 +4,14 @@ import json
 from pathlib import Path
 
 from tests.cli.members import Members
-from tests.cli.process import rafka
+from tests.cli.process import rafka, until
 from tests.jvm.support import MARKS, tool
 
 pytestmark = MARKS
+
+
+def replicas_of(bootstrap: str) -> list[dict]:
+    return json.loads(rafka("quorum", "describe", "--json", "--bootstrap", bootstrap).stdout)["replicas"]
 
 
 def test_kafka_metadata_quorum_adds_and_removes_a_controller(tmp_path: Path) -> None:
@@ -20,14 +24,15 @@ def test_kafka_metadata_quorum_adds_and_removes_a_controller(tmp_path: Path) -> 
         properties = tmp_path / "controller.properties"
         properties.write_text("".join(f"{name}={text}\n" for name, text in words.items()), "utf-8")
         at = ["--bootstrap-server", first.client, "--command-config", str(properties)]
+        until(lambda: len(replicas_of(first.client)) == 2, "the second controller follows the first")
         added = tool("MetadataQuorumCommand", *at, "add-controller")
         assert "Added controller 2 with directory id" in added
-        found = json.loads(rafka("quorum", "describe", "--json", "--bootstrap", first.client).stdout)
-        assert [(row["node"], row["part"]) for row in found["replicas"]] == [(1, "leader"), (2, "voter")]
-        directory = found["replicas"][1]["directory_id"]
+        found = replicas_of(first.client)
+        assert [(row["node"], row["part"]) for row in found] == [(1, "leader"), (2, "voter")]
+        directory = found[1]["directory_id"]
         which = ["--controller-id", "2", "--controller-directory-id", directory]
         at = ["--bootstrap-controller", first.controller]
         removed = tool("MetadataQuorumCommand", *at, "remove-controller", *which)
         assert f"KRaft controller 2 with directory id {directory}" in removed
-        left = json.loads(rafka("quorum", "describe", "--json", "--bootstrap", first.client).stdout)
-        assert [(row["node"], row["part"]) for row in left["replicas"]] == [(1, "leader"), (2, "observer")]
+        left = replicas_of(first.client)
+        assert [(row["node"], row["part"]) for row in left] == [(1, "leader"), (2, "observer")]
