@@ -8,7 +8,19 @@ from pathlib import Path
 from confluent_kafka import TopicPartition
 
 import rafka.testing
-from tests.clients.support import admin_of, consumer_of, create, offsets, producer_of, read, send, take, until
+from tests.clients.support import (
+    admin_of,
+    consumer_of,
+    create,
+    offsets,
+    only,
+    producer_of,
+    read,
+    send,
+    take,
+    unique,
+    until,
+)
 from tests.jvm.conftest import SETTINGS
 from tests.jvm.support import FLAGS, HERE, LOGGING, MARKS, jars, tool
 from tests.process.restartable_broker import RestartableBroker
@@ -62,9 +74,10 @@ def application(log: Path, *arguments: str) -> Iterator[None]:
             process.kill()
 
 
-def test_kafkas_client_compatibility_test_passes(bootstrap: str, name: str) -> None:
-    create(bootstrap, name)
-    options = ["--bootstrap-server", bootstrap, "--topic", name, "--num-cluster-nodes", "1"]
+def compatibility_report(bootstrap: str) -> str | None:
+    """What the tool says; None if it has used up its 10 s, which count from its start and which no option changes."""
+    topic = create(bootstrap, unique("compatibility"))
+    options = ["--bootstrap-server", bootstrap, "--topic", topic, "--num-cluster-nodes", "1"]
     options += ["--expect-record-too-large-exception", "false"]
     for feature in (
         "offsets-for-times",
@@ -75,7 +88,19 @@ def test_kafkas_client_compatibility_test_passes(bootstrap: str, name: str) -> N
         "idempotent-producer",
     ):
         options += [f"--{feature}-supported", "true"]
-    assert "SUCCESS." in tool("ClientCompatibilityTest", *options)
+    try:
+        return tool("ClientCompatibilityTest", *options)
+    except AssertionError as error:
+        if "Timed out after 10000 ms" not in str(error):
+            raise
+    admin = admin_of(bootstrap)
+    only(admin.delete_topics(["newtopic"]))  # the tool creates it
+    return None
+
+
+def test_kafkas_client_compatibility_test_passes(bootstrap: str) -> None:
+    report = until(lambda: compatibility_report(bootstrap), "the tool reads its records", START_SECONDS)
+    assert "SUCCESS." in report
 
 
 def test_tools_list_no_quotas_users_transactions_or_acls(bootstrap: str) -> None:
