@@ -51,6 +51,13 @@ UNREACHED = [
     "download of config.json failed",
     "Connection refused",
 ]
+# Go needs no C compiler, and does not optimise what runs for seconds.
+BUILD_ENVIRONMENT = {
+    "CGO_ENABLED": "0",
+    "GOGC": "400",
+    "GOFLAGS": "-buildvcs=false '-gcflags=all=-N -l -dwarf=false' '-ldflags=-s -w'",
+    "CARGO_BUILD_JOBS": "2",
+}
 UNKNOWN_TOPIC_OR_PARTITION = 3
 MESSAGE_TOO_LARGE = 10
 TOPIC_ALREADY_EXISTS = 36
@@ -67,21 +74,8 @@ def go_program(folder: str = "go", *, cgo: bool = False) -> str:
     sources = sorted([*source.glob("*.go"), source / "go.mod", source / "go.sum"])
     with made(folder.replace("/", "-"), *sources, cache=CACHE) as (directory, empty):
         if empty:
-            output = str(directory / "matrix")
-            make(
-                [
-                    "env",
-                    f"CGO_ENABLED={cgo:d}",
-                    "go",
-                    "build",
-                    "-mod=readonly",
-                    "-ldflags=-s -w",
-                    "-o",
-                    output,
-                    ".",
-                ],
-                source,
-            )
+            build = ["go", "build", "-mod=readonly", "-o", str(directory / "matrix"), "."]
+            make(["env", f"CGO_ENABLED={cgo:d}", *build], source)
     return str(directory / "matrix")
 
 
@@ -118,11 +112,11 @@ def make(command: list[str], directory: Path) -> None:
 
 
 def polite(command: list[str], directory: Path) -> "subprocess.CompletedProcess[str]":
-    """Run a step of a build, with little claim to the processor: other tests run meanwhile. Go needs no C compiler."""
+    """Run a step of a build, with little claim to the processor: other tests run meanwhile."""
     return subprocess.run(
         ["nice", "-n", "5", *command],
         cwd=directory,
-        env=os.environ | {"CGO_ENABLED": "0", "GOGC": "400", "CARGO_BUILD_JOBS": "2"},
+        env=os.environ | BUILD_ENVIRONMENT,
         capture_output=True,
         text=True,
         timeout=500,

@@ -8,7 +8,7 @@ import pytest
 
 import rafka.testing
 from tests.jvm.support import FLAGS, LOGGING, jars, made
-from tests.matrix.support import CACHE, HERE, MARKS, js_program, make, needs, polite
+from tests.matrix.support import CACHE, HERE, MARKS, go_program, js_program, make, needs, polite
 
 pytestmark = MARKS
 PAGES = HERE.parents[1] / "docs" / "clients"
@@ -65,6 +65,7 @@ def test_go(client, broker, tmp_path):
     assert f"/{client} v{version}\n" in (HERE / "go" / "go.mod").read_text()
     for name in ("go.mod", "go.sum"):
         shutil.copy(HERE / "go" / name, tmp_path)
+    go_program()  # it has the same libraries, which two workers would otherwise compile at once
     does_what_the_page_says(broker, ["go", "run", "-mod=readonly", "."], tmp_path)
 
 
