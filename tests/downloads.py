@@ -26,9 +26,7 @@ SERVICES = [
 ]
 STEPS = {
     "mvn": [partial(jars, kind) for kind in ("server", "tools", "applications")],
-    "cargo": [
-        partial(make, ["cargo", "fetch", "--locked"], one) for one in (HERE / "rust", ROOT / "sdk/rust")
-    ],
+    "cargo": [partial(make, ["cargo", "fetch", "--locked"], ROOT / "sdk/rust")],
     "go": [partial(make, ["go", "list", "-mod=readonly", "-deps", "."], HERE / "go")],
     "npm": [js_program, partial(js_program, "registry/js"), package],
     "micromamba": [partial(install, *service) for service in SERVICES],

@@ -1,11 +1,13 @@
 """Rust's client against the broker: krafka, in Rust throughout."""
 
+import pytest
+
 from tests.clients.support import CODECS
 from tests.matrix.conftest import Broker
 from tests.matrix.support import CONTENT, MARKS, asked, content, documented, judge, needs, play, rust_program
 
-# rustls and zstd have parts in C.
-pytestmark = [*MARKS, needs("cargo", "cc")]
+# rustls and zstd have parts in C. The build takes minutes.
+pytestmark = [*MARKS, needs("cargo", "cc"), pytest.mark.long]
 
 
 def test_krafka(broker: Broker, name: str) -> None:
