@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from rafka.sim.run import run
+
 FOUND = Path(__file__).with_name("found_seeds.json")
 
 
@@ -20,6 +22,26 @@ def search(seeds, attempt):
     for seed in sorted(seeds, key=lambda seed: seed != found.get(test)):
         if result := attempt(seed):
             if "--rewrite" in sys.argv:
-                FOUND.write_text(json.dumps(found | {test: seed}, indent=1, sort_keys=True) + "\n", "utf-8")
+                found = json.loads(FOUND.read_text("utf-8")) | {test: seed}
+                FOUND.write_text(json.dumps(found, indent=1, sort_keys=True) + "\n", "utf-8")
             return result
     pytest.fail(f"no seed in {seeds} shows it")
+
+
+def run_until_checked(profile, names, time_ms, seeds=range(1, 13)):
+    """Run seeds, which must all pass, until each of the named checks was made. Return their outcomes.
+
+    More seeds are not needed here: `make test-sim` gives every workload new ones at each commit.
+    """
+    outcomes, unchecked = [], set(names)
+
+    def completes(seed):
+        outcome = run(seed, profile, time_ms=time_ms)
+        assert outcome.violation == "", seed
+        outcomes.append(outcome)
+        unchecked.difference_update(name for name, count in outcome.checked.items() if count)
+        print(f"after seed {seed} these are unchecked: {sorted(unchecked)}")
+        return not unchecked
+
+    search(seeds, completes)
+    return outcomes

@@ -6,17 +6,12 @@ from rafka.core.node.security.authorization.records import RecordAccess
 from rafka.core.node.security.authorization.stage import AuthorizationStage
 from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
+from tests.sim.seed_search import run_until_checked, search
 
 
 @pytest.mark.parametrize(("nodes", "invariants"), [(1, "AC1 AC2"), (3, "AC1 AC2 AC3")])
 def test_rights_hold_under_faults(nodes, invariants):
-    unchecked = set(invariants.split())
-    for seed in range(4, 30):
-        outcome = run(seed, with_nodes(profile_of("acls"), nodes), time_ms=5000)
-        assert outcome.violation == "", seed
-        if not (unchecked := unchecked - outcome.checked.keys()):
-            break
-    assert not unchecked
+    assert run_until_checked(with_nodes(profile_of("acls"), nodes), invariants.split(), 5000, range(4, 30))
 
 
 def test_a_seed_repeats():
@@ -29,8 +24,6 @@ def test_a_seed_repeats():
 )
 def test_a_missing_check_is_found(monkeypatch, owner, method, operation):
     monkeypatch.setattr(owner, method, lambda *_, **__: {})
-    violation = next(
-        filter(None, (run(seed, profile_of("acls"), time_ms=5000).violation for seed in range(20)))
-    )
+    violation = search(range(20), lambda seed: run(seed, profile_of("acls"), time_ms=5000).violation)
     assert violation.startswith("AC1")
     assert operation in violation

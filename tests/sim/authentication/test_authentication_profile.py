@@ -11,16 +11,15 @@ from rafka.core.security.sasl.login import LoginFailure, Subject
 from rafka.net.kafka.sasl import SaslAuthenticator
 from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
+from tests.sim.seed_search import run_until_checked, search
 
 PROFILE = profile_of("authentication")
 ACCEPT, LOOK_UP = SaslAuthenticator._accept, sasl.scram_credential
 
 
-@pytest.mark.parametrize(("nodes", "seeds"), [(1, 4), (3, 2)])
-def test_logins_hold_under_faults(nodes, seeds):
-    outcomes = [run(seed, with_nodes(PROFILE, nodes), time_ms=4000) for seed in range(1, seeds + 1)]
-    assert [one.violation for one in outcomes] == [""] * seeds
-    assert all(any(one.checked.get(name) for one in outcomes) for name in ("AU1", "AU3", "AU5"))
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_logins_hold_under_faults(nodes):
+    assert run_until_checked(with_nodes(PROFILE, nodes), ("AU1", "AU3", "AU5"), 4000)
 
 
 def test_tokens_follow_the_corrected_clock_of_a_node():
@@ -59,4 +58,6 @@ def caches_users(image, name, mechanism, cached={}):  # noqa: B006 – the bug
 )
 def test_a_planted_bug_is_found(monkeypatch, invariant, nodes, bug):
     monkeypatch.setattr(*bug)
-    assert any(run(seed, with_nodes(PROFILE, nodes)).violation.startswith(invariant) for seed in range(1, 40))
+    assert search(
+        range(1, 40), lambda seed: run(seed, with_nodes(PROFILE, nodes)).violation.startswith(invariant)
+    )

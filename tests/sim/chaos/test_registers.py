@@ -8,6 +8,7 @@ import pytest
 from rafka.sim.chaos.nemesis import Nemesis
 from rafka.sim.faults import CLUSTER, KINDS, NAMED, OF_BROKERS
 from tests.sim.chaos.registers import Naive, QuorumRegister, run_register
+from tests.sim.seed_search import search
 
 SEEDS = range(1, 25)
 WITH = {"node.silent": ("proc.kill",), "node.all": ("loss.suffix",)}
@@ -29,11 +30,12 @@ EVERYTHING = [
 @pytest.mark.parametrize("kind", OF_CLUSTERS)
 def test_a_fault_of_several_hosts_breaks_a_naive_register(kind) -> None:
     wanted = DOUBTS.get(kind)
-    for seed in SEEDS:
+
+    def breaks(seed):
         run = run_register(seed, Naive, [kind, *WITH.get(kind, ())])
-        if run.world.book.fired[kind] and run.is_broken and (wanted is None or wanted in run.doubts):
-            return
-    pytest.fail("it is not broken in any seed")
+        return run.world.book.fired[kind] and run.is_broken and (wanted is None or wanted in run.doubts)
+
+    assert search(SEEDS, breaks)
 
 
 @pytest.mark.parametrize("kind", [kind for kind in OF_CLUSTERS if kind not in UNSAFE])

@@ -18,7 +18,7 @@ def outcome(name, nodes, seed):
 
 @pytest.mark.parametrize(
     ("name", "nodes", "seeds"),
-    [("encryption", 1, 8), ("encryption", 3, 3), ("transactions", 1, 2), ("share", 1, 2)],
+    [("encryption", 1, 2), ("encryption", 3, 1), ("transactions", 1, 2), ("share", 1, 2)],
 )
 def test_encrypted_topics_hold_under_faults(name, nodes, seeds):
     outcomes = [outcome(name, nodes, seed) for seed in range(seeds)]

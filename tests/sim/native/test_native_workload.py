@@ -5,17 +5,15 @@ import pytest
 
 from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
+from tests.sim.seed_search import run_until_checked
 
 MET = ("logins renewed", "aborted records passed", "compacted records passed")
 
 
-@pytest.mark.parametrize(("nodes", "seeds"), [(1, 4), (3, 2)])
-def test_native_clients_keep_their_promises_under_faults(nodes, seeds):
-    profile = with_nodes(profile_of("native"), nodes)
-    outcomes = [run(seed, profile, time_ms=2000) for seed in range(1, seeds + 1)]
-    assert [one.violation for one in outcomes] == [""] * seeds
-    checked = {name for one in outcomes for name, count in one.checked.items() if count}
-    assert checked >= {f"NP{rule}" for rule in range(1, 8)} | {"races lost", "native: maps compared"}
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_native_clients_keep_their_promises_under_faults(nodes):
+    checks = [*(f"NP{rule}" for rule in range(1, 8)), "races lost", "native: maps compared"]
+    assert run_until_checked(with_nodes(profile_of("native"), nodes), checks, 2000)
 
 
 def test_the_clients_meet_renewals_transactions_and_compaction():

@@ -241,6 +241,15 @@ class BrokerWorld(World):
     def leader(self, index):
         return self.controlled.partition("t", index).leader
 
+    def acked_count(self, index):
+        return len(self.acked.get(f"t-{index}", ()))
+
+    def has_recovered(self, index, wanted):
+        """Whether all replicas of a partition are in sync, and it has acknowledged more records than `wanted`."""
+        return (
+            len(self.controlled.partition("t", index).isr) == self.count and self.acked_count(index) > wanted
+        )
+
     def producer(self, name, index, is_over):
         """Send one record at a time to the current leader. Acknowledged records must survive."""
         return self.add_script(name, self.producing(name, index, is_over), timeout_ms=1500)
@@ -290,7 +299,10 @@ def run_brokers(seed, kinds, *, count=3, time_ms=4000, only=None):
     nemesis.begin()
     world.pass_time(time_ms)
     nemesis.heal()
-    world.pass_time(15_000)
+    wanted = [world.acked_count(index) + 50 for index in range(2)]
+    deadline_ns = world.time_ns + 15_000 * MS
+    while world.time_ns < deadline_ns and not all(map(world.has_recovered, range(2), wanted)):
+        world.pass_time(500)
     over.append(True)
     world.pass_time(3_000)
     return world

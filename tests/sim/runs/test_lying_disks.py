@@ -1,7 +1,5 @@
 """When syncs have no effect in a cluster, exactly the resulting losses are excused."""
 
-import pytest
-
 from rafka.sim.profile import Profile, profile_of, with_nodes
 from rafka.sim.run import run
 from rafka.sim.runs.cluster import ReplicatedRun
@@ -13,12 +11,12 @@ LYING = with_nodes(Profile("lying", FAULTS, 1000, is_plain=True), 3)
 
 
 def test_only_records_on_a_lying_disk_are_lost() -> None:
-    for seed in range(20, 60):
+    def excused(seed):
         outcome = run(seed, LYING)
         assert outcome.violation == ""
-        if outcome.excused:
-            return
-    pytest.fail("nothing is lost in any seed")
+        return outcome.excused
+
+    assert search(range(20, 60), excused)
 
 
 def test_a_run_beyond_the_budget_is_replayed() -> None:

@@ -32,4 +32,6 @@ def test_a_cluster_that_forgets_its_brokers_keeps_every_promise(profile):
         outcome = run(seed, with_nodes(profile_of(profile), 3), kind=Forgetful, time_ms=1500)
         assert outcome.violation == "", seed
         unregistered += outcome.checked.get("brokers unregistered", 0)
+        if seed > 1 and unregistered >= 4:
+            break
     assert unregistered >= 4

@@ -1,18 +1,12 @@
 """The profile `share` keeps the promises of `rafka/sim/share/oracle.py`, and exercises them."""
 
-from collections import Counter
-
 import pytest
 
 from rafka.sim.profile import PROFILES, with_nodes
-from rafka.sim.run import run
+from tests.sim.seed_search import run_until_checked
 
 
-@pytest.mark.parametrize(("nodes", "seeds"), [(1, range(1, 5)), (3, (1, 4))])
-def test_share_groups_keep_their_promises_under_faults(nodes, seeds):
-    checked = Counter()
-    for seed in seeds:
-        outcome = run(seed, with_nodes(PROFILES["share"], nodes), time_ms=4000)
-        assert (seed, outcome.violation) == (seed, "")
-        checked.update(outcome.checked)
-    assert all(checked[name] for name in ("share redeliveries", "share acknowledgements", "dead letters"))
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_share_groups_keep_their_promises_under_faults(nodes):
+    checks = "share redeliveries", "share acknowledgements", "dead letters"
+    assert run_until_checked(with_nodes(PROFILES["share"], nodes), checks, 4000)

@@ -18,6 +18,10 @@ from rafka.sim.run import run
 INTERVAL_NS = 400_000_000
 
 
+class Enough(BaseException):
+    """Ends a run after its last snapshot. An Exception would become the run's violation."""
+
+
 def write_snapshots(directory, nodes, profile, seed):
     def take(world):
         for host in world.hosts:
@@ -29,8 +33,9 @@ def write_snapshots(directory, nodes, profile, seed):
                     secrets = {name: one.reveal() for name, one in server.node.settings.secrets.items()}
                     data = pickle.dumps((freeze(server, server.node.entropy), secrets))
                     Path(directory, f"{nodes}-{profile}-{host.name}-{world.time_ns}").write_bytes(data)
-        if world.time_ns < 4 * INTERVAL_NS:
-            world.at(world.time_ns + INTERVAL_NS, take, world)
+        if world.time_ns >= 4 * INTERVAL_NS:
+            raise Enough
+        world.at(world.time_ns + INTERVAL_NS, take, world)
 
     run(
         int(seed),
@@ -43,4 +48,5 @@ def write_snapshots(directory, nodes, profile, seed):
 
 if __name__ == "__main__":
     for scenario in sys.argv[2:]:
-        write_snapshots(sys.argv[1], *scenario.split(":"))
+        with suppress(Enough):
+            write_snapshots(sys.argv[1], *scenario.split(":"))

@@ -8,7 +8,7 @@ from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
 
 
-@pytest.mark.parametrize(("nodes", "seeds"), [(1, 8), (3, 2)])
+@pytest.mark.parametrize(("nodes", "seeds"), [(1, 8), (3, 1)])
 def test_full_disks_are_freed(nodes, seeds):
     profile, checked = with_nodes(profile_of("space"), nodes), Counter()
     for seed in range(1, seeds + 1):

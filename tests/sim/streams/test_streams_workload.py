@@ -4,12 +4,11 @@ import pytest
 
 from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
+from tests.sim.seed_search import run_until_checked
 
 
-@pytest.mark.parametrize(("nodes", "seeds"), [(1, range(1, 7)), (3, (1, 4))])
-def test_streams_groups_hold_under_faults(nodes, seeds):
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_streams_groups_hold_under_faults(nodes):
     profile = with_nodes(profile_of("streams"), nodes)
-    outcomes = [run(seed, profile, time_ms=4000) for seed in seeds]
-    assert [one.violation for one in outcomes] == [""] * len(seeds)
-    assert all(any(one.checked.get(name) for one in outcomes) for name in ("SG1", "SG4"))
-    assert run(1, profile, time_ms=4000).trace_hash == outcomes[0].trace_hash
+    first, *_ = run_until_checked(profile, ("SG1", "SG4"), 4000)
+    assert run(first.seed, profile, time_ms=4000).trace_hash == first.trace_hash

@@ -4,20 +4,13 @@ import pytest
 
 from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
+from tests.sim.seed_search import run_until_checked, search
 
 
-def unchecked(outcomes):
-    return [number for number in range(1, 6) if not any(one.checked.get(f"TN{number}") for one in outcomes)]
-
-
-@pytest.mark.parametrize(("nodes", "seeds"), [(1, 3), (3, 1)])
-def test_tenants_stay_apart_under_faults(nodes, seeds):
-    profile = with_nodes(profile_of("tenants"), nodes)
-    outcomes = [run(seed, profile, time_ms=3000) for seed in range(1, seeds + 1)]
-    while unchecked(outcomes) and len(outcomes) < 8:  # not every seed reads a tenant's own data
-        outcomes.append(run(len(outcomes) + 1, profile, time_ms=3000))
-    assert not unchecked(outcomes)
-    assert [one.violation for one in outcomes] == [""] * len(outcomes)
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_tenants_stay_apart_under_faults(nodes):
+    checks = [f"TN{rule}" for rule in range(1, 6)]
+    assert run_until_checked(with_nodes(profile_of("tenants"), nodes), checks, 3000)
 
 
 def test_a_seed_repeats():
@@ -35,6 +28,6 @@ def test_a_seed_repeats():
 )
 def test_a_planted_bug_breaks_its_promise(promise, target, result, monkeypatch):
     monkeypatch.setattr(target, lambda *_: result)
-    assert any(
-        run(seed, profile_of("tenants"), time_ms=3000).violation.startswith(promise) for seed in range(1, 9)
+    assert search(
+        range(1, 9), lambda seed: run(seed, profile_of("tenants"), time_ms=3000).violation.startswith(promise)
     )

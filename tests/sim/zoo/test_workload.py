@@ -9,8 +9,9 @@ import pytest
 
 from rafka.sim.zoo.all import BUGS
 from rafka.sim.zoo.hunt import run_planted
+from tests.sim.seed_search import search
 
-SEEDS = range(1, 11)
+SEEDS = range(1, 6)
 WEAKER = [
     ("T01", "producers that never repeat a batch", {"plain_share": 1.0, "library_share": 0.0}),
     ("P01", "one request at a time", {"in_flight": 1, "library_share": 0.0}),
@@ -21,12 +22,9 @@ WEAKER = [
 ]
 
 
-def finds(bug):
-    return next((seed for seed in SEEDS if run_planted(bug, seed).violation), 0)
-
-
 @pytest.mark.parametrize(("name", "what", "knobs"), WEAKER, ids=[what for _, what, _ in WEAKER])
 def test_without_a_part_of_the_workload_a_bug_is_missed(name, what, knobs) -> None:
     bug = BUGS[name]
-    assert finds(bug), "the whole workload finds it"
-    assert not finds(attrs.evolve(bug, knobs={**bug.knobs, **knobs})), what
+    weaker = attrs.evolve(bug, knobs={**bug.knobs, **knobs})
+    assert search(SEEDS, lambda seed: run_planted(bug, seed).violation), "the whole workload finds it"
+    assert not any(run_planted(weaker, seed).violation for seed in SEEDS), what

@@ -43,10 +43,26 @@ SLOW = {"S20", "P07"}
 """Their runs take twenty times as long as the average."""
 
 
+@pytest.fixture(scope="module")
+def shared_controls():
+    """Run the correct code once for all bugs that have the same adversary and seed."""
+    run_correct, controls = hunt.run_correct, {}
+
+    def once(bug, seed):
+        key = seed, bug.profile, bug.faults, repr(bug.knobs)
+        if key not in controls:
+            controls[key] = run_correct(bug, seed)
+        return controls[key]
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(hunt, "run_correct", once)
+        yield
+
+
 @pytest.mark.parametrize(
     "name", [pytest.param(one, marks=pytest.mark.long) if one in SLOW else one for one in AT_ONCE]
 )
-def test_a_bug_that_was_found_is_found_again(name) -> None:
+def test_a_bug_that_was_found_is_found_again(name, shared_controls) -> None:
     catch = hunt_again(BUGS[name], KNOWN[name])
     assert catch.is_found, catch
     assert catch.hits > 0, "it was the bug that did it"
