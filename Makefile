@@ -5,6 +5,7 @@ BIN := $(VENV)/bin
 # Debian's package python3.11 brings no command of the name python3.
 PYTHON ?= $(shell command -v python3 || echo python3.11)
 ARGS ?=
+INSTALL ?= $(BIN)/python -m pip install
 # Tests start thousands of Python processes. Without bytecode, each would compile every file that was edited.
 unexport PYTHONDONTWRITEBYTECODE
 
@@ -46,13 +47,13 @@ $(BIN)/python:
 # The stamps make a second start free: pip runs again only when pyproject.toml has changed.
 $(VENV)/.runs: pyproject.toml | $(BIN)/python
 	@echo "installing what running needs into $(VENV)" >&2
-	@$(BIN)/python -m pip install --quiet --editable '.[web]' >&2
+	@$(INSTALL) --quiet --editable '.[web]' >&2
 	@$(BIN)/python -m compileall -q rafka >&2
 	@touch $@
 
 $(VENV)/.ready: pyproject.toml | $(BIN)/python
 	@echo "installing what running and developing need into $(VENV)" >&2
-	@$(BIN)/python -m pip install --quiet --editable '.[dev]' >&2
+	@$(INSTALL) --quiet --editable '.[dev]' >&2
 	@$(BIN)/python -m compileall -q rafka >&2
 	@touch $(VENV)/.runs $@
 
@@ -88,8 +89,9 @@ test: setup
 
 # All workloads share these seeds in turn, so a new one does not lengthen the run.
 WORKLOAD_SEEDS ?= 280
+SIM_TESTS = tests/sim tests/cli/sim tests/test_docs.py $(shell grep -rl --include='test_*.py' --exclude-dir=sim mark.simulator tests)
 test-sim: setup
-	$(BIN)/python -m pytest -n 2 --dist worksteal -m 'simulator and not ($(SEPARATE))'
+	$(BIN)/python -m pytest -n 2 --dist worksteal -m 'simulator and not ($(SEPARATE))' $(SIM_TESTS)
 	$(BIN)/rafka sim --seeds 21..60 --nodes 3 --time 1000 --jobs 2
 	@$(MAKE) --no-print-directory sim SEEDS=$(WORKLOAD_SEEDS) SIM='--profile all --time 2000'
 	$(BIN)/rafka sim --seeds 1..28 --profile topologies --jobs 2
@@ -102,7 +104,7 @@ test-stalls: setup
 # Without --fresh, the verdicts that the pure build has left for the same seeds would be taken over.
 test-fast: export RAFKA_PURE := 0
 test-fast: fast
-	$(BIN)/python -m pytest -q -n 3 --dist worksteal -m 'not (pure or $(SEPARATE))' \
+	$(BIN)/python -m pytest -q -p tests.brief -n 3 --dist worksteal -m 'not (pure or $(SEPARATE))' \
 		tests/package/test_builds.py $(addprefix tests/core/,test_*.py log node record replication coordinator/transaction) tests/net tests/io tests/clients
 	@$(MAKE) --no-print-directory sim SEEDS=150 SIM='--time 1000 --fresh'
 	@$(MAKE) --no-print-directory sim SEEDS=30 SIM='--nodes 3 --time 1000 --fresh'
@@ -125,15 +127,15 @@ test-sdks: setup
 	$(BIN)/python -m pytest -n 2 -m 'sdk and not long' tests/sdk
 
 # The other Python gets an environment of its own, and must simulate the same history as the one in .venv.
-# A few tests import too little to repay the bytecode of every library. A new Python lacks some wheels, and optimising
+# The tests import too little to repay the bytecode of every library. A new Python lacks some wheels, and optimising
 # their C would take minutes.
 OTHER = .peers/venv-$(shell $(PYTHON) -c 'import platform; print(platform.python_version())')
 TESTS ?= tests/core tests/net tests/testing
 test-python: setup
 	$(BIN)/uv venv --quiet --allow-existing --python "$$($(PYTHON) -c 'import sys; print(sys.executable)')" $(OTHER)
-	CFLAGS=-O0 $(BIN)/uv pip install --quiet $(if $(TESTS),--compile-bytecode) --python $(OTHER)/bin/python \
+	CFLAGS=-O0 $(BIN)/uv pip install --quiet --python $(OTHER)/bin/python \
 		--editable '.[web,otel,test,streams,sql,postgres,mysql,http,s3,mqtt,redis,nats,rabbitmq]'
-	REFERENCE_PYTHON=$(abspath $(BIN))/python $(OTHER)/bin/python -m pytest -q $(if $(TESTS),-n 2 --dist worksteal) -m 'not ($(SEPARATE))' \
+	REFERENCE_PYTHON=$(abspath $(BIN))/python $(OTHER)/bin/python -m pytest -q -p tests.brief -m 'not ($(SEPARATE))' \
 		tests/package/test_interpreter.py $(TESTS)
 
 # The load generator and the other broker are no part of this project: PEERS says where they are.

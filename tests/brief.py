@@ -1,0 +1,38 @@
+"""A plugin for repeating the tests on another Python or build: `python -m pytest -p tests.brief`.
+
+Every test runs, but a property gets a quarter of its examples, and a test with a parameter `seed` gets one seed.
+`make test` runs them in full.
+"""
+
+from math import ceil
+
+import pytest
+from hypothesis import settings
+
+SHARE = 0.25
+
+
+def shorten(owner, attribute):
+    full = getattr(owner, attribute)
+    setattr(owner, attribute, settings(full, max_examples=ceil(SHARE * full.max_examples)))
+
+
+def without_seed(item):
+    """Return what identifies a test's case, apart from its seed."""
+    case = getattr(item, "callspec", None)
+    if case is None or "seed" not in case.params:
+        return item
+    others = {name: value for name, value in case.params.items() if name != "seed"}
+    return item.parent, item.originalname, repr(others)
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config, items) -> None:
+    firsts = {}
+    repeats = [item for item in items if firsts.setdefault(without_seed(item), item) is not item]
+    config.hook.pytest_deselected(items=repeats)
+    items[:] = firsts.values()
+    for machine in {item.cls for item in items if isinstance(getattr(item.cls, "settings", None), settings)}:
+        shorten(machine, "settings")
+    for test in {item.function for item in items if hasattr(item.function, "hypothesis")}:
+        shorten(test, "_hypothesis_internal_use_settings")
