@@ -114,8 +114,9 @@ check: lint
 	@set -ef; tests=$$($(BIN)/python -m tools.affected_tests $(SINCE)); echo "$$tests"; \
 	$(BIN)/python -m pytest -q -n 2 --dist loadfile -m 'not ($(SEPARATE))' $$tests
 
+# A file's tests share their servers, so they stay on one worker.
 test-peers: setup
-	$(BIN)/python -m pytest -n 2 -m '($(NEEDS_PEERS)) and not (sdk or engines or long)'
+	$(BIN)/python -m pytest -n 3 --dist loadfile -m '($(NEEDS_PEERS)) and not (sdk or engines or long)'
 
 test-engines: setup
 	$(BIN)/python -m pytest -m 'engines and not long'
@@ -124,7 +125,7 @@ test-long: setup
 	$(BIN)/python -m pytest -m long
 
 test-sdks: setup
-	$(BIN)/python -m pytest -n 2 -m 'sdk and not long' tests/sdk
+	$(BIN)/python -m pytest -n 2 --dist loadfile -m 'sdk and not long' tests/sdk
 
 # The other Python gets an environment of its own, and must simulate the same history as the one in .venv.
 # The tests import too little to repay the bytecode of every library. A new Python lacks some wheels, and optimising
