@@ -16,6 +16,7 @@ from tests.cli.process import ROOT
 pytestmark = [pytest.mark.install, pytest.mark.timeout(600)]
 REPOSITORY = "https://forge.example/team/rafka"
 OUTSIDE = {name: text for name, text in os.environ.items() if not name.startswith(("PYTHON", "RAFKA_"))}
+OUTSIDE["PIP_COMPILE"] = "0"  # most modules are never imported here
 
 
 def run(*words, cwd, **variables):
