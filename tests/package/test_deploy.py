@@ -23,8 +23,8 @@ from tests.test_docs import blocks
 pytestmark = [pytest.mark.install, pytest.mark.timeout(600)]
 DEPLOY = ROOT / "deploy"
 BUILD_STAGE, FINAL_STAGE = (DEPLOY / "Dockerfile").read_text().split("\nFROM ")[1:]
-WITHOUT_BYTECODE = shutil.ignore_patterns("__pycache__")
-"""As in .dockerignore. Other tests' processes create and rename files there during the copy."""
+WITHOUT_BUILDS = shutil.ignore_patterns("__pycache__", "_native")
+"""As in .dockerignore. Other tests and `make fast` create and rename files there during the copy."""
 
 
 def instructions(stage, kind):
@@ -44,7 +44,7 @@ def image(tmp_path_factory):
         for name in sources:
             assert f"!{name}" in (ROOT / ".dockerignore").read_text().split()
             if (ROOT / name).is_dir():
-                shutil.copytree(ROOT / name, directory, ignore=WITHOUT_BYTECODE, dirs_exist_ok=True)
+                shutil.copytree(ROOT / name, directory, ignore=WITHOUT_BUILDS, dirs_exist_ok=True)
             else:
                 shutil.copy(ROOT / name, directory)
     for script in instructions(BUILD_STAGE, "RUN"):
