@@ -12,6 +12,7 @@ The driver (rafka.io) and the simulator (rafka.sim) perform them; `events.py` ho
 5. No effect waits silently for another. If B may happen only once A is durable, the core keeps B until
    the answer to A.
 6. A buffer belongs to its last receiver; the sender does not write to it after handing it over.
+   A view of received bytes holds a much larger buffer, so a machine copies what it keeps for long.
 7. A driver stops reading from a connection while more than its send limit waits unsent, so a slow reader
    costs bounded memory.
 

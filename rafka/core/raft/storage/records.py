@@ -96,10 +96,13 @@ def decoded(view: Buffer, header: Header) -> RaftBatch:
 
 
 def decoded_all(data: Buffer) -> tuple[RaftBatch, ...]:
-    """Split received bytes into validated batches. Raises CorruptRecord."""
+    """Split received bytes into validated batches. Raises CorruptRecord.
+
+    The batches are views of a copy, because they stay in memory until the next snapshot.
+    """
     if not len(data):
         return ()
-    return tuple(decoded(view, header) for view, header in split(memoryview(data)))
+    return tuple(decoded(view, header) for view, header in split(memoryview(bytearray(data))))
 
 
 def _read_control(view: Buffer) -> tuple[int, LeaderChange | VoterSet | None]:
