@@ -23,7 +23,7 @@ help:
 	@echo "make test-sim    the simulator's own tests, the planted bugs, and seeds of every workload"
 	@echo "make test-stalls the tests that use real processes and clocks, while these stall at random"
 	@echo "make test-fast   make fast, then tests and simulations on the compiled modules"
-	@echo "make test-peers  tests with Java, Go, Node.js, Rust, databases, kcat and Chromium, and installations by pip, uv and pipx"
+	@echo "make test-peers  tests with Java, Go, Node.js, databases, kcat and Chromium, and installations by pip, uv and pipx"
 	@echo "make test-engines  the recipes for PyFlink and Spark, which download about a gigabyte"
 	@echo "make test-long   the tests that take too long for CI, with the nemesis and a soak (SOAK_MINUTES=30)"
 	@echo "make test-sdks   build, lint and test the SDKs in Rust, Java and JavaScript, and run the conformance kit on all"
