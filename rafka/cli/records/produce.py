@@ -228,7 +228,11 @@ def produce(  # noqa: PLR0913 – one parameter for each option
         with transaction_of(cluster, transactional_id, transaction_timeout, report.notify) as transaction:
             codec = COMPRESSIONS.index(compression)
             producer = ConsoleProducer(cluster, topic, ACKS[acks], codec, report.count, transaction)
-            send_input(values, files, form, overrides, producer, report)
+            try:
+                send_input(values, files, form, overrides, producer, report)
+            finally:
+                if producer.in_doubt and transaction is None:
+                    report.notify(f"{producer.in_doubt} record(s) were not acknowledged, but may be stored")
 
 
 def transaction_of(

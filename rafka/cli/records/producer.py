@@ -17,7 +17,7 @@ from rafka.cli.network.retry import answer_ms
 from rafka.cli.network.scripts import explain, perform, run
 from rafka.client.batches.produce import NO_IDENTITY, STORED, TOO_LARGE, ProducerIdentity, new_identity
 from rafka.client.batches.writer import BatchWriter
-from rafka.client.errors import BrokerError, ClientError
+from rafka.client.errors import MAYBE_WRITTEN, BrokerError, ClientError
 from rafka.client.offsets import TopicPartition
 from rafka.client.partitioner import partition_of
 from rafka.client.script import Steps
@@ -41,7 +41,10 @@ BatchContent = Sequence[Record] | Sequence[bytes]
 
 
 class ConsoleProducer:
-    """Sends to one topic. All methods raise RafkaError. acknowledged: called with the size of each stored batch."""
+    """Sends to one topic. All methods raise RafkaError. acknowledged: called with the size of each stored batch.
+
+    in_doubt: the number of records that may be stored without an acknowledgement.
+    """
 
     def __init__(
         self,
@@ -53,6 +56,7 @@ class ConsoleProducer:
         transaction: "ConsoleTransaction | None" = None,
     ) -> None:
         self.topic = topic
+        self.in_doubt = 0
         self.partitions = len(cluster.topics[topic].leaders)
         self._cluster = cluster
         self._topic_id = cluster.topics[topic].topic_id
@@ -117,10 +121,12 @@ class ConsoleProducer:
         cluster, writer, now = self._cluster, self._writer, time.time_ns() // 1_000_000
         unsent = {place: writer.build(place, records, now) for place, records in contents.items()}
         oversized: list[TopicPartition] = []
+        doubts: set[TopicPartition] = set()
 
         def attempt() -> None:
             if cluster.topics[self.topic].topic_id != self._topic_id:  # deleted, and created again
                 check(ErrorCode.UNKNOWN_TOPIC_ID, self.topic, None)
+            self.in_doubt = sum(len(contents[place]) for place in unsent)
             outcomes = run(
                 cluster, lambda topology: writer.send(topology, unsent, answer_ms(), acks=self._acks)
             )
@@ -133,8 +139,11 @@ class ConsoleProducer:
                     oversized.append(place)
                 else:
                     errors.append(_explained(outcome))
+                    if code is None or code in MAYBE_WRITTEN:
+                        doubts.add(place)
                     continue
                 del unsent[place]
+            self.in_doubt = sum(len(contents[place]) for place in unsent if place in doubts)
             if errors:
                 raise min(errors, key=lambda error: isinstance(error, Unavailable))
 

@@ -165,6 +165,19 @@ def test_what_was_sent_before_an_error_is_told(orders, tmp_path):
     assert answer.stderr.startswith(f"sent {len(orders.produced)} record(s) to orders before this:\n")
 
 
+@pytest.mark.parametrize(
+    ("code", "is_in_doubt"), [(ErrorCode.REQUEST_TIMED_OUT, True), (ErrorCode.NOT_ENOUGH_REPLICAS, False)]
+)
+def test_records_that_may_be_stored_without_an_acknowledgement_are_told(
+    orders, monkeypatch, code, is_in_doubt
+):
+    monkeypatch.setattr(retry, "OUTAGE_S", 0)
+    orders.refusal = code
+    answer = ask(orders, "produce", "a", "b")
+    assert answer.exit_code == 1
+    assert ("2 record(s) were not acknowledged, but may be stored" in answer.stderr) == is_in_doubt
+
+
 def test_one_key_can_be_that_of_all_records(orders):
     ask(orders, "produce", "--key", "k", "a", "b")
     assert orders.produced == [(partition_of(b"k", 3), b"k", value, ()) for value in (b"a", b"b")]
