@@ -30,6 +30,8 @@ class Profile:
 
 def swarm(*groups: str, without: tuple[str, ...] = ()) -> dict[str, int]:
     """Return the levels of a profile in which each seed draws the kinds of some groups."""
+    unknown = {*groups, *without} - {*KINDS, *(kind.group for kind in KINDS.values())}
+    assert not unknown, f"there are no faults {sorted(unknown)}"
     kinds = (name for name, kind in KINDS.items() if kind.group in groups)
     return {name: SWARM for name in kinds if name not in (*without, *NAMED)}
 

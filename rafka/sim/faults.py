@@ -281,9 +281,9 @@ class FaultSchedule:
 
     def source(self, kind: str, entity: str) -> Source | None:
         """Return the decisions for a kind at an entity; None if the kind is off in this run."""
-        level = self.levels.get(kind, OFF)
-        if level == OFF:
+        if not self.is_on(kind):
             return None
+        level = self.levels[kind]
         draw = self._chance.fork(f"{kind}/{entity}").draw
         source = Source(kind, entity, self.kinds[kind].rates[level - 1], draw, self)
         self._sources.append(source)
@@ -297,6 +297,7 @@ class FaultSchedule:
 
     def is_on(self, kind: str) -> bool:
         """Return whether a kind is enabled in this run."""
+        assert kind in self.kinds, f"there is no kind of fault {kind}"
         return self.levels.get(kind, OFF) != OFF
 
     def decided(self, kind: str) -> dict[str, int]:

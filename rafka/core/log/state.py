@@ -484,7 +484,7 @@ class LogState:
             self.retry_at = 0
 
     def move_hold(self, initial: Hold, *, keep_from: int, compact_to: int) -> None:
-        """Let retention and compaction go this far, as far as one hold is concerned. A restart forgets it."""
+        """Let retention and compaction go this far, if `config.holds` has this hold. A restart forgets it."""
         moved = Hold(initial.name, keep_from, compact_to, initial.needs_originals)
         self.holds = (*[one for one in self.holds if one.name != moved.name], moved)
 

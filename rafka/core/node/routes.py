@@ -57,8 +57,8 @@ def add_routes(node: RoutedParts) -> None:
         Family.ALL_TRANSACTIONS: transactions.broadcast,
         Family.CONTROLLER: node.control.handle,
         Family.QUORUM_ADMIN: quorum.handle_admin,
-        **node.services.handlers(),
     }
+    node.services.add_handlers(handlers)
     rules = list(RULES.values())
     chain: CheckChain = [
         (quorum.take_metadata_fetch, lambda rule: rule.family is Family.FETCH),

@@ -7,7 +7,8 @@ It hears of events by having methods of `hooks.py`, and may add a stage to the r
     checks    `take(request, client, now)` sees these APIs before they are forwarded or handled; see `RequestCheck`
 
 Services are built, and their hooks called, in the order of the table. A service that metrics or sessions read also has
-a line in `VisibleServices`.
+a line in `VisibleServices`. One that is built late reads the present state from its context: of the earlier events it
+hears only `on_begin` and `on_end`.
 """
 
 from collections.abc import Callable
@@ -189,13 +190,12 @@ class ServiceBuilder:
                 service.on_end(now)
         return service
 
-    def handlers(self) -> dict[Family, RequestHandler]:
-        """Return the handlers of the services' families."""
-        return {
-            family: _ServiceRoute(self, name).handle
-            for name, row in SERVICES.items()
-            for family in row.families
-        }
+    def add_handlers(self, handlers: dict[Family, RequestHandler]) -> None:
+        """Add the handlers of the services' families."""
+        for name, row in SERVICES.items():
+            for family in row.families:
+                assert family not in handlers, f"{family.name} has two handlers"
+                handlers[family] = _ServiceRoute(self, name).handle
 
     def chain(self) -> CheckChain:
         """Return the services' checks."""

@@ -102,6 +102,7 @@ class AuditClients(WorkloadClients):
                 raise Violation(
                     "AL2", f"request {numbers[found.index(False)]} is missing, unlike a later one"
                 )
+            self._shared.ledger.count("AL2", len(numbers))
 
     def _read(self, route: BrokerRoute, verifier: AuditVerifier) -> WorkloadSubscript:
         """Verify the next records."""
@@ -116,6 +117,7 @@ class AuditClients(WorkloadClients):
         data = response and response.responses[0].partitions[0].records
         for record in records_from(memoryview(bytes(data or b"")), offset, self._shared.codecs)[0]:
             verifier.add(record)
+            self._shared.ledger.count("AL1")
             self._heads.setdefault(record.offset, hash_of(record))
             self._logged.update(map(int, _MARK.findall(record.value or b"")))
         for at, text in verifier.problems:

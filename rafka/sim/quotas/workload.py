@@ -91,6 +91,7 @@ class QuotaClients(WorkloadClients):
         share = (len(times) - 1) / _BATCHES_PER_S / ((times[-1] - times[0]) / 1e9)
         if not 0.9 <= share <= 1.1:
             raise Violation("QU1", f"a producer got {share:.0%} of its quota")
+        self._shared.ledger.count("QU1")
 
 
 def _alteration(client_id: str | None, quotas: dict[str, float]) -> AlterClientQuotasRequest:

@@ -82,6 +82,7 @@ class ShareOracle:
                 raise Violation("SH2", f"{place} has delivery count {count} instead of at least {floor}")
         if not 1 <= count <= self.limit:
             raise Violation("SH2", f"{place} has delivery count {count}, and the limit is {self.limit}")
+        self._ledger.count("SH2")
         for other, other_count in record.deliveries:
             if other_count == count and exchange.term is not None and other.term == exchange.term:
                 raise Violation(

@@ -8,6 +8,7 @@ from rafka.core.api.incremental_alter_configs_request import (
     IncrementalAlterConfigsRequest,
 )
 from rafka.core.api.unregister_broker_request import UnregisterBrokerRequest
+from rafka.core.api_rules import API_KEYS
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
@@ -119,6 +120,11 @@ def test_a_broker_answers_for_a_controller_that_would_not_understand(cluster, no
     for subject, key, body in (("ACLs", 30, None), ("tenants", 44, tenant)):
         refusal = forwarding_refusal(Requested(1, 1, key, 1, "", body), cluster.image, 7)
         assert (refusal is not None and subject in refusal.message) == (subject in refused)
+
+
+def test_rows_name_apis_that_exist_and_no_other_row_has():
+    names = [name for one in CAPABILITIES for name in one.apis]
+    assert sorted(names) == sorted(API_KEYS.keys() & names)
 
 
 def test_every_row_is_in_the_table_and_this_version_has_it():

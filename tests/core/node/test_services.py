@@ -1,13 +1,17 @@
 """Optional parts register themselves, and the rest of a node does not know them."""
 
 import ast
+import inspect
 import re
 import sys
+from importlib import import_module
+from typing import get_args
 
 import pytest
 
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
+from rafka.core.api_rules import API_KEYS, Family
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Disconnected, Terminated
@@ -56,6 +60,29 @@ def test_a_service_needs_a_file_and_a_row(monkeypatch, condition):
     world.node.handle(Disconnected(client.conn, "closed"), world.now)
     world.node.handle(Terminated("SIGTERM"), world.now)
     assert world.node.context.services["toy"].heard == ["begin", client.conn, "end"]
+
+
+@pytest.mark.parametrize("name", SERVICES)
+def test_a_row_can_be_built_and_fits_its_class(name):
+    row = SERVICES[name]
+    is_used = any(name in other.uses for other in SERVICES.values())
+    assert row.if_set or row.if_changed or row.if_connected or row.if_asked or row.families or is_used
+    assert set(row.checks) <= API_KEYS.keys()
+    assert row.checks or not row.if_asked
+    module, _, class_name = row.path.partition(":")
+    kind = getattr(import_module(f"rafka.core.node.{module}"), class_name)
+    assert hasattr(kind, "take") or not row.checks
+    assert hasattr(kind, "handle") or not row.families
+    for hook in (one for one in dir(kind) if one.startswith("on_")):
+        arguments = get_args(get_args(Hooks.__annotations__[hook])[0])[0]
+        inspect.signature(getattr(kind, hook)).bind("self", *arguments)
+
+
+@pytest.mark.parametrize("family", [Family.GROUP, Family.LAG])
+def test_a_row_cannot_take_the_requests_of_another_part(monkeypatch, family):
+    monkeypatch.setitem(SERVICES, "toy", ServiceRow("toy:Toy", families=(family,)))
+    with pytest.raises(AssertionError, match=f"{family.name} has two handlers"):
+        World()
 
 
 def test_a_visible_service_has_the_type_that_its_row_builds():

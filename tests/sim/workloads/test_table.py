@@ -1,6 +1,7 @@
 """A workload is one folder and one row, and `--profile all` shares its seeds among the rows."""
 
 import json
+import re
 import shlex
 from collections import Counter
 from pathlib import Path
@@ -10,14 +11,16 @@ import pytest
 from click.testing import CliRunner
 
 from rafka.cli.main import rafka
-from rafka.sim.fault_profiles import FAULT_PROFILES
+from rafka.sim.fault_profiles import FAULT_PROFILES, swarm
+from rafka.sim.faults import no_faults
 from rafka.sim.knobs import Knobs, as_dict
-from rafka.sim.profile import ProfileError, profile_of
+from rafka.sim.profile import PROFILES, ProfileError, profile_of
 from rafka.sim.report.invariants import PROMISES
 from rafka.sim.run import run
 from rafka.sim.runs.campaign import Job
-from rafka.sim.workloads.table import TABLE, switched_on, workload_named, workloads
+from rafka.sim.workloads.table import TABLE, fault_kinds, switched_on, workload_named, workloads
 from tests.sim.workloads.toy import workload as toy
+from tools.source_tree import ROOT
 
 
 def typed(*words):
@@ -40,6 +43,30 @@ def test_rows_are_named_after_their_profiles_and_share_no_name():
     for workload in workloads():
         names.update([*workload.promises, *(knob.name for knob in workload.knobs), *workload.faults])
     assert [name for name, times in names.items() if times > 1] == []
+
+
+def test_every_workload_has_a_row():
+    defined = {
+        ".".join(path.relative_to(ROOT).with_suffix("").parts)
+        for path in (ROOT / "rafka").rglob("*.py")
+        if re.search(r"(?m)^WORKLOAD\b", path.read_text("utf-8"))
+    }
+    assert defined == {module for module, _ in TABLE.values()}
+
+
+@pytest.mark.parametrize("name", TABLE)
+def test_a_workload_counts_a_check_of_one_of_its_promises(name):
+    workload = workload_named(name)
+    outcomes = (run(seed, workload.profile, time_ms=300) for seed in range(1, 9))
+    assert any(outcome.checked.get(promise) for outcome in outcomes for promise in workload.promises)
+
+
+def test_a_misspelt_fault_is_not_just_off():
+    assert {kind for profile in PROFILES.values() for kind in profile.faults} <= fault_kinds().keys()
+    with pytest.raises(AssertionError, match="no faults"):
+        swarm("clients")
+    with pytest.raises(AssertionError, match="no kind of fault"):
+        no_faults().source("net.rest", "anyone")
 
 
 @pytest.mark.parametrize("nodes", ["1", "3"])
