@@ -1,8 +1,9 @@
 """Tasks that share a producer whose buffer is full."""
 
 import asyncio
+import gc
 import sys
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import count
 
@@ -105,14 +106,24 @@ def test_a_call_that_waits_during_a_commit_does_not_join_the_next_transaction(li
     asyncio.run(steps())
 
 
-def calls_in(action):
-    """Count calls and returns, also those of generators."""
-    events, before = [], sys.getprofile()
-    sys.setprofile(lambda _frame, event, _arg: events.append(event))
+@contextmanager
+def profiled(function):
+    """Report each call and return to a function, without those of a garbage collection."""
+    before = sys.getprofile()
+    gc.disable()
+    sys.setprofile(function)
     try:
-        action()
+        yield
     finally:
         sys.setprofile(before)
+        gc.enable()
+
+
+def calls_in(action):
+    """Count calls and returns, also those of generators."""
+    events = []
+    with profiled(lambda _frame, event, _arg: events.append(event)):
+        action()
     return len(events)
 
 
@@ -126,19 +137,18 @@ def test_a_turn_does_not_visit_each_record_that_waits_for_metadata():
 
 def is_interrupted(action, at):
     """Raise KeyboardInterrupt at an action's n-th call or return from C, which is where Python handles signals."""
-    points, before = count(), sys.getprofile()
+    points = count()
 
     def interrupt(frame, event, _arg):
-        if event in ("call", "c_return") and frame.f_code.co_filename != __file__ and next(points) == at:
+        is_ours = frame.f_globals.get("__name__", "").startswith("rafka.")
+        if is_ours and event in ("call", "c_return") and next(points) == at:
             raise KeyboardInterrupt
 
     try:
-        sys.setprofile(interrupt)
-        action()
+        with profiled(interrupt):
+            action()
     except KeyboardInterrupt:
         return True
-    finally:
-        sys.setprofile(before)
     return False
 
 
@@ -169,10 +179,9 @@ def test_ctrl_c_while_the_thread_is_being_woken_does_not_leave_it_asleep(live, o
         driver = producer._driver
 
         def interrupt():
-            monkeypatch.undo()
             raise KeyboardInterrupt
 
-        with driver.lock, suppress(KeyboardInterrupt):
-            monkeypatch.setattr(driver, "_arm", interrupt)
+        with driver.lock, monkeypatch.context() as patch, suppress(KeyboardInterrupt):
+            patch.setattr(driver, "_arm", interrupt)
             producer.enqueue_batch(own, [b"b"], partition=0)
         assert driver.wait(producer._do(producer.machine.flush), 60)
