@@ -139,7 +139,7 @@ class ConsoleProducer:
                     oversized.append(place)
                 else:
                     errors.append(_explained(outcome))
-                    if code is None or code in MAYBE_WRITTEN:
+                    if code in MAYBE_WRITTEN or (code is None and cluster.topology.leader(*place) >= 0):
                         doubts.add(place)
                     continue
                 del unsent[place]
