@@ -349,16 +349,22 @@ class ProduceSummary:
             with self._progress:
                 yield
         except BaseException as error:
-            if self._progress.records and not self._is_atomic:
+            stored = 0 if self._is_atomic else self._progress.records
+            if self._as_json and (stored or self._notices):
+                self._show_json(stored)
+            elif stored:
                 self.notify(
                     f"{self._sent()} before {'this:' if isinstance(error, Exception) else 'the interrupt'}"
                 )
             raise
         if self._as_json:
-            notices = {"notices": self._notices} if self._notices else {}
-            show_json({"topic": self._topic, "records": self._progress.records, **notices})
+            self._show_json(self._progress.records)
         else:
             click.echo(self._sent())
+
+    def _show_json(self, records: int) -> None:
+        notices = {"notices": self._notices} if self._notices else {}
+        show_json({"topic": self._topic, "records": records, **notices})
 
     def _sent(self) -> str:
         return f"{'committed' if self._is_atomic else 'sent'} {self._progress.records} record(s) to {self._topic}"

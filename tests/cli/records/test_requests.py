@@ -178,6 +178,15 @@ def test_records_that_may_be_stored_without_an_acknowledgement_are_told(
     assert ("2 record(s) were not acknowledged, but may be stored" in answer.stderr) == is_in_doubt
 
 
+def test_an_error_under_json_keeps_the_count_and_the_notices(orders, monkeypatch):
+    monkeypatch.setattr(retry, "OUTAGE_S", 0)
+    orders.refusal = ErrorCode.REQUEST_TIMED_OUT
+    answer = ask(orders, "produce", "--json", "a", "b")
+    assert (answer.exit_code, list(json.loads(answer.stderr))) == (1, ["error"])
+    notices = ["2 record(s) were not acknowledged, but may be stored"]
+    assert json.loads(answer.stdout) == {"topic": "orders", "records": 0, "notices": notices}
+
+
 def test_one_key_can_be_that_of_all_records(orders):
     ask(orders, "produce", "--key", "k", "a", "b")
     assert orders.produced == [(partition_of(b"k", 3), b"k", value, ()) for value in (b"a", b"b")]
