@@ -198,6 +198,11 @@ class Ledger:
         """Return whether a partition may lose records in this run, so that offsets can be reused."""
         return not self.fsync or self.lies or self.book(key).is_gone or self.is_damaged(key)
 
+    def may_repeat(self, book: PartitionLedger, offset: int) -> bool:
+        """Return whether a record's retry may be stored: a log that was emptied and lost data knows no producer."""
+        del offset
+        return (self.deletes or book.may_delete) and self.may_lose(book.key)
+
     def refused_sequence(self, key: str, values: list[str]) -> None:
         """Check an out-of-order sequence error for a batch that was sent in order."""
         book = self.book(key)
@@ -209,8 +214,8 @@ class Ledger:
         if there is None:
             known = book.of.get(value)
             if known is not None and known != offset and value not in book.forgiven:
-                if (self.deletes or book.may_delete) and self.may_lose(book.key):
-                    return  # a log that was emptied and then lost data has no producer state
+                if self.may_repeat(book, known):
+                    return
                 raise Violation("LO2", f"{book.key}: {value} is {how} at {offset}, and was at {known}")
             book.at[offset] = value
             book.of[value] = offset

@@ -97,6 +97,10 @@ class SpaceClients(WorkloadClients):
         abort = yield from self._open_transaction(route)
         for _ in range(8):  # more than anything else can have taken of the reserve
             yield from self._insist(route, BULK, _produce(BULK, _RECORD_BYTES), 12, "LV")
+        while (
+            sum(_bulk_bytes(host) >= 8 * _RECORD_BYTES for host in world.hosts) < self._shared.knobs.replicas
+        ):
+            yield Wait(_RETRY_MS)  # a replica is out of sync
         for host in filter(_bulk_bytes, world.hosts):
             host.disk.limit(chance.one_of(1, 4, 8) * _RECORD_BYTES)
         yield from self._fill(route, acks=chance.one_of(-1, 1))

@@ -27,8 +27,8 @@ from rafka.core.types import File
 from tests.core.node.brokers import MS, Cluster
 
 
-def produced(topic, *values, acks=-1, index=0, timeout_ms=1500):
-    batch = build_batch([Record(None, value) for value in values], timestamp=5)
+def produced(topic, *values, acks=-1, index=0, timeout_ms=1500, **producer):
+    batch = build_batch([Record(None, value) for value in values], timestamp=5, **producer)
     data = PartitionProduceData(index=index, records=batch)
     topics = [TopicProduceData(name=topic.name, topic_id=topic.topic_id, partition_data=[data])]
     return ProduceRequest(acks=acks, timeout_ms=timeout_ms, topic_data=topics)
@@ -336,6 +336,19 @@ def test_a_new_replica_begins_with_the_batch_in_which_the_leaders_log_starts() -
     cluster.wait(10_000)
     assert cluster[3].ends() == (2, 3, 3)
     assert cluster[3].values() == cluster[1].values()
+
+
+def test_only_a_replica_that_has_had_a_deleted_batch_knows_its_retry() -> None:
+    cluster = Cluster()
+    topic = cluster.topic("t", [1, 2])
+    first = {"producer_id": 7, "producer_epoch": 0, "base_sequence": 0}
+    assert Producer(cluster, 1).ask(topic, b"a", **first) == (ErrorCode.NONE, 0)
+    cluster[1].connect().send(deletion(1))
+    cluster.wait(1_000)
+    for leader, offset in ((2, 0), (3, 1)):
+        cluster.reassign("t", 0, [leader])
+        cluster.wait(10_000)
+        assert Producer(cluster, leader).ask(topic, b"a", **first) == (ErrorCode.NONE, offset)
 
 
 def test_a_deletion_that_waits_for_a_replica_leaves_the_leader_at_rest() -> None:
