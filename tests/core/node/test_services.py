@@ -62,6 +62,7 @@ def test_a_service_needs_a_file_and_a_row(monkeypatch, condition):
     assert world.node.context.services["toy"].heard == ["begin", client.conn, "end"]
 
 
+@pytest.mark.pure  # a compiled class has no annotations
 @pytest.mark.parametrize("name", SERVICES)
 def test_a_row_can_be_built_and_fits_its_class(name):
     row = SERVICES[name]
