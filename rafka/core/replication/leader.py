@@ -112,6 +112,8 @@ class LeaderState:
     """Replicas in an offline directory. They cannot join the ISR."""
     adding: tuple[int, ...] = ()
     """Replicas that a reassignment adds and that have not been in the ISR. They do not raise `min_in_sync` yet."""
+    candidates: tuple[int, ...] = ()
+    """The ISR and the eligible leader replicas in the metadata, and any replica that has joined the ISR since."""
 
     def begin(self, replicas: Iterable[int], now: Now) -> None:
         """Start the epoch. ISR members have replica.lag.time.max.ms for their first fetch."""
@@ -149,9 +151,15 @@ class LeaderState:
         if partition_epoch >= self.isr.partition_epoch:
             self.adding = tuple(one for one in adding if one not in self.isr.members)
 
+    def set_candidates(self, candidates: tuple[int, ...], partition_epoch: int) -> None:
+        """Set the replicas that a clean election can choose, as of a partition epoch."""
+        if partition_epoch >= self.isr.partition_epoch:
+            self.candidates = candidates
+
     def isr_changed(self) -> None:
         """Handle an ISR change. An added replica that has joined counts like any other from now on."""
         self.adding = tuple(one for one in self.adding if one not in self.isr.members)
+        self.candidates = tuple(dict.fromkeys((*self.candidates, *self.isr.members)))
         self.advance()
 
     def taken_back(self) -> None:
@@ -175,9 +183,15 @@ class LeaderState:
         return self.high_watermark >= self.start_offset
 
     @property
+    def electable(self) -> tuple[int, ...]:
+        """The replicas that may succeed this leader. Those that left stay eligible until enough are confirmed."""
+        isr = self.isr
+        return isr.maximal if self.has_enough and isr.is_confirmed else (*isr.maximal, *self.candidates)
+
+    @property
     def proven_ns(self) -> int:
         """Until when no other broker can have led, because every electable replica still followed this leader."""
-        others = (self.copies.get(node) for node in self.isr.maximal if node != self.brokers.node_id)
+        others = (self.copies.get(node) for node in self.electable if node != self.brokers.node_id)
         return min((LONG_AGO if copy is None else copy.proven_ns for copy in others), default=FOREVER)
 
     @property
@@ -191,7 +205,7 @@ class LeaderState:
     def may_have_successor(self, now: Now) -> bool:
         """Whether an electable replica has stopped fetching, and so may lead a longer log by now."""
         since = now.mono - SILENCE_NS
-        return any(copy.fetched_ns < since for node, copy in self.copies.items() if node in self.isr.maximal)
+        return any(copy.fetched_ns < since for node, copy in self.copies.items() if node in self.electable)
 
     def is_alone(self, since: MonoNs) -> bool:
         """Whether no follower has fetched after the given time."""

@@ -201,7 +201,7 @@ class Ledger:
     def may_repeat(self, book: PartitionLedger, offset: int) -> bool:
         """Return whether a record's retry may be stored: a log that was emptied and lost data knows no producer."""
         del offset
-        return (self.deletes or book.may_delete) and self.may_lose(book.key)
+        return bool(self.deletes or book.may_delete) and self.may_lose(book.key)
 
     def refused_sequence(self, key: str, values: list[str]) -> None:
         """Check an out-of-order sequence error for a batch that was sent in order."""

@@ -53,6 +53,7 @@ from rafka.core.quota.entity import CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE
 from rafka.core.record.encryption import NO_KEYS
 from rafka.core.recording.format import RecordingError
 from rafka.core.recording.frozen import BROKEN
+from rafka.core.replication.leader import LeaderState
 from rafka.core.replication.partition import Partition
 from rafka.core.script import StartedScript
 from rafka.core.security.sasl.client import SaslLogin
@@ -97,6 +98,7 @@ ADDED: AddedFields = {
         "start_checkpoint": StartCheckpoint(),
         "deletions": FileDeletions(),
     },
+    LeaderState: lambda: {"candidates": ()},
     Partition: lambda: {"once_committed": 0, "lost": None},
     StartedScript: lambda: {"on_done": None},  # it was delivered or cancelled
     SaslLogin: lambda: {"_guard": None},

@@ -1,4 +1,4 @@
-"""Seeds of three nodes that a workload or an oracle once misjudged."""
+"""Seeds of three nodes that once failed, with all their faults."""
 
 import pytest
 
@@ -6,11 +6,12 @@ from rafka.sim.profile import profile_of, with_nodes
 from rafka.sim.run import run
 
 SEEDS = [
-    pytest.param("encryption", 98009003, id="a retry of a record that retention has deleted"),
-    pytest.param("space", 98021001, id="a replica is out of sync when the disks are to fill"),
+    pytest.param("encryption", 98009003, 2500, id="a retry of a record that retention has deleted"),
+    pytest.param("space", 98021001, 2500, id="a replica is out of sync when the disks are to fill"),
+    pytest.param("native", 15802489, 2000, id="a leader that an eligible replica has replaced is read"),
 ]
 
 
-@pytest.mark.parametrize(("profile", "seed"), SEEDS)
-def test_a_seed_keeps_its_promises(profile, seed):
-    assert run(seed, with_nodes(profile_of(profile), 3), time_ms=2500).violation == ""
+@pytest.mark.parametrize(("profile", "seed", "time_ms"), SEEDS)
+def test_a_seed_keeps_its_promises(profile, seed, time_ms):
+    assert run(seed, with_nodes(profile_of(profile), 3), time_ms=time_ms).violation == ""

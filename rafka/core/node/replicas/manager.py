@@ -259,6 +259,8 @@ class ReplicaManager:
             if partition.leading is not None:
                 partition.leading.set_offline(_offline_replicas(image))
                 partition.leading.set_adding(image.adding_replicas, image.partition_epoch)
+                candidates = (*image.isr, *image.elr, *image.last_known_elr)
+                partition.leading.set_candidates(candidates, image.partition_epoch)
             self._led[partition] = None
             self._assign_fetcher(partition)
             self.out.moved.append(partition.log)

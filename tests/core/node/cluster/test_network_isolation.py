@@ -9,8 +9,9 @@ from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest, OffsetFetchRequestGroup
 from rafka.core.errors import ErrorCode
+from tests.core.node.brokers import Cluster
 from tests.core.node.fleet import Fleet
-from tests.core.node.replicas.test_manager import produced
+from tests.core.node.replicas.test_manager import fetched, produced
 from tests.core.node.requests.test_controller import creating
 from tests.core.node.requests.test_groups import commit_of_nine
 from tests.core.node.test_quorum_nodes import CLIENTS
@@ -68,6 +69,20 @@ def test_a_replaced_leader_does_not_reset_a_consumer_that_has_read_from_its_succ
     fleet.wait(2_000)
     assert fetch(alone, 7) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, False)
     assert fetch(alone, 0) == (NONE, True)
+
+
+def test_a_leader_with_too_few_in_sync_knows_that_an_eligible_replica_may_have_replaced_it() -> None:
+    cluster = Cluster()
+    topic = cluster.topic("t", [1, 2], min_insync_replicas="2")
+    cluster.stop(2)
+    cluster.wait(12_000)
+    assert (cluster.image().isr, cluster.image().elr) == ((1,), (2,))
+    answer = cluster[1].connect().ask(fetched(topic, 7))
+    assert answer.responses[0].partitions[0].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+    cluster.start(2)
+    cluster.wait(4_000)
+    answer = cluster[1].connect().ask(fetched(topic, 7))
+    assert answer.responses[0].partitions[0].error_code == ErrorCode.OFFSET_OUT_OF_RANGE
 
 
 def test_an_isolated_broker_disconnects_its_clients() -> None:
