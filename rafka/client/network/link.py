@@ -55,6 +55,8 @@ class BrokerLink:
     due: MonoNs
     connection: ClientSession
     state: LinkState = LinkState.WAITING
+    address: tuple[str, int] | None = None
+    """The address that was dialled."""
     waiting: deque[InFlightRequest] = field(factory=deque)
     """The requests to send once the link is ready."""
     in_flight: deque[InFlightRequest] = field(factory=deque)

@@ -334,11 +334,16 @@ class NetworkClient:
             if address is None:
                 self._end(link, f"node {link.node} is gone", now, must_hang_up=False)
                 return
-            link.state = LinkState.CONNECTING
+            link.state, link.address = LinkState.CONNECTING, address
             link.due = MonoNs(now.mono + self.settings.connect_timeout_ms * MS)
             self._out.outputs.append(Dial(link.number, *address))
         elif link.state is not LinkState.READY and link.due <= now.mono:
             self._end(link, "the broker does not answer", now, must_hang_up=True)
+            return
+        elif link.address is not None and link.address != self.topology.addresses.get(
+            link.node, link.address
+        ):
+            self._end(link, "the broker has another address now", now, must_hang_up=True)
             return
         for call in link.in_flight:
             if call.due <= now.mono:

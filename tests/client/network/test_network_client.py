@@ -168,6 +168,18 @@ def test_metadata_is_asked_again_while_a_topic_is_missing_and_then_when_it_is_ol
     assert len(metadata_requests(cluster)) == before + 1
 
 
+def test_a_link_is_dialled_again_when_its_broker_has_another_address():
+    machine, net, owner = client(Cluster({}, nodes=(1, 2)))
+    addresses = machine.cluster.topology.addresses
+    for host in ("node1", "node1", "node2"):
+        addresses[1] = host, 9092
+        net.run(1_000)
+        call = ask(net, owner, node=1)
+        net.run(1_000)
+        assert call.answer is not None
+    assert net.dialled == [1, 2]
+
+
 def test_metadata_that_led_astray_is_asked_for_at_most_once_a_pause():
     cluster = Cluster({"t": 1})
     machine, net, _owner = client(cluster, backoff_ms=100)

@@ -9,6 +9,7 @@ SEEDS = [
     pytest.param("encryption", 98009003, 2500, id="a retry of a record that retention has deleted"),
     pytest.param("space", 98021001, 2500, id="a replica is out of sync when the disks are to fill"),
     pytest.param("native", 15802489, 2000, id="a leader that an eligible replica has replaced is read"),
+    pytest.param("operator", 98006043, 2500, id="brokers swap their addresses"),
 ]
 
 
