@@ -24,16 +24,16 @@ class ProofChecker:
         self._given = router.context.native.trusted_keys
         self._keys = set(self._given or ())
 
-    def cluster_keys(self) -> Procedure[set[str]]:
-        """Return the public keys that the cluster lists."""
-        call = yield from self._router.ask(None, b"KEYS")
+    def cluster_keys(self, place: TopicPartition | None = None) -> Procedure[set[str]]:
+        """Return the public keys that the cluster lists. place: ask its leader, as others may not know a new key."""
+        call = yield from self._router.ask(place, b"KEYS")
         return trusted_keys(_document(call.data, "KEYS"))
 
     def head(self, place: TopicPartition, atom: bytes) -> Procedure[ProofDocument]:
         """Return the signed head of a partition's tree."""
         call = yield from self._router.ask(place, b"HEAD " + atom)
         head = _document(call.data, "HEAD")
-        verify_head(head, (yield from self._keys_for(head)))
+        verify_head(head, (yield from self._keys_for(place, head)))
         _check_place(head, place)
         return head
 
@@ -47,7 +47,7 @@ class ProofChecker:
     ) -> Procedure[ProofDocument]:
         """Return the receipt among data lines, which must be that of a record. Raises InvalidProof."""
         receipt = _document(data, "RECEIPT")
-        verify_receipt(receipt, (yield from self._keys_for(receipt["head"])))
+        verify_receipt(receipt, (yield from self._keys_for(place, receipt["head"])))
         _check_place(receipt["head"], place)
         if receipt["offset"] != offset or record_hash not in (None, receipt["hash"]):
             raise InvalidProof(f"{place}: the broker's receipt is not that of the record at offset {offset}")
@@ -57,12 +57,12 @@ class ProofChecker:
         """Return the proof that the partition's tree extends an earlier head."""
         call = yield from self._router.ask(place, text)
         proof = _document(call.data, "CONSISTENCY")
-        verify_consistency(proof, earlier, (yield from self._keys_for(earlier, proof["head"])))
+        verify_consistency(proof, earlier, (yield from self._keys_for(place, earlier, proof["head"])))
         return proof
 
-    def _keys_for(self, *heads: ProofDocument) -> Procedure[set[str]]:
+    def _keys_for(self, place: TopicPartition, *heads: ProofDocument) -> Procedure[set[str]]:
         if self._given is None and any(str(head.get("key")) not in self._keys for head in heads):
-            self._keys |= yield from self.cluster_keys()
+            self._keys |= yield from self.cluster_keys(place)
         return self._keys
 
 

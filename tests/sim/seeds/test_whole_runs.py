@@ -10,6 +10,7 @@ SEEDS = [
     pytest.param("space", 98021001, 2500, id="a replica is out of sync when the disks are to fill"),
     pytest.param("native", 15802489, 2000, id="a leader that an eligible replica has replaced is read"),
     pytest.param("operator", 98006043, 2500, id="brokers swap their addresses"),
+    pytest.param("native", 2236979, 2000, id="a broker with old metadata lacks the key of a head"),
 ]
 
 
