@@ -46,6 +46,8 @@ SERVED = [
 ]
 """Kafka lacks Rafka's own APIs. Its controller advertises that last one, but has no handler for it."""
 BRIEF = {"min_bytes": 0, "JoinGroup.protocol_type": ""}
+PATIENT = ("CreateTopics", "CreatePartitions", "DeleteTopics")
+"""Kafka refuses these only after its controller has answered, and a timeout would take the refusal's place."""
 
 
 class KafkaMatrix:
@@ -67,7 +69,10 @@ class KafkaMatrix:
             wire = self.wires[user, role] = Wire(f"127.0.0.1:{self.ports[role]}")
             wire.ask(SaslHandshakeRequest(mechanism="PLAIN"))
             assert not wire.ask(SaslAuthenticateRequest(auth_bytes=f"\0{user}\0test".encode())).error_code
-        return self.wires[user, role].ask(request_for(role, api, version, self.topic_id, **fields), version)
+        request = request_for(role, api, version, self.topic_id, **fields)
+        if api in PATIENT:
+            request.timeout_ms = 20_000
+        return self.wires[user, role].ask(request, version)
 
 
 @pytest.fixture(scope="module")
