@@ -59,7 +59,9 @@ $(VENV)/.ready: pyproject.toml | $(BIN)/python
 
 setup: $(VENV)/.ready
 
+HINT := ("" if FINDER.modules else "; `make fast` makes the compiled one, which is faster")
 run: $(VENV)/.runs
+	@$(BIN)/python -c 'from rafka.compiled import FINDER; print(f"build: {FINDER}" + $(HINT))' >&2
 	@exec $(BIN)/rafka run --data-dir ./data $(ARGS)
 
 fast: setup

@@ -26,6 +26,9 @@ class CompiledFinder:
         self.modules: frozenset[str] = frozenset()
         self.reason = ""
 
+    def __str__(self) -> str:
+        return f"{self.build} ({self.reason})" if self.reason else self.build
+
     @property
     def build(self) -> str:
         """The name of the build that this process runs."""

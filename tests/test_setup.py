@@ -160,3 +160,22 @@ def test_the_index_is_the_one_that_pip_would_ask(tmp_path, text, environment, in
         check=True,
     )
     assert asked.stdout.strip() == index
+
+
+def test_make_run_names_the_build_in_one_line_on_standard_error(tmp_path):
+    commands = tmp_path / ".venv" / "bin"
+    commands.mkdir(parents=True)
+    for name, words in {"python": f'exec "{sys.executable}" "$@"', "rafka": 'echo "$1"'}.items():
+        (commands / name).write_text(f"#!/bin/sh\n{words}\n", "utf-8")
+        (commands / name).chmod(0o755)
+    done = subprocess.run(
+        ["make", "--silent", "--file", ROOT / "Makefile", "--old-file", ".venv/.runs", "run"],
+        cwd=tmp_path,
+        env=os.environ | {"PYTHONPATH": str(ROOT), "RAFKA_PURE": "1", "MAKEFLAGS": ""},
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=True,
+    )
+    assert done.stdout == "run\n"
+    assert re.fullmatch(r"build: pure( \(.*\))?; `make fast` makes the compiled one.*\n", done.stderr)

@@ -149,7 +149,7 @@ def show_version(ctx: click.Context, _param: click.Parameter, is_given: bool) ->
     """Print the version, and the build on standard error: scripts parse standard output."""
     if is_given and not ctx.resilient_parsing:
         click.echo(f"rafka {VERSION}")
-        click.echo(f"build: {FINDER.build}" + (f" ({FINDER.reason})" if FINDER.reason else ""), err=True)
+        click.echo(f"build: {FINDER}", err=True)
         ctx.exit()
 
 
