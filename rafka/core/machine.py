@@ -296,7 +296,8 @@ W = TypeVar("W")
 class OffsetWaiters(Generic[W]):
     """Waiters for offsets of one log. A FIFO is enough, because offsets are assigned in order."""
 
-    _queue: deque[tuple[int, W]] = field(factory=deque)
+    _queue: list[tuple[int, W]] = field(factory=list)
+    """Not a deque, which takes 760 bytes when empty: every partition has several queues."""
 
     def __len__(self) -> int:
         return len(self._queue)
@@ -325,9 +326,12 @@ class OffsetWaiters(Generic[W]):
     def reach(self, offset: int) -> list[W]:
         """Release every waiter for `offset` or less."""
         released: list[W] = []
-        queue = self._queue
-        while queue and queue[0][0] <= offset:
-            released.append(queue.popleft()[1])
+        for reached, waiter in self._queue:
+            if reached > offset:
+                break
+            released.append(waiter)
+        if released:
+            del self._queue[: len(released)]
         return released
 
     def abandon(self, above: int = -1) -> list[W]:

@@ -111,7 +111,7 @@ def save_producers(log: LogState, offset: int) -> Script[None]:
     if states:
         yield from replace(log.file(base_offset, SNAPSHOT), snapshot_of(states), log.attempt())
         if is_all:
-            log.start_checkpoint.snapshots.add(offset)
+            log.start_checkpoint.snapshots += (offset,)
 
 
 def _make_room(log: LogState, offset: int) -> Script[bool]:
@@ -183,7 +183,7 @@ def _delete_files(log: LogState, count: int, now: Now) -> None:
 def _drop_snapshots(log: LogState) -> None:
     """Delete the producer snapshots that only an earlier log start offset needed."""
     former = {offset for offset in log.start_checkpoint.snapshots if offset < log.log_start_offset}
-    log.start_checkpoint.snapshots -= former
+    log.start_checkpoint.snapshots = tuple(one for one in log.start_checkpoint.snapshots if one not in former)
     useless = [at for at in sorted(former) if at != log.points.snapshot[0] and not log.has_segment_at(at)]
     if useless:
         file_deletion.delete_later(log, [log.file(at, SNAPSHOT) for at in useless])

@@ -12,7 +12,6 @@ Sources: KIP-98; Kafka's `ProducerStateManager`, which accepts the second batch;
 remembers the lowest sequence, but only for transactions.
 """
 
-from collections import deque
 from collections.abc import Iterable
 
 from rafka.core.errors import ErrorCode
@@ -44,7 +43,7 @@ class Producers:
         self.is_changed = False
         """Whether the state has changed since the newest snapshot."""
         self._states: dict[int, ProducerStateEntry] = {}
-        self._undo: deque[tuple[int, int, ProducerStateEntry | None]] = deque()
+        self._undo: list[tuple[int, int, ProducerStateEntry | None]] = []
         self._awaited: dict[int, tuple[int, int, int]] = {}
         """For unknown producers: the epoch, the earliest missing sequence, and its wall-clock time in ms."""
 
@@ -120,8 +119,10 @@ class Producers:
     def mark_written(self, offset: int) -> None:
         """Drop the undo entries below `offset`: those batches are written and will not be rolled back."""
         undo = self._undo
-        while undo and undo[0][0] < offset:
-            undo.popleft()
+        if not undo or undo[-1][0] < offset:
+            undo.clear()
+        else:
+            self._undo = [entry for entry in undo if entry[0] >= offset]
 
     def roll_back(self, offset: int) -> None:
         """Undo the batches from `offset` on. None of them was confirmed as written."""

@@ -3,12 +3,12 @@
     log_start_offset <= local_start_offset <= durable_offset <= written_offset <= log_end_offset
 
 The modules that `log.py` lists are functions over this state. The fields that an append or a tail read touches are
-direct attributes; the others are grouped by the module that owns them.
+direct attributes; the others are grouped by the module that owns them. A node may have 100,000 logs, so their
+containers are those that are small when empty: no deques, no sets.
 """
 
 from abc import abstractmethod
 from bisect import bisect_right
-from collections import deque
 from collections.abc import Callable
 from operator import attrgetter
 
@@ -150,7 +150,7 @@ class StartCheckpoint:
         self.updates = 0
         """The number of scripts that are raising the log start offset."""
         self.is_renaming = False
-        self.snapshots: set[int] = set()
+        self.snapshots: tuple[int, ...] = ()
         """The offsets of producer snapshots that were written at a log start offset where no segment began."""
 
 
@@ -267,8 +267,8 @@ class LogState:
         self.is_copying = False
         self.is_followed = False
         self.traffic = Traffic()
-        self.queue: deque[PendingWrite] = deque()
-        self.in_flight: deque[PendingWrite] = deque()
+        self.queue: list[PendingWrite] = []
+        self.in_flight: list[PendingWrite] = []
         self.is_awaited = False
         self.kept_write: KeptWrite | None = None
         self.writes = 0

@@ -53,7 +53,7 @@ def completed(log: LogState, event: DiskEvent, now: Now) -> None:
 
 def _write(log: LogState, now: Now) -> None:
     while log.queue and _may_write(log, log.queue[0], now):
-        chunk = log.queue.popleft()
+        chunk = log.queue.pop(0)
         log.writes += 1
         chunk.token = log.out.token(log)
         log.in_flight.append(chunk)
@@ -97,7 +97,7 @@ def _on_written(log: LogState, token: Token) -> None:
         if chunk.token == token:
             chunk.token = NO_ANSWER
     while log.in_flight and not log.in_flight[0].token:
-        chunk = log.in_flight.popleft()
+        chunk = log.in_flight.pop(0)
         log.written_offset = chunk.end_offset
         log.written_position = chunk.position + chunk.size_bytes
         log.written_chain = chunk.chain

@@ -142,12 +142,27 @@ def _converted(server: StandIn, converter: Converter, quorum_config: str) -> tup
     _adopt_services(server, converter, node)
     machine = converter.convert(server)
     for new in converter.objects.values():
+        _renew_containers(new)
         if isinstance(new, LogConfig):
             new.__attrs_post_init__()  # finds its shortcuts
     context = node.context
     context.entropy, context.served, context.is_stopping = node.entropy, node.served, node.shutdown.has_begun
     node.services.has_begun = node.startup.stage is Stage.SERVING
     return machine, node
+
+
+def _renew_containers(new: object) -> None:
+    """Replace the deques and sets that the releases had in every partition."""
+    match new:
+        case Log():
+            new.queue, new.in_flight = list(new.queue), list(new.in_flight)
+            new.producers._undo = list(new.producers._undo)
+            new.start_checkpoint.snapshots = tuple(new.start_checkpoint.snapshots)
+            new.deletions.scheduled = list(new.deletions.scheduled)
+        case OffsetWaiters():
+            new._queue = list(new._queue)
+        case _:
+            pass
 
 
 def _adopt_services(server: StandIn, converter: Converter, node: Node) -> None:
@@ -246,8 +261,6 @@ def _migrate_first(server: StandIn) -> Machine:
 def _reshape(new: object, old: dict[str, Any], node: Node) -> None:
     """Set the fields of one object that no renaming can supply. old: its fields in the snapshot."""
     match new:
-        case Log():
-            new.deletions.scheduled = list(new.deletions.scheduled)
         case ClientIdentity():
             object.__setattr__(new, "host", old["peer"].rpartition(":")[0].strip("[]"))
         case KafkaSession():  # more APIs count as writes today
@@ -262,7 +275,7 @@ def _reshape(new: object, old: dict[str, Any], node: Node) -> None:
                 if isinstance(waiter, PartitionAppend):
                     waiter.request.acks = 1
         case OffsetWaiters():
-            new._queue = deque((offset, _commit_waiter(waiter, node)) for offset, waiter in new._queue)
+            new._queue = [(offset, _commit_waiter(waiter, node)) for offset, waiter in new._queue]
         case Histogram():
             counts = old["counts"]
             new._buckets = [counts.get(bucket, 0) for bucket in range(max(counts, default=-1) + 1)]

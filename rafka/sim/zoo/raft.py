@@ -191,7 +191,7 @@ def _read_shares_context(plant: Plant) -> None:
         role = raft.role
         if isinstance(role, Leader) and role.start_offset < role.high_watermark < raft.log.end_offset:
             plant.hit()
-            role.waiters._queue.appendleft((role.high_watermark + 1, ticket))  # the next commit of any record
+            role.waiters._queue.insert(0, (role.high_watermark + 1, ticket))  # the next commit of any record
             return
         original(raft, ticket)
 
