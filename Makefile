@@ -6,14 +6,18 @@ BIN := $(VENV)/bin
 PYTHON ?= $(shell command -v python3 || echo python3.11)
 ARGS ?=
 INSTALL ?= $(BIN)/python -m pip install
+LOCK := requirements.lock
+# pip and uv take the lock's versions, also for the environment in which they build a package.
+LOCKED := $(addsuffix CONSTRAINT=$(LOCK),PIP_ PIP_BUILD_ UV_ UV_BUILD_)
 # Tests start thousands of Python processes. Without bytecode, each would compile every file that was edited.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup run fast lint check test test-sim test-stalls test-fast test-peers test-engines test-long test-sdks test-python bench sim sim-nodes
+.PHONY: help setup lock run fast lint check test test-sim test-stalls test-fast test-peers test-engines test-long test-sdks test-python bench sim sim-nodes
 help:
 	@echo "make run     make .venv with what running needs, and start a broker with its data in ./data"
 	@echo "             ARGS='--listen 0.0.0.0:9092' and the like are passed on to 'rafka run'"
 	@echo "make setup   make .venv with Rafka and its development tools"
+	@echo "make lock    pin new requirements in requirements.lock; UPGRADE=--upgrade takes the newest versions"
 	@echo "make fast    compile the hot modules of this checkout; needs a C compiler"
 	@echo "make bench   Rafka and Apache Kafka side by side, where the load generator is (PEERS=folder)"
 	@echo "make sim     simulate some hundred seeds that the newest commit chooses (SEEDS=300)"
@@ -44,20 +48,27 @@ $(BIN)/python:
 	@if $(PYTHON) -c 'import ensurepip' 2>/dev/null; then $(PYTHON) -m venv $(VENV); \
 	else $(PYTHON) -m venv --without-pip $(VENV) && $@ tools/get_pip.py; fi >&2 || { rm -rf $(VENV); exit 1; }
 
-# The stamps make a second start free: pip runs again only when pyproject.toml has changed.
-$(VENV)/.runs: pyproject.toml | $(BIN)/python
+# The stamps make a second start free: pip runs again only when pyproject.toml or the lock has changed.
+$(VENV)/.runs: pyproject.toml $(LOCK) | $(BIN)/python
 	@echo "installing what running needs into $(VENV)" >&2
-	@$(INSTALL) --quiet --editable '.[web]' >&2
+	@$(LOCKED) $(INSTALL) --quiet --editable '.[web]' >&2
 	@$(BIN)/python -m compileall -q rafka >&2
 	@touch $@
 
-$(VENV)/.ready: pyproject.toml | $(BIN)/python
+$(VENV)/.ready: pyproject.toml $(LOCK) | $(BIN)/python
 	@echo "installing what running and developing need into $(VENV)" >&2
-	@$(INSTALL) --quiet --editable '.[dev]' >&2
+	@$(LOCKED) $(INSTALL) --quiet --editable '.[dev]' >&2
 	@$(BIN)/python -m compileall -q rafka >&2
 	@touch $(VENV)/.runs $@
 
 setup: $(VENV)/.ready
+
+# One lock serves every Python and system. It leaves out setuptools: a library without a wheel chooses its own.
+UPGRADE ?=
+lock: | $(BIN)/python
+	@[ -x $(BIN)/uv ] || $(LOCKED) $(INSTALL) --quiet uv
+	$(BIN)/uv pip compile --quiet pyproject.toml --all-extras --group build --universal --python-version 3.11 \
+		--no-emit-package setuptools --no-annotate --custom-compile-command 'make lock' --output-file $(LOCK) $(UPGRADE)
 
 HINT := ("" if FINDER.modules else "; `make fast` makes the compiled one, which is faster")
 run: $(VENV)/.runs
@@ -136,7 +147,7 @@ OTHER = .peers/venv-$(shell $(PYTHON) -c 'import platform; print(platform.python
 TESTS ?= tests/core tests/net tests/testing
 test-python: setup
 	$(BIN)/uv venv --quiet --allow-existing --python "$$($(PYTHON) -c 'import sys; print(sys.executable)')" $(OTHER)
-	CFLAGS=-O0 $(BIN)/uv pip install --quiet --python $(OTHER)/bin/python \
+	CFLAGS=-O0 $(LOCKED) $(BIN)/uv pip install --quiet --python $(OTHER)/bin/python \
 		--editable '.[web,otel,test,streams,sql,postgres,mysql,http,s3,mqtt,redis,nats,rabbitmq]'
 	REFERENCE_PYTHON=$(abspath $(BIN))/python $(OTHER)/bin/python -m pytest -q -p tests.brief -m 'not ($(SEPARATE))' \
 		tests/package/test_interpreter.py $(TESTS)

@@ -86,7 +86,7 @@ class Reader:
 
     def check_out(self, commands):
         """Put into the directory what `make` needs; its environment, whose stamps say that it is complete, is ours."""
-        for name in ("Makefile", "pyproject.toml"):
+        for name in ("Makefile", "pyproject.toml", "requirements.lock"):
             (self.work / name).symlink_to(ROOT / name)
         (self.work / ".venv").mkdir()
         (self.work / ".venv" / "bin").symlink_to(commands)

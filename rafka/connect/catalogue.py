@@ -125,7 +125,9 @@ def load_object(setting: str, target: str, folder: Path, extra: str = "") -> obj
         module = _run_file(folder / place) if place.endswith(".py") else import_module(place)
     except Exception as error:
         if extra and isinstance(error, ImportError):
-            raise SettingError(setting, f"a library is missing: pip install 'rafka[{extra}]'") from error
+            from rafka.hosting.extras import missing_extra
+
+            raise SettingError(setting, missing_extra(error, extra)) from error
         raise SettingError(setting, f"cannot load {place}: {type(error).__name__}: {error}") from error
     if not hasattr(module, name):
         public = [one for one, content in vars(module).items() if callable(content) and one[0] != "_"]

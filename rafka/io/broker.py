@@ -412,8 +412,9 @@ def _check_tracing(settings: Settings) -> None:
         try:
             import_module("rafka.io.span_exporter")
         except ModuleNotFoundError as error:
-            advice = "install it with pip install 'rafka[otel]'"
-            raise RafkaError(f"{TRACING_ENDPOINT} needs the package {error.name}: {advice}") from error
+            from rafka.hosting.extras import missing_extra
+
+            raise RafkaError(f"{TRACING_ENDPOINT}: {missing_extra(error, 'otel')}") from error
 
 
 def _check_codecs() -> None:

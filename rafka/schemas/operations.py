@@ -88,7 +88,9 @@ def _refusing(code: RegistryCode, summary: str) -> Iterator[None]:
     except (RegistryError, MemoryError, RecursionError):
         raise
     except ImportError as error:
-        raise RegistryError(500, f"{error.name} is missing: run pip install 'rafka[schemas]'.") from error
+        from rafka.hosting.extras import missing_extra
+
+        raise RegistryError(500, missing_extra(error, "schemas")) from error
     except Exception as error:  # on malformed input the libraries raise errors of every kind
         reason = str(error)[:MESSAGE_CHARACTERS_MAX] or type(error).__name__
         raise RegistryError(code, f"{summary}: {reason}") from error

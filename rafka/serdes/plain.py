@@ -8,9 +8,9 @@ from rafka.serdes.serde import Serde
 try:
     import msgspec
 except ModuleNotFoundError as error:
-    raise ModuleNotFoundError(
-        "Formats need an extra: pip install 'rafka[streams]'", name=error.name
-    ) from None
+    from rafka.hosting.extras import missing_extra
+
+    raise ModuleNotFoundError(missing_extra(error, "streams"), name=error.name) from None
 
 T = TypeVar("T")
 

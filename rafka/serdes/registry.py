@@ -22,9 +22,9 @@ try:
     from rafka.schemas.source import AVRO, JSON, PROTOBUF, SchemaSource
     from rafka.serdes.schema_data import reader_of, writer_of
 except ModuleNotFoundError as error:
-    raise ModuleNotFoundError(
-        "A schema registry's formats need two extras: pip install 'rafka[streams,schemas]'", name=error.name
-    ) from None
+    from rafka.hosting.extras import missing_extra
+
+    raise ModuleNotFoundError(missing_extra(error, "streams", "schemas"), name=error.name) from None
 
 T = TypeVar("T")
 PAUSE_MAX_S = 5.0

@@ -132,7 +132,7 @@ def test_an_unauthorized_client_causes_no_span():
 
 def test_a_missing_exporter_or_a_wrong_url_is_refused_with_advice(monkeypatch):
     monkeypatch.setitem(sys.modules, "rafka.io.span_exporter", None)
-    with pytest.raises(RafkaError, match=r"rafka\[otel\]"):
+    with pytest.raises(RafkaError, match=r"is not installed; run: .*\[otel\]"):
         _check_tracing(World(tracing_otlp_endpoint="http://127.0.0.1:4318").node.settings)
     for url in ("127.0.0.1:4318", "http://user:secret@127.0.0.1:4318"):
         with pytest.raises(RafkaError, match="must be a URL") as refusal:

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tarfile
 import zipfile
+from pathlib import Path
 
 import pytest
 
@@ -89,6 +90,16 @@ def test_a_build_without_an_address_has_no_dead_links(checkout, tmp_path):
     assert [link for link in links_of(metadata) if not link.startswith("https://")] == []
 
 
+def tool_folders(home):
+    """The variables that keep `uv tool` and pipx inside a folder."""
+    places = {f"PIPX_{name.upper()}_DIR": home / name for name in ("bin", "man", "completion")}
+    return places | {
+        "PIPX_HOME": home / "pipx",
+        "UV_TOOL_DIR": home / "tools",
+        "UV_TOOL_BIN_DIR": home / "bin",
+    }
+
+
 def pip(source, home):
     run(sys.executable, "-m", "venv", "--without-pip", home, cwd=home)
     run(sys.executable, "-m", "pip", "--python", home / "bin" / "python", "install", source, cwd=home)
@@ -96,12 +107,11 @@ def pip(source, home):
 
 def uv(source, home):
     command = [sys.executable, "-m", "uv", "tool", "install", "--python", sys.executable, source]
-    run(*command, cwd=home, UV_TOOL_DIR=home / "tools", UV_TOOL_BIN_DIR=home / "bin")
+    run(*command, cwd=home, **tool_folders(home))
 
 
 def pipx(source, home):
-    places = {f"PIPX_{name.upper()}_DIR": home / name for name in ("bin", "man", "completion")}
-    run(sys.executable, "-m", "pipx", "install", source, cwd=home, PIPX_HOME=home / "pipx", **places)
+    run(sys.executable, "-m", "pipx", "install", source, cwd=home, **tool_folders(home))
 
 
 @pytest.mark.parametrize(
@@ -130,3 +140,15 @@ def test_the_installed_command_works_outside_the_checkout(install, origin, check
             broker.terminate()
     assert broker.returncode == 0
     assert "consume" in run(rafka, "--help", cwd=tmp_path), "every command's module can be imported"
+    follow_the_advice_for_an_extra(rafka, tmp_path)
+
+
+def follow_the_advice_for_an_extra(rafka, home):
+    (home / "app.py").write_text('from rafka.streams import stream\ntopology = stream("a").to("b")\n')
+    describe = [rafka, "streams", "describe", "app.py:topology"]
+    refused = subprocess.run(describe, cwd=home, env=OUTSIDE, capture_output=True, text=True, check=False)
+    advice = refused.stderr.partition(" is not installed; run: ")[2]
+    assert advice, refused.stderr
+    installers = f"{Path(sys.executable).parent}:{OUTSIDE['PATH']}"
+    run("sh", "-c", advice, cwd=home, PATH=installers, **tool_folders(home))
+    run(*describe, cwd=home)

@@ -86,8 +86,10 @@ def sql(
 
         registry = _registry(options["registry_url"], options["registry_ca"])
     except ModuleNotFoundError as error:
-        extras = "sql,schemas" if options["registry_url"] else "sql"
-        raise RafkaError(f"{error.name} is not installed: run pip install 'rafka[{extras}]'") from error
+        from rafka.hosting.extras import missing_extra
+
+        extras = ("sql", "schemas") if options["registry_url"] else ("sql",)
+        raise RafkaError(missing_extra(error, *extras)) from error
     bounds = ReadingBounds(*(options[name] for name in ReadingBounds._fields))
     _check_bounds(bounds, follow)
     text = sys.stdin.buffer.read() if query == "-" else os.fsencode(query)

@@ -65,7 +65,9 @@ def _serve(orders: dict[str, Any], lines: deque[str]) -> None:
         )
         serve(list(chosen.sites(access, sockets, lines.copy).values()), lambda: None)
     except ModuleNotFoundError as error:
-        print(f"It needs the package {error.name}. Install it with: pip install 'rafka[web]'")
+        from rafka.hosting.extras import missing_extra
+
+        print(missing_extra(error, "web"))
     except (RafkaError, click.ClickException) as error:
         print(error)
 

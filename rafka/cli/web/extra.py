@@ -12,6 +12,6 @@ def web_extra() -> Iterator[None]:
     try:
         yield
     except ModuleNotFoundError as error:
-        raise RafkaError(
-            f"this command needs the package {error.name}: install it with pip install 'rafka[web]'"
-        ) from error
+        from rafka.hosting.extras import missing_extra
+
+        raise RafkaError(missing_extra(error, "web")) from error

@@ -28,7 +28,9 @@ class RegistrySettings:
         try:
             import_module("rafka.serdes.registry")
         except ModuleNotFoundError as error:
-            raise SettingError("url", "a library is missing: pip install 'rafka[streams,schemas]'") from error
+            from rafka.hosting.extras import missing_extra
+
+            raise SettingError("url", missing_extra(error, "streams", "schemas")) from error
 
 
 def check_registry(registry: RegistrySettings | None, *formats: str | None) -> None:

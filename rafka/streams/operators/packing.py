@@ -25,9 +25,9 @@ try:
     import msgpack
     import msgspec
 except ModuleNotFoundError as error:
-    raise ModuleNotFoundError(
-        "Streams need an extra: pip install 'rafka[streams]'", name=error.name
-    ) from None
+    from rafka.hosting.extras import missing_extra
+
+    raise ModuleNotFoundError(missing_extra(error, "streams"), name=error.name) from None
 
 _OBJECT = 0
 _EXTENSIONS: dict[int, tuple[type, Callable[[Any], Any], Callable[[Any], Any]]] = {

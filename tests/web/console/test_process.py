@@ -68,7 +68,11 @@ def test_without_the_extra_the_page_says_how_to_install_it(tmp_path, visit, monk
     monkeypatch.setitem(ENVIRONMENT, "PYTHONPATH", f"{tmp_path}:{ROOT}")
     with running(tmp_path / "data") as broker:
         page = visit(url_of(broker))
-        assert (page.status, "pip install 'rafka[web]'" in page.text) == (503, True)
+        assert (page.status, "jinja2 is not installed; run: " in page.text, "[web]" in page.text) == (
+            503,
+            True,
+            True,
+        )
         (tmp_path / "jinja2.py").unlink()
 
         def has_started():

@@ -115,7 +115,9 @@ class MirrorSource(SourceConnector):
             try:
                 from rafka.connect.connectors.mirror.schemas import SchemaMirror
             except ImportError as error:
-                raise FatalError("schemas need a library: pip install 'rafka[http]'") from error
+                from rafka.hosting.extras import missing_extra
+
+                raise FatalError(f"schemas: {missing_extra(error, 'http')}") from error
             self._schemas = SchemaMirror(self.settings.schemas)
             self._resources.callback(self._schemas.close)
 
