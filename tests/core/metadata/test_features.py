@@ -260,8 +260,11 @@ def test_a_controller_listener_lists_controllers():  # KIP-919
         register(cluster, node_id)
     request = DescribeClusterRequest(endpoint_type=2)
     (reply,) = cluster.decide(request, on_controller_listener=True).replies
+    assert reply.body.brokers == [], "Java would keep a list without the active controller for five minutes"
+    register(cluster, CONTROLLER)
+    (reply,) = cluster.decide(request, on_controller_listener=True).replies
     told = cluster.wire(reply.body, request)
-    assert [(b.broker_id, b.host, b.port) for b in told.brokers] == [(10, "c10", 10), (11, "c11", 11)]
+    assert [(b.broker_id, b.host, b.port) for b in told.brokers] == [(n, f"c{n}", n) for n in (9, 10, 11)]
     assert (told.controller_id, told.endpoint_type) == (CONTROLLER, 2)
     (reply,) = cluster.decide(DescribeClusterRequest(endpoint_type=1), on_controller_listener=True).replies
     assert reply.body.error_code == ErrorCode.MISMATCHED_ENDPOINT_TYPE

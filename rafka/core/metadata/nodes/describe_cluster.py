@@ -49,13 +49,18 @@ def describe_cluster(request: DescribeClusterRequest, context: ControllerContext
 
 
 def _controllers(context: ControllerContext) -> list[AdvertisedNode]:
+    """List the controllers, or none while the active one is unknown or not registered.
+
+    Java's admin client asks again after an empty list. After one without the active controller it waits until
+    `metadata.max.age.ms`, and its calls time out.
+    """
     controllers = sorted(context.image.controllers.values(), key=lambda controller: controller.node_id)
     found: list[AdvertisedNode] = []
     for controller in controllers:
         endpoint = next((one for one in controller.endpoints if context.listener in ("", one.name)), None)
         if endpoint is not None:
             found.append(AdvertisedNode(controller.node_id, endpoint.host, endpoint.port, None, fenced=False))
-    return found
+    return found if any(one.node_id == context.leader_id for one in found) else []
 
 
 def _wrong_endpoint(endpoint_type: int, wanted: int) -> Refusal:
