@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 
 from rafka.client.drivers.system import SYSTEM, ClientEnvironment
+from rafka.client.receipts.verification import MalformedProof, key_set
 from rafka.client.settings import settings_from
 from rafka.core.errors import ConfigError
 from rafka.native.machine.client import NativeMachine
@@ -13,11 +14,12 @@ def make_native(
     servers: str | Sequence[str], options: Mapping[str, object], environment: ClientEnvironment = SYSTEM
 ) -> NativeMachine:
     """Make a client's machine. Raises ConfigError."""
+    if options.get("trusted_keys") is not None:
+        try:
+            options = {**options, "trusted_keys": key_set(options["trusted_keys"])}
+        except MalformedProof as error:
+            raise ConfigError("trusted_keys", "…", "not a collection of keys", str(error)) from None
     settings, native = settings_from(
         NativeClientSettings, NativeClientOptions.__annotations__, servers, options
     )
-    if isinstance(native.trusted_keys, str | Mapping):
-        raise ConfigError(
-            "trusted_keys", "…", "not a collection of keys", "pass a list or a set of keys in hex"
-        )
     return NativeMachine(settings, native, environment.entropy)

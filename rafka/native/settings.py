@@ -21,7 +21,7 @@ class NativeClientSettings:
     compress: bool = False
     """Deflate both directions of each connection."""
     trusted_keys: Collection[str] | None = None
-    """The brokers' public keys, in hex, with which proofs must be signed; None to ask the cluster."""
+    """The brokers' public keys in hex, or their document, with which proofs must be signed; None to ask the cluster."""
     batch_size: int = 64 << 10
     """The bytes up to which appends that wait for one partition share a command."""
     buffer_memory: int = 32 << 20

@@ -4,7 +4,7 @@ import json
 import re
 from base64 import urlsafe_b64decode
 from binascii import Error, a2b_base64
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, Final
 
 from rafka.client.errors import ClientError
@@ -31,6 +31,8 @@ class UntrustedKey(InvalidProof):
     """A document is signed with a key that is not among the trusted ones."""
 
 
+TrustedKeys = Collection[str] | Mapping[str, Any]
+"""Public keys in hex, or the document of `rafka receipt --keys`."""
 _Shape = tuple[str, Callable[[Any], object]]
 """The description of a field's values, and their test."""
 
@@ -117,6 +119,18 @@ def trusted_keys(document: Mapping[str, Any]) -> set[str]:
     return {entry["key"] for entry in document["keys"]}
 
 
+def key_set(keys: object) -> set[str]:
+    """Return the keys in lower case. Raises MalformedProof, since a wrong argument must not look like a verdict."""
+    if isinstance(keys, Mapping) and "keys" in keys:
+        return trusted_keys(keys)
+    given = list(keys) if isinstance(keys, Iterable) and not isinstance(keys, str | bytes) else [""]
+    if not all(isinstance(one, str) and _HASH[1](one.lower()) for one in given):
+        raise MalformedProof(
+            "the keys must be a list of 64 hexadecimal digits each, or the parsed output of `rafka receipt --keys`"
+        )
+    return {one.lower() for one in given}
+
+
 def check_head(head: object) -> None:
     """Check only that a head has its fields. Raises MalformedProof."""
     _check_document(head, "head")
@@ -143,10 +157,10 @@ def verify_topic(
         )
 
 
-def verify_head(head: Mapping[str, Any], keys: Collection[str]) -> None:
-    """Check that one of the keys, given in hex, has signed a head. Raises InvalidProof."""
+def verify_head(head: Mapping[str, Any], keys: TrustedKeys) -> None:
+    """Check that one of the keys has signed a head. Raises InvalidProof."""
     check_head(head)
-    if head["key"] not in keys:
+    if head["key"] not in key_set(keys):
         raise UntrustedKey(f"the head is signed with the key {head['key']}, which is not trusted")
     if not _is_signed(head_statement(head), head["signature"], head["key"]):
         raise InvalidProof("the head's signature does not match its fields")
@@ -156,7 +170,7 @@ def verify_head(head: Mapping[str, Any], keys: Collection[str]) -> None:
         raise InvalidProof("the head has no batches, but not the root of an empty tree")
 
 
-def verify_receipt(receipt: Mapping[str, Any], keys: Collection[str]) -> None:
+def verify_receipt(receipt: Mapping[str, Any], keys: TrustedKeys) -> None:
     """Check that a receipt leads from its record to a head that one of the keys has signed. Raises InvalidProof."""
     _check_document(receipt, "receipt")
     batch, head = receipt["batch"], receipt["head"]
@@ -174,7 +188,7 @@ def verify_receipt(receipt: Mapping[str, Any], keys: Collection[str]) -> None:
         raise InvalidProof("the batch's signature does not match the record")
 
 
-def verify_consistency(proof: Mapping[str, Any], earlier: Mapping[str, Any], keys: Collection[str]) -> None:
+def verify_consistency(proof: Mapping[str, Any], earlier: Mapping[str, Any], keys: TrustedKeys) -> None:
     """Check that the head in a consistency proof extends an earlier head. Raises InvalidProof."""
     _check_document(proof, "consistency")
     head = proof["head"]

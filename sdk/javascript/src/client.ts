@@ -9,8 +9,10 @@ import { GroupMember, type MemberOptions, ShareMember } from "./groups.js";
 import {
   type Consistency,
   type Head,
+  keyList,
   parseDocument,
   type Receipt,
+  type TrustedKeys,
   verifyConsistency,
   verifyHead,
   verifyReceipt,
@@ -34,8 +36,8 @@ import { Deferred, onAbort } from "./waiting.js";
 import { asInteger, asList, asText, encode, type Item } from "./wire.js";
 
 export interface ClientOptions extends ConnectionOptions {
-  /** The brokers' public keys in hex. Without them, the client trusts the keys that the cluster lists. */
-  keys?: readonly string[];
+  /** The brokers' public keys. Without them, the client trusts the keys that the cluster lists. */
+  keys?: TrustedKeys;
   /** Ends the attempt to connect. */
   signal?: AbortSignal;
 }
@@ -100,6 +102,7 @@ export async function connect(
   if (!addresses.length) throw new TypeError("there is no server to connect to");
   if (options.timeout !== undefined && !(options.timeout > 0))
     throw new RangeError("the timeout must be above 0");
+  const trusted = options.keys === undefined ? undefined : keyList(options.keys);
   const brokers = new Brokers(addresses, options);
   try {
     await brokers.call("", async () => {}, { signal: options.signal });
@@ -107,7 +110,7 @@ export async function connect(
     brokers.close();
     throw error;
   }
-  return new Client(brokers, options.keys);
+  return new Client(brokers, trusted);
 }
 
 export class Client {
@@ -239,8 +242,12 @@ export class Client {
   }
 
   /** Returns the public keys that the cluster lists, in hex. */
-  async keys(): Promise<string[]> {
-    const { keys } = documentOf(await this.#call("", ["KEYS"]), "KEYS");
+  keys(): Promise<string[]> {
+    return this.#keysAt("");
+  }
+
+  async #keysAt(subject: string): Promise<string[]> {
+    const { keys } = documentOf(await this.#call(subject, ["KEYS"]), "KEYS");
     if (!Array.isArray(keys)) throw protocolError("KEYS has no keys");
     return keys.map((entry) => String(entry?.key));
   }
@@ -249,7 +256,7 @@ export class Client {
   async head(topic: string, { partition = 0, signal }: PartitionOptions = {}): Promise<Head> {
     const name = partitionName(topic, partition);
     const document = documentOf(await this.#call(name, ["HEAD", name], signal), "HEAD");
-    const head = await verifyHead(document, await this.#keysFor(document));
+    const head = await verifyHead(document, await this.#keysFor(name, document));
     if (`${head.topic}/${head.partition}` !== name)
       throw new RafkaError("INTEGRITY", `the head is not of ${name}`);
     return head;
@@ -276,7 +283,7 @@ export class Client {
       await this.#call(name, ["CONSIST", name, `${BigInt(earlier.size)}`], signal),
       "CONSISTENCY",
     );
-    return verifyConsistency(document, earlier, await this.#keysFor(document.head, earlier));
+    return verifyConsistency(document, earlier, await this.#keysFor(name, document.head, earlier));
   }
 
   /** Closes the readers, waits for the appends that are under way, and ends the connections. */
@@ -367,7 +374,7 @@ export class Client {
 
   async #receipt(reply: Reply, name: string, offset: bigint): Promise<Receipt> {
     const document = documentOf(reply, "RECEIPT");
-    const receipt = await verifyReceipt(document, await this.#keysFor(document.head));
+    const receipt = await verifyReceipt(document, await this.#keysFor(name, document.head));
     if (
       `${receipt.head.topic}/${receipt.head.partition}` === name &&
       BigInt(receipt.offset) === BigInt(offset)
@@ -377,9 +384,10 @@ export class Client {
     throw new RafkaError("INTEGRITY", `the receipt is not that of ${name} at ${offset}`);
   }
 
-  async #keysFor(...heads: unknown[]): Promise<readonly string[]> {
+  /** Asks the leader that signed the heads: other brokers may not know a new key yet. */
+  async #keysFor(name: string, ...heads: unknown[]): Promise<readonly string[]> {
     const isListed = (head: unknown) => this.#listedKeys.includes((head as Head | undefined)?.key ?? "");
-    if (!this.#trusted && !heads.every(isListed)) this.#listedKeys = await this.keys();
+    if (!this.#trusted && !heads.every(isListed)) this.#listedKeys = await this.#keysAt(name);
     return this.#trusted ?? this.#listedKeys;
   }
 

@@ -53,6 +53,17 @@ export interface Consistency {
   head: Head;
 }
 
+/** The output of `rafka receipt --keys`. */
+export interface Keys {
+  type: "keys";
+  version: 1;
+  cluster: string;
+  keys: { broker: Integer; key: string }[];
+}
+
+/** Public keys in hex, or their document. */
+export type TrustedKeys = readonly string[] | Keys;
+
 const EMPTY_ROOT = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"?|-?\d[\d.eE+-]*/gs;
 
@@ -81,10 +92,22 @@ export function stringifyDocument(document: unknown): string {
   return text.replace(/\{"\$bigint":"(-?\d+)"\}/g, "$1");
 }
 
-/** Returns the head if one of the keys, given in hex, has signed it. Otherwise it throws `INTEGRITY`. */
-export async function verifyHead(document: unknown, keys: readonly string[]): Promise<Head> {
+/** Returns the keys in hex. A wrong argument throws a TypeError, so that it cannot be taken for a verdict. */
+export function keyList(keys: TrustedKeys): string[] {
+  const isDocument = (keys as Keys | null)?.type === "keys" && Array.isArray((keys as Keys).keys);
+  const isList = typeof keys === "object" && keys !== null && Symbol.iterator in keys;
+  const given = isDocument ? (keys as Keys).keys.map((entry) => entry?.key) : isList ? [...keys] : [null];
+  const list = given.map((key) => String(key).toLowerCase());
+  if (list.every(isHash)) return list;
+  throw new TypeError(
+    "the keys must be an array of 64 hexadecimal digits each, or the parsed output of `rafka receipt --keys`",
+  );
+}
+
+/** Returns the head if one of the keys has signed it. Otherwise it throws `INTEGRITY`. */
+export async function verifyHead(document: unknown, keys: TrustedKeys): Promise<Head> {
   const head = shaped<Head>(document, "head", HEAD);
-  demand([...keys].includes(head.key), `the head is signed with the key ${head.key}, which is not trusted`);
+  demand(keyList(keys).includes(head.key), `the head is signed with the key ${head.key}, which is not trusted`);
   const lines = ["rafka head 1", ...treeOf(head), head.end, head.size, head.root];
   demand(await isSigned(lines, head.signature, head.key), "the head's signature does not match its fields");
   demand(BigInt(head.start) + BigInt(head.size) <= head.end, "the head has more batches than offsets");
@@ -93,7 +116,7 @@ export async function verifyHead(document: unknown, keys: readonly string[]): Pr
 }
 
 /** Returns the receipt if it leads from its record to a head of one of the keys. Otherwise it throws `INTEGRITY`. */
-export async function verifyReceipt(document: unknown, keys: readonly string[]): Promise<Receipt> {
+export async function verifyReceipt(document: unknown, keys: TrustedKeys): Promise<Receipt> {
   const receipt = shaped<Receipt>(document, "receipt", RECEIPT);
   const { offset, hash, batch, record } = receipt;
   const head = await verifyHead(receipt.head, keys);
@@ -127,7 +150,7 @@ export async function verifyReceipt(document: unknown, keys: readonly string[]):
 export async function verifyConsistency(
   document: unknown,
   earlier: unknown,
-  keys: readonly string[],
+  keys: TrustedKeys,
 ): Promise<Consistency> {
   const proof = shaped<Consistency>(document, "consistency", CONSISTENCY);
   const [old, head] = [await verifyHead(earlier, keys), await verifyHead(proof.head, keys)];

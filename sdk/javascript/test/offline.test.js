@@ -3,6 +3,7 @@ import { once } from "node:events";
 import { createServer } from "node:net";
 import { test } from "node:test";
 import { connect, parseDocument, recordHash, stringifyDocument, verifyHead, verifyReceipt } from "rafka";
+import { keyList } from "../dist/proofs.js";
 import { scram } from "../dist/sasl.js";
 import { sibling } from "../dist/transport.js";
 
@@ -50,6 +51,15 @@ test("anything but a document is not valid", async () => {
     await assert.rejects(verifyHead(document, []), { code: "INTEGRITY" });
     await assert.rejects(verifyReceipt(document, []), { code: "INTEGRITY" });
   }
+});
+
+test("keys are a list or their document, and anything else is named as the mistake", () => {
+  const key = "ab".repeat(32);
+  const entries = [{ broker: 1, key }];
+  for (const keys of [[key.toUpperCase()], new Set([key]), { type: "keys", version: 1, keys: entries }]) {
+    assert.deepEqual(keyList(keys), [key]);
+  }
+  for (const keys of [key, entries, {}, null]) assert.throws(() => keyList(keys), /the keys must be/);
 });
 
 test("a server cannot choose a weak or an endless derivation for SCRAM", async () => {

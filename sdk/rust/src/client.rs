@@ -133,7 +133,7 @@ impl Client {
 
     /// Returns the keys with which the cluster says that it signs.
     pub async fn keys(&self) -> Result<Keys> {
-        self.0.trust.ask(self.cluster().deadline()).await
+        self.0.trust.ask(Target::Any, self.cluster().deadline()).await
     }
 
     /// Returns the verified head of a partition's tree.
@@ -297,11 +297,15 @@ impl Trust {
             return Ok(keys.clone());
         }
         let learnt = lock(&self.learnt).clone();
-        if learnt.iter().any(|key| key == head.key()) { Ok(learnt) } else { self.ask(deadline).await }
+        if learnt.iter().any(|key| key == head.key()) {
+            return Ok(learnt);
+        }
+        // Other brokers than the leader that signed may not know a new key yet.
+        self.ask(Target::Leader(head.partition().clone()), deadline).await
     }
 
-    async fn ask(&self, deadline: Instant) -> Result<Keys> {
-        let keys: Keys = self.pool.call(Target::Any, &Command::new("KEYS"), deadline).await?.text("KEYS")?.parse()?;
+    async fn ask(&self, target: Target, deadline: Instant) -> Result<Keys> {
+        let keys: Keys = self.pool.call(target, &Command::new("KEYS"), deadline).await?.text("KEYS")?.parse()?;
         lock(&self.learnt).clone_from(&keys);
         Ok(keys)
     }

@@ -28,7 +28,11 @@ public final class Proofs {
     }
 
     public CompletableFuture<TrustedKeys> keys(long deadline) {
-        return pool.call(Target.ANY, new Command("KEYS"), deadline).thenApply(reply -> {
+        return keysAt(Target.ANY, deadline);
+    }
+
+    private CompletableFuture<TrustedKeys> keysAt(Target target, long deadline) {
+        return pool.call(target, new Command("KEYS"), deadline).thenApply(reply -> {
             learnt = TrustedKeys.parse(reply.text("KEYS"));
             return learnt;
         });
@@ -39,7 +43,8 @@ public final class Proofs {
         if (given != null || Stream.of(heads).allMatch(head -> learnt.keys().contains(head.key()))) {
             return CompletableFuture.completedFuture(given == null ? learnt : given);
         }
-        return keys(deadline);
+        // Other brokers than the leader that signed may not know a new key yet.
+        return keysAt(Target.leader(heads[0].partition()), deadline);
     }
 
     public CompletableFuture<Head> head(Partition partition) {
