@@ -5,13 +5,14 @@ no answer, and no event of a link follows its HangUp. Settled reports that an aw
 needs no HangUp. FetchToken, which only OAUTHBEARER causes, is answered with `token_fetched` or `failed`.
 """
 
-from typing import Generic, TypeVar
+from typing import Generic, Self, TypeVar
+from weakref import ref
 
 from rafka.client.errors import ClientError
 from rafka.core.shape import field, mutable, value
 from rafka.core.types import Buffer
 
-__all__ = ["Dial", "FetchToken", "HangUp", "Output", "Pending", "Settled", "Transmit"]
+__all__ = ["Dial", "FetchToken", "HangUp", "Output", "Pending", "Settled", "Transmit", "WriteResult"]
 
 T = TypeVar("T")
 
@@ -33,6 +34,78 @@ class Pending(Generic[T]):
         if self.error is not None:
             raise self.error
         return self._value  # type: ignore[return-value]  # set when done; T may be None itself
+
+
+@mutable
+class WriteFailure:
+    """The error of a write. is_reported: whether the application has read it."""
+
+    error: ClientError
+    is_reported: bool = False
+
+
+class WriteResult(Pending[T]):
+    """The result of a write that the application need not wait for. It notes whether its error has been read."""
+
+    __slots__ = ("__weakref__", "failure", "is_claimed")
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.is_claimed = False
+
+    @property
+    def error(self) -> ClientError | None:
+        """Why the write has failed; None if it has not."""
+        if self.failure is None:
+            return None
+        self.failure.is_reported = True
+        return self.failure.error
+
+    @error.setter
+    def error(self, error: ClientError | None) -> None:
+        self.failure = None if error is None else WriteFailure(error)
+
+    def claim(self) -> Self:
+        """Note that a caller waits for the result, and deals with an error."""
+        self.is_claimed = True
+        return self
+
+
+class UnreportedFailures:
+    """The failed writes whose errors the application has not read.
+
+    It may still read those whose results it holds. Of the others only the first is kept, so memory stays bounded.
+    """
+
+    def __init__(self) -> None:
+        self._held: list[tuple[ref[object], WriteFailure]] = []
+        self._sweep_at = 0
+        self._first: ClientError | None = None
+        self._count = 0
+
+    def add(self, result: WriteResult[T]) -> None:
+        """Note a write that has just failed."""
+        if result.failure is not None and not result.is_claimed:
+            self._held.append((ref(result), result.failure))
+            if len(self._held) > self._sweep_at:
+                self._sweep(is_final=False)
+
+    def check(self, *, is_final: bool = False) -> None:
+        """Raise the first error that can no longer be read, once. is_final: count those of held results too."""
+        self._sweep(is_final=is_final)
+        error, count, self._first, self._count = self._first, self._count, None, 0
+        if error is not None:
+            error.add_note(f"{count} enqueued write(s) failed, and nobody asked for the result.")
+            raise error
+
+    def _sweep(self, *, is_final: bool) -> None:
+        held, self._held = self._held, []
+        for result, failure in held:
+            if result() is not None and not is_final and not failure.is_reported:
+                self._held.append((result, failure))
+            elif not failure.is_reported:
+                self._first, self._count = self._first or failure.error, self._count + 1
+        self._sweep_at = 2 * len(self._held) + 64
 
 
 @value
@@ -81,6 +154,7 @@ class ClientOutbox:
     """The outputs since the last `drain`, shared by the parts of a machine."""
 
     outputs: list[Output] = field(factory=list)
+    unreported: UnreportedFailures = field(factory=UnreportedFailures)
 
     def settle(self, pending: Pending[T], result: T) -> None:
         """Complete an operation with a result, unless it is already done."""
@@ -92,6 +166,8 @@ class ClientOutbox:
         """Complete an operation with an error, unless it is already done."""
         if not pending.is_done:
             pending.error = error
+            if isinstance(pending, WriteResult):
+                self.unreported.add(pending)
             self._wake(pending)
 
     def _wake(self, pending: Pending[T]) -> None:

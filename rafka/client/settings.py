@@ -97,6 +97,8 @@ class ConsumerSettings:
     group_protocol: str = "classic"
     """With "consumer" (KIP-848) the broker assigns partitions, and sets session timeout and heartbeat interval."""
     group_remote_assignor: str | None = None
+    wait_for_topics: bool = False
+    """Whether a consumer without a group waits for a missing topic, as the member of a group does."""
 
     @property
     def isolation(self) -> int:
@@ -121,11 +123,11 @@ class ShareConsumerSettings:
 
 
 def addresses_of(bootstrap: str | Sequence[str]) -> list[tuple[str, int]]:
-    """Read host:port pairs, IPv6 hosts in brackets. Raises ConfigError."""
+    """Read host:port pairs, IPv6 hosts in brackets, and drop a listener's `PLAINTEXT://`. Raises ConfigError."""
     parts = bootstrap.split(",") if isinstance(bootstrap, str) else list(bootstrap)
     found: list[tuple[str, int]] = []
     for part in parts:
-        host, colon, port = part.strip().rpartition(":")
+        host, colon, port = part.strip().rpartition("://")[2].rpartition(":")
         if not colon or not port.isdecimal() or not 0 < int(port) < 1 << 16 or not host.strip("[]"):
             raise ConfigError("bootstrap_servers", part.strip(), "not an address", "host:port")
         found.append((host.strip("[]"), int(port)))
@@ -311,6 +313,7 @@ class ConsumerOptions(ClientOptions, total=False):
     isolation_level: str
     group_protocol: str
     group_remote_assignor: str | None
+    wait_for_topics: bool
 
 
 class ShareConsumerOptions(ClientOptions, total=False):

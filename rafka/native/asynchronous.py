@@ -12,7 +12,7 @@ from rafka.client.asynchronous import CLOSE_S, RECORDS_PER_CHECKPOINT, AsyncDriv
 from rafka.client.drivers.system import seconds_left
 from rafka.client.errors import ClientError, Closed
 from rafka.client.offsets import TopicPartition
-from rafka.client.outputs import Pending
+from rafka.client.outputs import Pending, WriteResult
 from rafka.core.receipts.documents import ProofDocument
 from rafka.native.machine.client import NativeMachine
 from rafka.native.machine.consumer import GroupConsumer
@@ -93,7 +93,9 @@ class AsyncNativeClient:
         try:
             if error is None or isinstance(error, Exception):
                 with suppress(Closed):
-                    await self.flush()
+                    await self._calls.wait(lambda machine: machine.writer.flush())
+                    if error is None:
+                        self._calls.do(lambda machine: machine.writer.check_failures(is_final=True))
         finally:
             await self._calls.driver.stop()
 
@@ -130,7 +132,7 @@ class AsyncNativeClient:
         partition: int | None = None,
         at: Where | None = None,
         receipt: bool = False,
-    ) -> Pending[Appended]:
+    ) -> WriteResult[Appended]:
         """Begin an `append`, after all earlier ones to its partition. Waits only while `buffer_memory` is used up."""
         await self._calls.pass_turn()
         while (room := self._calls.do(lambda machine: machine.writer.room())) is not None:
@@ -139,13 +141,14 @@ class AsyncNativeClient:
             lambda machine: machine.writer.append(topic, records, partition, at, receipt=receipt)
         )
 
-    async def confirmed(self, enqueued: Pending[Appended]) -> Appended:
+    async def confirmed(self, enqueued: WriteResult[Appended]) -> Appended:
         """Wait for the result of `enqueue`."""
-        return await self._calls.result(enqueued)
+        return await self._calls.result(enqueued.claim())
 
     async def flush(self) -> None:
-        """Wait until each append so far has its result. Their errors are raised by `confirmed`."""
+        """Wait until each append so far has its result. Raises the error of one whose result was not kept."""
         await self._calls.wait(lambda machine: machine.writer.flush())
+        self._calls.do(lambda machine: machine.writer.check_failures(is_final=False))
 
     # ---- reading -------------------------------------------------------------------------------------
 

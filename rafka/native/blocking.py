@@ -12,7 +12,7 @@ from rafka.client.drivers.system import SYSTEM, ClientClock, ClientEnvironment, 
 from rafka.client.drivers.thread import ThreadDriver
 from rafka.client.errors import ClientError, Closed
 from rafka.client.offsets import TopicPartition
-from rafka.client.outputs import Pending
+from rafka.client.outputs import Pending, WriteResult
 from rafka.core.receipts.documents import ProofDocument
 from rafka.native.factory import make_native
 from rafka.native.machine.client import NativeMachine
@@ -90,14 +90,22 @@ class Client:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         if error is None or isinstance(error, Exception):
-            self.close()
+            self._close(is_clean=error is None)
         self._calls.driver.stop()
 
     def close(self) -> None:
-        """Wait for open appends, and end all connections and readers. A second call does nothing."""
+        """Wait for open appends, and end all connections and readers. A second call does nothing.
+
+        Raises the error of an append whose result nobody has asked for.
+        """
+        self._close(is_clean=True)
+
+    def _close(self, *, is_clean: bool) -> None:
         try:
             with suppress(Closed):
-                self.flush()
+                self._calls.wait(lambda machine: machine.writer.flush())
+                if is_clean:
+                    self._calls.do(lambda machine: machine.writer.check_failures(is_final=True))
         finally:
             self._calls.driver.stop()
 
@@ -133,7 +141,7 @@ class Client:
         partition: int | None = None,
         at: Where | None = None,
         receipt: bool = False,
-    ) -> Pending[Appended]:
+    ) -> WriteResult[Appended]:
         """Begin an `append`, after all earlier ones to its partition. Waits only while `buffer_memory` is used up."""
         while (room := self._calls.do(lambda machine: machine.writer.room())) is not None:
             self._calls.result(room)
@@ -141,13 +149,14 @@ class Client:
             lambda machine: machine.writer.append(topic, records, partition, at, receipt=receipt)
         )
 
-    def confirmed(self, enqueued: Pending[Appended]) -> Appended:
+    def confirmed(self, enqueued: WriteResult[Appended]) -> Appended:
         """Wait for the result of `enqueue`."""
-        return self._calls.result(enqueued)
+        return self._calls.result(enqueued.claim())
 
     def flush(self) -> None:
-        """Wait until each append so far has its result. Their errors are raised by `confirmed`."""
+        """Wait until each append so far has its result. Raises the error of one whose result was not kept."""
         self._calls.wait(lambda machine: machine.writer.flush())
+        self._calls.do(lambda machine: machine.writer.check_failures(is_final=False))
 
     # ---- reading -------------------------------------------------------------------------------------
 

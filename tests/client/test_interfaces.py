@@ -592,3 +592,50 @@ def test_headers_may_be_a_dict_with_text_values(interface, b):
 def test_a_misspelt_setting_gets_the_nearest_name(given, meant):
     with pytest.raises(ConfigError, match=rf"\(did you mean {meant}\?\)$"):
         Interface("asyncio").Producer("node1:9092", **{given: 1})
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+@pytest.mark.parametrize(("chosen", "offset"), [(None, 5), ({("one", 0): 3}, 3), ("record", 2)])
+def test_an_automatic_commit_never_undoes_a_manual_one(interface, b, protocol, chosen, offset):
+    b.produce("one", *"abcde")
+    options = {"group_id": "g", "group_protocol": protocol, "auto_offset_reset": "earliest"}
+
+    async def steps():
+        async with interface.Consumer(b.bootstrap, "one", **options) as consumer:
+            records = await consumer.poll(PATIENCE)
+            await consumer.commit(records[1] if chosen == "record" else chosen)
+            raise KeyError
+
+    with pytest.raises(KeyError):
+        interface.run(steps)
+    assert b.committed("g") == {("one", 0): offset}
+
+
+def test_an_automatic_commit_follows_a_seek_back(b):
+    b.produce("one", *"abcde")
+    with blocking.Consumer(b.bootstrap, "one", group_id="g", **GROUP) as consumer:
+        consumer.poll(PATIENCE)
+        consumer.commit()
+        consumer.seek(TopicPartition("one", 0), 1)
+        with pytest.raises(TypeError, match="dict"):
+            consumer.commit([1])
+    assert b.committed("g") == {("one", 0): 1}
+
+
+def test_a_consumer_without_a_group_reads_new_partitions_and_topics_from_their_start(interface, b):
+    b.produce("one", "old")
+    options = {"wait_for_topics": True, "metadata_max_age_ms": 50, **QUICK}
+
+    async def steps():
+        async with (
+            interface.Admin(f"PLAINTEXT://{b.bootstrap}") as admin,
+            interface.Producer(b.bootstrap) as producer,
+            interface.Consumer(b.bootstrap, "one", "later", **options) as consumer,
+        ):
+            assert consumer.assignment() == [("one", 0)]
+            await admin.create_partitions("one", 2)
+            await producer.send("one", "grown", partition=1)
+            await producer.send_batch("later", ["créé"], keys=["k"])
+            assert {one.value.decode() for one in await read(consumer, 2)} == {"grown", "créé"}
+
+    interface.run(steps)

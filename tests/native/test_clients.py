@@ -10,6 +10,7 @@ import rafka.testing
 from rafka import native
 from rafka.client import Admin, Consumer
 from rafka.client.partitioner import partition_of
+from rafka.client.receipts import MalformedProof
 from rafka.core.errors import ConfigError
 from rafka.native import Client, NewRecord, aio, on_trio
 from sdk.conformance.proxy import SETTINGS
@@ -46,8 +47,9 @@ def take(reader, count):
 
 def test_the_first_example_of_the_readme(broker, capsys):
     code, output = first_example(ROOT / "sdk" / "python" / "README.md", "python", broker.native)
-    exec(code, {})
-    assert capsys.readouterr().out == output
+    for _ in range(2):
+        exec(code, {})
+        assert capsys.readouterr().out.startswith(output)
 
 
 @pytest.mark.parametrize("compress", [False, True])
@@ -159,6 +161,14 @@ def test_receipts_heads_and_consistency_are_verified(broker, client, topic):
     stored = client.append("proven", "a", "b", receipt=True)
     keys, earlier = client.keys(), client.head("proven", 0)
     native.verify_receipt(stored.receipt, keys)
+    listed = {"type": "keys", "version": 1, "cluster": "c", "keys": [{"broker": 1, "key": min(keys)}]}
+    for form in (listed, [min(keys).upper()]):
+        native.verify_receipt(stored.receipt, form)
+        with Client(broker.native, trusted_keys=form) as trusting:
+            assert trusting.head("proven", 0) == earlier
+    for mistake in (min(keys), "keys.json", listed["keys"], None):
+        with pytest.raises(MalformedProof, match="the keys must be"):
+            native.verify_receipt(stored.receipt, mistake)
     client.append("proven", "c", receipt=True)
     assert client.consist(earlier)["head"]["end"] == 3
     old = client.prove("proven", 0, 0, size=earlier["size"], with_record=True)

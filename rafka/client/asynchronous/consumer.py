@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 from rafka.client.asynchronous.base import AsyncClient, AsyncDriver
 from rafka.client.batches.reader import ConsumerBatch, ConsumerRecord
 from rafka.client.consumer.callbacks import Callbacks, Notice
-from rafka.client.consumer.machine import ConsumerMachine
+from rafka.client.consumer.machine import CommitArgument, ConsumerMachine
 from rafka.client.drivers.system import seconds_left
 from rafka.client.offsets import OffsetAndTimestamp, TopicPartition
 from rafka.client.outputs import Pending
@@ -41,8 +41,7 @@ class Consumer(AsyncClient[ConsumerMachine]):
             if self._first_topics and self.machine.consuming.group_id is not None:
                 self.subscribe(self._first_topics)
             elif self._first_topics:
-                places = [place for topic in self._first_topics for place in await self.partitions_for(topic)]
-                self.assign(places)
+                await self._result(self.machine.follow(self._first_topics, self._now()))
         except BaseException:  # __aexit__ does not run if __aenter__ fails
             await self._driver.stop()
             raise
@@ -130,8 +129,8 @@ class Consumer(AsyncClient[ConsumerMachine]):
         """Return the offset of the next record that `poll` returns."""
         return await self._result(self.machine.position(place, self._now()))
 
-    async def commit(self, offsets: Mapping[TopicPartition, int] | None = None) -> None:
-        """Commit the offsets of the next records to read, by default the current positions. Raises CommitFailed."""
+    async def commit(self, offsets: CommitArgument = None) -> None:
+        """Commit the current positions, the given offsets, or the offset after a record. Raises CommitFailed."""
         await self._result(self.machine.commit(self._now(), offsets))
 
     async def committed(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, TypeVar
 from rafka.client.asynchronous.base import RECORDS_PER_CHECKPOINT, AsyncClient
 from rafka.client.errors import BufferFull
 from rafka.client.outputs import Pending
-from rafka.client.producer.batches import BatchDelivery, Delivery, HeadersArgument, columns_of
+from rafka.client.producer.batches import BatchDelivery, Delivery, HeadersArgument, KeyOrValue, columns_of
 from rafka.client.producer.buffer import Reservation
 from rafka.client.producer.machine import ProducerMachine
 
@@ -20,14 +20,14 @@ D = TypeVar("D", Delivery, BatchDelivery)
 
 
 class Producer(AsyncClient[ProducerMachine]):
-    """Sends records. `async with` flushes at the end."""
+    """Sends records. `async with` flushes at the end, and raises a failure that nobody has asked for."""
 
     async def send(
         self,
         topic: str,
-        value: bytes | None,
+        value: KeyOrValue,
         *,
-        key: bytes | None = None,
+        key: KeyOrValue = None,
         headers: HeadersArgument = (),
         partition: int | None = None,
         timestamp: int | None = None,
@@ -44,9 +44,9 @@ class Producer(AsyncClient[ProducerMachine]):
     async def enqueue(
         self,
         topic: str,
-        value: bytes | None,
+        value: KeyOrValue,
         *,
-        key: bytes | None = None,
+        key: KeyOrValue = None,
         headers: HeadersArgument = (),
         partition: int | None = None,
         timestamp: int | None = None,
@@ -69,9 +69,9 @@ class Producer(AsyncClient[ProducerMachine]):
     async def send_batch(
         self,
         topic: str,
-        values: Iterable[bytes | None],
+        values: Iterable[KeyOrValue],
         *,
-        keys: Iterable[bytes | None] | None = None,
+        keys: Iterable[KeyOrValue] | None = None,
         headers: Iterable[HeadersArgument] | None = None,
         partition: int | None = None,
         timestamps: Iterable[int] | int | None = None,
@@ -88,9 +88,9 @@ class Producer(AsyncClient[ProducerMachine]):
     async def enqueue_batch(
         self,
         topic: str,
-        values: Iterable[bytes | None],
+        values: Iterable[KeyOrValue],
         *,
-        keys: Iterable[bytes | None] | None = None,
+        keys: Iterable[KeyOrValue] | None = None,
         headers: Iterable[HeadersArgument] | None = None,
         partition: int | None = None,
         timestamps: Iterable[int] | int | None = None,
@@ -117,12 +117,16 @@ class Producer(AsyncClient[ProducerMachine]):
 
     async def confirmed(self, delivery: D) -> D:
         """Wait until a delivery is acknowledged, and return it. Raises ClientError if it is not."""
-        await self._result(delivery)
+        await self._result(delivery.claim())
         return delivery
 
     async def flush(self) -> None:
-        """Send all buffered records, and wait until each is acknowledged or has failed."""
+        """Send all buffered records, and wait until each is acknowledged or has failed.
+
+        Raises ClientError if a record has failed whose delivery the caller has not kept.
+        """
         await self._result(self.machine.flush())
+        self._check_failures(is_final=False)
 
     @asynccontextmanager
     async def transaction(self, consumer: "Consumer | None" = None) -> "AsyncIterator[ProducerTransaction]":
@@ -154,6 +158,15 @@ class Producer(AsyncClient[ProducerMachine]):
             if consumer is not None:
                 state = "aborted" if transaction is None else transaction.state
                 consumer._do(lambda: consumer.machine.end_transaction(state))  # noqa: SLF001
+
+    async def _end(self, *, is_clean: bool) -> None:
+        await super()._end(is_clean=is_clean)
+        if is_clean:
+            self._check_failures(is_final=True)
+
+    def _check_failures(self, *, is_final: bool) -> None:
+        if self.machine.producing.transactional_id is None:  # otherwise the transaction reports them
+            self._do(partial(self.machine.out.unreported.check, is_final=is_final))
 
     def _start_close(self, *, is_clean: bool) -> Pending[object]:  # noqa: ARG002 – buffered records are sent anyway
         return self.machine.close()  # type: ignore[return-value]  # the result is unused

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Self, TypeVar, Unpack
 from rafka.client.batches.reader import ConsumerBatch, ConsumerRecord
 from rafka.client.blocking.base import BlockingClient
 from rafka.client.consumer.callbacks import Callback, Notice, callbacks_of
-from rafka.client.consumer.machine import ConsumerMachine
+from rafka.client.consumer.machine import CommitArgument, ConsumerMachine
 from rafka.client.drivers.factory import make_consumer, make_share_consumer
 from rafka.client.drivers.system import SYSTEM, ClientEnvironment, seconds_left
 from rafka.client.offsets import OffsetAndTimestamp, TopicPartition
@@ -53,7 +53,7 @@ class Consumer(BlockingClient[ConsumerMachine]):
             if topics and self.machine.consuming.group_id is not None:
                 self.subscribe(topics)
             elif topics:
-                self.assign([place for topic in topics for place in self.partitions_for(topic)])
+                self._wait(lambda: self.machine.follow(topics, self._now()))
         except BaseException:
             self._driver.stop()
             raise
@@ -131,8 +131,8 @@ class Consumer(BlockingClient[ConsumerMachine]):
         """Return the offset of the next record that `poll` returns."""
         return self._wait(lambda: self.machine.position(place, self._now()))
 
-    def commit(self, offsets: Mapping[TopicPartition, int] | None = None) -> None:
-        """Commit the offsets of the next records to read, by default the current positions. Raises CommitFailed."""
+    def commit(self, offsets: CommitArgument = None) -> None:
+        """Commit the current positions, the given offsets, or the offset after a record. Raises CommitFailed."""
         self._wait(lambda: self.machine.commit(self._now(), offsets))
 
     def committed(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, int]:

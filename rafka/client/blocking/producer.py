@@ -10,7 +10,7 @@ from rafka.client.drivers.factory import make_producer
 from rafka.client.drivers.system import SYSTEM, ClientEnvironment
 from rafka.client.errors import BufferFull
 from rafka.client.outputs import Pending
-from rafka.client.producer.batches import BatchDelivery, Delivery, HeadersArgument, columns_of
+from rafka.client.producer.batches import BatchDelivery, Delivery, HeadersArgument, KeyOrValue, columns_of
 from rafka.client.producer.buffer import Reservation
 from rafka.client.producer.machine import ProducerMachine
 from rafka.client.settings import (
@@ -25,7 +25,10 @@ D = TypeVar("D", Delivery, BatchDelivery)
 
 
 class Producer(BlockingClient[ProducerMachine]):
-    """Sends records. `with` flushes at the end. bootstrap: host:port, or several; options: see `settings`."""
+    """Sends records. `with` flushes at the end, and raises a failure that nobody has asked for.
+
+    bootstrap: host:port, or several; options: see `settings`.
+    """
 
     def __init__(
         self,
@@ -39,9 +42,9 @@ class Producer(BlockingClient[ProducerMachine]):
     def send(
         self,
         topic: str,
-        value: bytes | None,
+        value: KeyOrValue,
         *,
-        key: bytes | None = None,
+        key: KeyOrValue = None,
         headers: HeadersArgument = (),
         partition: int | None = None,
         timestamp: int | None = None,
@@ -58,9 +61,9 @@ class Producer(BlockingClient[ProducerMachine]):
     def enqueue(
         self,
         topic: str,
-        value: bytes | None,
+        value: KeyOrValue,
         *,
-        key: bytes | None = None,
+        key: KeyOrValue = None,
         headers: HeadersArgument = (),
         partition: int | None = None,
         timestamp: int | None = None,
@@ -81,9 +84,9 @@ class Producer(BlockingClient[ProducerMachine]):
     def send_batch(
         self,
         topic: str,
-        values: Iterable[bytes | None],
+        values: Iterable[KeyOrValue],
         *,
-        keys: Iterable[bytes | None] | None = None,
+        keys: Iterable[KeyOrValue] | None = None,
         headers: Iterable[HeadersArgument] | None = None,
         partition: int | None = None,
         timestamps: Iterable[int] | int | None = None,
@@ -100,9 +103,9 @@ class Producer(BlockingClient[ProducerMachine]):
     def enqueue_batch(
         self,
         topic: str,
-        values: Iterable[bytes | None],
+        values: Iterable[KeyOrValue],
         *,
-        keys: Iterable[bytes | None] | None = None,
+        keys: Iterable[KeyOrValue] | None = None,
         headers: Iterable[HeadersArgument] | None = None,
         partition: int | None = None,
         timestamps: Iterable[int] | int | None = None,
@@ -128,12 +131,16 @@ class Producer(BlockingClient[ProducerMachine]):
 
     def confirmed(self, delivery: D) -> D:
         """Wait until a delivery is acknowledged, and return it. Raises ClientError if it is not."""
-        self._wait(lambda: delivery)
+        self._wait(delivery.claim)
         return delivery
 
     def flush(self) -> None:
-        """Send all buffered records, and wait until each is acknowledged or has failed."""
+        """Send all buffered records, and wait until each is acknowledged or has failed.
+
+        Raises ClientError if a record has failed whose delivery the caller has not kept.
+        """
         self._wait(self.machine.flush)
+        self._check_failures(is_final=False)
 
     @contextmanager
     def transaction(self, consumer: "Consumer | None" = None) -> "Iterator[ProducerTransaction]":
@@ -164,6 +171,16 @@ class Producer(BlockingClient[ProducerMachine]):
             if consumer is not None:
                 state = "aborted" if transaction is None else transaction.state
                 consumer._do(lambda: consumer.machine.end_transaction(state))  # noqa: SLF001
+
+    def _close(self, *, is_clean: bool) -> None:
+        was_open = not self.machine.is_closed
+        super()._close(is_clean=is_clean)
+        if is_clean and was_open:
+            self._check_failures(is_final=True)
+
+    def _check_failures(self, *, is_final: bool) -> None:
+        if self.machine.producing.transactional_id is None:  # otherwise the transaction reports them
+            self._do(partial(self.machine.out.unreported.check, is_final=is_final))
 
     def _start_close(self, *, is_clean: bool) -> Pending[None]:  # noqa: ARG002 – buffered records are sent anyway
         return self.machine.close()

@@ -11,19 +11,13 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
 from rafka.client.batches.reader import ConsumerBatch, ConsumerRecord
+from rafka.client.consumer.auto_commit import AutoCommitter
 from rafka.client.consumer.callbacks import Assigned, CallbackQueue, Lost, Notice, Revoked
 from rafka.client.consumer.checkpoint import ConsumerCheckpoint
+from rafka.client.consumer.followed_topics import FollowedTopics
 from rafka.client.consumer.partition import AssignedPartition, ConsumerFetcher, take_batches, take_records
 from rafka.client.consumer.position_lookup import PositionLookup, Positions
-from rafka.client.errors import (
-    ClientError,
-    Closed,
-    CommitFailed,
-    Fenced,
-    NoOffset,
-    NotAuthorized,
-    is_retriable,
-)
+from rafka.client.errors import ClientError, Closed, CommitFailed, Fenced, NoOffset, NotAuthorized
 from rafka.client.group.member import ConsumerMembership
 from rafka.client.group.protocol import MemberAssignment
 from rafka.client.machine import ClientMachine
@@ -32,7 +26,7 @@ from rafka.client.network.offset_lookup import await_metadata, list_offsets
 from rafka.client.offsets import ConsumedOffsets, OffsetAndTimestamp, Position, TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.script import Steps, Until
-from rafka.client.settings import RESETS, ClientSettings, ConsumerSettings, check_consumer
+from rafka.client.settings import EARLIEST, RESETS, ClientSettings, ConsumerSettings, check_consumer
 from rafka.core.machine import Entropy
 from rafka.core.record.compression import Codecs
 from rafka.core.types import MonoNs, Now
@@ -43,6 +37,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 CLOSE_MS = 10_000
+CommitArgument: TypeAlias = Mapping[TopicPartition, int] | ConsumerRecord | None
 AnyMembership: TypeAlias = "ConsumerMembership | HeartbeatMembership"
 
 
@@ -77,10 +72,8 @@ class ConsumerMachine(ClientMachine):
         self._readers: list[Pending[None]] = []
         self._notices: list[Notice] = []
         self._error: ClientError | None = None
-        self._commit: Pending[None] | None = None
-        self._commit_due = MonoNs(0)
-        self._left: Positions = {}
-        """Processed offsets of an earlier manual assignment that are not committed yet."""
+        self._auto_commit = AutoCommitter(self, consuming, self._member)
+        self._followed = FollowedTopics(self.cluster)
         self._will_close = False
         self._closing: Pending[None] | None = None
         self._closed = Pending[None]()
@@ -125,9 +118,17 @@ class ConsumerMachine(ClientMachine):
         self._must_be_open()
         if self._topics:
             raise ClientError("partitions are assigned by the group: call subscribe([]) first")
-        self._left |= self._offsets_to_commit()
-        self._commit_due = MonoNs(0)
+        self._auto_commit.left |= self._offsets_to_commit()
+        self._auto_commit.due, self._followed.names = MonoNs(0), []
         self._set_assignment(partitions)
+
+    def follow(self, topics: Iterable[str], now: Now) -> Pending[None]:
+        """Assign all partitions of these topics, later ones too, until `assign`. Fails with BrokerError."""
+        return self.run(self._follow(topics), now, "finding the partitions")
+
+    def _follow(self, topics: Iterable[str]) -> Steps[None]:
+        yield from self._followed.start(topics, may_be_missing=self.consuming.wait_for_topics)
+        self._set_assignment(self._followed.added(()))
 
     def subscription(self) -> list[str]:
         """Return the topics subscribed to."""
@@ -250,13 +251,19 @@ class ConsumerMachine(ClientMachine):
         """Return the offset of the next record that `poll` returns. Fails with ClientError if it is not assigned."""
         return self.run(self._position(place), now, f"the position in {place}")
 
-    def commit(self, now: Now, offsets: Mapping[TopicPartition, int] | None = None) -> Pending[None]:
-        """Commit the offsets of the next records to read; None: the current positions.
+    def commit(self, now: Now, offsets: CommitArgument = None) -> Pending[None]:
+        """Commit the offsets of the next records to read, or the one after a record; None: the current positions.
 
         Fails with CommitFailed if the group is in another generation.
         """
         self._needs_tick = True
+        if isinstance(offsets, ConsumerRecord):
+            offsets = {TopicPartition(offsets.topic, offsets.partition): offsets.offset + 1}
         chosen = self._positions() if offsets is None else self._with_epochs(offsets)
+        for place, position in chosen.items():
+            self._auto_commit.left.pop(place, None)
+            if place in self._assigned:
+                self._assigned[place].committed = position.offset
         return self.run(self._commit_as_member(self._with_group(), chosen), now, "a commit")
 
     def committed(self, partitions: Iterable[TopicPartition], now: Now) -> Pending[dict[TopicPartition, int]]:
@@ -326,7 +333,7 @@ class ConsumerMachine(ClientMachine):
                 for state in self._assigned.values():
                     state.safe = state.position
             self._stop_joining()
-            steps = self._leave(self._left | self._offsets_to_commit())
+            steps = self._leave(self._auto_commit.left | self._offsets_to_commit())
             self._closing = self.scripts.run(steps, now, "closing the consumer", CLOSE_MS)
         return self._closed
 
@@ -357,7 +364,10 @@ class ConsumerMachine(ClientMachine):
         if self._readers:
             self._polled_at = now.mono  # waiting in a poll is no processing time
         self._tick_group(now, is_in_poll=bool(self._readers))
-        self._tick_auto_commit(now)
+        self._auto_commit.tick(self._assigned.values(), now)
+        if added := self._followed.added(self._assigned):
+            self._set_assignment([*self._assigned, *added])
+            self.seek_to(added, EARLIEST)  # all their records are newer than the consumer
         states = list(self._assigned.values())
         self._needs_tick |= self._lookup.tick(states, now)
         self._fetcher.tick(states, now)
@@ -367,7 +377,7 @@ class ConsumerMachine(ClientMachine):
         self._wake_readers()
 
     def _on_refusal(self, error: ClientError) -> None:
-        topics = {*self._topics, *(place.topic for place in self._assigned)}
+        topics = {*self._topics, *self._followed.names, *(place.topic for place in self._assigned)}
         if not isinstance(error, NotAuthorized) or error.resource in topics:
             self._error = error
 
@@ -375,8 +385,8 @@ class ConsumerMachine(ClientMachine):
         if self._closing is not None:
             return None
         dues = [] if self._member is None else [self._member.deadline(), self._rejoin_at]
-        if self._assigned and self._commits_automatically():
-            dues.append(self._commit_due)
+        if self._assigned and self._auto_commit.is_enabled:
+            dues.append(self._auto_commit.due)
         if self._member is not None and self._member.is_stable:
             dues.append(self._poll_deadline())
         dues += [state.retry_at for state in self._assigned.values() if state.failures]
@@ -450,7 +460,7 @@ class ConsumerMachine(ClientMachine):
         self._refusals = 0
         member = self._with_group()
         member.begin(now)
-        self._commit_due = MonoNs(now.mono + self.consuming.auto_commit_interval_ms * MS)
+        self._auto_commit.restart(now)
         self._is_processing, self._needs_tick = False, True
         if self._reconciler is None:
             places = [TopicPartition(topic, n) for topic, indexes in assignment.items() for n in indexes]
@@ -493,9 +503,6 @@ class ConsumerMachine(ClientMachine):
 
     # ---- committing ------------------------------------------------------------------------------------
 
-    def _commits_automatically(self) -> bool:
-        return self._member is not None and self.consuming.enable_auto_commit
-
     def _positions(self) -> Positions:
         return {place: r.at(r.position) for place, r in self._assigned.items() if r.has_position}
 
@@ -519,25 +526,7 @@ class ConsumerMachine(ClientMachine):
         yield from member.commit(offsets)
 
     def _offsets_to_commit(self) -> Positions:
-        if not self._commits_automatically():
-            return {}
-        return {place: r.at(r.safe) for place, r in self._assigned.items() if r.has_position}
-
-    def _tick_auto_commit(self, now: Now) -> None:
-        if self._commit is not None and self._commit.is_done:
-            error, self._commit = self._commit.error, None
-            if error is not None and is_retriable(error):  # retry soon, with newer offsets
-                soon = MonoNs(now.mono + self.settings.backoff_max_ms * MS)
-                self._commit_due = min(self._commit_due, soon)
-        if not self._commits_automatically() or self._commit_due > now.mono or self._commit is not None:
-            return
-        self._commit_due = MonoNs(now.mono + self.consuming.auto_commit_interval_ms * MS)
-        offsets, self._left = self._left | self._offsets_to_commit(), {}
-        if offsets:
-            # This commit is never retried: the application may have committed an earlier offset meanwhile. Its
-            # result is not reported: the next commit covers it, and the heartbeat detects a lost membership.
-            steps = self._with_group().commit(offsets, is_final=True)
-            self._commit = self.run(steps, now, "an automatic commit")
+        return self._auto_commit.offsets(self._assigned.values())
 
     # ---- positions -------------------------------------------------------------------------------------
 
@@ -588,4 +577,6 @@ def _committed(member: AnyMembership, places: list[TopicPartition]) -> Steps[dic
 
 def _by_place(numbers: Mapping[TopicPartition, int]) -> dict[TopicPartition, int]:
     """Take plain tuples for partitions, too."""
+    if not hasattr(numbers, "items"):
+        raise TypeError(f"expected a dict with a number for each partition, not {type(numbers).__name__}")
     return {TopicPartition(*place): number for place, number in numbers.items()}

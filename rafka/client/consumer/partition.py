@@ -31,6 +31,8 @@ class AssignedPartition(BatchReader):
     def __init__(self, place: TopicPartition, codecs: Codecs, *, may_rewind: bool) -> None:
         super().__init__(place, codecs, Position(UNKNOWN))
         self.safe = UNKNOWN
+        self.committed = UNKNOWN
+        """The offset of the application's last commit, unless the position has been set since."""
         self.version = 0
         self.reset: int | None = None
         self.ignores_committed = False
@@ -50,7 +52,13 @@ class AssignedPartition(BatchReader):
         """Set the position, and end a look-up."""
         super().seek(offset, leader_epoch)
         self.version += 1
-        self.safe, self.reset = offset, None
+        self.safe, self.committed, self.reset = offset, UNKNOWN, None
+
+    def found(self, position: Position) -> None:
+        """Take the result of a look-up, during which the application may have committed."""
+        committed = self.committed
+        self.seek(*position)
+        self.committed, self.failures = committed, 0
 
     def clear_position(self, reset: int | None, *, ignores_committed: bool) -> None:
         """Clear the position until a look-up finds a new one."""
@@ -68,7 +76,7 @@ class AssignedPartition(BatchReader):
             super().truncate(self.at(self.position))
             raise LogTruncated(*self.place, end.offset)
         super().truncate(end)
-        self.safe = min(self.safe, end.offset)
+        self.safe, self.committed = min(self.safe, end.offset), min(self.committed, end.offset)
 
 
 def take_records(limit: int, states: Iterable[AssignedPartition]) -> list[ConsumerRecord]:

@@ -87,8 +87,7 @@ class PositionLookup:
             if state.version != version:
                 continue
             if state.place in found:
-                state.seek(*found[state.place])
-                state.failures = 0
+                state.found(found[state.place])
                 continue
             back_off(state, self._cluster, now)
             if error is not None and not isinstance(error, TimedOut) and not is_retriable(error):

@@ -3,10 +3,12 @@
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from operator import add
+from types import NoneType
+from typing import cast
 
 from rafka.client.batches.produce import NO_IDENTITY, ProducerIdentity, sequence_after
 from rafka.client.errors import ClientError
-from rafka.client.outputs import ClientOutbox, Pending
+from rafka.client.outputs import ClientOutbox, WriteResult
 from rafka.client.settings import ProducerSettings, codec_of
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.columns import RecordColumns
@@ -21,7 +23,7 @@ HEADER_OVERHEAD = 10
 RETRY_NOW = MonoNs(0)
 
 
-class Delivery(Pending[None]):
+class Delivery(WriteResult[None]):
     """The result of sending one record. partition: -1 until it is chosen; offset: -1 until acknowledged, or if unknown.
 
     timestamp: ms, the record's own, or the broker's where the topic says so. `result` raises ClientError when the
@@ -38,13 +40,11 @@ class Delivery(Pending[None]):
         self.timestamp = timestamp
 
     def __repr__(self) -> str:
-        state = (
-            "on its way" if not self.is_done else f"at {self.offset}" if self.error is None else self.error
-        )
-        return f"<Delivery to {self.topic}-{self.partition}: {state}>"
+        state = f"at {self.offset}" if self.failure is None else self.failure.error
+        return f"<Delivery to {self.topic}-{self.partition}: {state if self.is_done else 'on its way'}>"
 
 
-class BatchDelivery(Pending[None]):
+class BatchDelivery(WriteResult[None]):
     """The result of sending many records, which is done when each is acknowledged or has failed.
 
     Records fail in the batches that they travel in, so others may be stored. `result` raises the first error.
@@ -86,6 +86,8 @@ class BatchDelivery(Pending[None]):
         self._unsettled -= len(part.indices)
         self._first_error = self._first_error or part.error
         if not self._unsettled:
+            for one in self._parts:
+                del one.whole  # without this cycle, `flush` sees at once that the application has dropped it
             if self._first_error is None:
                 out.settle(self, None)
             else:
@@ -100,6 +102,7 @@ class BatchPart(Delivery):
     def __init__(self, whole: BatchDelivery, partition: int, indices: Sequence[int]) -> None:
         super().__init__(whole.topic, -1)
         self.whole, self.partition, self.indices = whole, partition, indices
+        self.claim()
 
 
 def size_of(record: Record) -> int:
@@ -122,6 +125,8 @@ def _headers_size(headers: Headers) -> int:
     return sum(len(name) * 4 + len(content or b"") + HEADER_OVERHEAD for name, content in headers)
 
 
+KeyOrValue = bytes | str | None
+"""Text is sent as UTF-8."""
 HeadersArgument = Mapping[str, bytes | str | None] | Sequence[tuple[str, bytes | str | None]] | None
 """A dict, or (name, value) pairs, which may repeat a name. Text values are sent as UTF-8."""
 
@@ -140,29 +145,44 @@ def _header_pairs(headers: HeadersArgument) -> tuple[tuple[str, bytes | None], .
 
 def record_of(
     topic: str,
-    key: bytes | None,
-    value: bytes | None,
+    key: KeyOrValue,
+    value: KeyOrValue,
     headers: HeadersArgument,
     timestamp: int,
 ) -> Record:
     """Make a record. Raises TypeError or ValueError now, since an encoding error later would fail other records too."""
     pairs = _header_pairs(headers) if headers else ()
-    for name, content in (("key", key), ("value", value), *pairs):
-        if not isinstance(content, bytes | None):
-            raise TypeError(f"{name} must be bytes or None, not {type(content).__name__}")
+    for name, _ in pairs:
         name.encode()
     if not isinstance(topic, str) or not isinstance(timestamp, int):  # type: ignore[redundant-expr]
         raise TypeError(f"topic={topic!r}, timestamp={timestamp!r}: expected a str, and an int in ms")
     topic.encode()
     if not -TIMES <= timestamp < TIMES:
         raise ValueError(f"timestamp={timestamp}: does not fit in 64 bits")
-    return Record(key, value, pairs, timestamp)
+    return Record(_encoded("key", key), _encoded("value", value), pairs, timestamp)
+
+
+def _encoded(name: str, content: object) -> bytes | None:
+    if content is None or isinstance(content, bytes):
+        return content
+    if isinstance(content, str):
+        return content.encode()
+    raise TypeError(f"{name} must be bytes, str or None, not {type(content).__name__}")
+
+
+def _column(name: str, contents: Iterable[KeyOrValue]) -> list[bytes | None]:
+    if isinstance(contents, str):
+        raise TypeError(f"{name} must have an item for each record, not be one str")
+    column = list(contents)
+    if set(map(type, column)) <= {bytes, NoneType}:
+        return cast("list[bytes | None]", column)
+    return [_encoded(name, content) for content in column]
 
 
 def columns_of(
     topic: str,
-    keys: Iterable[bytes | None] | None,
-    values: Iterable[bytes | None],
+    keys: Iterable[KeyOrValue] | None,
+    values: Iterable[KeyOrValue],
     headers: Iterable[HeadersArgument] | None,
     timestamps: Iterable[int] | int,
 ) -> RecordColumns:
@@ -170,8 +190,8 @@ def columns_of(
     if not isinstance(timestamps, int | Iterable):
         raise TypeError(f"timestamps must be whole milliseconds, not {type(timestamps).__name__}")
     records = RecordColumns(
-        None if keys is None else list(keys),
-        list(values),
+        None if keys is None else _column("keys", keys),
+        _column("values", values),
         None if headers is None else [record_of(topic, None, None, one, 0).headers for one in headers],
         timestamps if isinstance(timestamps, int) else list(timestamps),
     )
@@ -179,10 +199,6 @@ def columns_of(
     for name, column in (("keys", records.keys), ("headers", records.headers), ("timestamps", times)):
         if isinstance(column, Sequence) and len(column) != len(records):
             raise ValueError(f"{name} has {len(column)} item(s), but values has {len(records)}")
-    for name, contents in (("keys", records.keys or ()), ("values", records.values)):
-        for kind in set(map(type, contents)):
-            if not issubclass(kind, bytes | None):
-                raise TypeError(f"{name} must be bytes or None, not {kind.__name__}")
     if not isinstance(times, int) and set(map(type, times)) == {int}:
         times = min(times), max(times)
     for time in [times] if isinstance(times, int) else times:
@@ -230,7 +246,7 @@ class ProducerBatch:
 
     def settled(self, out: ClientOutbox) -> None:
         """Note that the deliveries are settled."""
-        self.is_settled, self.data = True, None
+        self.is_settled, self.data, self.deliveries = True, None, []
         if self.columns is not None:
             self.columns[1].whole.part_settled(self.columns[1], out)
 

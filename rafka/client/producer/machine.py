@@ -130,10 +130,10 @@ class ProducerMachine(ClientMachine):
     def send(
         self,
         topic: str,
-        value: bytes | None,
+        value: batches.KeyOrValue,
         now: Now,
         *,
-        key: bytes | None = None,
+        key: batches.KeyOrValue = None,
         headers: batches.HeadersArgument = (),
         partition: int | None = None,
         timestamp: int | None = None,

@@ -12,7 +12,7 @@ import attrs
 
 from rafka.client.errors import AuthenticationFailed, ClientError, TimedOut
 from rafka.client.offsets import TopicPartition
-from rafka.client.outputs import Pending
+from rafka.client.outputs import Pending, WriteResult
 from rafka.core.types import MonoNs
 from rafka.native.errors import BrokenProtocol, Conflict, MaybeStored, RepeatConflict, WrongHash, code_in
 from rafka.native.machine.encoding import RecordText, partition_atom
@@ -41,7 +41,7 @@ class AppendOrder:
     options: bytes
     is_alone: bool
     deadline: MonoNs
-    pending: Pending[Appended] = attrs.field(factory=Pending)
+    pending: WriteResult[Appended] = attrs.field(factory=WriteResult)
 
 
 @attrs.define(eq=False)

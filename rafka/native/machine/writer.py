@@ -7,7 +7,7 @@ import attrs
 
 from rafka.client.errors import ClientError
 from rafka.client.offsets import TopicPartition
-from rafka.client.outputs import Pending
+from rafka.client.outputs import Pending, WriteResult
 from rafka.client.partitioner import partition_of
 from rafka.client.receipts import InvalidProof
 from rafka.core.types import MonoNs
@@ -64,7 +64,7 @@ class NativeWriter:
         at: Where | None = None,
         *,
         receipt: bool = False,
-    ) -> Pending[Appended]:
+    ) -> WriteResult[Appended]:
         """Begin to append records, all or none. Raises TypeError or ValueError."""
         if not 0 < len(records) <= RECORDS_MAX:
             raise ValueError(f"an append takes 1 to {RECORDS_MAX} records, not {len(records)}")
@@ -105,6 +105,10 @@ class NativeWriter:
         else:
             self._scheduler.out.settle(done, None)
         return done
+
+    def check_failures(self, *, is_final: bool) -> None:
+        """Raise the error of an append that nobody has asked for: see `UnreportedFailures.check`."""
+        self._scheduler.out.unreported.check(is_final=is_final)
 
     def abandon(self, error: ClientError) -> None:
         """Fail all appends."""

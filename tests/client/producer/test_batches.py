@@ -85,8 +85,9 @@ def test_records_that_cannot_be_placed_or_sent_all_fail():
 @pytest.mark.parametrize(
     ("keys", "values", "pairs", "times", "problem"),
     [
-        (None, [b"a", "b"], None, 0, "values must be bytes or None, not str"),
-        (None, b"ab", None, 0, "values must be bytes or None, not int"),
+        (None, [b"a", 1.5], None, 0, "values must be bytes, str or None, not float"),
+        (None, "ab", None, 0, "values must have an item for each record"),
+        (None, b"ab", None, 0, "values must be bytes, str or None, not int"),
         ([1], [b"a"], None, 0, "keys must be bytes"),
         ([], [b"a"], None, 0, "keys has 0 item"),
         (None, [b"a"], [{"h": 1}], 0, "headers: expected"),

@@ -631,15 +631,15 @@ def test_a_producer_with_nothing_to_do_takes_few_turns(trouble):
 @pytest.mark.parametrize(
     "how",
     [
-        {"value": "text"},
+        {"value": {"a": 1}},
         {"value": b"", "key": 1},
         {"value": b"", "headers": [("h", 1)]},
         {"value": b"", "headers": [(1, b"")]},
     ],
 )
-def test_what_is_not_bytes_is_refused_before_it_is_taken(how):
+def test_what_is_not_bytes_or_text_is_refused_before_it_is_taken(how):
     machine, net = produced(Cluster({"t": 1}))
-    with pytest.raises(TypeError, match="bytes or None"):
+    with pytest.raises(TypeError, match=r"bytes.* or None"):
         machine.send("t", now=net.now, **how)
     assert machine.held_bytes == 0
 

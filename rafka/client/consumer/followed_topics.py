@@ -1,0 +1,44 @@
+"""The topics of a consumer without a group, of which it reads all partitions, later ones too."""
+
+from collections.abc import Container, Iterable
+
+from rafka.client.errors import BrokerError
+from rafka.client.network.network_client import NetworkClient
+from rafka.client.network.offset_lookup import await_metadata
+from rafka.client.offsets import TopicPartition
+from rafka.client.script import Steps
+from rafka.core.errors import ErrorCode
+
+
+class FollowedTopics:
+    """names: empty until `start` has ended, and after a manual assignment."""
+
+    def __init__(self, cluster: NetworkClient) -> None:
+        self.names: list[str] = []
+        self._cluster = cluster
+        self._version = -1
+
+    def start(self, topics: Iterable[str], *, may_be_missing: bool) -> Steps[None]:
+        """Wait for the topics' metadata. Raises BrokerError."""
+        names = list(dict.fromkeys(topics))
+        for name in names:
+            try:
+                yield from await_metadata(self._cluster, [name])
+            except BrokerError as error:
+                if error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                    raise
+                if not may_be_missing:
+                    error.add_note("With wait_for_topics=True the consumer waits until the topic exists.")
+                    raise
+        self._cluster.track(names)
+        self.names, self._version = names, -1
+
+    def added(self, assigned: Container[TopicPartition]) -> list[TopicPartition]:
+        """Return the partitions of new metadata that are not assigned yet."""
+        topology = self._cluster.topology
+        if not self.names or topology.version == self._version:
+            return []
+        self._version = topology.version
+        counts = topology.counts(self.names)
+        places = (TopicPartition(name, index) for name, count in counts.items() for index in range(count))
+        return [place for place in places if place not in assigned]
