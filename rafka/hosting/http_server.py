@@ -103,6 +103,8 @@ class HttpServer:
         self.limit.close(LINGER_S)
         if self._acceptor is not None:
             self._acceptor.join()
+        with suppress(OSError):  # a forked child may have inherited it
+            self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
 
     def _accept(self, answer: _Answer, refuse: _Refuse) -> None:

@@ -1,10 +1,9 @@
 """The time, read once a turn."""
 
-import time
-
+from rafka.clocks import monotonic_ns, wall_ns
 from rafka.core.types import MonoNs, Now, WallMs
 
 
 def now() -> Now:
     """Read both clocks."""
-    return Now(MonoNs(time.monotonic_ns()), WallMs(time.time_ns() // 1_000_000))
+    return Now(MonoNs(monotonic_ns()), WallMs(wall_ns() // 1_000_000))

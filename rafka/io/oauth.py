@@ -5,7 +5,6 @@ fetch is repeated with a growing delay. The wrapper is outside the flight record
 """
 
 import json
-import time
 import urllib.request
 from base64 import urlsafe_b64decode
 from contextlib import closing
@@ -17,6 +16,7 @@ from typing import Protocol
 from rafka.client.drivers.oauth import TokenSource
 from rafka.client.drivers.tls import context_from
 from rafka.client.security.settings import ClientSecurity
+from rafka.clocks import monotonic_s, wall_s
 from rafka.core.config.security.sasl import JAAS_CONFIG, OAUTH, OAUTHBEARER
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Effect, Note
@@ -74,13 +74,13 @@ class JwksResource:
 
     def fetch(self) -> tuple[Event, int]:
         """Fetch the keys. A set without keys is valid: the issuer has withdrawn them."""
-        content, until = bytearray(), time.monotonic() + TIMEOUT_S
+        content, until = bytearray(), monotonic_s() + TIMEOUT_S
         with closing(self._opener.open(self._url, timeout=TIMEOUT_S)) as response:
             if response.status not in (200, None):  # a file has none
                 raise ValueError(f"the issuer answered with status {response.status}")
             while part := response.read1(DOCUMENT_BYTES_MAX):
                 content += part
-                if len(content) > DOCUMENT_BYTES_MAX or time.monotonic() > until:
+                if len(content) > DOCUMENT_BYTES_MAX or monotonic_s() > until:
                     raise ValueError(
                         f"the document takes more than {DOCUMENT_BYTES_MAX} bytes or {TIMEOUT_S} s"
                     )
@@ -111,7 +111,7 @@ class BearerResource:
         token = self._source.token()
         try:
             left_ms = int(
-                (json.loads(urlsafe_b64decode(token.split(".")[1] + "=="))["exp"] - time.time()) * 1000
+                (json.loads(urlsafe_b64decode(token.split(".")[1] + "=="))["exp"] - wall_s()) * 1000
             )
         except (ValueError, LookupError, TypeError, OverflowError):
             raise ValueError("the token is not a JWT with an expiry") from None

@@ -1,6 +1,5 @@
 """Single requests to one node, each over a blocking connection of its own. An error code raises BrokerError."""
 
-import time
 from collections.abc import Mapping, Sequence
 from contextlib import closing
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
@@ -9,6 +8,7 @@ from rafka.client.consumer.completed_fetch import records_from
 from rafka.client.drivers.direct import DirectConnection
 from rafka.client.errors import Unanswered, check
 from rafka.client.settings import EARLIEST
+from rafka.clocks import wall_ns
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.create_topics_response import CreateTopicsResponse
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
@@ -173,7 +173,7 @@ def produce(
         port, MetadataRequest(topics=[MetadataRequestTopic(name=topic)]), MetadataResponse
     ).topics
     leader = LeaderEndpoint(-1, port, topic, found.topic_id, topic_partition)
-    return append(leader, [Record(key, value) for key, value in records], time.time_ns() // 1_000_000)
+    return append(leader, [Record(key, value) for key, value in records], wall_ns() // 1_000_000)
 
 
 def find_coordinator(port: HelperPort, group: str) -> int:

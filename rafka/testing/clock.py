@@ -5,9 +5,9 @@ left alone: a jump in it would expire broker sessions, the quorum's leader and e
 docs/decisions/0035-move-the-wall-clock-in-tests.md.
 """
 
-import time
 from collections.abc import Hashable
 
+from rafka.clocks import wall_ns
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC
 from rafka.core.coordinator.group.shard import EXPIRY
 from rafka.core.machine import Alarms
@@ -24,7 +24,7 @@ class Clock:
 
     def now_ms(self) -> int:
         """Return the time in milliseconds since the epoch."""
-        return time.time_ns() // 1_000_000 + self.offset_ms
+        return wall_ns() // 1_000_000 + self.offset_ms
 
 
 def has_closed_segments(node: Node, _now: Now) -> bool:

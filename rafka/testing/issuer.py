@@ -1,7 +1,6 @@
 """An OAuth issuer on loopback, for tests of OAUTHBEARER: public keys, and tokens by the client credentials grant."""
 
 import json
-import time
 from base64 import b64decode
 from collections.abc import Mapping
 from typing import Self
@@ -9,6 +8,7 @@ from urllib.parse import parse_qsl, unquote_plus
 
 from joserfc import jwk, jwt
 
+from rafka.clocks import wall_s
 from rafka.core.config.security.sasl import OAUTH
 from rafka.hosting.http_server import HttpCall, HttpReply, HttpServer
 
@@ -55,7 +55,7 @@ class Issuer:
 
     def token(self, subject: str, **claims: object) -> str:
         """Sign a token. claims: add to the usual ones or replace them; None leaves one out."""
-        now, key = int(time.time()), self._keys[-1]
+        now, key = int(wall_s()), self._keys[-1]
         usual = {
             "iss": self.url,
             "aud": AUDIENCE,

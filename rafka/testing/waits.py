@@ -1,8 +1,8 @@
 """Polling with a deadline."""
 
-import time
 from collections.abc import Iterator
 
+from rafka.clocks import monotonic_s, sleep
 from rafka.core.errors import RafkaError
 
 TIMEOUT_S = 30.0
@@ -16,9 +16,9 @@ class WaitTimeout(RafkaError, AssertionError):
 
 def attempts(timeout_s: float = TIMEOUT_S) -> Iterator[None]:
     """Yield at once, then after growing pauses. The last attempt begins after the deadline."""
-    deadline, pause_s = time.monotonic() + timeout_s, PAUSE_S_MIN
-    while time.monotonic() < deadline:
+    deadline, pause_s = monotonic_s() + timeout_s, PAUSE_S_MIN
+    while monotonic_s() < deadline:
         yield
-        time.sleep(pause_s)
+        sleep(pause_s)
         pause_s = min(2 * pause_s, PAUSE_S_MAX)
     yield

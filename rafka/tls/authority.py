@@ -19,6 +19,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from rafka.clocks import wall_s
 from rafka.core.errors import ConfigError, RafkaError
 from rafka.tls.stores import KEYSTORE, KeyPair, key_pair_of, read_stores
 
@@ -127,11 +128,7 @@ def _missing_files(
             if old.issuer != authority.chain[0].subject:
                 raise RafkaError(f"{path} is from another authority; remove it, or choose another directory")
             known = hosts_of(old)
-            if (
-                not renew
-                and set(hosts) <= set(known)
-                and old.not_valid_after_utc > datetime.now(UTC) + _RENEWAL
-            ):
+            if not renew and set(hosts) <= set(known) and old.not_valid_after_utc > _now() + _RENEWAL:
                 continue
         contents[path] = as_pem(issue(authority, f"CN={name}", [*known, *hosts], days))
     return contents
@@ -145,7 +142,7 @@ def revoke(files: TlsDirectory, certificates: Sequence[Path]) -> int:
     authority = _existing(files.ca_key)
     if authority is None or not isinstance(authority.key, ec.EllipticCurvePrivateKey):
         raise RafkaError(f"{files.path} has no authority of `rafka tls init`; name its directory with --dir")
-    own, now = authority.chain[0], datetime.now(UTC)
+    own, now = authority.chain[0], _now()
     try:
         dates = {one.serial_number: one.revocation_date_utc for one in _revoked_in(files.crl)}
         dates = {_serial_of(path, own): now for path in certificates} | dates
@@ -237,7 +234,7 @@ def replace_file(path: Path, content: bytes, mode: int = 0o600) -> None:
 def _builder(
     subject: x509.Name, key: ec.EllipticCurvePrivateKey, days: float, *, is_authority: bool
 ) -> x509.CertificateBuilder:
-    now = datetime.now(UTC)
+    now = _now()
     usage = x509.KeyUsage(
         digital_signature=True,
         content_commitment=False,
@@ -274,3 +271,7 @@ def _host_name(host: str) -> x509.GeneralName:
     if len(name) > 253 or not re.fullmatch(_HOST, name):
         raise RafkaError(f"{host!r} is not a host name or an IP address; give it without scheme or port")
     return x509.DNSName(name)
+
+
+def _now() -> datetime:
+    return datetime.fromtimestamp(wall_s(), UTC)

@@ -1,4 +1,4 @@
-"""The machine of one real node has a clock that is hours wrong. Only `time.time_ns` is told so, and only in its process."""
+"""The machine of one real node has a clock that is hours wrong. Only `wall_ns` is told so, and only in its process."""
 
 import re
 from pathlib import Path
@@ -12,9 +12,10 @@ from tests.process.trial import SETTINGS
 AT_FAULT = 3
 HOURS_S = 5 * 3600
 SHIFTED = """
-import pathlib, time
-real, ahead = time.time_ns, pathlib.Path({ahead!r})
-time.time_ns = lambda: real() + int(ahead.read_text()) * 1_000_000_000
+import pathlib
+from rafka import clocks
+real, ahead = clocks.wall_ns, pathlib.Path({ahead!r})
+clocks.wall_ns = lambda: real() + int(ahead.read_text()) * 1_000_000_000
 """
 
 

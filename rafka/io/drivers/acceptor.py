@@ -10,7 +10,7 @@ from rafka.core.effects import Listen, Note
 from rafka.core.events import Connected, Event, Failed, Listening
 from rafka.core.types import ConnId, File
 from rafka.io.drivers.interfaces import Poller
-from rafka.io.drivers.sockets import SocketConnection, listening_socket, prepare, unmapped
+from rafka.io.drivers.sockets import SocketConnection, hang_up, listening_socket, prepare, unmapped
 from rafka.io.limits import is_kept_for_imports, spare_descriptor
 from rafka.io.log_output import LogOutput
 from rafka.observe.tally import Tally
@@ -125,7 +125,7 @@ class Acceptor:
     def close(self) -> None:
         """Close all descriptors."""
         for listener in self._listeners:
-            listener.close()
+            hang_up(listener)
         self._listeners.clear()
         self.acceptable.clear()
         if self._reserve is not None:

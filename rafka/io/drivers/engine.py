@@ -20,10 +20,10 @@ is sent or `CLOSE_GRACE_NS` has passed. After Stop the machine is not called aga
 import contextlib
 import signal
 import socket
-import time
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
+from rafka.clocks import monotonic_ns
 from rafka.core.effects import (
     Close,
     Dial,
@@ -62,6 +62,7 @@ from rafka.io.drivers.sockets import (
     Slab,
     SliceError,
     SocketConnection,
+    hang_up,
 )
 from rafka.io.limits import keep_freed_memory, raise_descriptor_limit
 from rafka.io.log_output import LogOutput
@@ -226,7 +227,7 @@ class Engine:
                 break
         if self._unflushed:
             self._flush_all()
-        duration = self._last_turn_ns = time.monotonic_ns() - now.mono
+        duration = self._last_turn_ns = monotonic_ns() - now.mono
         self.tally.turns.add(duration)
         self.tally.longest_turn.add(duration, now.mono)
         return None
@@ -460,7 +461,7 @@ class Engine:
             self._count_blocked(conn, is_blocked=False)
         if conn.tls is not None and not conn.is_dialling:
             conn.tls.close()
-        conn.sock.close()
+        hang_up(conn.sock)
         del self.connections[conn.id]
         if conn.is_handshaking and self._handshakes is not None:
             conn.is_handshaking = False
@@ -587,7 +588,7 @@ class Engine:
         self._connector.close()
         for conn in self.connections.values():
             conn.discard(self.files)
-            conn.sock.close()
+            hang_up(conn.sock)
         self.connections.clear()
         self._acceptor.close()
         if self._hasher is not None:

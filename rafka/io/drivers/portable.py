@@ -12,12 +12,12 @@ import select
 import signal
 import socket
 import threading
-import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 import trio
 
+from rafka.clocks import monotonic_ns, monotonic_s
 from rafka.core.machine import Machine
 from rafka.io.drivers.engine import Engine
 from rafka.io.drivers.sockets import SocketConnection
@@ -35,6 +35,21 @@ THREADS = 8
 EDGES_A_TURN = 1024
 HUNG = True
 ENDED = select.POLLHUP | select.POLLERR | getattr(select, "POLLRDHUP", 0) if hasattr(select, "poll") else 0
+
+
+class _TrioClock(trio.abc.Clock):
+    """The engine's monotonic clock. trio's own stands still in a test that freezes `time`."""
+
+    def start_clock(self) -> None:
+        """Nothing to do: it always runs."""
+
+    def current_time(self) -> float:
+        """Return the time in seconds."""
+        return monotonic_s()
+
+    def deadline_to_sleep_time(self, deadline: float) -> float:
+        """Return the seconds until a deadline."""
+        return deadline - monotonic_s()
 
 
 class PortableDriver:
@@ -62,7 +77,7 @@ class PortableDriver:
         """Run turns until the machine issues Stop; return its exit code."""
         try:
             with tuned_gc():
-                return trio.run(self._main, machine, data_dir, tls)
+                return trio.run(self._main, machine, data_dir, tls, clock=_TrioClock())
         except BaseExceptionGroup as group:  # a turn's exception, wrapped by the nursery
             if len(group.exceptions) == 1:
                 raise group.exceptions[0] from None
@@ -93,7 +108,7 @@ class PortableDriver:
                 if threading.current_thread() is threading.main_thread():
                     await self._nursery.start(self._signals)
                 while (code := engine.turns()) is None:
-                    await self._pause(engine.wait_ns(time.monotonic_ns()))
+                    await self._pause(engine.wait_ns(monotonic_ns()))
                     self._readiness.collect()
                 self._nursery.cancel_scope.cancel()
         finally:

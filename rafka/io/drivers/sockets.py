@@ -7,6 +7,7 @@ that header and data share packets. With TLS every slice is read, `TLS_GATHER_BY
 them.
 """
 
+import contextlib
 import errno
 import os
 import socket
@@ -335,6 +336,13 @@ def listening_socket(host: str, port: int) -> socket.socket:
         sock.close()
         raise
     return sock
+
+
+def hang_up(sock: socket.socket) -> None:
+    """Close a connection or a listener, even if a forked child has inherited its descriptor."""
+    with contextlib.suppress(OSError):
+        sock.shutdown(socket.SHUT_RDWR)
+    sock.close()
 
 
 def unmapped(host: str) -> str:

@@ -18,11 +18,11 @@ import select
 import signal
 import socket
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
+from rafka.clocks import monotonic_ns
 from rafka.core.machine import Machine
 from rafka.io.drivers.engine import Engine
 from rafka.io.drivers.ring import (
@@ -99,7 +99,7 @@ class UringDriver:
     def _loop(self) -> int:
         engine, ring, ended = self._engine, self._ring, self._ended
         while (code := engine.turns()) is None:
-            ring.enter(0 if ended else engine.wait_ns(time.monotonic_ns()))
+            ring.enter(0 if ended else engine.wait_ns(monotonic_ns()))
             found = ring.completions()
             if found:
                 self._dispatch(found)

@@ -79,6 +79,8 @@ class DataDir:
     def close(self) -> None:
         """Release the lock. The lock file stays: removing it would race with the next owner."""
         if self._lock >= 0:
+            with contextlib.suppress(OSError):  # a forked child may have inherited the descriptor
+                _lock_file(self._lock, unlocks=True)
             os.close(self._lock)
             self._lock = -1
 
@@ -355,21 +357,22 @@ def _lock(path: str) -> int:
     return fd
 
 
-def _lock_file(fd: int) -> None:
-    """Lock the whole file exclusively, without waiting. Raises OSError."""
+def _lock_file(fd: int, *, unlocks: bool = False) -> None:
+    """Lock the whole file exclusively, without waiting, or unlock it. Raises OSError."""
     if sys.platform == "win32":
         import msvcrt
 
-        msvcrt.locking(fd, msvcrt.LK_NBLCK, 1)
+        msvcrt.locking(fd, msvcrt.LK_UNLCK if unlocks else msvcrt.LK_NBLCK, 1)
         return
     import fcntl
 
     set_lock = getattr(fcntl, "F_OFD_SETLK", None)
     if set_lock is None or sys.platform != "linux":  # struct flock has another layout elsewhere
-        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(fd, fcntl.LOCK_UN if unlocks else fcntl.LOCK_EX | fcntl.LOCK_NB)
         return
+    kind = fcntl.F_UNLCK if unlocks else fcntl.F_WRLCK
     # struct flock: type, whence, start, length (0: to the end, wherever it is), pid (must be 0)
-    fcntl.fcntl(fd, set_lock, struct.pack("hhqqi4x", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0))
+    fcntl.fcntl(fd, set_lock, struct.pack("hhqqi4x", kind, os.SEEK_SET, 0, 0, 0))
 
 
 def _completed(found: MetaProperties | None, node_id: int | None, cluster_id: str | None) -> MetaProperties:

@@ -20,12 +20,12 @@ later ones are then queued until operations in flight release some.
 
 import errno
 import os
-import time
 from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
+from rafka.clocks import monotonic_ns
 from rafka.core.effects import (
     DiskEffect,
     Effect,
@@ -112,7 +112,7 @@ class Disk:
 
     def synced(self, kind: int, began: int, result: int) -> None:
         """Count a sync that has ended. kind: FILE or DIRECTORY; began: monotonic ns."""
-        self.tally.syncs[kind].add(time.monotonic_ns() - began)
+        self.tally.syncs[kind].add(monotonic_ns() - began)
         if result < 0:
             self.tally.sync_failures[kind] += 1
 
@@ -354,7 +354,7 @@ class PendingSync:
     __slots__ = ("began", "disk", "effect", "fd", "opened")
 
     def __init__(self, disk: Disk, opened: OpenFile, effect: Sync) -> None:
-        self.began = time.monotonic_ns()
+        self.began = monotonic_ns()
         self.disk = disk
         self.opened = opened
         self.effect = effect
@@ -396,7 +396,7 @@ class PendingDirSync:
     __slots__ = ("began", "disk", "effect", "fd")
 
     def __init__(self, disk: Disk, fd: int, effect: SyncDir) -> None:
-        self.began = time.monotonic_ns()
+        self.began = monotonic_ns()
         self.disk = disk
         self.fd = fd
         self.effect = effect

@@ -9,11 +9,11 @@ Limits, which apply before anything is known about a peer:
 A peer's chain is checked against the revocation lists at the end of its handshake, and again when they change.
 """
 
-import time
 from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from rafka.clocks import monotonic_ns
 from rafka.core.effects import Note
 from rafka.core.errors import RafkaError
 from rafka.core.events import Connected, Dialled
@@ -92,7 +92,7 @@ class Handshakes:
         conn.begin_tls(TlsStream(conn.sock, listener.contexts.server, listener.name))
         address, due = (
             event.peer.rpartition(":")[0],
-            time.monotonic_ns() + self._listeners.timeout_ms * 1_000_000,
+            monotonic_ns() + self._listeners.timeout_ms * 1_000_000,
         )
         self._accepted[conn.id] = _Accepted(conn, event, address, due)
         self._by_address.setdefault(address, {})[conn.id] = conn
@@ -135,10 +135,10 @@ class Handshakes:
         if self._have_lists_changed:
             self._have_lists_changed = False
             self._end_revoked()
-        until = time.monotonic_ns() + TURN_NS
+        until = monotonic_ns() + TURN_NS
         while self._ready:
             self._step(self._ready.pop(next(iter(self._ready))))
-            if time.monotonic_ns() >= until:
+            if monotonic_ns() >= until:
                 break
         while (oldest := next(iter(self._accepted.values()), None)) is not None and oldest.due <= now:
             self._fail(
@@ -199,7 +199,7 @@ class Handshakes:
     def _fail(self, conn: SocketConnection, reason: str) -> None:
         """End a handshake. The machine logs the failure of an outgoing one."""
         if (accepted := self._accepted.get(conn.id)) is not None:
-            name, now = accepted.event.listener, MonoNs(time.monotonic_ns())
+            name, now = accepted.event.listener, MonoNs(monotonic_ns())
             self._listeners.by_name[name].counters.failed_handshakes += 1
             for note in self._warnings.of(
                 accepted.event.peer, "TLS handshake failed", now, CAUSES_MAX, listener=name, reason=reason

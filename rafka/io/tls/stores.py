@@ -12,10 +12,10 @@ Sources: Kafka's `SslFactory`; KIP-226.
 import math
 import ssl
 import threading
-import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
+from rafka.clocks import wall_s
 from rafka.core.config.security.tls import ALLOW_NAME_CHANGES, CLIENT_AUTH, CRL_LOCATION, HOST_CHECK
 from rafka.core.effects import Note
 from rafka.core.errors import ConfigError
@@ -98,7 +98,7 @@ class ListenerStores:
         if why := self.lists.refusal_of(chain.ids):
             return why
         issuers, serial = {one.issuer for one in chain.ids}, chain.ids[0].serial
-        if chain.end < time.time():
+        if chain.end < wall_s():
             return f"the certificate with serial {serial:X}, or its issuer, has expired"
         if issuers & self._once_trusted and not self.contexts.trusts(chain):
             return f"the authority of the certificate with serial {serial:X} is no longer trusted"
@@ -300,9 +300,9 @@ def watch(
     def run() -> None:
         while not stopped.is_set():
             for listener in listeners:
-                for note in listener.check(time.time()):
+                for note in listener.check(wall_s()):
                     log_output(note)
-                if listener.recheck(time.time()):
+                if listener.recheck(wall_s()):
                     lists_changed()
             stopped.wait(interval_s)
 

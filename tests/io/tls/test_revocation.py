@@ -233,7 +233,7 @@ def test_an_open_connection_ends_when_its_certificate_expires(tmp_path, monkeypa
     assert [listener.refusal_of(one) for one in chains] == ["", ""]
     later = time.time() + 2 * DAY_S
     assert [listener.recheck(now) for now in (time.time(), later, later)] == [False, True, False]
-    monkeypatch.setattr(time, "time", lambda: later)
+    monkeypatch.setattr("rafka.io.tls.stores.wall_s", lambda: later)
     assert ["has expired" in listener.refusal_of(one) for one in chains] == [True, False]
 
 

@@ -1,0 +1,43 @@
+"""The system's clocks, for a broker. It may share its process with a test that freezes or mocks `time`.
+
+freezegun and `unittest.mock` replace the attributes of that module, so the functions here are those of a private copy.
+time-machine replaces the wall clock inside the interpreter, so where it is loaded the C library is asked.
+"""
+
+import sys
+from collections.abc import Callable
+from functools import cache
+from importlib.machinery import BuiltinImporter, ModuleSpec
+from importlib.util import module_from_spec
+
+_TIME = module_from_spec(ModuleSpec("time", BuiltinImporter()))
+_time_ns: Callable[[], int] = _TIME.time_ns
+monotonic_ns: Callable[[], int] = _TIME.monotonic_ns
+monotonic_s: Callable[[], float] = _TIME.monotonic
+sleep: Callable[[float], None] = _TIME.sleep
+
+
+def wall_ns() -> int:
+    """Return the nanoseconds since the epoch."""
+    return _c_wall_clock()() if "time_machine" in sys.modules else _time_ns()
+
+
+def wall_s() -> float:
+    """Return the seconds since the epoch."""
+    return wall_ns() / 1e9
+
+
+@cache
+def _c_wall_clock() -> Callable[[], int]:
+    if sys.platform == "win32":
+        return _time_ns
+    import ctypes
+
+    clock_gettime, timespec, realtime = ctypes.PyDLL(None).clock_gettime, ctypes.c_long * 2, 0
+
+    def read() -> int:
+        found = timespec()
+        clock_gettime(realtime, found)
+        return int(found[0] * 1_000_000_000 + found[1])
+
+    return read
