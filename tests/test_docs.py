@@ -38,6 +38,7 @@ from tests.cli.process import rafka, until
 
 ROOT = Path(__file__).parents[1]
 PAGES = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
+INDEX = ROOT / "docs/README.md"
 RUNBOOKS = ROOT / "docs/runbooks.md"
 """tests/docs/test_runbooks.py follows each of its sections on a new cluster."""
 FENCE = re.compile(r"^```([\w ]*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -96,7 +97,7 @@ class Reader:
     def follow(self, block):
         for documented, actual in self.addresses.items():
             block = Block(block.kind, block.code.replace(documented, actual))
-        if NODE_AT.search(block.code):
+        if NODE_AT.search(block.code) or "--set listeners=" in block.code:
             self.environment.pop("RAFKA_LISTEN", None)
             ports = self.node_ports
             block = Block(
@@ -104,7 +105,7 @@ class Reader:
             )
         match block.kind.split():
             case ["bash"]:
-                self.run(["bash", "-euo", "pipefail", "-c", block.code])
+                self.run_script(block.code)
             case ["bash", "background"]:
                 self.serve(block.code)
             case ["bash", "alongside"]:
@@ -124,6 +125,15 @@ class Reader:
                 pass
             case other:
                 assert other == ["text"], "a fence says bash, python, output, toml, json or text"
+
+    def run_script(self, script):
+        """Run it; the brokers that it exports stay chosen for later blocks, as in a terminal."""
+        if "export RAFKA_BOOTSTRAP=" not in script or "unset RAFKA_BOOTSTRAP" in script:
+            self.run(["bash", "-euo", "pipefail", "-c", script])
+            return
+        exported = self.log.with_name("exported")
+        self.run(["bash", "-euo", "pipefail", "-c", f'{script}printf %s "$RAFKA_BOOTSTRAP" > {exported}'])
+        self.environment["RAFKA_BOOTSTRAP"] = exported.read_text("utf-8")
 
     def run(self, command):
         process = self.start(command, subprocess.PIPE, subprocess.PIPE)
@@ -222,11 +232,12 @@ def test_the_first_three_pages_are_followed_in_a_row_against_one_broker(reader):
     reader.leave()
 
 
-def test_the_readme_begins_with_a_broker_the_command_and_a_client():
-    start, command, _, client, *_ = blocks(ROOT / "README.md")
+def test_the_readme_begins_with_a_broker_and_a_test_that_passes(reader):
+    start, test, *_ = blocks(ROOT / "README.md")
     assert start == ("bash background", "make run\n")
-    assert command.code.startswith('export PATH="$PWD/.venv/bin:$PATH"\n')
-    assert (client.kind, len(client.code.splitlines())) == ("python", 5)
+    (reader.work / "test_readme.py").write_text(test.code, "utf-8")
+    reader.run([sys.executable, "-m", "pytest", "-q", "test_readme.py"])
+    assert "1 passed" in reader.printed
 
 
 def links(page):
@@ -249,12 +260,14 @@ def test_the_architecture_page_names_files_that_exist():
 
 
 def test_every_page_is_listed():
-    listed = {path for index in ("README.md", "docs/decisions/README.md") for path, _ in links(ROOT / index)}
-    assert set(PAGES) - listed == {ROOT / "README.md"}
+    listed = {path for index in (INDEX, ROOT / "docs/decisions/README.md") for path, _ in links(index)}
+    assert set(PAGES) - listed == {ROOT / "README.md", INDEX}, (
+        "list a new page in docs/README.md and llms.txt"
+    )
 
 
-def test_the_index_for_language_models_has_the_pages_that_the_readme_lists():
-    pages = {path for path, _ in links(ROOT / "README.md")}.intersection(PAGES)
+def test_the_index_for_language_models_has_the_pages_of_the_manual():
+    pages = {path for path, _ in links(INDEX)}.intersection(PAGES)
     assert {path for path, _ in links(ROOT / "llms.txt")} == {ROOT / "README.md", *pages}
 
 

@@ -12,8 +12,8 @@ ITEMS = [" ".join(item.split()) for section in SECTIONS for item in section.spli
 
 @pytest.mark.parametrize("item", ITEMS, ids=lambda item: item[:50])
 def test_a_promise_is_one_sentence_with_its_test(item):
-    found = re.fullmatch(r"(.+)\. \(\[test\]\((\S+)\)<!-- (test_\w+) -->\)", item)
-    assert found, "write: - Sentence. ([test](../tests/FILE.py)<!-- test_NAME -->)"
+    found = re.fullmatch(r"(.+)\. <!-- (\S+)::(test_\w+) -->", item)
+    assert found, "write: - Sentence. <!-- tests/FILE.py::test_NAME -->"
     sentence, path, name = found.groups()
     assert ". " not in sentence
-    assert f"\ndef {name}(" in (DOCS / path).read_text("utf-8")
+    assert f"\ndef {name}(" in (DOCS.parent / path).read_text("utf-8")

@@ -214,8 +214,8 @@ def run(broker: Broker, command: list[str]) -> dict[str, Any]:
 
 
 def documented(client: str) -> dict[str, str]:
-    """What the page of clients says a client's highest version of each API is. It is of the client that is locked here."""
-    lines = (HERE.parents[1] / "docs" / "protocol" / "clients.md").read_text("utf-8").splitlines()
+    """What README.md says a client's highest version of each API is. It is of the client that is locked here."""
+    lines = (HERE / "README.md").read_text("utf-8").splitlines()
     head, *rows = [
         [cell.strip() for cell in line.split("|")[1:-1]] for line in lines if line.startswith("| ")
     ]
@@ -232,7 +232,7 @@ def documented(client: str) -> dict[str, str]:
 
 
 def asked(broker: Broker, client: str) -> dict[str, str]:
-    """The highest versions that a client asked for, of those APIs that the page of clients has."""
+    """The highest versions that a client asked for, of those APIs that README.md has."""
     keys = {api.name: key for key, api in APIS.items()}
     return {
         name: str(max((version for key, version in broker.tap.asked if key == keys[name]), default="–"))

@@ -1,4 +1,4 @@
-"""docs/coming-from-kafka.md lists every default that differs from Apache Kafka's.
+"""docs/coming-from-kafka.md lists every default of Apache Kafka's that differs, and some settings that only Rafka has.
 
 kafka_defaults.json holds the values with the source DEFAULT_CONFIG that Apache Kafka 4.4.0 returned to DescribeConfigs,
 with synonyms, for a broker and for a new topic.
@@ -36,7 +36,7 @@ def cell(default):
     return f"`{','.join(sorted(default.split(',')))}`" if default else "unset"
 
 
-def test_the_page_lists_exactly_the_defaults_that_differ():
+def test_the_page_lists_the_defaults_that_differ():
     differing = set()
     for ours, theirs in ((BROKER_SETTINGS, KAFKA["broker"] | UNREPORTED), (TOPIC_SETTINGS, KAFKA["topic"])):
         for name, setting in ours.items():
@@ -44,4 +44,5 @@ def test_the_page_lists_exactly_the_defaults_that_differ():
             if kafkas != cell(setting.default):
                 differing.add((name, kafkas, cell(setting.default)))
     rows = re.findall(r"^\| `([\w.]+)` \| (\S+) \| (\S+) \| .+ \|$", PAGE.read_text("utf-8"), re.MULTILINE)
-    assert set(rows) == differing
+    assert set(rows) <= differing
+    assert {row for row in differing if row[1] != "absent"} <= set(rows)
