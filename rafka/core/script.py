@@ -7,7 +7,8 @@ step must not wait for the root, such as a log, uses `run_inline`.
 """
 
 from collections.abc import Callable, Generator
-from typing import Any, Generic, TypeAlias, TypeVar, cast
+from operator import attrgetter
+from typing import Any, Final, Generic, TypeAlias, TypeVar, cast
 
 from rafka.core.effects import DiskEffect
 from rafka.core.events import DiskEvent
@@ -17,6 +18,8 @@ from rafka.core.types import Now, Token
 
 T = TypeVar("T")
 Script: TypeAlias = Generator[DiskEffect, DiskEvent, T]
+_FIELDS_OF: Final[dict[Any, Any]] = {}
+"""By class of effect: the function that returns all its fields."""
 
 
 @mutable
@@ -79,9 +82,13 @@ def until(must_stop: Callable[[], bool], script: Script[T]) -> Script[T | None]:
 
 def with_token(effect: DiskEffect, token: Token) -> DiskEffect:
     """Return a copy of an effect with a token. The script's own effect stays unchanged."""
-    kind = type(effect)
-    fields: list[Any] = [token if name == "token" else getattr(effect, name) for name in kind.__match_args__]
-    return kind(*fields)
+    kind: Any = type(effect)
+    fields_of = _FIELDS_OF.get(kind)
+    if fields_of is None:
+        assert kind.__match_args__[-1] == "token"
+        fields_of = _FIELDS_OF[kind] = attrgetter(*kind.__match_args__)
+    copy: DiskEffect = kind(*fields_of(effect)[:-1], token)
+    return copy
 
 
 def run(script: Script[T], out: Outbox, on_done: Callable[[T, Now], None] | None = None) -> StartedScript[T]:

@@ -28,6 +28,10 @@ UNBOUNDED = (1 << 62) - 1
 """The largest number that compiled code compares without an object."""
 DENSE_BYTES_MIN = 256 << 10
 """A shorter range of indexed batches is forgotten when the next one begins."""
+_NO_NUMBERS = array("I")
+_NO_TIMES = array("q")
+_NO_CHAINS = array("Q")
+"""Segments share these until they get an entry, so an empty array is replaced instead of appended to."""
 
 
 @value
@@ -103,19 +107,19 @@ class Segment:
         self.is_moving = self.is_kept = False
         self.start = self.chain = chain
         self.flags = 0
-        self.offsets = array("I")
+        self.offsets = _NO_NUMBERS
         """Offset index: the last offset of each indexed batch, relative to base_offset."""
-        self.positions = array("I")
+        self.positions = _NO_NUMBERS
         """Offset index: the position of that batch."""
-        self.times = array("q")
+        self.times = _NO_TIMES
         """Time index: the largest timestamp so far, at each indexed batch where it has grown."""
-        self.time_offsets = array("I")
+        self.time_offsets = _NO_NUMBERS
         """Time index: the relative last offset of the batch with that timestamp."""
-        self.link_positions = array("I")
+        self.link_positions = _NO_NUMBERS
         """The position of each link."""
-        self.link_offsets = array("I")
+        self.link_offsets = _NO_NUMBERS
         """The relative end offset of the batch before each link."""
-        self.link_chains = array("Q")
+        self.link_chains = _NO_CHAINS
         """The chain at each link."""
         self.link_at = LINK_BYTES_APART
         """The size at which the next link is due."""
@@ -175,6 +179,8 @@ class Segment:
         if position == 0:
             self.first_timestamp = max_timestamp
         if position - self._indexed_bytes > interval_bytes:
+            if not self.offsets:
+                self.offsets, self.positions = array("I"), array("I")
             self.offsets.append(last_offset - self.base_offset)
             self.positions.append(position)
             self._indexed_bytes = position
@@ -211,6 +217,8 @@ class Segment:
     def mark_time(self) -> None:
         """Enter the largest timestamp so far into the time index, if it has grown."""
         if self.max_timestamp > self.latest_time:
+            if not self.times:
+                self.times, self.time_offsets = array("q"), array("I")
             self.times.append(self.max_timestamp)
             self.time_offsets.append(self.max_timestamp_offset - self.base_offset)
 
@@ -226,6 +234,8 @@ class Segment:
 
     def link(self, offset: int) -> None:
         """Add a link at the end of the segment; `offset` is the next record's."""
+        if not self.link_positions:
+            self.link_positions, self.link_offsets, self.link_chains = array("I"), array("I"), array("Q")
         self.link_positions.append(self.size_bytes)
         self.link_offsets.append(offset - self.base_offset)
         self.link_chains.append(self.chain)

@@ -13,6 +13,7 @@ Sources: KIP-631, KIP-858 (directories), KIP-966 (eligible leader replicas); Kaf
 """
 
 from collections.abc import Callable, Collection, Mapping
+from functools import lru_cache
 from typing import Any, Final, TypeVar
 
 from rafka.core.config.broker import BROKER_SETTINGS
@@ -518,17 +519,23 @@ def registered(record: RegisterBrokerRecord, offset: int) -> BrokerImage:
     )
 
 
+@lru_cache(maxsize=1024)
+def _shared(items: tuple[Any, ...]) -> tuple[Any, ...]:
+    """Return an equal tuple that other partitions have too: there are few different assignments."""
+    return items
+
+
 def _partition_image(record: PartitionRecord) -> PartitionImage:
     return PartitionImage(
         index=record.partition_id,
-        replicas=tuple(record.replicas),
-        isr=tuple(record.isr),
+        replicas=_shared(tuple(record.replicas)),
+        isr=_shared(tuple(record.isr)),
         removing_replicas=tuple(record.removing_replicas),
         adding_replicas=tuple(record.adding_replicas),
         leader=record.leader,
         leader_epoch=record.leader_epoch,
         partition_epoch=record.partition_epoch,
-        directories=tuple(record.directories),
+        directories=_shared(tuple(record.directories)),
         leader_recovery_state=record.leader_recovery_state,
         elr=tuple(record.eligible_leader_replicas or ()),
         last_known_elr=tuple(record.last_known_elr or ()),
@@ -558,7 +565,7 @@ def changed_partition(partition: PartitionImage, record: PartitionChangeRecord) 
 
 
 def _given(given: list[V] | None, before: tuple[V, ...]) -> tuple[V, ...]:
-    return before if given is None else tuple(given)
+    return before if given is None else _shared(tuple(given))
 
 
 def changed_broker(broker: BrokerImage, record: BrokerRegistrationChangeRecord) -> BrokerImage:

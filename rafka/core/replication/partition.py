@@ -94,7 +94,7 @@ class Partition:
         self.readers: dict[Ticket, tuple[int, ...] | None] = {}
         """Parked fetches of consumers, each with the `visible_offsets` that it saw; `copiers` has the followers'."""
         self.copiers: dict[Ticket, tuple[int, ...] | None] = {}
-        self.purges: list[object] = []
+        self.purges: tuple[object, ...] = ()
         self.doubts: OffsetWaiters[CommitWaiter] = OffsetWaiters()
         """Rejections that wait for proof that this node still led at a time (ns): a newer leader might accept."""
         self.is_dirty = False

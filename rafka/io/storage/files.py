@@ -11,12 +11,12 @@ when the inode of a closed file leaves memory, and a later sync would succeed. I
 and its next Sync reports the error. Indexes and snapshots need none of this, because their checksums are verified.
 """
 
-import contextlib
 import errno
 import os
 import stat
 from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
+from operator import attrgetter
 
 from rafka.core.effects import SECRET_FILE, DiskEffect
 from rafka.core.events import Entry
@@ -33,6 +33,7 @@ RENAMES_OPEN_FILES = os.name != "nt"
 BINARY: int = getattr(os, "O_BINARY", 0)
 _EXISTING = os.O_RDWR | BINARY
 _CREATED = _EXISTING | os.O_CREAT
+_NAME = attrgetter("name")
 
 
 class OpenFile:
@@ -131,13 +132,15 @@ class OpenFiles:
                 break
             if not (opened.holds or opened.sync_error or opened is keep):
                 victims.append(opened)
+        closed = 0
         for victim in victims:
             if victim.is_dirty and victim.name.endswith(".log") and self.sync_before_close is not None:
                 self._closing += 1
                 self.sync_before_close(victim)
             else:
                 self._drop(victim)
-        return sum(not victim.is_cached for victim in victims)
+                closed += 1
+        return closed
 
     def synced_for_close(self, opened: OpenFile) -> None:
         """Take a file out of the cache after its sync, which still holds it, unless it is in use again."""
@@ -238,9 +241,14 @@ class OpenFiles:
         entries: list[Entry] = []
         with os.scandir(self.path(file)) as found:
             for item in found:
-                with contextlib.suppress(FileNotFoundError):
-                    entries.append(_entry(item))
-        entries.sort(key=lambda entry: entry.name)
+                try:
+                    status = item.stat()
+                except FileNotFoundError:
+                    continue
+                is_dir = stat.S_ISDIR(status.st_mode)
+                size = 0 if is_dir else status.st_size
+                entries.append(Entry(item.name, size, is_dir, status.st_mtime_ns // 1_000_000))
+        entries.sort(key=_NAME)
         return entries
 
     def open_dir(self, file: str) -> int | None:
@@ -261,7 +269,7 @@ def _top(name: str) -> str:
 
 
 def _open_descriptor(path: str, flags: int) -> int:
-    fd = os.open(path, flags, 0o600 if os.path.basename(path).startswith(SECRET_FILE) else 0o644)
+    fd = os.open(path, flags, 0o600 if path.rpartition("/")[2].startswith(SECRET_FILE) else 0o644)
     if is_kept_for_imports(fd):
         os.close(fd)
         raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
@@ -319,9 +327,3 @@ def read_some(fd: int, length: int, position: int) -> bytes:
         parts.append(data)
         have += len(data)
     return b"".join(parts)
-
-
-def _entry(item: os.DirEntry[str]) -> Entry:
-    status = item.stat()
-    is_dir = stat.S_ISDIR(status.st_mode)
-    return Entry(item.name, 0 if is_dir else status.st_size, is_dir, status.st_mtime_ns // 1_000_000)

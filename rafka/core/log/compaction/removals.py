@@ -11,17 +11,19 @@ Only committed records are compacted, so an in-sync replica is never below it. `
 before a swap or a recovery point, and recovery finds the gaps in the batches that it reads.
 """
 
-from collections.abc import Callable
-from typing import Final
+from collections.abc import Callable, Mapping
+from typing import Any, Final
 
 from rafka.core.effects import SyncDir
 from rafka.core.log.formats.checkpoint import REMOVED_UP_TO, log_start_text, replace
 from rafka.core.record.batch import Header
 from rafka.core.script import Script
-from rafka.core.shape import field, mutable, value
+from rafka.core.shape import mutable, value
 from rafka.core.types import File
 
 NOTHING_HELD: Final = 1 << 63
+_NO_FOLLOWERS: Final[Mapping[int, Any]] = {}
+"""Shared by the logs of which no follower is behind, to save memory."""
 
 
 @value
@@ -47,9 +49,9 @@ class Removals:
     offset: int = 0
     _saved_offset: int = 0
     _is_saving: bool = False
-    _followers: dict[int, FollowerFetch] = field(factory=dict)
+    _followers: Mapping[int, FollowerFetch] = _NO_FOLLOWERS
     """The last fetch of each follower that has missed nothing."""
-    _held_until: dict[int, int] = field(factory=dict)
+    _held_until: Mapping[int, int] = _NO_FOLLOWERS
     """By node id: until when the cleaner keeps what the follower has yet to fetch."""
 
     @property
@@ -64,8 +66,8 @@ class Removals:
         if not (is_known or fetch.is_empty or fetch.offset >= self.offset):
             return False
         if fetch != earlier:
-            self._followers[fetch.node_id] = fetch
-            self._held_until[fetch.node_id] = held_until_ns
+            self._followers = {**self._followers, fetch.node_id: fetch}
+            self._held_until = {**self._held_until, fetch.node_id: held_until_ns}
         return True
 
     def expire_holds(self, now_ns: int) -> None:
@@ -75,9 +77,11 @@ class Removals:
     def removed(self, end_offset: int) -> None:
         """Record that tombstones or markers before an offset are gone."""
         self.offset = max(self.offset, end_offset)
-        for node_id in [one.node_id for one in self._followers.values() if one.offset < end_offset]:
-            del self._followers[node_id]
-            self._held_until.pop(node_id, None)
+        if self._followers:
+            kept = self._followers = {
+                key: one for key, one in self._followers.items() if one.offset >= end_offset
+            }
+            self._held_until = {key: until for key, until in self._held_until.items() if key in kept}
 
     def appended(self, header: Header, log_end_offset: int) -> None:
         """Take the next batch of a leader or of a file, which compaction may have thinned or moved up to."""

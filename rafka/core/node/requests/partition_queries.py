@@ -261,7 +261,7 @@ class PartitionQueries:
         elif deletion.partition.low_watermark < deletion.target:
             request = deletion.partial.event.body
             assert isinstance(request, DeleteRecordsRequest)
-            deletion.partition.purges.append(deletion)
+            deletion.partition.purges += (deletion,)
             deletion.partition.version += 1
             self.purgatory.park(deletion, self._timed_out, now, max(request.timeout_ms, 0))
         else:
@@ -269,21 +269,22 @@ class PartitionQueries:
 
     def moved(self, partition: Partition, *, is_gone: bool = False) -> None:
         """Complete the deletions that waited for the replicas' log starts. is_gone: the topic was deleted."""
-        waiting, partition.purges = partition.purges, []
+        waiting, partition.purges = partition.purges, ()
         for deletion in waiting:
             assert isinstance(deletion, DelayedDeleteRecords)
             if is_gone or partition.following is not None:
                 self.purgatory.finish(deletion.ticket)
                 self._fail(deletion, MISSING if is_gone else ErrorCode.NOT_LEADER_OR_FOLLOWER)
             elif partition.low_watermark < deletion.target:
-                partition.purges.append(deletion)
+                partition.purges += (deletion,)
             else:
                 self.purgatory.finish(deletion.ticket)
                 self._deleted_everywhere(deletion)
 
     def _timed_out(self, deletion: DelayedDeleteRecords, _now: Now) -> None:
         """Answer for a partition whose replicas were too slow."""
-        deletion.partition.purges.remove(deletion)
+        partition = deletion.partition
+        partition.purges = tuple(one for one in partition.purges if one is not deletion)
         self._fail(deletion, ErrorCode.REQUEST_TIMED_OUT)
 
     def _deleted_everywhere(self, deletion: DelayedDeleteRecords) -> None:
